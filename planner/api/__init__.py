@@ -1,1 +1,1 @@
-"""The Python API: one module per verb. Everything public is exported by `planner` itself."""
+"""The Python API: one module per operation. Everything public is exported by `planner` itself."""

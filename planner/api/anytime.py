@@ -1,4 +1,16 @@
-"""The policy of `auto`: further methods run while a gap and time remain, and the best is kept."""
+"""Anytime solving: further methods run while a gap and time remain, and the best answer is kept.
+
+One run of a method, with the verification of its answer, is a *stage*. An explicitly named method
+has one stage. The default method, `auto`, takes these steps:
+
+1. Run the first method, which leaves a share of the time limit for the others.
+2. Run each further method from the best plan so far, until the gap is closed or time runs out.
+3. If time is left, rerun with a new seed the first method whose share was too short for it.
+4. Combine the best plan with the strongest bound of any stage.
+
+Without a time limit, `auto` gives each method a *cutoff*. Methods plan their work to fill a time
+limit, whereas a cutoff merely stops a method that takes too long.
+"""
 
 import pkgutil
 import time
@@ -24,12 +36,15 @@ FURTHER = 10.0
 """Seconds that each further method gets without a time limit."""
 FIRST_SHARE = 0.5
 """Share of the time left that a method may take when others wait behind it."""
-SHORTEST = 0.5
-"""Seconds that must be left to start a further method; its worker takes about as long to start."""
+MIN_METHOD_SECONDS = 0.5
+"""Time that must be left to start a further method; a worker process takes as long to start."""
 OVERTIME = 1.05
-"""Share of the time limit at which verification ends; the whole command has 1.1 and a second."""
+"""Verification ends at this multiple of the time limit.
+
+The whole command must end within 1.1 times the limit plus one second."""
 
 Runner = Callable[..., Finished]
+"""Runs one method; it has the signature of `running.run_method`."""
 
 
 def followers(methods: Sequence[Method], first: Method, instance: Instance) -> list[Method]:
@@ -46,26 +61,41 @@ def followers(methods: Sequence[Method], first: Method, instance: Instance) -> l
 
 
 def _better_plan(before: Stage, after: Stage) -> str:
-    """Return `a plan 3.1 % better`, or less where the gain cannot be given as a share."""
+    """Return a phrase for the gain of a plan, such as `a plan 3.1 % better`."""
     if before.feasible is None or after.feasible is None:
         return "a plan"
+
     gain = relative_gap(after.feasible.objective.value, before.feasible.objective.value)
-    if gain is None or gain <= CLOSED:
+    if gain is None or gain <= CLOSED:  # The gain is undefined, or too small to quote.
         return "a better plan"
-    return f"a plan {percent(gain)} better" if gain < 1 else f"a plan {1 + gain:.1f}x better"
+    if gain < 1:
+        return f"a plan {percent(gain)} better"
+    return f"a plan {1 + gain:.1f}x better"
 
 
 class Stages:
     """Runs methods one after the other on one clock, and verifies each answer.
 
-    `start` is when the request began, by `time.perf_counter`. `is_automatic` bounds the effort
-    where the request has no limit of its own.
+    Parameters
+    ----------
+    instance
+        The instance that all methods solve.
+    request
+        The user's limits, seed, options and progress listener.
+    previous
+        The earlier plan that the user passed in, if any.
+    start
+        When the request began, by `time.perf_counter`.
+    runner
+        Runs one method.
+    is_automatic
+        Whether the user asked for `auto`, which sets cutoffs and breaks ties between plans.
     """
 
     def __init__(
         self,
         instance: Instance,
-        asked: Request,
+        request: Request,
         previous: Previous | None,
         *,
         start: float,
@@ -73,14 +103,19 @@ class Stages:
         is_automatic: bool,
     ) -> None:
         self._instance = instance
-        self._asked = asked
+        self._request = request
         self._previous = previous
-        self._runner, self._is_automatic = runner, is_automatic
-        budget = asked.budget
-        has_own_cutoff = budget.cutoff is not None and not budget.is_safeguard
-        self._has_default = is_automatic and budget.time_limit is None and not has_own_cutoff
-        self._whole = Run(budget, listener=asked.progress, elapsed=time.perf_counter() - start)
-        self._done: list[Stage] = []
+        self._runner = runner
+        self._is_automatic = is_automatic
+
+        # A safeguard is the default cutoff of a study or a server, and not the user's choice.
+        budget = request.budget
+        has_user_cutoff = budget.cutoff is not None and not budget.is_safeguard
+        self._is_default_effort = is_automatic and budget.time_limit is None and not has_user_cutoff
+
+        self._overall = Run(budget, listener=request.progress, elapsed=time.perf_counter() - start)
+        """The clock and the progress trace of all stages together."""
+        self._stages: list[Stage] = []
         self._notes: list[str] = []
         self._failures: list[str] = []
         self._sign = 1
@@ -91,188 +126,273 @@ class Stages:
 
         Only errors of the first method are raised: later ones have its answer to fall back on.
         """
-        old = self._previous
-        warm = old.plan if old is not None and (old.holds or first.replans) else None
-        self._run(first, warm, shares=bool(further))
+        # A method that `replans` repairs the previous plan, so it also takes an infeasible one.
+        warm_start = None
+        if self._previous is not None and (self._previous.is_feasible or first.replans):
+            warm_start = self._previous.plan
+        self._run_stage(first, warm_start, shares_time=bool(further))
+
         try:
-            stopped_by = self._continue(further)
+            stopped_by = self._run_further_methods(further)
         except KeyboardInterrupt:
             stopped_by = "interrupt"
-        with held() as presses:
+
+        with held() as ctrl_c_presses:
             best = self._merged(stopped_by)
-        if presses:
+        if ctrl_c_presses:
             return replace(best, answer=replace(best.answer, stopped_by="interrupt"))
         return best
 
-    def _continue(self, further: Sequence[Method]) -> StopReason | None:
-        """Run further methods; return `time` where there was none left for one that was due."""
+    def _run_further_methods(self, further: Sequence[Method]) -> StopReason | None:
+        """Run the methods in order; return `time` if one had to be skipped for lack of time."""
+        if not further:
+            return None
+
         for method in further:
-            if self._is_final():
+            if self._should_stop():
                 return None
-            if self._is_late():
+            if self._is_out_of_time():
                 return "time"
-            self._follow(method, shares=method is not further[-1])
-        # Time that the others did not use goes back to a method that had to make way for them.
-        earlier = [each for each in self._done if further and each.method.name != further[-1].name]
-        cut = [each.method for each in earlier if each.stopped_by == "time"]
-        has_limit = self._whole.remaining() is not None
-        if cut and has_limit and not (self._is_late() or self._is_final()):
+            self._continue_with(method, shares_time=method is not further[-1])
+
+        # Unused time goes back to a method that was stopped to leave time for later ones.
+        cut_short = [
+            stage.method
+            for stage in self._stages
+            if stage.method.name != further[-1].name and stage.stopped_by == "time"
+        ]
+        has_limit = self._overall.remaining() is not None
+        if cut_short and has_limit and not (self._is_out_of_time() or self._should_stop()):
             # With the same seed it would repeat its search.
-            self._follow(cut[0], shares=False, seed=self._asked.seed + 1)
+            self._continue_with(cut_short[0], shares_time=False, new_seed=self._request.seed + 1)
         return None
 
-    def _follow(self, method: Method, *, shares: bool, seed: int | None = None) -> None:
+    def _continue_with(
+        self, method: Method, *, shares_time: bool, new_seed: int | None = None
+    ) -> None:
         """Run a method from the best plan so far, and note what it gained."""
-        tolerance = self._asked.tolerance
         before = self._best()
-        warm = None
+        warm_start = None
         if before.feasible is not None:
-            warm = before.answer.plan
-            answer = replace(before.answer, objective=before.feasible.objective.value)
-            self._whole.report(method.name, answer=answer, bound=before.figures(tolerance).bound)
+            warm_start = before.answer.plan
+            incumbent = replace(before.answer, objective=before.feasible.objective.value)
+            bound = before.assessment(self._request.tolerance).bound
+            self._overall.report(method.name, answer=incumbent, bound=bound)
+
         try:
-            self._run(method, warm, shares=shares, seed=seed)
+            self._run_stage(method, warm_start, shares_time=shares_time, new_seed=new_seed)
         except (BackendError, CapabilityError) as error:
             self._notes.append(f"auto could not continue with `{method.name}`: {error}")
             if isinstance(error, BackendError):
-                cause = str(error).strip().rpartition("\n")[2]
-                self._failures.append(f"The method `{method.name}` failed: {cause}")
+                _, _, last_line = str(error).strip().rpartition("\n")
+                self._failures.append(f"The method `{method.name}` failed: {last_line}")
             return
-        after = self._best()
-        old, new = (weakness(each.figures(tolerance), self._sign) for each in (before, after))
-        gain = "a better bound" if new < old else "nothing better"
-        if after.answer.infeasible:
-            gain = "that there is no plan"
-        elif after.beats(before):
-            gain = _better_plan(before, after)
-        if self._done[-1].stopped_by == "interrupt":
+
+        gain = self._describe_gain(before, self._best())
+        if self._stages[-1].stopped_by == "interrupt":
             gain += " before it was interrupted"
-        step = "continued with" if seed is None else "gave the time left to a new run of"
+        step = "continued with" if new_seed is None else "gave the time left to a new run of"
         self._notes.append(f"auto {step} `{method.name}`, which found {gain}.")
 
-    def _run(
-        self, method: Method, warm: Plan | None, *, shares: bool, seed: int | None = None
-    ) -> None:
-        """Run and verify one method; if it `shares`, it leaves time for those behind it."""
-        asked, whole = self._asked, self._whole
-        budget, left = asked.budget, whole.remaining()
-        if left is not None and budget.time_limit is not None:
-            spared = 0.0
-            if self._done and warm is not None:
-                if self._best().answer.certificate is not None:
-                    method = replace(method, opening=None)  # Its first plan and bound are known.
-                # The time that a verification takes is known by now.
-                spared = min(self._done[-1].verifying, VERIFICATION_SHARE * left)
-            if shares and (1 - FIRST_SHARE) * left >= 2 * SHORTEST:
-                spared = (1 - FIRST_SHARE) * left
-            budget = replace(budget, time_limit=budget.time_limit - spared)
-        elif self._has_default:
-            cutoff = whole.elapsed() + (FURTHER if self._done else CUTOFF)
-            cutoff = min(cutoff, budget.cutoff or cutoff)
-            budget = replace(budget, cutoff=cutoff, is_default_effort=True)
-        progress = whole.relay if shares or self._done else asked.progress
-        own = replace(
-            asked,
-            budget=budget,
-            seed=asked.seed if seed is None else seed,
-            options={key: value for key, value in asked.options.items() if key in method.options},
-            progress=self._relay if self._done and warm is not None else progress,
-        )
-        finished = self._runner(method, self._instance, own, previous=warm, elapsed=whole.elapsed())
-        if self._is_automatic and method.tie_break and finished.answer.stopped_by in (None, "gap"):
-            tie_break, rest = pkgutil.resolve_name(method.tie_break), whole.part(FIRST_SHARE)
-            finished = replace(finished, answer=tie_break(self._instance, finished.answer, rest))
-        self._verify(method, finished)
+    def _describe_gain(self, before: Stage, after: Stage) -> str:
+        """Return what a stage found, given the best answers before and after it."""
+        if after.answer.infeasible:
+            return "that there is no plan"
+        if after.beats(before):
+            return _better_plan(before, after)
 
-    def _verify(self, method: Method, finished: Finished) -> None:
-        limit, began = self._asked.budget.time_limit, self._whole.elapsed()
-        rest = Run(Budget(time_limit=None if limit is None else OVERTIME * limit), elapsed=began)
+        old_weakness = weakness(before.assessment(self._request.tolerance), self._sign)
+        new_weakness = weakness(after.assessment(self._request.tolerance), self._sign)
+        return "a better bound" if new_weakness < old_weakness else "nothing better"
+
+    def _run_stage(
+        self,
+        method: Method,
+        warm_start: Plan | None,
+        *,
+        shares_time: bool,
+        new_seed: int | None = None,
+    ) -> None:
+        """Run and verify one method; if it `shares_time`, it leaves time for later methods."""
+        request = self._request
+        has_incumbent = bool(self._stages) and warm_start is not None
+        budget = self._stage_budget(shares_time=shares_time, has_incumbent=has_incumbent)
+
+        # A method's `opening` finds a quick plan and bound to fall back on at the time limit. That
+        # is wasted time if earlier stages have found both.
+        has_limit = request.budget.time_limit is not None
+        if has_limit and has_incumbent and self._best().answer.certificate is not None:
+            method = replace(method, opening=None)
+
+        # With several stages, progress passes through the overall run, which keeps one trace.
+        listener = request.progress
+        if has_incumbent:
+            listener = self._relay_improvements
+        elif shares_time or self._stages:
+            listener = self._overall.relay
+
+        stage_request = replace(
+            request,
+            budget=budget,
+            seed=request.seed if new_seed is None else new_seed,
+            options={key: value for key, value in request.options.items() if key in method.options},
+            progress=listener,
+        )
+        elapsed = self._overall.elapsed()
+        finished = self._runner(
+            method, self._instance, stage_request, previous=warm_start, elapsed=elapsed
+        )
+
+        # A tie break exchanges the plan for an equally good one that is easier to deploy.
+        ran_to_end = finished.answer.stopped_by in (None, "gap")
+        if self._is_automatic and method.tie_break and ran_to_end:
+            tie_break = pkgutil.resolve_name(method.tie_break)
+            answer = tie_break(self._instance, finished.answer, self._overall.part(FIRST_SHARE))
+            finished = replace(finished, answer=answer)
+
+        self._verify_and_record(method, finished)
+
+    def _stage_budget(self, *, shares_time: bool, has_incumbent: bool) -> Budget:
+        """Return the limits of the next stage; its times count from the start of the request."""
+        budget = self._request.budget
+        remaining = self._overall.remaining()
+
+        if remaining is not None and budget.time_limit is not None:
+            # Sharing is worthwhile only if the later methods have time both to start and to search.
+            later_methods_time = (1 - FIRST_SHARE) * remaining
+            reserved = 0.0
+            if shares_time and later_methods_time >= 2 * MIN_METHOD_SECONDS:
+                reserved = later_methods_time
+            elif has_incumbent:
+                # The last stage shows how long the verification of this one will take.
+                reserved = min(self._stages[-1].verify_seconds, VERIFICATION_SHARE * remaining)
+            return replace(budget, time_limit=budget.time_limit - reserved)
+
+        if self._is_default_effort:
+            cutoff = self._overall.elapsed() + (FURTHER if self._stages else CUTOFF)
+            if budget.cutoff:
+                cutoff = min(cutoff, budget.cutoff)
+            return replace(budget, cutoff=cutoff, is_default_effort=True)
+        return budget
+
+    def _verify_and_record(self, method: Method, finished: Finished) -> None:
+        """Verify a method's answer, and append it to the stages."""
+        time_limit = self._request.budget.time_limit
+        deadline = None if time_limit is None else OVERTIME * time_limit
+        began = self._overall.elapsed()
+        verification = Run(Budget(time_limit=deadline), elapsed=began)
         answer = finished.answer
         self._failures += answer.failures
-        # A plan that was found is not lost to a Ctrl-C that comes while it is verified.
-        with held(rest.stop) as presses:
-            findings = check_answer(self._instance, answer, rest)
-            if presses and answer.stopped_by in (None, "time", "gap"):
+
+        # Ctrl-C only ends the verification, so that the plan is not lost.
+        with held(verification.stop) as ctrl_c_presses:
+            findings = check_answer(self._instance, answer, verification)
+            if ctrl_c_presses and answer.stopped_by in (None, "time", "gap"):
                 answer = replace(answer, stopped_by="interrupt")
+
             stage = Stage(
                 method=method,
                 answer=answer,
                 findings=findings,
-                solving=finished.seconds,
-                verifying=rest.elapsed() - began,
-                build=finished.build,
+                solve_seconds=finished.seconds,
+                verify_seconds=verification.elapsed() - began,
+                build_seconds=finished.build,
             )
-            self._done.append(stage)
-            self._sign = sign_of(self._instance.problem, self._known())
+            self._stages.append(stage)
+            self._sign = sign_of(self._instance.problem, self._stages_with_previous())
 
-    def _relay(self, progress: Progress, answer: Answer | None) -> None:
+    def _relay_improvements(self, progress: Progress, answer: Answer | None) -> None:
         """Pass on a further method's progress, without plans and bounds that are worse."""
-        last = self._whole.trace[-1] if self._whole.trace else TracePoint(elapsed=0.0)
-        objective, bound = progress.objective, progress.bound
-        if last.objective is not None and objective is not None:
-            if self._sign * (objective - last.objective) > 0:
-                objective, answer = None, None
-        elif last.objective is not None:
-            answer = None
-        if last.bound is not None and bound is not None and self._sign * (bound - last.bound) < 0:
-            bound = None
-        self._whole.report(progress.phase, answer=answer, objective=objective, bound=bound)
+        trace = self._overall.trace
+        known = trace[-1] if trace else TracePoint(elapsed=0.0)
 
-    def _known(self) -> list[Stage]:
+        objective = progress.objective
+        if known.objective is not None:
+            if objective is None or self._sign * (objective - known.objective) > 0:
+                objective = None
+                answer = None
+
+        bound = progress.bound
+        if known.bound is not None and bound is not None and self._sign * (bound - known.bound) < 0:
+            bound = None
+
+        self._overall.report(progress.phase, answer=answer, objective=objective, bound=bound)
+
+    def _stages_with_previous(self) -> list[Stage]:
         """Return the stages, and the user's previous plan as one more if it is feasible."""
-        done, old = self._done, self._previous
-        if old is None or not old.holds:
-            return done
-        findings = Findings(evaluation=old.evaluation)
-        return [*done, replace(done[0], answer=Answer(plan=old.plan), findings=findings)]
+        previous = self._previous
+        if previous is None or not previous.is_feasible:
+            return self._stages
+
+        # A stage needs a method, so the previous plan borrows that of the first stage.
+        findings = Findings(evaluation=previous.evaluation)
+        as_stage = replace(self._stages[0], answer=Answer(plan=previous.plan), findings=findings)
+        return [*self._stages, as_stage]
 
     def _best(self) -> Stage:
-        return best_of(self._known(), self._sign, self._asked.tolerance)
+        """Return the best plan so far, with the strongest bounds."""
+        return best_of(self._stages_with_previous(), self._sign, self._request.tolerance)
 
-    def _is_final(self) -> bool:
+    def _should_stop(self) -> bool:
         """Return whether nothing is left to gain, the user wants to stop, or an answer is wrong."""
-        last, best = self._done[-1], self._best()
-        figures = best.figures(self._asked.tolerance)
-        is_close = figures.gap is not None and figures.gap <= self._asked.tolerance
-        is_cut = last.stopped_by in ("interrupt", "memory") or last.findings.stopped_by is not None
-        is_wrong = best.is_defective or bool(figures.conflicts)
+        last = self._stages[-1]
+        best = self._best()
+        assessment = best.assessment(self._request.tolerance)
+
+        # A method may declare that `auto` should end with it, even if a gap remains.
         if last.answer.is_final and best.feasible is not None:
             return True
-        return is_close or figures.status == "infeasible" or is_cut or is_wrong
 
-    def _is_late(self) -> bool:
-        return self._whole.part().lacks(SHORTEST)
+        is_gap_closed = assessment.gap is not None and assessment.gap <= self._request.tolerance
+        is_settled = is_gap_closed or assessment.status == "infeasible"
+        is_aborted = last.stopped_by in ("interrupt", "memory")
+        is_unverified = last.findings.stopped_by is not None
+        is_wrong = best.is_defective or bool(assessment.conflicts)
+        return is_settled or is_aborted or is_unverified or is_wrong
+
+    def _is_out_of_time(self) -> bool:
+        """Return whether too little time is left to start another method."""
+        return self._overall.part().lacks(MIN_METHOD_SECONDS)
 
     def _merged(self, stopped_by: StopReason | None) -> Stage:
-        """Return the best of all stages, with their times and with why the search ended."""
-        done, tolerance = self._done, self._asked.tolerance
-        best = best_of(done, self._sign, tolerance)
-        stopped_by = stopped_by or done[-1].stopped_by
-        if stopped_by is None and best.figures(tolerance).status not in ("optimal", "infeasible"):
+        """Return the best of all stages, with their total times and with why the search ended."""
+        stages = self._stages
+        tolerance = self._request.tolerance
+        best = best_of(stages, self._sign, tolerance)
+
+        stopped_by = stopped_by or stages[-1].stopped_by
+        if stopped_by is None and best.assessment(tolerance).status not in (
+            "optimal",
+            "infeasible",
+        ):
             # A longer limit might have let an earlier method find more.
-            stopped_by = next((each.stopped_by for each in done if each.stopped_by), None)
-        answer = replace(
+            stopped_by = next((stage.stopped_by for stage in stages if stage.stopped_by), None)
+
+        answers = [stage.answer for stage in stages]
+        merged_answer = replace(
             best.answer,
             stopped_by=stopped_by,
             failures=tuple(self._failures),
             deterministic=all(
-                each.answer.deterministic and each.answer.stopped_by in (None, "gap")
-                for each in done
+                answer.deterministic and answer.stopped_by in (None, "gap") for answer in answers
             ),
-            backends={name: at for each in done for name, at in each.answer.backends.items()},
-            programs=frozenset(program for each in done for program in each.answer.programs),
-            trace=tuple(self._whole.trace) if len(done) > 1 else best.answer.trace,
+            backends={
+                name: version for answer in answers for name, version in answer.backends.items()
+            },
+            programs=frozenset(program for answer in answers for program in answer.programs),
+            trace=tuple(self._overall.trace) if len(stages) > 1 else best.answer.trace,
         )
+
         notes = list(self._notes)
-        if self._has_default and stopped_by == "time":
+        if self._is_default_effort and stopped_by == "time":
             notes.append(
                 "auto ended at its default effort; a time limit lets it search for longer."
             )
         return replace(
             best,
-            answer=answer,
+            answer=merged_answer,
             notes=tuple(notes),
-            solving=sum(each.solving for each in done),
-            verifying=sum(each.verifying for each in done),
-            build=done[0].build,
+            solve_seconds=sum(stage.solve_seconds for stage in stages),
+            verify_seconds=sum(stage.verify_seconds for stage in stages),
+            build_seconds=stages[0].build_seconds,
         )

@@ -1,4 +1,4 @@
-"""Ctrl-C while a plan is verified and saved: it waits, so that the plan is not lost."""
+"""Defers Ctrl-C while a plan is verified and saved, so that the plan is not lost."""
 
 import signal
 import threading
@@ -9,26 +9,27 @@ from types import FrameType
 
 @contextmanager
 def held(on_press: Callable[[], None] | None = None) -> Iterator[list[int]]:
-    """Hold Ctrl-C back while the block runs; yield a list that has an entry once it was pressed.
+    """Defer Ctrl-C while the block runs; yield a list that gets an entry for each press.
 
-    `on_press` may ask the block to end soon.
-    The second press raises `KeyboardInterrupt`, for a block that does not end. Outside of the main
-    thread, where Ctrl-C does not arrive, nothing is changed.
+    `on_press` is called at each press, and may ask the block to end soon. A second press raises
+    `KeyboardInterrupt`, in case the block does not end. Only the main thread receives Ctrl-C, so
+    nothing is changed in other threads.
     """
     presses: list[int] = []
     if threading.current_thread() is not threading.main_thread():
         yield presses
         return
 
-    def note(number: int, frame: FrameType | None) -> None:
-        presses.append(number)
+    def record_press(signal_number: int, frame: FrameType | None) -> None:
+        presses.append(signal_number)
         if on_press is not None:
             on_press()
         if len(presses) > 1:
             raise KeyboardInterrupt("Interrupted twice while saving the plan; it is lost.")
 
-    before = signal.signal(signal.SIGINT, note)
+    old_handler = signal.signal(signal.SIGINT, record_press)
     try:
         yield presses
     finally:
-        signal.signal(signal.SIGINT, signal.SIG_DFL if before is None else before)
+        # `None` stands for a handler that was not installed from Python, and cannot be restored.
+        signal.signal(signal.SIGINT, signal.SIG_DFL if old_handler is None else old_handler)

@@ -23,8 +23,13 @@ def read_seconds(text: str) -> float:
         return _NUMBER.validate_python(written)
     except ValidationError:
         pass
-    if written.endswith("m") and written[:-1].strip()[-1:].isdigit():
-        written += "in"
+
+    # The parser of durations knows minutes only as `min`, so `2m` becomes `2min`.
+    if written.endswith("m"):
+        amount = written.removesuffix("m").strip()
+        if amount[-1:].isdigit():
+            written += "in"
+
     try:
         return parse(written, DURATION)
     except PydanticCustomError:
@@ -35,7 +40,7 @@ def read_seconds(text: str) -> float:
 
 
 def read_gap(text: str) -> float:
-    """Return a gap as a share of one; raises `InputError` (`budget`)."""
+    """Return a gap as a fraction, 0.01 for `1 %`; raises `InputError` (`budget`)."""
     try:
         return _SHARE.validate_python(text)
     except ValidationError:

@@ -1,4 +1,8 @@
-"""Runs one method on one instance, here or in the worker process; Ctrl-C keeps the best plan."""
+"""Runs one method on one instance, in this process or in a worker process.
+
+A worker process can be ended whatever it is doing, so it enforces the time limit on methods that
+may not stop by themselves. Either way, Ctrl-C keeps the best plan that the method has reported.
+"""
 
 import logging
 import os
@@ -17,33 +21,37 @@ from planner.solvers.engines.usage import recording
 log = logging.getLogger(__name__)
 
 VERIFICATION_SHARE = 0.5
-"""Share of the time left that is kept back for the verification at most."""
-_LEAST = 0.01
-"""Seconds of work below which nothing can be said about how busy the machine is."""
+"""The largest share of the remaining time that is reserved for verification."""
+_MIN_CPU_SECONDS = 0.01
+"""Shorter CPU times say nothing about how busy the machine is."""
 
 
 @dataclass(frozen=True, slots=True)
 class Finished:
-    """The answer of a method and the seconds it took; `build` where the method tells it apart."""
+    """The answer of a method and the seconds that it took."""
 
     answer: Answer
     seconds: float
     build: float | None
+    """The part of `seconds` that went into building a model, if the method reports it."""
 
 
-class _Phases:
-    """Passes progress on and notes how long the phase `build` took."""
+class _BuildTimer:
+    """A progress listener that times the phase `build`, and passes all reports on."""
 
     def __init__(self, request: Request) -> None:
         self._listener = request.progress
         self._start: float | None = None
-        self.build: float | None = None
+        self.seconds: float | None = None
 
     def __call__(self, progress: Progress, answer: Answer | None) -> None:
+        # The phase lasts from its first report until the first report of another phase.
         if progress.phase == "build":
-            self._start = progress.elapsed if self._start is None else self._start
-        elif self._start is not None and self.build is None:
-            self.build = progress.elapsed - self._start
+            if self._start is None:
+                self._start = progress.elapsed
+        elif self._start is not None and self.seconds is None:
+            self.seconds = progress.elapsed - self._start
+
         if self._listener is not None:
             self._listener(progress, answer)
 
@@ -59,44 +67,53 @@ def run_method(
 ) -> Finished:
     """Run a method within the limits of the request.
 
-    `elapsed` seconds (loading) count against the time limit. On Ctrl-C the best plan so far comes
-    back with `stopped_by` set to `interrupt`; there may be none.
+    After Ctrl-C the answer has the best plan so far, if any, and `stopped_by` is `interrupt`.
 
-    A method runs in the worker process if it has to (`isolated`), and with a time limit also if it
-    may take long here (`is_quick`): the worker can be ended whatever it is busy with. Its start
-    takes some tenths of a second, so that the `opening` of the method is planned here before.
-    A caller that is in a worker already names its run, `within`; the method stays there.
+    Parameters
+    ----------
+    method, instance, request
+        What to run, on which instance, and with which limits, seed and options.
+    previous
+        A plan from which the method may start.
+    elapsed
+        Seconds of the time limit that are already spent, for example on loading.
+    within
+        The caller's own run, if the caller is in a worker process already. No second worker is
+        started then, and stopping that run stops the method.
     """
-    phases = _Phases(request)
+    build_timer = _BuildTimer(request)
     run = Run(
         request.budget,
         seed=request.seed,
         options=request.options,
         previous=previous,
-        listener=phases,
+        listener=build_timer,
         elapsed=elapsed,
         stop=None if within is None else within.stop_event,
     )
     log.info("%s: running `%s`", instance.name, method.name)
     start = time.perf_counter()
+
+    # The answer lists the kinds of program, such as LPs, that were solved on the way.
     with recording() as with_programs:
-        answer = with_programs(
-            _isolated(method, instance, run, is_within=within is not None)
-            if method.isolated or _may_be_late(method, instance, run)
-            else _here(method, instance, run)
-        )
+        if method.isolated or _needs_worker_to_stop(method, instance, run):
+            answer = _run_in_worker(method, instance, run, is_in_worker=within is not None)
+        else:
+            answer = _run_in_process(method, instance, run)
+        answer = with_programs(answer)
+
     if not answer.trace:
         answer = replace(answer, trace=tuple(run.trace))
-    return Finished(answer, time.perf_counter() - start, phases.build)
+    return Finished(answer, time.perf_counter() - start, build_timer.seconds)
 
 
-def _here(method: Method, instance: Instance, run: Run) -> Answer:
+def _run_in_process(method: Method, instance: Instance, run: Run) -> Answer:
     try:
         answer: Answer = resolve(method.entry)(instance, run)
     except KeyboardInterrupt:
-        return _kept(run, "interrupt")
+        return _stop_with_incumbent(run, "interrupt")
     except MemoryError:
-        return _kept(run, "memory")
+        return _stop_with_incumbent(run, "memory")
     except ImportError as error:
         from planner.solvers.messages import lacking
 
@@ -104,34 +121,46 @@ def _here(method: Method, instance: Instance, run: Run) -> Answer:
     return answer
 
 
-def _kept(run: Run, reason: StopReason) -> Answer:
+def _stop_with_incumbent(run: Run, reason: StopReason) -> Answer:
+    """Stop the run, and return the best answer that the method has reported."""
     run.stop()
     log.warning("stopped by %s; the best plan so far is kept", reason)
     return replace(run.incumbent or Answer(), stopped_by=reason, deterministic=False)
 
 
-def _may_be_late(method: Method, instance: Instance, run: Run) -> bool:
-    """Return whether only the end of its process would hold the method to the time limit."""
+def _needs_worker_to_stop(method: Method, instance: Instance, run: Run) -> bool:
+    """Return whether the method might overrun its time limit unless its process is ended."""
     has_worker = os.name == "posix"
     return has_worker and run.budget.time_limit is not None and not method.is_quick(instance)
 
 
-def _isolated(method: Method, instance: Instance, run: Run, *, is_within: bool) -> Answer:
+def _run_in_worker(method: Method, instance: Instance, run: Run, *, is_in_worker: bool) -> Answer:
+    """Run a method in a worker process, after its initial solution in this process.
+
+    A worker takes some tenths of a second to start, and may have no plan at the time limit. So the
+    method's `opening` first reports a plan to fall back on. If it can prove that plan optimal, it
+    returns the answer, and no worker is needed.
+    """
     from planner.solvers.isolation import run_isolated, run_within
 
     if method.opening is not None and (method.always_opens or run.budget.time_limit is not None):
-        begun, worked = time.perf_counter(), time.process_time()
+        wall_start = time.perf_counter()
+        cpu_start = time.process_time()
         try:
-            answer: Answer | None = resolve(method.opening)(instance, run)
+            optimal_answer: Answer | None = resolve(method.opening)(instance, run)
         except KeyboardInterrupt:
-            return _kept(run, "interrupt")
-        if answer is not None:
-            return answer
+            return _stop_with_incumbent(run, "interrupt")
+        if optimal_answer is not None:
+            return optimal_answer
+
         if run.incumbent is not None:
-            # The last plan takes about as long to verify as the first. A busy machine slows that
-            # down by the same factor as it did the initial solution.
-            worked = max(time.process_time() - worked, _LEAST)
-            delay = max(1.0, (time.perf_counter() - begun) / worked)
-            needed = delay * expected_seconds(instance, run.incumbent)
-            run.reserve = min(needed, VERIFICATION_SHARE * (run.remaining() or 0.0))
-    return (run_within if is_within else run_isolated)(method.entry, instance, run)
+            # Reserve time to verify the final plan, which takes about as long as for the initial
+            # one. A busy machine slows that down by the same factor as the initial solution.
+            cpu_seconds = max(time.process_time() - cpu_start, _MIN_CPU_SECONDS)
+            slowdown = max(1.0, (time.perf_counter() - wall_start) / cpu_seconds)
+            verify_seconds = slowdown * expected_seconds(instance, run.incumbent)
+            run.reserve = min(verify_seconds, VERIFICATION_SHARE * (run.remaining() or 0.0))
+
+    if is_in_worker:
+        return run_within(method.entry, instance, run)
+    return run_isolated(method.entry, instance, run)

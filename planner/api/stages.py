@@ -1,6 +1,8 @@
-"""Verified answers of several methods on one instance, and the best that they make together.
+"""Selection of the best plan and the strongest bound among the answers of several methods.
 
-The plan, the certificate and a solver's bound may each come from a different stage.
+A *stage* is the answer of one method together with the findings of its verification. An answer may
+hold a plan, a certificate (a proof of a bound, which is verified) and a solver-reported bound
+(which cannot be verified). `best_of` may take each of the three from a different stage.
 """
 
 import itertools
@@ -15,8 +17,8 @@ from planner.results.recompute import Findings
 from planner.results.shown import measures_of
 from planner.solvers.contract import Answer, Method, StopReason
 
-ALIKE = 1e-9
-"""Relative difference of two objectives that is rounding."""
+TIE_TOLERANCE = 1e-9
+"""Relative difference up to which two objectives count as equal."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -26,11 +28,11 @@ class Stage:
     method: Method
     answer: Answer
     findings: Findings
-    solving: float = 0.0
-    """Seconds in methods."""
-    verifying: float = 0.0
-    """Seconds in the verification of their answers."""
-    build: float | None = None
+    """The evaluation of the plan and the check of the certificate."""
+    solve_seconds: float = 0.0
+    verify_seconds: float = 0.0
+    build_seconds: float | None = None
+    """The part of `solve_seconds` that went into building a model, if the method reports it."""
     notes: tuple[str, ...] = ()
 
     @property
@@ -46,13 +48,13 @@ class Stage:
 
     @property
     def is_defective(self) -> bool:
-        """Whether its certificate is wrong, or its plan violates constraints that it should not."""
+        """Whether its certificate is wrong, or its plan is infeasible without being a baseline."""
         checked = self.findings.checked
-        violates = self.findings.evaluation is not None and self.feasible is None
         is_refuted = checked is not None and bool(checked.violations)
-        return is_refuted or (violates and self.method.proves != "baseline")
+        is_infeasible = self.findings.evaluation is not None and self.feasible is None
+        return is_refuted or (is_infeasible and self.method.proves != "baseline")
 
-    def figures(self, tolerance: float) -> Assessment:
+    def assessment(self, tolerance: float) -> Assessment:
         """Return the status, bound and gap that a result would have."""
         return assess(
             self.findings.evaluation,
@@ -66,7 +68,11 @@ class Stage:
     def beats(self, other: "Stage") -> bool:
         """Return whether its plan, or its claim that there is none, is the better answer."""
         if other.feasible is not None:
-            return self.feasible is not None and improves(self.feasible, other.feasible, ALIKE)
+            return self.feasible is not None and improves(
+                self.feasible, other.feasible, TIE_TOLERANCE
+            )
+
+        # The other stage has no feasible plan, so any progress counts.
         is_first_plan = self.answer.plan is not None and other.answer.plan is None
         return self.feasible is not None or self.answer.infeasible or is_first_plan
 
@@ -77,61 +83,88 @@ def sign_of(problem: str, stages: Sequence[Stage]) -> int:
     for stage in stages:
         if stage.findings.evaluation is not None:
             return signs[stage.findings.evaluation.objective.sense]
-    # Without a plan, only a certificate names the objective.
+
+    # Without a plan, only the first bound of a certificate names the objective.
     for stage in stages:
-        name = next(iter(stage.findings.checked.bounds), "") if stage.findings.checked else ""
-        if (measure := measures_of(problem).get(name)) is not None:
+        checked = stage.findings.checked
+        objective_name = next(iter(checked.bounds), "") if checked else ""
+        measure = measures_of(problem).get(objective_name)
+        if measure is not None:
             return signs[measure.sense]
-    return 1  # Every bound is valid, so that a wrong guess only keeps a weaker one.
+
+    # All bounds are valid, so a wrong guess can only make `best_of` keep a weaker one.
+    return 1
 
 
 def best_of(stages: Sequence[Stage], sign: int, tolerance: float) -> Stage:
     """Return the best plan of some stages with the strongest bounds that hold for it.
 
-    A defect is never hidden behind another plan: it is returned, and the audit reports it.
+    `sign` is that of `sign_of`, and `tolerance` is the relative gap up to which a plan is optimal.
+    A defective stage is returned as it is, so that its error is reported and not hidden.
     """
-    owner = stages[0]
+    winner = stages[0]
     for stage in stages:
         if stage.is_defective:
             return stage
-        owner = stage if stage.beats(owner) else owner
-    if owner.answer.infeasible:
-        return owner
-    # Of equal bounds, one that is fully verified comes first, then that of the plan's own method.
-    ranked = sorted(stages, key=lambda each: (bool(each.findings.stopped_by), each is not owner))
-    proofs = [each for each in ranked if each is owner or each.findings.checked is not None]
-    candidates = (_combined(owner, *pair) for pair in itertools.product(proofs, ranked))
-    return min(candidates, key=lambda stage: weakness(stage.figures(tolerance), sign))
+        if stage.beats(winner):
+            winner = stage
+    if winner.answer.infeasible:
+        return winner
 
-
-def _combined(owner: Stage, proof: Stage, word: Stage) -> Stage:
-    """Return the plan of `owner` with the certificate of `proof` and the solver bound of `word`."""
-    answer = replace(
-        owner.answer,
-        certificate=proof.answer.certificate,
-        solver_bound=word.answer.solver_bound,
-        solver=word.answer.solver,
-        solver_scope=word.answer.solver_scope,
+    # This order breaks ties between bounds: completely verified stages first, then the winner.
+    ranked = sorted(
+        stages, key=lambda stage: (bool(stage.findings.stopped_by), stage is not winner)
     )
-    is_plan_open = owner.answer.plan is not None and owner.findings.evaluation is None
-    stopped_by = (owner if is_plan_open else proof).findings.stopped_by
-    findings = replace(owner.findings, checked=proof.findings.checked, stopped_by=stopped_by)
-    return replace(owner, answer=answer, findings=findings)
+    certified = [stage for stage in ranked if stage is winner or stage.findings.checked is not None]
+
+    # A bound may be valid only for a class of plans, so each pair is assessed with the best plan.
+    candidates = (
+        _combined(winner, certificate_stage, solver_stage)
+        for certificate_stage, solver_stage in itertools.product(certified, ranked)
+    )
+    return min(candidates, key=lambda stage: weakness(stage.assessment(tolerance), sign))
 
 
-def weakness(figures: Assessment, sign: int) -> tuple[float, ...]:
-    """Order the proofs of one plan: by status, the verified bound, a solver's bound, and scope.
+def _combined(plan_stage: Stage, certificate_stage: Stage, solver_stage: Stage) -> Stage:
+    """Return one stage's plan with another's certificate and a third's solver-reported bound."""
+    answer = replace(
+        plan_stage.answer,
+        certificate=certificate_stage.answer.certificate,
+        solver_bound=solver_stage.answer.solver_bound,
+        solver=solver_stage.answer.solver,
+        solver_scope=solver_stage.answer.solver_scope,
+    )
 
-    One that contradicts the plan comes first, so that the audit sees it.
+    # Verification evaluates the plan first. Once that is done, only the certificate can be pending.
+    stopped_by = certificate_stage.findings.stopped_by
+    if plan_stage.answer.plan is not None and plan_stage.findings.evaluation is None:
+        stopped_by = plan_stage.findings.stopped_by
+
+    checked = certificate_stage.findings.checked
+    findings = replace(plan_stage.findings, checked=checked, stopped_by=stopped_by)
+    return replace(plan_stage, answer=answer, findings=findings)
+
+
+def weakness(assessment: Assessment, sign: int) -> tuple[float, ...]:
+    """Return a sort key for the proofs about one plan; the strongest proof has the smallest key.
+
+    A proof that contradicts the plan sorts before all others, so that the error is reported.
     """
 
-    def slack(bound: float | None) -> float:
+    def looseness(bound: float | None) -> float:
         return math.inf if bound is None else -sign * bound
 
+    # `assessment.bound` is the bound that a result would show, whichever its source.
+    verified_bound = assessment.bound if assessment.bound_verified else assessment.checked_bound
+    claimed_bound = assessment.bound if assessment.solver_bound is None else assessment.solver_bound
+
+    is_consistent = not assessment.conflicts
+    is_open = assessment.status not in ("optimal", "infeasible")
+    covers_only_some_plans = assessment.bound_scope is not None
     return (
-        not figures.conflicts,
-        figures.status not in ("optimal", "infeasible"),
-        slack(figures.bound if figures.bound_verified else figures.checked_bound),
-        slack(figures.bound if figures.solver_bound is None else figures.solver_bound),
-        figures.bound_scope is not None,
+        is_consistent,
+        is_open,
+        looseness(verified_bound),
+        looseness(claimed_bound),
+        covers_only_some_plans,
     )

@@ -185,7 +185,7 @@ def stage(value=None, bound=None, *, sense="min", plan=None, proof=None, stopped
 
 
 def merged(*stages):
-    figures = best_of(stages, sign_of("batch_overlap", stages), 1e-6).figures(1e-6)
+    figures = best_of(stages, sign_of("batch_overlap", stages), 1e-6).assessment(1e-6)
     return [each.value for each in figures.objectives], figures.bound, figures.bound_scope
 
 
@@ -202,12 +202,12 @@ def test_a_bound_for_a_class_of_plans_holds_only_for_a_plan_of_that_class():
 
 
 def test_a_contradiction_between_stages_is_not_hidden():
-    assert best_of([stage(12, 11), stage(10, 5)], 1, 1e-6).figures(1e-6).conflicts
+    assert best_of([stage(12, 11), stage(10, 5)], 1, 1e-6).assessment(1e-6).conflicts
 
 
 def test_a_plan_whose_certificate_was_not_checked_in_time_takes_an_earlier_one():
     best = best_of([stage(12, 5), stage(10, stopped_by="time")], 1, 1e-6)
-    assert (best.figures(1e-6).gap, best.findings.stopped_by) == (1, None)
+    assert (best.assessment(1e-6).gap, best.findings.stopped_by) == (1, None)
 
 
 def test_a_headline_is_computed_once_and_gives_up_on_slow_baselines(monkeypatch):
