@@ -1,4 +1,11 @@
-"""The answer to a question: one formatted record that terminal, notebook, page and report show."""
+"""The answer: one formatted summary of a result for the terminal, notebooks, pages and reports.
+
+`answer_of` collects the texts, and `answer_text` and `answer_html` lay them out. An answer states
+the decision first, then the comparison with current practice, the plan, the question and the proof.
+
+A text of the type `Aside` is a detail that cannot change the decision. The *short* answer omits
+such texts, and `explain` shows them.
+"""
 
 import shlex
 import textwrap
@@ -42,41 +49,44 @@ class Answer:
     comparison: Section
     """The plan, the best possible and current practice; the last column holds their notes."""
     warnings: Sequence[str]
-    """Those that could change the decision."""
+    """The warnings that could change the decision."""
     plan: Section
-    """The table of a short plan, or without `head` the rows that summarise a long one."""
+    """A short plan is a table, with column headings in `head`. A long plan has no `head`, and is
+    summarised in rows of a label and a text."""
     metrics: Sequence[Row]
-    """The problem's further rows on the plan."""
+    """Further values that describe the plan."""
     question: Sequence[Row]
     """The system and the workload, with the defaults that decided the plan."""
     proof: Sequence[Row]
     """What is proved, and what ran."""
     notes: Sequence[str]
     fixes: Sequence[Fix] = ()
-    """Without a plan, the nearest changes that have one."""
+    """For an infeasible instance, the smallest changes that make it feasible."""
     faster: FasterLayout | None = None
-    """For a sharding, a much faster layout of `train`."""
+    """For a data-parallel sharding, a much faster plan with other kinds of parallelism."""
 
 
 def answer_of(result: Result, *, is_short: bool = False, is_new: bool = False) -> Answer:
-    """Return what every view says of a result.
+    """Return the texts that every view shows for a result.
 
-    A short answer leaves the rest to `explain`. The time of a new one includes the comparison,
-    and it does not wait for `fixes` and `faster`, which need further searches.
+    `is_short` omits the asides. `is_new` is for a result that has just been solved: the time shown
+    then includes that of the baselines, and `fixes` and `faster` are left out, so that the answer
+    need not wait for their searches.
     """
+    # A stored plan is outdated if it no longer passes verification, and is then not described.
     warnings = decisive_warnings(result)
     is_current = not is_outdated(warnings)
-    plan = _plan(result) if is_current else Section("Plan")
-    question, metrics = _own_rows(result)
+    plan = _plan_section(result) if is_current else Section("Plan")
+    question, metrics = _question_and_metrics(result)
 
     answer = Answer(
         headline=result.headline,
         comparison=comparison_table(result),
-        warnings=[str(each) for each in warnings],
+        warnings=[str(warning) for warning in warnings],
         plan=plan,
         metrics=metrics if is_current else [],
         question=question,
-        proof=proof_rows(result, result._memo.seconds if is_new else 0.0),
+        proof=proof_rows(result, comparing=result._memo.seconds if is_new else 0.0),
         notes=_notes(result),
         fixes=() if is_new else fixes_of(result),
         faster=faster_layout(result) if is_current and not is_new else None,
@@ -89,13 +99,25 @@ def answer_text(result: Result) -> str:
     from planner.api.training.summary.text import text
 
     answer = answer_of(result, is_short=True)
-    why = under("why", (f"{each.where}: {each.message}" for each in further_reasons(result)))
-    why += under("fits", (f"{each.label}: {each.usage}" for each in answer.fixes))
-    sections = [Section("", rows=[*why, *closing_rows(answer)])]
-    if answer.plan.head:  # With `details`, all columns are aligned.
-        sections.insert(0, replace(answer.plan, details=[""] * len(answer.plan.rows)))
+    sections = []
+    if answer.plan.head:
+        # The renderer aligns all columns only if a section has `details`, so it gets empty ones.
+        sections.append(replace(answer.plan, details=[""] * len(answer.plan.rows)))
 
-    outline = Outline(answer.headline, answer.warnings, (), (), sections, (), answer.comparison)
+    reasons = (f"{reason.where}: {reason.message}" for reason in further_reasons(result))
+    fixes = (f"{fix.label}: {fix.usage}" for fix in answer.fixes)
+    rows = [*under("why", reasons), *under("fits", fixes), *closing_rows(answer)]
+    sections.append(Section("", rows=rows))
+
+    outline = Outline(
+        headline=answer.headline,
+        warnings=answer.warnings,
+        question=(),
+        metrics=(),
+        answer=sections,
+        basis=(),
+        comparison=answer.comparison,
+    )
     body = text(outline).rstrip()
     if answer.faster:  # The command stays unwrapped, to be copied.
         body += f"\n\n{textwrap.fill(answer.faster.label + ':', 80)}\n  {answer.faster.usage}"
@@ -104,7 +126,9 @@ def answer_text(result: Result) -> str:
 
 def closing_rows(answer: Answer) -> list[Row]:
     """Return the labelled rows that follow the tables: the plan, the question, and what ran."""
-    overview = [] if answer.plan.head else [(label, text) for label, text in answer.plan.rows]
+    overview = []
+    if not answer.plan.head:  # The plan is a summary, and not a table.
+        overview = [(label, text) for label, text in answer.plan.rows]
     notes = under("notes", answer.notes)
     return [*overview, *answer.metrics, *answer.question, *answer.proof, *notes]
 
@@ -118,52 +142,69 @@ def left_out(result: Result) -> list[Row]:
 def next_commands(
     export: MainExport | None, file: Path, data: Path | None = None, *, explains: bool = False
 ) -> list[str]:
-    """Return the commands for the exports, `explain` and the report; `data` has data files."""
+    """Return the shell commands that a user may run next on the result in `file`.
+
+    They are the plan's `export` with the other exports that it needs, then `explain` if
+    `explains`, and always `report` last. `data` is the folder of the instance's data files.
+    """
+    # A name that starts with a dash would be read as an option.
     source = [f"./{file}" if str(file).startswith("-") else str(file)]
-    source += ["--data", str(data)] if data else []
+    if data:
+        source += ["--data", str(data)]
+
     commands = []
     if export:
-        options = ["--option", "example=true"] if export.is_example else []
+        options = []
+        if export.is_example:
+            options += ["--option", "example=true"]
         for name, value in export.options.items():
             options += ["--option", f"{name}={value}"]
         commands.append(["export", export.format, *source, "-o", export.file, *options])
-        for name, output in export.companions.items():
-            commands.append(["export", name, *source, "-o", output])
+        for format_name, output in export.companions.items():
+            commands.append(["export", format_name, *source, "-o", output])
+
     if explains:
         commands.append(["explain", *source])
-    return [shlex.join(["planner", *words]) for words in (*commands, ["report", *source])]
+    commands.append(["report", *source])
+    return [shlex.join(["planner", *words]) for words in commands]
 
 
 def answer_html(result: Result) -> str:
     """Return the answer for a notebook, where the next steps are Python calls."""
     answer = answer_of(result, is_short=True)
-    plan, export = answer.plan, main_export(result)
-    options = ', options={"example": True}' if export and export.is_example else ""
-    if export and export.options:
-        options = f", options={dict(export.options)}"
-    calls = [f'pl.export(result, "{export.format}", "{export.file}"{options})'] if export else []
-    if export:
-        for name, output in export.companions.items():
-            calls.append(f'pl.export(result, "{name}", "{output}")')
-    code = "\n".join([*calls, "pl.report(result)"])
-    parts = [
-        html.lead(answer.headline, answer.warnings, answer.comparison),
-        _faster_html(answer.faster) if answer.faster else "",
-        html.failure_tables(result),
-        html.facts([(f"fits {fix.label}", fix.usage) for fix in answer.fixes]),
-        html.section_table(plan) if plan.head else "",
-        html.facts(closing_rows(answer)),
-        f"<pre>{escape(code)}</pre>",
-    ]
+    calls = _next_calls(main_export(result))
+
+    parts = [html.lead(answer.headline, answer.warnings, answer.comparison)]
+    if answer.faster:
+        parts.append(html.facts([("faster", f"{answer.faster.label}: `{answer.faster.usage}`")]))
+    parts.append(html.failure_tables(result))
+    parts.append(html.facts([(f"fits {fix.label}", fix.usage) for fix in answer.fixes]))
+    if answer.plan.head:
+        parts.append(html.section_table(answer.plan))
+    parts.append(html.facts(closing_rows(answer)))
+    parts.append(f"<pre>{escape(calls)}</pre>")
     return "".join(parts)
 
 
-def _faster_html(faster: FasterLayout) -> str:
-    return html.facts([("faster", f"{faster.label}: `{faster.usage}`")])
+def _next_calls(export: MainExport | None) -> str:
+    """Return the Python calls that export the plan and write the report, one per line."""
+    calls = []
+    if export:
+        options = ""
+        if export.options:
+            options = f", options={dict(export.options)}"
+        elif export.is_example:
+            options = ', options={"example": True}'
+        calls.append(f'pl.export(result, "{export.format}", "{export.file}"{options})')
+        for format_name, output in export.companions.items():
+            calls.append(f'pl.export(result, "{format_name}", "{output}")')
+
+    calls.append("pl.report(result)")
+    return "\n".join(calls)
 
 
 def metric_rows(result: Result, *, every: bool = False) -> list[Row]:
-    """Return the later objectives, the main metrics or `every` one, and sampled statistics."""
+    """Return the secondary objectives, the main metrics (or `every` one), and sample spreads."""
     rows = []
     for objective in result.objectives[1:]:
         unit = shown.objective_unit(result.problem, objective)
@@ -171,7 +212,10 @@ def metric_rows(result: Result, *, every: bool = False) -> list[Row]:
         if objective.bound is not None:
             text += f" (bound {shown.quantity(objective.bound, unit)})"
         rows.append((shown.label_in(result.problem, objective.name), text))
+
     rows += shown.metrics(result, every=every)
+
+    # A stochastic baseline, such as ECMP, varies between its samples.
     for method, baseline in result.baselines.items():
         for name, text in shown.spreads(baseline.metrics, baseline.objective).items():
             rows.append((f"{method} {shown.label_in(result.problem, name)}", text))
@@ -179,6 +223,7 @@ def metric_rows(result: Result, *, every: bool = False) -> list[Row]:
 
 
 def _shortened(answer: Answer) -> Answer:
+    """Return the answer without its asides."""
     plan = answer.plan
     if not plan.head:
         plan = replace(plan, rows=without_asides(plan.rows))
@@ -193,29 +238,35 @@ def _shortened(answer: Answer) -> Answer:
 
 
 def _notes(result: Result) -> list[str]:
-    """Return the method's notes; a variant that lost cannot change the decision."""
+    """Return the method's notes, without the one on why `auto` picked that method.
+
+    "auto also tried" describes a kind of plan that lost, which cannot change the decision.
+    """
     notes = [note for note in result.provenance.notes if not note.startswith("auto picked")]
     return [Aside(note) if note.startswith("auto also tried") else note for note in notes]
 
 
-def _own_rows(result: Result) -> tuple[list[Row], list[Row]]:
-    """Return the problem's rows on the question, and those on the plan."""
-    parts = headline_parts(result)
-    question, metrics = _training(result) or (_question(result), [])
+def _question_and_metrics(result: Result) -> tuple[list[Row], list[Row]]:
+    """Return the rows that describe the question, and the rows that describe the plan."""
+    # A problem may describe a feasible plan itself, in its field's terms; otherwise this is `None`.
+    description = headline_parts(result)
+    question, metrics = _training_rows(result) or (_question_rows(result), [])
 
-    # A problem with figures of its own describes a feasible plan in rows of its own.
-    is_described = parts is not None and declares_figures(result.problem)
-    if not (is_described or metrics):
+    # The generic metrics are a fallback for problems that report no figures of their own.
+    has_own_figures = description is not None and declares_figures(result.problem)
+    if not has_own_figures and not metrics:
         metrics = metric_rows(result)
 
-    details = parts.details if parts else ()
+    details = description.details if description else ()
     return [*question, *caveat_rows(result)], [*metrics, *details, *_further_baselines(result)]
 
 
 def _further_baselines(result: Result) -> list[Row]:
-    """Return the baselines that the table does not list."""
-    if (performance := result.performance) is None:
+    """Return the baselines for which the comparison table has no space."""
+    performance = result.performance
+    if performance is None:
         return []
+
     texts = []
     for practice in practices_of(performance, headline_parts(result))[MAX_BASELINES:]:
         value = shown.figure_text(result.problem, performance.figure, practice.value)
@@ -223,60 +274,74 @@ def _further_baselines(result: Result) -> list[Row]:
     return under("baselines", texts)
 
 
-def _question(result: Result) -> list[Row]:
+def _question_rows(result: Result) -> list[Row]:
     instance = known_instance(result)
     return [] if instance is None else question_rows(instance)
 
 
-def _training(result: Result) -> tuple[list[Row], list[Row]] | None:
-    """Return the question and the metrics as `train` words them, for a job that it can describe."""
+def _training_rows(result: Result) -> tuple[list[Row], list[Row]] | None:
+    """Return the question and the metrics as `train` words them; `None` if it cannot."""
     if result.problem != "heterogeneous_training":
         return None
     from planner.api.training.summary import assumptions, key_metrics, text, words
 
-    if (instance := key_metrics.summarised_instance(result)) is None:
+    instance = key_metrics.summarised_instance(result)
+    if instance is None:
         return None
+
     iteration = key_metrics.shown_iteration(result, instance.view)
     question = [
         *under("job", words.head_lines(instance, iteration)),
         *under("assumed", assumptions.assumptions(instance)),
     ]
+
     metrics = list(text.metric_rows(key_metrics.key_metrics(result, iteration)))
     if iteration is not None and result.value is not None:
         metrics = [*words.setting_rows(iteration), *metrics]
     return question, metrics
 
 
-def _plan(result: Result) -> Section:
+def _plan_section(result: Result) -> Section:
+    """Return the table of a short plan, or a summary of a long one."""
     try:
         table = plan_table(result)
     except PlannerError:  # There is no plan, or its data files are missing.
         return Section("Plan")
-    parts = headline_parts(result)
-    summary = parts.overview if parts and len(table) > SHORT_PLAN else ()
-    if summary or len(table) > LONG_PLAN:
-        rows = list(summary or _value_counts(table))
-        listing = f"The export `table` lists {len(table):,} {table.entity}."
-        return Section("Plan", rows=[*rows, ("whole plan", Aside(listing) if summary else listing)])
+
+    description = headline_parts(result)
+    export_hint = f"The export `table` lists {len(table):,} {table.entity}."
+    if len(table) > SHORT_PLAN and description and description.overview:
+        return Section("Plan", rows=[*description.overview, ("whole plan", Aside(export_hint))])
+    if len(table) > LONG_PLAN:
+        return Section("Plan", rows=[*_column_summaries(table), ("whole plan", export_hint)])
     if not len(table):
         return Section("Plan")
-    head, listed, _ = cells(table)
-    return Section("Plan", head, listed, note=table.unlisted and f"{table.unlisted}.")
+
+    headings, rows, _ = cells(table)
+    note = f"{table.unlisted}." if table.unlisted else ""
+    return Section("Plan", headings, rows, note=note)
 
 
-def _value_counts(table: Table) -> Iterator[Row]:
+def _column_summaries(table: Table) -> Iterator[Row]:
     """Yield for each column the range of its numbers, or the counts of its commonest texts."""
     if len(table) > MOST_COUNTED:
         return
-    head, rows, numeric = cells(table)
+
+    headings, rows, numeric_columns = cells(table)
     columns = [column for column in table.columns if column.is_shown]
-    for at, texts in enumerate(zip(*rows, strict=True)):
+    for index, texts in enumerate(zip(*rows, strict=True)):
         counts = Counter(text for text in texts if text != shown.NOTHING)
-        if at in numeric and counts:
+        filled_cells = counts.total()
+
+        if index in numeric_columns and counts:
             # Missing numbers are NaN, which sorts last.
-            order = columns[at].values.argsort()[: counts.total()]
-            yield head[at], " to ".join(dict.fromkeys([texts[order[0]], texts[order[-1]]]))
-        elif len(counts) < counts.total():
-            commonest = [f"{text} ({count:,})" for text, count in counts.most_common(shown.LISTED)]
-            more = len(counts) - len(commonest)
-            yield head[at], "; ".join(commonest) + (f"; {more:,} more" if more else "")
+            ascending = columns[index].values.argsort()[:filled_cells]
+            lowest = texts[ascending[0]]
+            highest = texts[ascending[-1]]
+            yield headings[index], lowest if lowest == highest else f"{lowest} to {highest}"
+        elif len(counts) < filled_cells:  # Counts are of interest only if some text repeats.
+            entries = [f"{text} ({count:,})" for text, count in counts.most_common(shown.LISTED)]
+            omitted = len(counts) - len(entries)
+            if omitted:
+                entries.append(f"{omitted:,} more")
+            yield headings[index], "; ".join(entries)

@@ -53,7 +53,7 @@ def new(problem: str, path: str | Path | None = None) -> str:
 
 
 def with_schema_line(text: str, problem: str, path: Path) -> str:
-    """Write the problem's JSON Schema beside a YAML file, and return its text with the line for it.
+    """Write the problem's JSON Schema beside a YAML file; return `text` with a pointer to it.
 
     Editors that use the YAML language server then complete and explain the fields, offline. The
     text is unchanged where the schema cannot be written, or another file has its name.
@@ -64,12 +64,15 @@ def with_schema_line(text: str, problem: str, path: Path) -> str:
 
     if path.suffix.lower() not in (".yaml", ".yml"):
         return text
-    beside = path.with_name(f"{problem}.schema.json")
+
+    schema_path = path.with_name(f"{problem}.schema.json")
     try:
-        is_ours = beside.is_file() and f'"planner:{problem}"'.encode() in beside.read_bytes()
-        if os.path.lexists(beside) and not is_ours:
+        # Only an earlier schema of this problem, recognised by its `$id`, may be overwritten.
+        schema_id = f'"planner:{problem}"'.encode()
+        is_ours = schema_path.is_file() and schema_id in schema_path.read_bytes()
+        if os.path.lexists(schema_path) and not is_ours:
             return text
-        write_file(beside, f"{json_text(schema(problem))}\n")
+        write_file(schema_path, f"{json_text(schema(problem))}\n")
     except OSError:
         return text
-    return f"# yaml-language-server: $schema=./{beside.name}\n{text}"
+    return f"# yaml-language-server: $schema=./{schema_path.name}\n{text}"

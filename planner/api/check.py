@@ -28,14 +28,23 @@ def check(source: "InstanceSource", *, overrides: Overrides = ()) -> tuple[Findi
 
 
 def checked(source: "InstanceSource", overrides: Overrides) -> "Instance | Cluster | Transformer":
-    """Return the instance or the description that `source` holds; raises `InputError`."""
+    """Return the instance, cluster or model that `source` holds; raises `InputError`.
+
+    A source is loaded as an instance first. For a cluster file or a model file, that fails with the
+    code `description-kind`, and the file is then read as a description.
+    """
     try:
         return load_instance(source, overrides=overrides)
     except InputError as error:
-        refusal = next((each for each in error.findings if each.code == "description-kind"), None)
+        kind_errors = [finding for finding in error.findings if finding.code == "description-kind"]
         # A file that the instance names can be of the wrong kind too; its errors name that file.
-        if not isinstance(source, str | Path) or refusal is None or refusal.file != str(source):
+        if (
+            not isinstance(source, str | Path)
+            or not kind_errors
+            or kind_errors[0].file != str(source)
+        ):
             raise
+
     from planner.loading.shared.sources import read_any_description
 
     return read_any_description(source, overrides)

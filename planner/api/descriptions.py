@@ -1,4 +1,9 @@
-"""`Cluster`, `Transformer`, `Job` and `instance`: describe once, then ask any problem."""
+"""`Cluster`, `Transformer`, `Job` and `instance`: describe once, then ask any problem.
+
+Each class extends the plain record of the same name with a constructor that goes through the file
+loader, so that it accepts units and catalog names and reports all errors at once. The blocks under
+`TYPE_CHECKING` tell type checkers which looser inputs the constructors take.
+"""
 
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -19,6 +24,7 @@ class _Checked(Record):
     if not TYPE_CHECKING:
 
         def __init__(self, /, **fields: Any) -> None:
+            # The loader returns a finished record, whose state this object takes over.
             self.__setstate__(self._read(fields).__getstate__())
 
         # Without this mark, which `RootModel` has too, `model_validate` would call `__init__`.
@@ -26,7 +32,8 @@ class _Checked(Record):
 
     @classmethod
     def _read(cls, fields: Mapping[str, Any]) -> Self:
-        return validate_record(from_data(fields), cls)[1]
+        _, record = validate_record(from_data(fields), cls)
+        return record
 
 
 class Cluster(cluster.Cluster, _Checked):
@@ -58,12 +65,14 @@ class Cluster(cluster.Cluster, _Checked):
 
     @classmethod
     def _read(cls, fields: Mapping[str, Any]) -> Self:
-        return read_description(from_data(fields), cls)[1]
+        _, record = read_description(from_data(fields), cls)
+        return record
 
     @classmethod
     def load(cls, path: str | Path) -> Self:
         """Read a file with `kind: cluster`; raises `InputError`."""
-        return read_cluster_file(path, cls)[1]
+        _, record = read_cluster_file(path, cls)
+        return record
 
     @classmethod
     def named(cls, name: str) -> Self:
@@ -79,8 +88,9 @@ class Cluster(cluster.Cluster, _Checked):
     ) -> Self:
         """Return the cluster restricted to these nodes, replacing an earlier selection."""
         whole = self.model_dump(mode="json", exclude_unset=True, exclude=set(cluster.SELECTORS))
-        part = {"pool": pool, "nodes": nodes, "hosts": hosts or None}
-        return self._read(whole | {key: each for key, each in part.items() if each is not None})
+        selectors = {"pool": pool, "nodes": nodes, "hosts": hosts or None}
+        given = {key: value for key, value in selectors.items() if value is not None}
+        return self._read(whole | given)
 
 
 class Transformer(transformer.Transformer, _Checked):
@@ -97,7 +107,8 @@ class Transformer(transformer.Transformer, _Checked):
 
     @classmethod
     def _read(cls, fields: Mapping[str, Any]) -> Self:
-        return read_description(from_data({"kind": "transformer", **fields}), cls)[1]
+        _, record = read_description(from_data({"kind": "transformer", **fields}), cls)
+        return record
 
     @classmethod
     def load(cls, path: str | Path) -> Self:

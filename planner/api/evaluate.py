@@ -1,4 +1,4 @@
-"""`evaluate`: what a plan is worth, whoever made it."""
+"""`evaluate`: the objective, metrics and violations of a plan from any source."""
 
 import time
 from collections.abc import Sequence
@@ -64,22 +64,34 @@ def evaluate(
     """
     start = time.perf_counter()
     loaded = instance_of(instance, overrides)
-    load = None if isinstance(instance, Instance) else time.perf_counter() - start
-    if is_timetable(plan) and around is None:  # A new solve might choose other protocols.
+    load_seconds = None if isinstance(instance, Instance) else time.perf_counter() - start
+
+    # The table of an entanglement schedule has start times but no protocols. Without `around` they
+    # would come from a new solve, which might choose other protocols.
+    if is_timetable(plan) and around is None:
         fix = "Give its result as `around=`, or edit `result.plan.model_dump()`."
         raise refuse("plan-table-summary", "the table does not hold the protocols", fix)
-    as_array = is_array(plan) and problem_of(loaded).array_form
-    if as_array:
-        arrays = evaluator(loaded, around=around)
-        loaded, plan = arrays._instance, arrays.plan(plan)
+
+    given_as_array = is_array(plan) and problem_of(loaded).array_form
+    if given_as_array:
+        array_evaluator = evaluator(loaded, around=around)
+        loaded = array_evaluator._instance
+        plan = array_evaluator.plan(plan)
     loaded, given = prepared_with_plan(cast("PlanSource", plan), loaded)
-    about = Circumstances(method=GIVEN, may_break_limits=True, timing=Timing(load=load))
-    result = judge(loaded, Answer(plan=given), about)
-    # An array must score as it does in `evaluator`.
-    if result.violations and not as_array:
-        running = running_plan(loaded, given)
-        if running is not given:
-            fallback = judge(loaded, Answer(plan=running), replace(about, notes=(_FALLBACK,)))
-            if not fallback.violations:
-                return fallback
-    return result
+
+    timing = Timing(load=load_seconds)
+    circumstances = Circumstances(method=GIVEN, may_break_limits=True, timing=timing)
+    result = judge(loaded, Answer(plan=given), circumstances)
+    if not result.violations:
+        return result
+
+    # An array is never repaired, because it must score as it does in `evaluator`.
+    if given_as_array:
+        return result
+
+    # The plan may be infeasible only because it uses failed hardware, and have a fallback.
+    repaired = running_plan(loaded, given)
+    if repaired is given:
+        return result
+    fallback = judge(loaded, Answer(plan=repaired), replace(circumstances, notes=(_FALLBACK,)))
+    return result if fallback.violations else fallback

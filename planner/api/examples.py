@@ -35,7 +35,11 @@ _PACKAGE = Path(__file__).parents[1]
 _ROOT = _PACKAGE if (_PACKAGE / "instances").is_dir() else _PACKAGE.parent
 _COMMENT = re.compile(r"^\s*#.*\n?", re.MULTILINE)
 _HEADER = re.compile(r"(?:#.*\n)*")
+"""The comment lines at the top of a file."""
 _REFERENCE = re.compile(r"[\w./-]+\.(?:csv|np[yz]|yaml)\b")
+"""The path of another file, such as `data/loads.csv`."""
+_SENTENCE_BREAK = re.compile(r"(?<=\w\w\.)(?<! al\.) (?=[A-Z])")
+"""The space between a full stop and a capital, except after an initial or after "et al."."""
 
 
 @dataclass(frozen=True)
@@ -52,38 +56,51 @@ class Example:
 
     def summary(self) -> str:
         """Return the question of a study, or the first sentence that describes an instance."""
-        import yaml
-
         text = self.path.read_text(encoding="utf-8")
-        header = _HEADER.match(text)
-        comment = " ".join(header.group().replace("#", " ").split()) if header else ""
 
-        def field(key: str) -> str:
-            # Parsing one field rather than the file keeps a listing fast.
-            found = re.search(rf"^{key}:.*\n(?: +.*\n)*", text, re.MULTILINE)
-            return "" if found is None else str(yaml.safe_load(found.group())[key])
-
-        described = "" if self.group == STUDIES else field("description") or comment
-        return re.split(r"(?<=\w\w\.)(?<! al\.) (?=[A-Z])", described or field("name"))[0].strip()
+        # The `name` of a study is its question.
+        description = ""
+        if self.group != STUDIES:
+            description = _top_level_field(text, "description") or _header_comment(text)
+        first_sentence, *_ = _SENTENCE_BREAK.split(description or _top_level_field(text, "name"))
+        return first_sentence.strip()
 
     def files(self) -> dict[str, bytes]:
-        """Return the example, first, and every file that it needs, by name, for one flat folder."""
+        """Return the contents of the example, first, and of every file that it needs, by name.
+
+        The files are meant for one flat folder, so references between them lose their folders.
+        """
         if self.group == FABRICS:
-            together = sorted(self.path.parent.glob(f"{self.path.stem}.*"))
-            return {path.name: path.read_bytes() for path in (self.path, *together)}
+            same_stem = sorted(self.path.parent.glob(f"{self.path.stem}.*"))
+            return {path.name: path.read_bytes() for path in (self.path, *same_stem)}
+
         text = self.path.read_text(encoding="utf-8")
         needed: dict[str, bytes] = {}
         for reference in _REFERENCE.findall(_COMMENT.sub("", text)):
-            other = self.path.parent / reference
-            if other.is_file():
-                is_instance = other.suffix == ".yaml"
-                needed |= (
-                    Example(other.parent.name, other).files()
-                    if is_instance
-                    else {other.name: other.read_bytes()}
-                )
-                text = text.replace(reference, other.name)
+            path = self.path.parent / reference
+            if not path.is_file():
+                continue
+            if path.suffix == ".yaml":  # It may need further files.
+                needed |= Example(path.parent.name, path).files()
+            else:
+                needed[path.name] = path.read_bytes()
+            text = text.replace(reference, path.name)
         return {self.path.name: text.encode(), **needed}
+
+
+def _top_level_field(text: str, key: str) -> str:
+    """Return a field of a YAML text, or an empty text; parsing only it keeps a listing fast."""
+    import yaml
+
+    # The field is the line with its key, and the indented lines that follow.
+    lines = re.search(rf"^{key}:.*\n(?: +.*\n)*", text, re.MULTILINE)
+    return "" if lines is None else str(yaml.safe_load(lines.group())[key])
+
+
+def _header_comment(text: str) -> str:
+    """Return the comment at the top of a YAML text as one line."""
+    header = _HEADER.match(text)
+    return " ".join(header.group().replace("#", " ").split()) if header else ""
 
 
 def groups() -> list[str]:
@@ -97,6 +114,8 @@ def examples(group: str) -> list[Example]:
     folder = f"instances/{group}" if group in (STUDIES, FABRICS) else get(group).instances
     pattern = "*.ibnetdiscover" if group == FABRICS else "*.yaml"
     paths = [] if folder is None else sorted((_ROOT / folder).glob(pattern))
+
+    # The leading examples come first, and are not repeated.
     first = [path for stem in LEADING.get(group, ()) for path in paths if path.stem == stem]
     return [Example(group, path) for path in dict.fromkeys(first + paths)]
 
@@ -115,11 +134,13 @@ def example(name: str) -> Example:
     The path of the file in a checkout, `instances/GROUP/NAME.yaml`, is accepted too.
     """
     name = name.removeprefix("instances/").removesuffix(".yaml")
-    group = name.partition("/")[0]
-    known = {each.name: each for each in (*leading(group), *examples(group))}
+    group, _, stem = name.partition("/")
+    known = {shipped.name: shipped for shipped in (*leading(group), *examples(group))}
     if name in known:
         return known[name]
-    near = nearest(name.partition("/")[2], [each.path.stem for each in known.values()])
-    hint = "" if near is None else f"Did you mean `{group}/{near}`? "
-    fix = f"{hint}`planner examples {group}` lists the names."
+
+    fix = f"`planner examples {group}` lists the names."
+    similar = nearest(stem, [shipped.path.stem for shipped in known.values()])
+    if similar is not None:
+        fix = f"Did you mean `{group}/{similar}`? {fix}"
     raise refuse("example-unknown", f"there is no example `{name}`", fix)

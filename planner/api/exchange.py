@@ -1,4 +1,9 @@
-"""`import_`, `convert`, `export` and `applicable_exports`: files of other tools."""
+"""`import_`, `convert`, `export` and `applicable_exports`: files of other tools.
+
+The readers and writers are in `planner.formats`. This module resolves the user's arguments, and
+makes sure that no output overwrites an input. A file of ours may keep its long arrays in an `.npz`
+of the same stem beside it, which is protected in the same way.
+"""
 
 import functools
 import logging
@@ -58,7 +63,7 @@ def import_(
     """
     from planner.formats import import_file
 
-    if source is None:
+    if source is None:  # The only argument is the file.
         return import_file(_recognised(format), format, options)
     return import_file(str(format), source, options)
 
@@ -77,8 +82,9 @@ def convert(
     """
     from planner.formats.yaml_writer import arrays_file, write_instance
 
-    if target is None:
+    if target is None:  # The two arguments are the source and the target.
         return convert(_recognised(format), format, target=source, options=options)
+
     path = Path(target)
     for written in (path, arrays_file(path)):
         keep_inputs(written, [Path(source)])
@@ -128,24 +134,30 @@ def export(
     if path is None:
         write = functools.partial(export, result, format, data_dir=data_dir, options=options)
         return exported_data(get_format(format), write)
+
     if not isinstance(result, Result) and _is_instance(result, format):
         return _export_instance(result, format, Path(path), options)
     if isinstance(result, Instance | InstanceRecord | Mapping):
         message = f"the format `{format}` needs a result, not an instance"
         raise refuse("file-format-export", message, "Solve the instance first.", "format")
-    found = result_of(result)
+
+    loaded = result_of(result)
     if not isinstance(result, Result):
+        # The result is a file. Neither it nor the data files of its instance may be overwritten.
         folder = Path(result).parent if data_dir is None else Path(data_dir)
-        sidecars = [folder / name for name in found.instance._input_files]
+        data_files = [folder / name for name in loaded.instance._input_files]
         with_npz = ".json" in get_format(format).suffixes
-        keep_inputs(Path(path), [Path(result), *sidecars], with_npz=with_npz)
-    instance = reload_instance(found, data_dir)
-    found._instance = found._instance or instance
-    if "warnings" not in found.model_fields_set:
-        # The version that solved it showed none, and the plan is about to be carried out.
-        for warning in warnings_of(found):
+        keep_inputs(Path(path), [Path(result), *data_files], with_npz=with_npz)
+
+    instance = reload_instance(loaded, data_dir)
+    loaded._instance = loaded._instance or instance
+
+    # A result without this field is from a version that showed no warnings. They are shown now,
+    # because the plan is about to be deployed.
+    if "warnings" not in loaded.model_fields_set:
+        for warning in warnings_of(loaded):
             logging.getLogger(__name__).warning("warning: %s", warning)
-    return export_file(format, found, instance, path, options)
+    return export_file(format, loaded, instance, path, options)
 
 
 def takes_instance(format: str) -> bool:
@@ -159,12 +171,15 @@ def _is_instance(source: InstanceSource, format: str) -> bool:
     """Return whether a source is an instance that the format takes in place of a result."""
     if not takes_instance(format):
         return False
-    return not isinstance(source, str | os.PathLike) or stored_result(Path(source)) is None
+    if isinstance(source, str | os.PathLike):
+        return stored_result(Path(source)) is None
+    return True
 
 
 def _export_instance(
     source: InstanceSource, format: str, path: Path, options: Mapping[str, Any] | None
 ) -> list[Path]:
+    """Write the solver model of an instance, solving it first if the model needs a plan."""
     from planner.api.solve import solve
     from planner.formats import export_file
     from planner.formats.formulations import needs_result
@@ -194,8 +209,8 @@ def applicable_exports(
     """
     from planner.formats.applicable import applicable
 
-    found = result_of(result)
-    return applicable(found, reload_instance(found, data_dir))
+    loaded = result_of(result)
+    return applicable(loaded, reload_instance(loaded, data_dir))
 
 
 def _recognised(source: str | Path) -> str:
@@ -208,20 +223,26 @@ def _recognised(source: str | Path) -> str:
 
 
 def keep_inputs(target: Path, inputs: Iterable[Path], *, with_npz: bool = False) -> None:
-    """Refuse to write onto a file that is read, or onto the `.npz` beside it that it refers to.
+    """Raise `InputError` (`file-is-input`) if writing `target` would overwrite one of the inputs.
 
-    `with_npz` says that long arrays may go to an `.npz` beside the target too. Links are seen
-    through. Raises `InputError` (`file-is-input`).
+    An input includes the `.npz` that it refers to. `with_npz` says that the target may get an
+    `.npz` too. Symbolic and hard links to a file count as that file.
     """
-    targets = [target, target.with_suffix(".npz")] if with_npz and target.name else [target]
-    for each in inputs:
-        for read in (each, each.with_suffix(".npz")) if _has_arrays(each) else (each,):
-            if any(_is_same(written, read) for written in targets):
+    written_files = [target]
+    if with_npz and target.name:  # A path such as `.` has no name to take a suffix.
+        written_files.append(target.with_suffix(".npz"))
+
+    for path in inputs:
+        read_files = [path]
+        if _refers_to_npz(path):
+            read_files.append(path.with_suffix(".npz"))
+        for read in read_files:
+            if any(_is_same_file(written, read) for written in written_files):
                 message = f"`{target}` would replace `{read}`, which is read"
                 raise refuse("file-is-input", message, "Choose another name.", path=str(target))
 
 
-def _has_arrays(path: Path) -> bool:
+def _refers_to_npz(path: Path) -> bool:
     """Return whether a file refers to arrays in the `.npz` beside it."""
     try:
         if not path.with_suffix(".npz").is_file():
@@ -229,10 +250,12 @@ def _has_arrays(path: Path) -> bool:
         text = path.read_bytes()
     except (OSError, ValueError):
         return False
+
+    # An instance names the file, whereas a result has references with the key `npz`.
     return path.with_suffix(".npz").name.encode() in text or b'"npz":' in text
 
 
-def _is_same(one: Path, other: Path) -> bool:
+def _is_same_file(one: Path, other: Path) -> bool:
     try:
         return one.is_file() and one.samefile(other)
     except OSError:

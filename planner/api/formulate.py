@@ -1,12 +1,21 @@
-"""`formulate`: the solver model of an instance, to add constraints or to use another solver."""
+"""`formulate`: the solver model of an instance, to add constraints or to use another solver.
+
+Each model has a *builder*, which declares how it uses an existing plan, the *base* plan:
+
+- `needs_plan`: the model copies some decisions from the plan, such as the parallelism degrees, and
+  optimises only the rest. Unless the user gives a plan, the instance is solved first.
+- `takes_plan == "start"`: the plan is a warm start.
+- `takes_plan == "mode"`: the plan only selects the kind of model.
+"""
 
 import inspect
 import logging
+from collections.abc import Mapping
 from dataclasses import fields
 from typing import Any
 
 from planner.api.evaluate import GIVEN
-from planner.api.formulation import Formulation, Origin, answer_of, solve_by_auto
+from planner.api.formulation import Formulation, Origin, solve_built, solve_by_auto
 from planner.api.solve import solve
 from planner.api.sources import InstanceSource, PlanSource, instance_of, prepared_with_plan
 from planner.formats.formulations import builder_of
@@ -16,6 +25,7 @@ from planner.models.base.instance import Instance
 from planner.results.judge import Circumstances, judge
 from planner.solvers.contract import Answer, Run
 from planner.solvers.engines.snapshots import snapshot
+from planner.solvers.formulation import Builder
 from planner.solvers.shadow_prices import rows_of
 
 log = logging.getLogger(__name__)
@@ -62,51 +72,72 @@ def formulate(
         If the problem has no model for this instance, or the model would be too large.
 
     """
-    loaded, outer = instance_of(instance, overrides), None
+    loaded = instance_of(instance, overrides)
+    base = None
     if around is not None:
         loaded, plan = prepared_with_plan(around, loaded)
-        outer = judge(loaded, Answer(plan=plan), Circumstances(method=GIVEN, may_break_limits=True))
+        base = judge(loaded, Answer(plan=plan), Circumstances(method=GIVEN, may_break_limits=True))
+
     builder = builder_of(loaded, kind)
-    parameters = inspect.signature(builder.build).parameters.values()
-    known = [each.name for each in parameters if each.kind is each.KEYWORD_ONLY]
-    for name in options:
-        if name not in known:
-            fix = f"Its options: {', '.join(f'`{each}`' for each in known) or 'none'}."
-            raise refuse("option-unknown", f"this formulation has no option `{name}`", fix, name)
-    plans: list[Any] = []
+    _check_options(builder, options)
+
+    plan_arguments = []
     if builder.needs_plan(loaded):
-        outer = outer or solve(loaded)
-        if outer.plan is None:
+        base = base or solve(loaded)
+        if base.plan is None:
             raise CapabilityError(
                 f"the formulation of `{loaded.problem}` is built around a plan, and none was "
                 "found; `planner explain` says why"
             )
-        loaded, *plans = prepared_with_plan(outer, loaded)
-    elif outer is not None and builder.takes_plan is None:
+        loaded, base_plan = prepared_with_plan(base, loaded)
+        plan_arguments.append(base_plan)
+    elif base is not None and builder.takes_plan is None:
         raise CapabilityError("this formulation takes nothing from a plan; omit `around`")
+
+    # Added constraints may require candidates that our own search prunes, such as detours.
     loaded = builder.unpruned(loaded._prepared())
-    built = builder.build(loaded, *plans, **options)
+    built = builder.build(loaded, *plan_arguments, **options)
+
     if builder.takes_plan == "mode":
-        for warning in built.warnings(None) if kind is None and outer is None else ():
-            log.warning("%s", warning.message)
-        outer = None  # Its plan may be of another mode than `kind`.
-    origin = Origin(loaded, builder, outer, snapshot(built.library, built.model), rows_of(built))
-    return Formulation(**{x.name: getattr(built, x.name) for x in fields(built)}, _origin=origin)
+        if kind is None and base is None:
+            # The user has not chosen the kind of model, so they are told which plans it omits.
+            for warning in built.warnings(None):
+                log.warning("%s", warning.message)
+        base = None  # Its plan may be of another kind than the model, and so is no warm start.
+
+    origin = Origin(loaded, builder, base, snapshot(built.library, built.model), rows_of(built))
+    attributes = {field.name: getattr(built, field.name) for field in fields(built)}
+    return Formulation(**attributes, _origin=origin)
+
+
+def _check_options(builder: Builder, options: Mapping[str, Any]) -> None:
+    """Refuse options that are not keyword-only parameters of the builder's function."""
+    parameters = inspect.signature(builder.build).parameters.values()
+    known = [parameter.name for parameter in parameters if parameter.kind is parameter.KEYWORD_ONLY]
+    for name in options:
+        if name not in known:
+            fix = f"Its options: {', '.join(f'`{option}`' for option in known) or 'none'}."
+            raise refuse("option-unknown", f"this formulation has no option `{name}`", fix, name)
 
 
 def solve_formulation(instance: Instance, run: Run) -> Answer:
     """Run the method `formulation`: build the model of `formulate`, and solve it."""
-    builder, outer = builder_of(instance, run.options.get("kind")), None
+    builder = builder_of(instance, run.options.get("kind"))
     run.report("build")
+
+    base = None
     needs_plan = builder.needs_plan(instance)
     if needs_plan or builder.takes_plan == "start":
-        outer = solve_by_auto(instance, run, is_within=True)
-        if outer.value is not None:
-            note = f"The solver found no plan, so this is that of `{outer.method}`."
-            known = Answer(plan=outer.plan, objective=outer.value, notes=(note,))
-            run.report("build", answer=known)
+        base = solve_by_auto(instance, run, is_in_worker=True)
+        if base.value is not None:
+            # A reported plan becomes the answer if the run is stopped before the solver has one.
+            note = f"The solver found no plan, so this is that of `{base.method}`."
+            fallback = Answer(plan=base.plan, objective=base.value, notes=(note,))
+            run.report("build", answer=fallback)
         elif needs_plan:
-            note = f"The model is built around a plan, and `{outer.method}` found none; use `auto`."
-            return Answer(stopped_by=outer.stopped_by, notes=(note,))
-    plans = [outer.plan] if outer and needs_plan else []
-    return answer_of(builder.build(instance, *plans), Origin(instance, builder, outer), run)
+            note = f"The model is built around a plan, and `{base.method}` found none; use `auto`."
+            return Answer(stopped_by=base.stopped_by, notes=(note,))
+
+    plan_arguments = [base.plan] if base and needs_plan else []
+    built = builder.build(instance, *plan_arguments)
+    return solve_built(built, Origin(instance, builder, base), run)

@@ -1,4 +1,9 @@
-"""The report of a result: headline, plan, proof, plots, and how to reproduce it."""
+"""The HTML report of a result: headline, plan, proof, plots, and how to reproduce it.
+
+`page` draws the *leading* sections, which answer the question, before most of the plots, and the
+further sections after them. A training plan has its own summary, that of `planner train`, which
+takes the place of the general answer.
+"""
 
 import json
 import shlex
@@ -21,50 +26,59 @@ from planner.results.proof import proof_rows
 from planner.results.result import Result
 
 PLAN_ROWS = 500
-LIMITS = ("method", "time_limit", "gap", "workers")
-"""What `planner solve` has a flag for; all else in the provenance is an option of the method."""
+"""The largest number of rows of a plan that a report lists."""
+SOLVE_FLAGS = ("method", "time_limit", "gap", "workers")
+"""The recorded options that have their own flag in `planner solve`; others need `--option`."""
 
 
 def result_report(result: Result) -> Report:
-    """Return the report of a result; raises `InputError` where side-cars are missing."""
+    """Return the report of a result; raises `InputError` if its data files are missing."""
     answer = answer_of(result)
-    summary = _training_outline(result)
-    reasons = _reasons(result, answer, is_folded=bool(summary))
+    training = _training_outline(result)
+    reasons = _reasons(result, answer, is_folded=training is not None)
 
-    leading = [] if summary else _answer_sections(answer)
-    sections = []
-    if summary or answer.comparison.rows:
-        sections.append(reasons)
-    else:  # Without a feasible plan, the reasons are the answer.
-        leading.insert(0, reasons)
+    leading: list[Section]
+    if training is not None:
+        leading = []
+        further = [reasons, _plan(result, "Stages")]
+    else:
+        leading = _answer_sections(answer)
+        further = []
+        if answer.comparison.rows:
+            further.append(reasons)
+        else:  # There is no feasible plan to compare, so the reasons are the answer.
+            leading.insert(0, reasons)
 
-    if summary or (answer.plan.rows and not answer.plan.head):
-        sections.append(_plan(result, "Stages" if summary else "Whole plan"))
+        # A plan without column headings is only a summary.
+        if answer.plan.rows and not answer.plan.head:
+            further.append(_plan(result, "Whole plan"))
+
     written = unabridged(result.instance.written, result.instance.data)
-    sections += [
+    further += [
         _baselines(result),
         Section("All metrics", rows=metric_rows(result, every=True), is_folded=True),
         Section("Instance", listing=instance_text(written), is_folded=True),
         Section(
             "Provenance",
             rows=list(_provenance(result)),
-            listing=_commands(result),
-            is_folded=bool(summary),
+            listing=_reproduction_commands(result),
+            is_folded=training is not None,
         ),
     ]
 
+    summary = training or answer
     return page(
         title=result.instance.name,
-        kind="Training plan" if summary else get(result.problem).title,
-        headline=(summary or answer).headline,
+        kind="Training plan" if training else get(result.problem).title,
+        headline=summary.headline,
         description=result.instance.data.get("description"),
         leading=[*leading, _export(result)],
         comparison=answer.comparison,
-        warnings=(summary or answer).warnings,
-        outline=summary,
+        warnings=summary.warnings,
+        outline=training,
         draw=lambda: pictures_of(result),
-        opening=1,
-        sections=sections,
+        opening=1,  # One plot comes before the leading sections.
+        sections=further,
     )
 
 
@@ -74,17 +88,23 @@ def _reasons(result: Result, answer: Answer, *, is_folded: bool) -> Section:
     if answer.faster:
         rows.append(("data parallelism", f"{answer.faster.label}: `{answer.faster.usage}`"))
     for reason in explain(result).reasons:
-        if reason.constraint.startswith("metrics."):
+        if reason.constraint.startswith("metrics."):  # It names no field of the user's instance.
             rows.append((reason.where, reason.message))
         else:
             rows.append((f"`{reason.constraint}` {reason.where}", reason.message))
     rows += [(f"It fits {fix.label}", fix.usage) for fix in answer.fixes]
 
-    title = "Bottlenecks" if result.has_plan else "Why there is no plan"
-    return Section("Violations" if result.violations else title, rows=rows, is_folded=is_folded)
+    if result.violations:
+        title = "Violations"
+    elif result.has_plan:
+        title = "Bottlenecks"
+    else:
+        title = "Why there is no plan"
+    return Section(title, rows=rows, is_folded=is_folded)
 
 
 def _training_outline(result: Result) -> Outline | None:
+    """Return the summary that `planner train` would show, if the result has one."""
     if result.problem != "heterogeneous_training":
         return None
     from planner.api.training.stored import summary_of
@@ -95,11 +115,12 @@ def _training_outline(result: Result) -> Outline | None:
 
 
 def _answer_sections(answer: Answer) -> list[Section]:
+    """Return the plan, as a table or as a summary, then the question and the proof."""
     if answer.plan.head:
         plan = [answer.plan, Section("", rows=answer.metrics)]
     else:
         plan = [Section("Plan", rows=[*answer.plan.rows, *answer.metrics])]
-    proof, _ = answer.proof  # The method stands under "Provenance".
+    proof, _method = answer.proof  # The method is shown under "Provenance".
     return [*plan, Section("Question", rows=answer.question), Section("Proof", rows=[proof])]
 
 
@@ -107,59 +128,79 @@ def _export(result: Result) -> Section:
     """Return the commands that export the plan; an unsaved result is named as `solve` would."""
     stem = Path(result.instance.source or result.instance.name).stem
     file = Path(result._file_name or f"{stem}.result.json")
-    *commands, _ = next_commands(main_export(result), file)
+    *commands, _report_command = next_commands(main_export(result), file)
     return Section("Export", listing="\n".join(commands))
 
 
 def _baselines(result: Result) -> Section:
     rows = []
-    for method, each in result.baselines.items():
-        name = each.objective.name
-        value = shown.predicted(each.objective, result.problem, each.metrics)
-        if draws := each.metrics.get(f"{name}_draws"):
+    for method, baseline in result.baselines.items():
+        value = shown.predicted(baseline.objective, result.problem, baseline.metrics)
+        draws = baseline.metrics.get(f"{baseline.objective.name}_draws")
+        if draws:
             value += f", mean of {draws} samples"
-        rows.append((method, value, shown.metric(each.keeps_limits)))
+        rows.append((method, value, shown.metric(baseline.keeps_limits)))
     return Section("Baselines", ("method", "objective", "feasible"), rows)
 
 
 def _plan(result: Result, title: str) -> Section:
-    if result.plan is None or not len(whole := plan_table(result)):
+    """Return the first rows of the plan's table, as a folded section."""
+    if result.plan is None:
         return Section(title)
-    head, rows, _ = cells(whole.head(PLAN_ROWS))
-    note = f"{whole.unlisted}. " if whole.unlisted else ""
-    if len(whole) > PLAN_ROWS:
-        note += f"The first of {len(whole):,} {whole.entity}; `planner export table` writes more."
-    return Section(title, head, rows, note, is_folded=True)
+    table = plan_table(result)
+    if not len(table):
+        return Section(title)
+
+    headings, rows, _ = cells(table.head(PLAN_ROWS))
+    note = ""
+    if table.unlisted:
+        note += f"{table.unlisted}. "
+    if len(table) > PLAN_ROWS:
+        note += f"The first of {len(table):,} {table.entity}; `planner export table` writes more."
+    return Section(title, headings, rows, note, is_folded=True)
 
 
 def _provenance(result: Result) -> Iterator[tuple[str, str]]:
-    made = result.provenance
-    yield proof_rows(result)[-1]
-    yield from (("note", note) for note in made.notes)
-    asked = {"seed": made.seed, **made.options}
-    yield "options", ", ".join(f"{a} {b}" for a, b in asked.items() if b is not None)
+    """Yield a label and a text for each fact on how the result was made."""
+    provenance = result.provenance
+    _, method_row = proof_rows(result)
+    yield method_row
+    for note in provenance.notes:
+        yield "note", note
+
+    options = {"seed": provenance.seed, **provenance.options}
+    settings = [f"{name} {value}" for name, value in options.items() if value is not None]
+    yield "options", ", ".join(settings)
     if not result.deterministic:
         yield "repeatable", "another run may find another plan"
-    versions = {"planner": made.build or made.planner, **made.backends}
+
+    versions = {"planner": provenance.build or provenance.planner, **provenance.backends}
     yield "versions", ", ".join(f"{name} {version}" for name, version in versions.items())
     yield "instance", f"`sha256 {result.instance.sha256}`"
     yield "result", f"`sha256 {result.sha256}`"
 
 
-def _commands(result: Result) -> str:
-    """Return the commands that solve it again and verify it; none if Python made the plan."""
-    made, instance = result.provenance, result.instance
-    if "method" not in made.options or result.is_extended:
+def _reproduction_commands(result: Result) -> str:
+    """Return the commands that solve the instance again and verify the result."""
+    provenance = result.provenance
+    instance = result.instance
+
+    # No command reproduces a plan that was only evaluated, or a model that was changed in Python.
+    if "method" not in provenance.options or result.is_extended:
         return ""
+
+    # Without a source file, the user saves the report's listing, which includes the overrides.
     words = ["planner", "solve", instance.source or "instance.yaml"]
-    for path, value in instance.overrides.items() if instance.source else ():
-        words += ["--set", _assignment(path, value)]
-    for name, value in made.options.items():
-        if name not in LIMITS:
+    if instance.source:
+        for path, value in instance.overrides.items():
+            words += ["--set", _assignment(path, value)]
+
+    for name, value in provenance.options.items():
+        if name not in SOLVE_FLAGS:
             words += ["--option", _assignment(name, value)]
         elif value is not None:
             words += [f"--{name.replace('_', '-')}", str(value)]
-    return f"{shlex.join(words)} --seed {made.seed} -o again.json\nplanner verify again.json"
+    return f"{shlex.join(words)} --seed {provenance.seed} -o again.json\nplanner verify again.json"
 
 
 def _assignment(name: str, value: Any) -> str:
