@@ -306,6 +306,7 @@ class Stages:
         trace = self._overall.trace
         known = trace[-1] if trace else TracePoint(elapsed=0.0)
 
+        # After multiplication by the sign, a larger objective and a smaller bound are worse.
         objective = progress.objective
         if known.objective is not None:
             if objective is None or self._sign * (objective - known.objective) > 0:
@@ -361,10 +362,8 @@ class Stages:
         best = best_of(stages, self._sign, tolerance)
 
         stopped_by = stopped_by or stages[-1].stopped_by
-        if stopped_by is None and best.assessment(tolerance).status not in (
-            "optimal",
-            "infeasible",
-        ):
+        is_settled = best.assessment(tolerance).status in ("optimal", "infeasible")
+        if stopped_by is None and not is_settled:
             # A longer limit might have let an earlier method find more.
             stopped_by = next((stage.stopped_by for stage in stages if stage.stopped_by), None)
 

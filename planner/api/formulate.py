@@ -100,7 +100,7 @@ def formulate(
 
     if builder.takes_plan == "mode":
         if kind is None and base is None:
-            # The user has not chosen the kind of model, so they are told which plans it omits.
+            # The user has not chosen the kind of model, so a warning says which plans it omits.
             for warning in built.warnings(None):
                 log.warning("%s", warning.message)
         base = None  # Its plan may be of another kind than the model, and so is no warm start.

@@ -162,7 +162,8 @@ def _faster_training(
 
     # `solve` tries several sets of default settings in turn; this is its first.
     training = training._attempts()[0]
-    search = quick_search(training, run, LAYOUT_STEPS, cutoff=step_time / LEAST_SPEEDUP)
+    cutoff = step_time / LEAST_SPEEDUP
+    search = quick_search(training, run, LAYOUT_STEPS, cutoff)
     if search.solution is None:
         return None
 
@@ -215,9 +216,9 @@ def _candidate_settings(instance: "HierarchicalSharding") -> list[Fix]:
     widths_prefix = "job." if "job" in written else "model."
     for change in precision_changes(view):
         sets_widths = all(path.startswith("model.") for path in change)
-        label = (
-            "with the 16-bit values that ZeRO++ needs" if sets_widths else "without quantisation"
-        )
+        label = "without quantisation"
+        if sets_widths:
+            label = "with the 16-bit values that ZeRO++ needs"
         overrides = {path.replace("model.", widths_prefix): value for path, value in change.items()}
         candidates.append(Fix(label=label, overrides=overrides))
 
@@ -245,6 +246,7 @@ def _resized(instance: "HierarchicalSharding", nodes: int) -> dict[str, Any]:
         _, overrides = next(node_counts(instance, counts=(nodes,)))
         return overrides
 
+    # A cluster that lists its pools has a size for each pool, unless it also selects `nodes`.
     lists_pools = inside(cluster, "pools") and "nodes" not in cluster
     return {"cluster.pools[*].nodes" if lists_pools else "cluster.nodes": nodes}
 
@@ -308,8 +310,8 @@ def _model_parallelism(
     from planner.solvers.heterogeneous_training.search.layouts.method import quick_search
 
     for fix, training in _training_questions(instance, run, resized, where):
-        # With no steps for improvement, the search ends at its first feasible plan.
-        if quick_search(training, run, steps=0).solution:
+        # With 0 steps for improvement, the search ends at its first feasible plan.
+        if quick_search(training, run, 0).solution:
             yield fix
             return
 
