@@ -1,13 +1,16 @@
-"""What a document may hold at most, so that a hostile file cannot fill the memory."""
+"""Size limits on input, so that a hostile file cannot fill the memory.
+
+A *document* is a YAML, JSON or TOML file. A *side-car* is a data file that a document refers to.
+"""
 
 MEBIBYTE = 2**20
 
 DOCUMENT_BYTES = 64 * MEBIBYTE
-"""Size of an instance file; larger tables belong into side-cars."""
+"""Size of an instance file; larger tables belong in side-cars."""
 TOML_BYTES = 16 * MEBIBYTE
 """Size of a TOML file; its reader is the slowest."""
 VALUES = 2_000_000
-"""Values in a document, aliases written out."""
+"""Values in a document, after expanding YAML aliases."""
 DEPTH = 100
 """Levels of lists and mappings."""
 DIGITS = 400

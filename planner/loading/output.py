@@ -1,4 +1,9 @@
-"""The one writer of output files: a failed write leaves the previous files as they were."""
+"""Atomic writing of output files: a failed write leaves the previous files as they were.
+
+Each file is written as a *draft*, a temporary file in the same folder, and then renamed to its
+*target*, the requested path with symbolic links resolved. A *stream*, such as a pipe or
+`/dev/stdout`, cannot be replaced by a rename and is written directly.
+"""
 
 import errno
 import os
@@ -43,19 +48,22 @@ def write_files(files: Mapping[Path, Content]) -> list[Path]:
     """
     if _SKIPS_GENERATED.get() and any(map(callable, files.values())):
         return list(files)
+
     streams = [path for path in files if is_stream(path)]
     targets = {path: Path(os.path.realpath(path)) for path in files if path not in streams}
     # The target's name is not part of the draft's: it may already have the maximum length.
     drafts = {
         path: target.parent / f".planner-{secrets.token_hex(8)}" for path, target in targets.items()
     }
+
     try:
         for path, draft in drafts.items():
             with _reported_as(path):
-                _stage(draft, targets[path], files[path])
+                _write_draft(draft, targets[path], files[path])
         for path in streams:
             with _reported_as(path), path.open("wb") as file:
                 _fill(file, files[path])
+
         # The main file appears last, so that its readers find the files that it refers to.
         for path in reversed(drafts):
             with _reported_as(path):
@@ -89,9 +97,9 @@ def unwritable(path: Path, error: OSError, code: str = "file-unwritable") -> Inp
     return refuse(code, message, "Choose another location.")
 
 
-def _stage(draft: Path, target: Path, content: Content) -> None:
+def _write_draft(draft: Path, target: Path, content: Content) -> None:
     """Write `draft` to disk, with the owner and permissions of `target` if that exists."""
-    old = _replaceable(target)
+    old = _status_if_replaceable(target)
     with draft.open("xb") as file:
         if old is not None and os.name == "posix":
             # Separately: anyone may choose among their groups, but only root may set the owner.
@@ -101,17 +109,19 @@ def _stage(draft: Path, target: Path, content: Content) -> None:
                 os.fchown(file.fileno(), old.st_uid, -1)
             with suppress(OSError):  # Some file systems have no permissions.
                 os.fchmod(file.fileno(), stat.S_IMODE(old.st_mode))
+
         _fill(file, content)
         file.flush()
         os.fsync(file.fileno())
 
 
-def _replaceable(target: Path) -> os.stat_result | None:
+def _status_if_replaceable(target: Path) -> os.stat_result | None:
     """Return the status of the file to replace, if any; raise `OSError` if it has to stay."""
     try:
         status = target.stat()
     except FileNotFoundError:
         return None
+
     if not stat.S_ISREG(status.st_mode):
         number = errno.EISDIR if stat.S_ISDIR(status.st_mode) else errno.EINVAL
         raise OSError(number, "it is not a regular file")

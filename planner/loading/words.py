@@ -1,4 +1,4 @@
-"""Small pieces of messages: how values are shown, and which word was probably meant."""
+"""Helpers for error messages: formatting of values, and fuzzy matching of misspelt names."""
 
 import difflib
 import re
@@ -12,7 +12,9 @@ LINKS = ("links", "edges")
 RATES = ("rate", "bandwidth", "capacity", "link_rate", "trunk")
 """Names for the data rate of a link."""
 
-_SIGNS = re.compile(r"[\W_]+")
+_MAX_WORD_LENGTH = 100
+"""Longer words get no suggestion; the cost of fuzzy matching grows with the length."""
+_NOT_ALPHANUMERIC = re.compile(r"[\W_]+")
 
 
 def printable(text: str) -> str:
@@ -52,18 +54,21 @@ def quote(value: object) -> str:
 
 
 def nearest(word: str, options: Iterable[str], likeness: float = 0.6) -> str | None:
-    """Return the option that `word` was probably meant to be; `likeness` 1 asks for the same."""
-    if len(word) > 100:
+    """Return the option most similar to `word`, if its similarity (0 to 1) reaches `likeness`."""
+    if len(word) > _MAX_WORD_LENGTH:
         return None
-    known = {fold(option): option for option in options}
-    found = difflib.get_close_matches(fold(word), list(known), n=1, cutoff=likeness)
-    return known[found[0]] if found else None
+    by_folded = {fold(option): option for option in options}
+    matches = difflib.get_close_matches(fold(word), list(by_folded), n=1, cutoff=likeness)
+    return by_folded[matches[0]] if matches else None
 
 
 def choices(options: Iterable[str], most: int = 20) -> str:
-    """Return the options as a list in prose, cut after `most`."""
+    """Return the first `most` options in backticks, and the number of the others."""
     names = [f"`{option}`" for option in options]
-    return ", ".join(names[:most]) + (f" and {len(names) - most} more" if names[most:] else "")
+    text = ", ".join(names[:most])
+    if names[most:]:
+        text += f" and {len(names) - most} more"
+    return text
 
 
 def with_values(name: str, values: Iterable[object]) -> str:
@@ -73,13 +78,16 @@ def with_values(name: str, values: Iterable[object]) -> str:
 
 
 def in_lines(lines: Sequence[int], most: int = 8) -> str:
-    """Return line numbers in prose, cut after `most`."""
-    more = f" and {len(lines) - most} more" if lines[most:] else ""
-    return f"line{'s' * (len(lines) > 1)} {', '.join(map(str, lines[:most]))}{more}"
+    """Return the first `most` line numbers in prose, such as "lines 2, 5 and 3 more"."""
+    noun = "lines" if len(lines) > 1 else "line"
+    text = f"{noun} {', '.join(map(str, lines[:most]))}"
+    if lines[most:]:
+        text += f" and {len(lines) - most} more"
+    return text
 
 
 def suggest(word: str, options: Iterable[str], what: str) -> str:
-    """Return a fix: the nearest option, or what the options are."""
+    """Return a fix: the nearest option, or else all options, which the plural `what` names."""
     names = list(options)
     meant = nearest(word, names)
     if meant is not None:
@@ -88,20 +96,20 @@ def suggest(word: str, options: Iterable[str], what: str) -> str:
 
 
 def fold(word: str) -> str:
-    """Return a word without case, blanks and signs: `Link Rate`, `link-rate`, `linkRate` alike."""
-    return _SIGNS.sub("", unicodedata.normalize("NFKC", word).casefold()) or word
+    """Return a word without case, spaces and punctuation: `Link Rate` gives `linkrate`."""
+    return _NOT_ALPHANUMERIC.sub("", unicodedata.normalize("NFKC", word).casefold()) or word
 
 
 def same_word(word: str, options: Iterable[str]) -> str | None:
-    """Return the only option that is `word` but for its spelling, or `None`."""
-    found = [option for option in options if fold(option) == fold(word)]
-    return found[0] if len(found) == 1 else None
+    """Return the only option that equals `word` after `fold`, or `None`."""
+    matches = [option for option in options if fold(option) == fold(word)]
+    return matches[0] if len(matches) == 1 else None
 
 
 def synonym(word: str, options: Iterable[str]) -> str | None:
-    """Return the only option that is another name for the same part of a graph, or `None`."""
+    """Return the only option that shares `LINKS` or `RATES` with `word`, or `None`."""
     for names in (LINKS, RATES):
         if same_word(word, names):
-            found = [option for option in options if same_word(option, names)]
-            return found[0] if len(found) == 1 else None
+            matches = [option for option in options if same_word(option, names)]
+            return matches[0] if len(matches) == 1 else None
     return None

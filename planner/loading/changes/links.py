@@ -15,38 +15,61 @@ _NODES = ("topology", "nodes")
 
 
 def with_nodes_of_links(before: Document, after: Document, model: type[BaseModel]) -> Document:
-    """Derive the nodes again, if they were the ends of the links and new links name others.
+    """Remove `topology.nodes` if overrides link new nodes, so that validation derives it again.
 
-    An override that only removes links keeps all nodes, so that a node that it cuts off is noticed.
+    `before` and `after` are the document without and with the overrides. An override that only
+    removes links keeps all nodes, so that a node that it cuts off is noticed.
     """
-    fields = {path[1] for path in after.touched if path[0] == "topology" and len(path) in (2, 3)}
+    # These are the overridden paths `topology.FIELD` and `topology.FIELD[i]`.
+    overridden_fields = {
+        path[1] for path in after.touched if path[0] == "topology" and len(path) in (2, 3)
+    }
+    overrides_links = not overridden_fields.isdisjoint((*LINKS, "arcs"))
     nodes = at(after.data, _NODES)
-    if fields.isdisjoint((*LINKS, "arcs")) or "nodes" in fields or not isinstance(nodes, list):
+    if not overrides_links or "nodes" in overridden_fields or not isinstance(nodes, list):
         return after
+
     from planner.loading.validation.graphs import implied_nodes
 
-    old, new = (
-        set(implied_nodes(inside(each.data, "topology") or {}))
-        for each in (before, respelled(after, model))
-    )
-    names = {str(x["name"] if isinstance(x, dict) and x.keys() == {"name"} else x) for x in nodes}
-    if names != old or new <= old:
+    new_topology = inside(respelled(after, model).data, "topology") or {}
+    old_topology = inside(before.data, "topology") or {}
+    old_ends = set(implied_nodes(old_topology))
+    new_ends = set(implied_nodes(new_topology))
+
+    # The list can be dropped only if it says no more than the old links did.
+    was_implied = set(map(_bare_name, nodes)) == old_ends
+    if not was_implied or new_ends <= old_ends:
         return after
-    note = f"The nodes are now the {len(new)} ends of the links."
+    note = f"The nodes are now the {len(new_ends)} ends of the links."
     return after.changed(remove(after.data, _NODES), notes=(note,))
 
 
-def into_capabilities(data: Any, paths: list[Path]) -> tuple[Any, list[Path]]:
-    """Redirect paths such as `links[0].rate` into the one capability of each quantum link.
+def _bare_name(node: Any) -> str:
+    """Return the name of a node. One with further fields is shown whole, so it matches no name."""
+    if isinstance(node, dict) and node.keys() == {"name"}:
+        return str(node["name"])
+    return str(node)
 
-    A link without any gets a copy of the hardware's. Raises `NoEntryError` if there are several.
+
+def into_capabilities(data: Any, paths: list[Path]) -> tuple[Any, list[Path]]:
+    """Redirect paths such as `links[0].rate` to `links[0].capabilities[0].rate`.
+
+    A *capability* is an operating point of a quantum link, such as a fidelity with its rate. A link
+    without any gets a copy of the hardware's. Returns the data with these copies, and the new
+    paths. Raises `NoEntryError` if a link has several capabilities.
     """
-    shared = at(data, ("hardware", "capabilities")) or []
-    lists = [(*path[:-1], "capabilities") for path in paths]
-    bare = [x for x in lists if isinstance(at(data, x[:-1]), dict) and not at(data, x)]
-    data = put_all(data, bare, shared)
-    for each in lists:
-        if isinstance(own := at(data, each), list) and len(own) > 1:
-            fix = f"Set them all, as in `{format_path(each)}=[{{fidelity: 0.9, rate: 50 Hz}}]`."
-            raise NoEntryError(f"the link has {len(own)} capabilities, not one", fix)
-    return data, [(*each, 0, paths[0][-1]) for each in lists]
+    hardware_capabilities = at(data, ("hardware", "capabilities")) or []
+    list_paths = [(*path[:-1], "capabilities") for path in paths]
+    empty_lists = [
+        path for path in list_paths if isinstance(at(data, path[:-1]), dict) and not at(data, path)
+    ]
+    data = put_all(data, empty_lists, hardware_capabilities)
+
+    for path in list_paths:
+        capabilities = at(data, path)
+        if isinstance(capabilities, list) and len(capabilities) > 1:
+            fix = f"Set them all, as in `{format_path(path)}=[{{fidelity: 0.9, rate: 50 Hz}}]`."
+            raise NoEntryError(f"the link has {len(capabilities)} capabilities, not one", fix)
+
+    field = paths[0][-1]  # All paths come from one override, so they end in the same field.
+    return data, [(*path, 0, field) for path in list_paths]

@@ -1,8 +1,14 @@
-"""Changes single values of a document: `--set workload.splitting=free`, `replace`."""
+"""Parses overrides such as `--set workload.splitting=free`, and applies them to a document.
+
+A path is a tuple of *steps*, which are keys and list positions. Before a value is set, its path is
+checked against the data and against the schema, the pydantic `model` of the instance. A `Kind` is
+one type that the schema allows at some path; a union has several. A wrong path becomes a `Finding`
+(an error with a suggested fix), in which a `label` such as `--set` stands for the file name.
+"""
 
 import functools
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Any
+from typing import Any, NamedTuple
 
 from pydantic import BaseModel
 
@@ -43,17 +49,31 @@ Override = tuple[Path, Any]
 Overrides = Mapping[str, Any] | Sequence[str | tuple[str, Any]]
 """Changes as a user gives them: values by path, `path=value` texts, or pairs."""
 
+_MAX_HINT_DEPTH = 4
+"""Levels below the top in which a field is sought for a hint. A tuning value."""
+
+
+class _PathError(NamedTuple):
+    """Why nothing can be set at a path."""
+
+    message: str
+    fix: str
+
 
 def parse_overrides(overrides: Overrides | None, label: str = "--set") -> list[Override]:
     """Return overrides as paths and plain values; texts are `path=value`, the value YAML 1.2.
 
     Raises `InputError` with every error found: `override-syntax`, `override-value`.
     """
+    if overrides is None:
+        return []
+    if isinstance(overrides, str):
+        overrides = [overrides]
+    entries = overrides.items() if hasattr(overrides, "items") else overrides
+
     parsed: list[Override] = []
     findings: list[Finding] = []
-    if isinstance(overrides, str | None):
-        overrides = [overrides] if overrides is not None else []
-    for override in overrides.items() if hasattr(overrides, "items") else overrides:
+    for override in entries:
         try:
             parsed.append(_parse(override))
         except InputError as error:
@@ -64,18 +84,19 @@ def parse_overrides(overrides: Overrides | None, label: str = "--set") -> list[O
 
 
 def _parse(override: str | tuple[str, Any]) -> Override:
+    """Return the path and the value of a text `path=value` or of a pair `(path, value)`."""
     is_pair = isinstance(override, tuple | list) and len(override) == 2
-    if not is_pair:
-        override = str(override)
-    text = override if isinstance(override, str) else str(override[0])
-    path, rest = parse_path(text)
-    is_whole = rest.startswith("=") if isinstance(override, str) else not rest
-    if not path or not is_whole:
+    text = str(override[0]) if is_pair else str(override)
+
+    path, after_path = parse_path(text)
+    is_well_formed = not after_path if is_pair else after_path.startswith("=")
+    if not path or not is_well_formed:
         fix = "Write `path=value`, as in `topology.failed_links[0].leaf=leaf2`."
         message = f"`{shorten(text)}` is not of the form `path=value`"
         raise InputError([Finding(code="override-syntax", message=message, fix=fix)])
+
     try:
-        value = _read(rest[1:]) if isinstance(override, str) else plain(override[1])
+        value = plain(override[1]) if is_pair else _read_value(after_path.removeprefix("="))
         issues = check_values(value)
     except InputError as error:
         raise InputError([_bad_value(path, error.findings[0].message)]) from None
@@ -84,7 +105,7 @@ def _parse(override: str | tuple[str, Any]) -> Override:
     return path, value
 
 
-def _read(text: str) -> Any:
+def _read_value(text: str) -> Any:
     reading = read_yaml(text)
     if reading.findings:
         raise InputError(reading.findings)
@@ -115,29 +136,49 @@ def apply_overrides(
     Entries can be selected by name or with `[*]`; see `entries.selected_paths`.
     """
     for path, value in overrides:
-        if _leads_into_change(document, path):  # That value may be a table or a graph.
+        # An earlier override may have set a table or a graph. `respelled` converts those to the
+        # lists and mappings of the schema, into which this path can then lead.
+        if _leads_into_change(document, path):
             document = respelled(document, model)
+
         try:
-            spelled = respelled_path(path, model, document.data)
-            data, targets = document.data, list(selected_paths(document.data, spelled))
-            parent = functools.reduce(Form.at, targets[0][:-1], form_of(model))
-            if spelled[-1] in parent.capability.fields:
-                data, targets = into_capabilities(data, targets)
-            # Entries of one shape allow the same fields, so one of them is checked for all.
-            samples = {_shape(data, target): target for target in reversed(targets)}
-            obstacles = (_obstacle(data, each, model) for each in samples.values())
-            obstacle = next(filter(None, obstacles), None)
+            data, targets = _resolve_targets(document.data, path, model)
+            path_error = _first_path_error(data, targets, model)
         except NoEntryError as error:
-            obstacle = (error.message, error.fix)
-        if obstacle is not None:
-            message, fix = obstacle
+            path_error = _PathError(error.message, error.fix)
+        if path_error is not None:
+            message, fix = path_error
             found = Finding(code="override-path", message=message, fix=fix, path=format_path(path))
             document = document.changed(document.data, findings=(_labelled(found, label),))
             continue
+
         touched = tuple(_first_change(document.data, target) for target in targets)
         data = put_all(data, targets, value)
         document = document.changed(data, touched=touched, touched_by=label)
     return document
+
+
+def _resolve_targets(data: Any, path: Path, model: type[BaseModel]) -> tuple[Any, list[Path]]:
+    """Return the data to change, and the paths to set, with positions in place of selectors."""
+    schema_path = respelled_path(path, model, data)
+    targets = list(selected_paths(data, schema_path))
+
+    # On a quantum link, `links[0].rate` is short for `links[0].capabilities[0].rate`. That list
+    # may have to be added to the data first.
+    parent_schema = functools.reduce(Form.at, targets[0][:-1], form_of(model))
+    if schema_path[-1] in parent_schema.capability.fields:
+        return into_capabilities(data, targets)
+    return data, targets
+
+
+def _first_path_error(data: Any, targets: list[Path], model: type[BaseModel]) -> _PathError | None:
+    """Return why one of the targets cannot be set, or `None` if all can."""
+    # Targets of one shape allow the same fields, so only the first of each shape is checked.
+    first_by_shape = {_shape(data, target): target for target in reversed(targets)}
+    for target in first_by_shape.values():
+        if path_error := _path_error(data, target, model):
+            return path_error
+    return None
 
 
 def _leads_into_change(document: Document, path: Path) -> bool:
@@ -151,48 +192,54 @@ def _leads_into_change(document: Document, path: Path) -> bool:
 
 
 def _shape(data: Any, path: Path) -> tuple[object, ...]:
-    """Return all that `_obstacle` depends on: the type and `kind` of each value along a path."""
+    """Return all that `_path_error` depends on: the type and `kind` of each value along a path."""
     shape = []
     for step in path:
-        is_present = isinstance(step, int) and has(data, step)
-        shape.append((type(data), str(inside(data, "kind")), None if is_present else step))
+        # All positions that exist in a list are equivalent.
+        is_existing_position = isinstance(step, int) and has(data, step)
+        relevant_step = None if is_existing_position else step
+        shape.append((type(data), str(inside(data, "kind")), relevant_step))
         data = inside(data, step)
     return tuple(shape)
 
 
 def _first_change(data: Any, path: Path) -> Path:
-    """Return the shortest part of `path` that is new in `data`, or else all of it."""
-    parts = (path[:length] for length in range(1, len(path)))
-    return next((part for part in parts if not exists(data, part)), path)
+    """Return the shortest prefix of `path` that does not exist in `data`, or else all of it."""
+    for length in range(1, len(path)):
+        if not exists(data, path[:length]):
+            return path[:length]
+    return path
 
 
-def _obstacle(data: Any, path: Path, model: type[BaseModel]) -> tuple[str, str] | None:
-    """Return why nothing can be set at `path`, and how to fix it; `None` where it can."""
+def _path_error(data: Any, path: Path, model: type[BaseModel]) -> _PathError | None:
+    """Walk down the data and the schema together, and return the error of the first wrong step."""
     kinds: tuple[Kind, ...] = (Kind(model),)
-    here = data
+    value = data  # It becomes `None` where the file leaves a field out, which may still be set.
     for depth, step in enumerate(path):
-        kinds = fitting(kinds, here)
-        known = format_path(path[:depth]) or "the instance"
+        kinds = fitting(kinds, value)  # The members of a union that match the data.
+        where = format_path(path[:depth]) or "the instance"
+        set_whole = f"Set `{where}` as a whole."
+
         if isinstance(step, int):
-            if not (here is None or isinstance(here, list)) or not _may_hold(kinds, step):
-                return f"`{known}` is {show(here)}, not a list", f"Set `{known}` as a whole."
-            if step > len(here or ()):
-                fix = (
-                    f"Use an index from 0 to {len(here or ())}; the last of these appends an entry."
-                )
-                return f"`{known}` has no entry {step}", fix
-        elif not (here is None or isinstance(here, dict)):
-            return f"`{known}` is {show(here)} and has no fields", f"Set `{known}` as a whole."
-        elif not _may_hold(kinds, step):
-            return f"there is no field `{shorten(format_path(path[: depth + 1]), 200)}`", _hint(
-                path, depth, model, data
-            )
+            if not isinstance(value, list | None) or not _schema_allows(kinds, step):
+                return _PathError(f"`{where}` is {show(value)}, not a list", set_whole)
+            length = len(value or ())
+            if step > length:
+                fix = f"Use an index from 0 to {length}; the last of these appends an entry."
+                return _PathError(f"`{where}` has no entry {step}", fix)
+        elif not isinstance(value, dict | None):
+            return _PathError(f"`{where}` is {show(value)} and has no fields", set_whole)
+        elif not _schema_allows(kinds, step):
+            message = f"there is no field `{shorten(format_path(path[: depth + 1]), 200)}`"
+            return _PathError(message, _hint(path, depth, model, data))
+
         kinds = tuple(child for kind in kinds for child in kind.child(step))
-        here = inside(here, step)
+        value = inside(value, step)
     return None
 
 
-def _may_hold(kinds: Sequence[Kind], step: str | int) -> bool:
+def _schema_allows(kinds: Sequence[Kind], step: str | int) -> bool:
+    """Return whether one of the kinds can hold a key or position. An untyped value can hold any."""
     if not kinds or any(kind.is_open for kind in kinds):
         return True
     if isinstance(step, int):
@@ -201,40 +248,52 @@ def _may_hold(kinds: Sequence[Kind], step: str | int) -> bool:
 
 
 def _hint(path: Path, depth: int, model: type[BaseModel], data: Any) -> str:
-    """Name the field nearest to the one that does not exist: beside it, or anywhere."""
-    parent, name = path[:depth], str(path[depth])
-    if written := next(_written_as(name, at(data, parent), parent), None):
-        return f"Did you mean `{format_path(written)}`?"
-    if moved := misplaced_field(model, (*parent, name), data):
-        return f"Did you mean `{moved}`?"
-    beside = offered_names(kinds_at(model, parent, data))
-    meant = meant_field((*parent, name), beside)
-    if meant is not None:
-        return f"Did you mean `{format_path((*parent, meant))}`?"
-    elsewhere = {str(found[-1]): found for found in _all_fields((Kind(model),), data, ())}
-    keys = (str(path[-1]), name)
-    matches = (key if key in elsewhere else meant_field((key,), elsewhere) for key in keys)
-    meant = next(filter(None, matches), None)
-    if meant is not None:
-        return f"Did you mean `{format_path(elsewhere[meant])}`?"
-    return suggest("", beside, "fields")
+    """Return a fix for the unknown field `path[depth]`, from the first guess that succeeds."""
+    parent = path[:depth]
+    name = str(path[depth])
+
+    # The path may have skipped a level of the data.
+    if deeper_path := next(_nested_keys(name, at(data, parent), parent), None):
+        return f"Did you mean `{format_path(deeper_path)}`?"
+
+    # The field may belong to another top-level section.
+    if other_section := misplaced_field(model, (*parent, name), data):
+        return f"Did you mean `{other_section}`?"
+
+    # The name may be a typo or a synonym of a field at this level.
+    siblings = offered_names(kinds_at(model, parent, data))
+    sibling = meant_field((*parent, name), siblings)
+    if sibling is not None:
+        return f"Did you mean `{format_path((*parent, sibling))}`?"
+
+    # Search the whole schema, first for the path's last step and then for the unknown one.
+    path_by_name = {str(field[-1]): field for field in _all_fields((Kind(model),), data, ())}
+    for key in (str(path[-1]), name):
+        match = key if key in path_by_name else meant_field((key,), path_by_name)
+        if match:
+            return f"Did you mean `{format_path(path_by_name[match])}`?"
+
+    # The empty word is close to no field, so this lists them all.
+    return suggest("", siblings, "fields")
 
 
-def _written_as(name: str, data: Any, path: Path) -> Iterator[Path]:
-    """Yield the paths of a key in nested mappings, and in the first entries of lists."""
-    inner = dict(enumerate(data[:1])) if isinstance(data, list) else data
-    for key, value in inner.items() if isinstance(inner, dict) else ():
-        if isinstance(value, dict) and name in value:
-            yield (*path, key, name)
-        yield from _written_as(name, value, (*path, key))
+def _nested_keys(name: str, data: Any, path: Path) -> Iterator[Path]:
+    """Yield the paths of the key `name` in nested mappings, and in the first entries of lists."""
+    children = dict(enumerate(data[:1])) if isinstance(data, list) else data
+    if not isinstance(children, dict):
+        return
+    for step, child in children.items():
+        if isinstance(child, dict) and name in child:
+            yield (*path, step, name)
+        yield from _nested_keys(name, child, (*path, step))
 
 
 def _all_fields(kinds: Sequence[Kind], data: Any, path: Path) -> list[Path]:
-    """List the fields of an instance, those nearest to the root last."""
-    found: list[Path] = []
+    """Return the paths of the schema's fields below `path`, each after the fields inside it."""
+    fields: list[Path] = []
     for kind in fitting(kinds, data):
         for name in offered_names([kind]):
-            if len(path) < 4:
-                found += _all_fields(kind.child(name), inside(data, name), (*path, name))
-            found.append((*path, name))
-    return found
+            if len(path) < _MAX_HINT_DEPTH:
+                fields += _all_fields(kind.child(name), inside(data, name), (*path, name))
+            fields.append((*path, name))
+    return fields

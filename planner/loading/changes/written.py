@@ -1,4 +1,10 @@
-"""What the user wrote, kept beside the validated instance so that changes can start from it."""
+"""Keeps the user's input beside the validated instance, so that changes can start from it.
+
+An instance has two forms. The *written* form, `instance._written`, keeps shorthands such as
+`gpu: H100-80G`. The *canonical* form, `instance.data()`, is the result of validation. To save
+space, the written form has the marker `SAME` in place of a bulky field, whose value is then taken
+from the canonical form.
+"""
 
 from collections.abc import Mapping
 from typing import Any
@@ -22,20 +28,22 @@ def abridged(written: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def unabridged(written: Mapping[str, Any] | None, data: Mapping[str, Any]) -> dict[str, Any]:
-    """Return `written` with its bulky fields taken from `data`; all of `data` without it."""
+    """Return `written` with bulky fields taken from the canonical `data`; `data` if it is None."""
     if written is None:
         return dict(data)
     return {key: data.get(key) if value == SAME else value for key, value in written.items()}
 
 
 def for_result(instance: Instance) -> dict[str, Any]:
-    """Return `instance.written` of a result; `SAME` refers to the expanded data there."""
+    """Return the written form to store in a result."""
     written = abridged(instance.data()) if instance._written is None else dict(instance._written)
-    # Expansion drops the names in these fields, so they are kept whatever their size.
-    named = [key for key in instance._named_figures() if written.get(key) == SAME]
-    if named:
+
+    # A result's data has values in place of catalogue names, such as those of GPUs. So a field
+    # with such names cannot be restored from there, and is kept whatever its size.
+    fields_with_names = [key for key in instance._named_figures() if written.get(key) == SAME]
+    if fields_with_names:
         data = instance.data()
-        written |= {key: data[key] for key in named}
+        written |= {key: data[key] for key in fields_with_names}
     return written
 
 
@@ -47,9 +55,15 @@ def for_change(instance: Instance, *paths: Path) -> dict[str, Any]:
     data = instance.data()
     written = unabridged(instance._written, data)
     problem = get(instance.problem)
-    # The data holds what a description was expanded into, which is not a longer form of it.
-    own = [path for path in paths if not is_shared(str(path[0]), inside(written, path[0]), problem)]
-    for parent in parent_paths(data, own):
+
+    # A shared description (`cluster`, `model` or `job`) stays as written. The canonical form holds
+    # the fields that were derived from it, not a longer form of the description.
+    own_paths = [
+        path for path in paths if not is_shared(str(path[0]), inside(written, path[0]), problem)
+    ]
+
+    # A shorthand has another type than its canonical form, such as a text instead of a mapping.
+    for parent in parent_paths(data, own_paths):
         is_in_both = exists(written, parent) and exists(data, parent)
         if is_in_both and type(at(written, parent)) is not type(at(data, parent)):
             written = put(written, parent, at(data, parent))
