@@ -1,4 +1,4 @@
-"""The arrays of a side-car, looked up by what people call them."""
+"""The arrays of a data file, with tolerant look-up by name and a record of which were used."""
 
 from collections.abc import Iterator, Mapping
 from typing import Any
@@ -10,7 +10,7 @@ from planner.loading.words import same_word
 
 
 class Columns(Mapping[str, NDArray[Any]]):
-    """Arrays by the names in the file; other spellings and usual names of the ends find them too.
+    """Arrays by the names in the file, which other spellings and synonyms also find.
 
     `from` finds `From`, and `source` or `src` where no column is called `from`.
     """
@@ -35,5 +35,7 @@ class Columns(Mapping[str, NDArray[Any]]):
         return len(self._arrays)
 
     def unused(self) -> dict[str, NDArray[Any]]:
-        """Return the arrays that nobody asked for, once any was."""
-        return {x: self._arrays[x] for x in self._arrays if self._asked and x not in self._asked}
+        """Return the arrays that were never looked up; empty before the first look-up."""
+        if not self._asked:
+            return {}
+        return {name: array for name, array in self._arrays.items() if name not in self._asked}

@@ -1,11 +1,20 @@
-"""Reads `.csv` tables: one header line, then one entry per line in every column."""
+"""Reads a `.csv` data file into numpy arrays. It may be a list of records or a square matrix.
+
+    from,to,rate            Gbit/s,paris,rome
+    paris,rome,10           paris,-,10
+    rome,paris,40           rome,40,-
+
+A list gives one array per column. A matrix is recognised by having the same names in its header and
+in its first column. The *ends* of a list are its columns `from` and `to`, or their synonyms, which
+name the nodes of an edge or a flow.
+"""
 
 import itertools
 import logging
 import operator
 import re
 from collections.abc import Sequence
-from typing import Any
+from typing import Any, NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
@@ -51,43 +60,62 @@ INPUT_ERRORS = {
 _INTEGER = re.compile(r"[+-]?\d{1,18}")
 _FLOAT = re.compile(r"[+-]?(?:\d+\.?\d*|\.\d+)(?:[eE][+-]?\d{1,5})?")
 _NUMERIC = re.compile(r"[+-]?\d[\d.,\s'\u2019]*(?:[eE][+-]?\d+)?|[+-]?[.,]\d+")
+"""A number in any locale, such as `1 234,5`."""
 _QUANTITY = re.compile(rf"(?:{_NUMERIC.pattern})(?:\s*[^\W\d_]\S{{0,29}})?")
+"""Such a number with an optional unit."""
 _NOT_FINITE = re.compile(r"[+-]?(?:\.?nan|\.?inf|infinity)", re.IGNORECASE)
 
-_NOTHING = ("", "-", "x", "X")
-"""What stands in a square table where nothing is sent, as on its diagonal."""
-_AROUND = 20
-"""Lines of titles, comments and blanks that a small square table may have around it."""
-_NO_POSITION = re.compile(r"0[0-9]|[0-9]+\.0*[1-9][0-9]*$")
-_POINTS = re.compile(r"\.[0-9]+\.[0-9]")
+_NO_VALUE = ("", "-", "x", "X")
+"""Cells of a matrix that are read as 0, such as those on its diagonal."""
+_MAX_EXTRA_LINES = 20
+"""Lines of titles, comments and blanks that a small matrix may have around it."""
+_NAME_LIKE_NUMBER = re.compile(r"0[0-9]|[0-9]+\.0*[1-9][0-9]*$")
+"""A leading zero or a non-zero fraction, as in `007` and `1.10`, which no node index has."""
+_TWO_POINTS = re.compile(r"\.[0-9]+\.[0-9]")
+"""The points of a number such as `1.234.567`."""
 _TYPOGRAPHIC = re.compile(r"[\u00a0\u2000-\u202f\u3000]")
 """Blanks and apostrophes that stand between thousands or around cells."""
-
-_Found = tuple[Sequence[str], Sequence[Sequence[str]], Sequence[int]]
-"""Names of the columns, their cells, and the line of each row."""
+_MAX_EXACT_INTEGER = 2**53
+"""Up to this size, a float64 holds every integer exactly."""
+_BYTES_PER_CHARACTER = 4
+"""numpy stores text as UTF-32."""
 
 log = logging.getLogger(__name__)
+
+
+class _Cells(NamedTuple):
+    """A list of records, still as text."""
+
+    names: Sequence[str]
+    columns: Sequence[Sequence[str]]
+    lines: Sequence[int]
+    """The line of each row in the file, from 1."""
 
 
 def read_csv(raw: bytes, file: str) -> tuple[dict[str, NDArray[Any]], Sequence[int]]:
     """Return the columns of a table by their names in the header, read-only, and each row's line.
 
     A column of integers becomes int64, one of numbers float64, any other text of fixed width.
-    A square table, the same names above and before its numbers, is one array `matrix`, row from,
-    column to, with the names as `from` and the first cell as `corner`.
+    A matrix gives the arrays `matrix` [from, to], `from` (the names) and `corner` (the top left
+    cell, which may state the unit). `file` is the name for messages.
+
     Raises errors (`sidecar-table`, `sidecar-not-finite`, `sidecar-too-large`).
     """
     try:
         text = tidy(decode(raw))
-        if (square := _square(text, file)) is not None:
-            return square
-        found = _plain(text) or _any(text)
+        matrix = _read_matrix(text, file)
+        if matrix is not None:
+            return matrix
+        cells = _split_simple_list(text) or _parse_list(text)
     except (TextError, TableError) as error:
         message = f"line {error.line} of {quote(file)}: {error.message}"
         raise field_error("sidecar-table", message, error.fix) from None
-    names, columns, lines = found
-    named = zip(names, columns, strict=True)
-    return {name: _array(name, column, lines, file) for name, column in named}, lines
+
+    arrays = {
+        name: _array(name, column, cells.lines, file)
+        for name, column in zip(cells.names, cells.columns, strict=True)
+    }
+    return arrays, cells.lines
 
 
 def note_ambiguous_points(raw: bytes, file: str) -> AmbiguousPoints | None:
@@ -108,41 +136,48 @@ def note_ambiguous_points(raw: bytes, file: str) -> AmbiguousPoints | None:
 def read_cells(raw: bytes, name: str) -> Sequence[str]:
     """Return a column as it is written, of a table that `read_csv` has accepted."""
     text = tidy(decode(raw))
-    if (plain := _plain(text)) is not None:
-        names, columns, _ = plain
+    simple = _split_simple_list(text)
+    if simple is not None:
+        names, columns, _ = simple
     else:
         table = read_table(text)
-        names, columns = table.columns, _columns(table)
-    return columns[names.index(name if name in names else same_word(name, names))]
+        names = table.columns
+        columns = _columns(table)
+
+    heading = name if name in names else same_word(name, names)
+    return columns[names.index(heading)]
 
 
-def _square(text: str, file: str) -> tuple[dict[str, NDArray[Any]], list[int]] | None:
-    """Return what `read_csv` does for a table with the same names above and before its numbers.
+def _read_matrix(text: str, file: str) -> tuple[dict[str, NDArray[Any]], list[int]] | None:
+    """Return the result of `read_csv` for a matrix, or `None` for any other table.
 
-    Cells without a number (`-`, nothing) are 0, and `matrix` is text if a cell has a unit. Returns
-    `None` for any other table, and raises `TableError` for a cell that is no number.
+    The array `matrix` holds text if a cell has a unit. Raises `TableError` for a cell that is no
+    number.
     """
+    # A matrix with n rows has about n^2 separators, so a long list is ruled out without parsing.
+    # The factor 4 is a margin.
     separator = find_separator(text)
-    if max(text.count("\n") - _AROUND, 0) ** 2 > 4 * text.count(separator):
-        return None  # Longer than wide, whatever stands around the table.
+    min_rows = max(text.count("\n") - _MAX_EXTRA_LINES, 0)
+    if min_rows**2 > 4 * text.count(separator):
+        return None
+
     header, *rows = trimmed(read_rows(text, separator)) or [Row(1, [])]
+    if not _is_matrix(header, rows):
+        return None
     names = [row.cells[0] for row in rows]
     width = len(names) + 1
-    if len(names) < 2 or header.cells[1:width] != names or len(set(names)) < len(names):
-        return None
-    if any(len(row.cells) < width or any(row.cells[width:]) for row in (header, *rows)):
-        return None
+
     write_points(rows, range(1, width), separator)
-    if lines := [line for at, (line, x) in enumerate(rows, 1) if "" in x[1:at] + x[at + 1 : width]]:
-        log.warning("Empty cells in %s of %s are read as 0.", in_lines(lines), quote(file))
+    _warn_of_empty_cells(rows, file)
     has_units = False
     for row in rows:
-        for at in range(1, width):
-            if row.cells[at] in _NOTHING:
-                row.cells[at] = "0"
-            elif not _FLOAT.fullmatch(row.cells[at]):
-                if dimension_of(row.cells[at]) is None:
-                    message = f"{quote(row.cells[at])} is not a number"
+        for column in range(1, width):
+            cell = row.cells[column]
+            if cell in _NO_VALUE:
+                row.cells[column] = "0"
+            elif not _FLOAT.fullmatch(cell):
+                if dimension_of(cell) is None:
+                    message = f"{quote(cell)} is not a number"
                     raise TableError(message, "Write a number, with or without a unit.", row.line)
                 has_units = True
 
@@ -150,109 +185,161 @@ def _square(text: str, file: str) -> tuple[dict[str, NDArray[Any]], list[int]] |
     matrix = _texts(cells, quote(file)) if has_units else np.array(cells).astype(np.float64)
     matrix = matrix.reshape(len(names), len(names))
     matrix.setflags(write=False)
+
     lines = [row.line for row in rows]
-    ends = _array("from", names, lines, file)
-    return {"matrix": matrix, "from": ends, "corner": np.array([header.cells[0]])}, lines
+    nodes = _array("from", names, lines, file)
+    return {"matrix": matrix, "from": nodes, "corner": np.array([header.cells[0]])}, lines
 
 
-def _plain(text: str) -> _Found | None:
-    """Return what a table holds that has nothing but a header and full rows of bare cells."""
+def _is_matrix(header: Row, rows: list[Row]) -> bool:
+    """Return whether a table is square, with the same distinct names on its rows and columns."""
+    names = [row.cells[0] for row in rows]
+    width = len(names) + 1
+    if len(names) < 2 or header.cells[1:width] != names or len(set(names)) < len(names):
+        return False
+    return all(len(row.cells) >= width and not any(row.cells[width:]) for row in (header, *rows))
+
+
+def _warn_of_empty_cells(rows: list[Row], file: str) -> None:
+    """Log the lines of a matrix that have an empty cell off the diagonal."""
+    width = len(rows) + 1
+    lines = []
+    for diagonal, row in enumerate(rows, start=1):
+        off_diagonal = row.cells[1:diagonal] + row.cells[diagonal + 1 : width]
+        if "" in off_diagonal:
+            lines.append(row.line)
+    if lines:
+        log.warning("Empty cells in %s of %s are read as 0.", in_lines(lines), quote(file))
+
+
+def _split_simple_list(text: str) -> _Cells | None:
+    """Split a list with `str.split`, as a fast path; return `None` if it needs `_parse_list`."""
+    # There must be no quoting, comments, padding or numbers in a local format.
     separator = find_separator(text)
-    strange = "\"'# \0" + "".join({",", "\t"} - {separator})
-    if any(sign in text for sign in strange) or _POINTS.search(text):
+    special_characters = "\"'# \0" + "".join({",", "\t"} - {separator})
+    if any(character in text for character in special_characters) or _TWO_POINTS.search(text):
         return None
     if not text.isascii() and _TYPOGRAPHIC.search(text):
         return None
+
+    # Every row must be as wide as the header.
     header, _, body = text.rstrip("\n").partition("\n")
     names = header.split(separator)
     width = len(names)
-    if set(map(operator.methodcaller("count", separator), body.split("\n"))) != {width - 1}:
+    separator_counts = set(map(operator.methodcaller("count", separator), body.split("\n")))
+    if separator_counts != {width - 1}:
         return None
     cells = body.replace("\n", separator).split(separator)
-    columns = [cells[at::width] for at in range(width)]
-    is_named = len(set(names)) == width <= COLUMNS and not any(map(_FLOAT.fullmatch, names))
-    if not is_named or any("" in column for column in (names, *columns)):
+    columns = [cells[column::width] for column in range(width)]
+
+    # Possible errors are left to the full parser, which reports them.
+    has_valid_names = len(set(names)) == width and not any(map(_FLOAT.fullmatch, names))
+    if not has_valid_names or any("" in column for column in (names, *columns)):
         return None
-    if max(map(len, cells)) > CELL:
+    if width > COLUMNS or max(map(len, cells)) > CELL:
         return None
-    if (ends := _ends(names)) and may_be_entry(names, ends, columns):
+    ends = _ends(names)
+    if ends and may_be_entry(names, ends, columns):  # The first line may be an edge, not a header.
         return None
-    return names, columns, range(2, len(columns[0]) + 2)
+
+    row_count = len(columns[0])
+    return _Cells(names, columns, lines=range(2, row_count + 2))
 
 
-def _any(text: str) -> _Found:
-    """Return names, columns and lines of any table; raises `TableError`."""
+def _parse_list(text: str) -> _Cells:
+    """Parse any list, and give its numbers decimal points; raises `TableError`."""
     table = read_table(text)
     _check(table)
+
     ends = _ends(table.columns)
-    looks = [
-        all(map((_NUMERIC if at in ends else _QUANTITY).fullmatch, column))
-        for at, column in enumerate(_columns(table))
-    ]
-    write_points(table.rows, np.flatnonzero(looks).tolist(), table.separator)
-    return table.columns, _columns(table), [row.line for row in table.rows]
+    numeric_columns = []
+    for position, cells in enumerate(_columns(table)):
+        # Among the names of nodes, `1,5a` is not a number with a unit.
+        pattern = _NUMERIC if position in ends else _QUANTITY
+        if all(map(pattern.fullmatch, cells)):
+            numeric_columns.append(position)
+    write_points(table.rows, numeric_columns, table.separator)
+
+    return _Cells(table.columns, _columns(table), lines=[row.line for row in table.rows])
 
 
 def _ends(names: Sequence[str]) -> list[int]:
-    """Return the places of the columns that name both ends of edges or flows, if there are both."""
-    ends = [
-        [at for at, name in enumerate(names) if fold(name) in known]
-        for known in (FIRST_END, SECOND_END)
-    ]
-    return [*ends[0], *ends[1]] if all(ends) else []
+    """Return the positions of the `from` and `to` columns; empty unless there are both."""
+    sources = [position for position, name in enumerate(names) if fold(name) in FIRST_END]
+    targets = [position for position, name in enumerate(names) if fold(name) in SECOND_END]
+    return [*sources, *targets] if sources and targets else []
 
 
 def _columns(table: Table) -> list[tuple[str, ...]]:
     """Return the cells of each column."""
-    return list(zip(*(row.cells for row in table.rows), strict=True)) or [()] * len(table.columns)
+    columns = list(zip(*(row.cells for row in table.rows), strict=True))
+    return columns or [()] * len(table.columns)
 
 
 def _check(table: Table) -> None:
-    """Refuse what no side-car holds; raises `TableError`."""
-    names, line = table.columns, table.header.line
+    """Raise `TableError` for a table that lacks a header or exceeds a limit."""
+    names = table.columns
+    line = table.header.line
     if len(names) > COLUMNS:
         raise TableError(f"there are more than {COLUMNS} columns", "Use an `.npz` file.", line)
+
+    # Behind an unnamed index column, numbers are accepted as headings, as pandas writes them.
     if not table.has_index and all(_FLOAT.fullmatch(name) for name in names):
         fix = "Give each column a unique name in the first line."
         raise TableError("the first line contains numbers instead of column names", fix, line)
     ends = _ends(names)
     if ends and may_be_entry(names, ends, _columns(table)):
         raise no_header(table.header, ("from", "to"), ("from", "to"))
+
     for column in _columns(table):
         if max(map(len, column), default=0) > CELL or "\0" in "".join(column):
-            at = next(at for at, cell in enumerate(column) if len(cell) > CELL or "\0" in cell)
+            row = next(row for row, cell in enumerate(column) if len(cell) > CELL or "\0" in cell)
             message = f"a cell is longer than {CELL} characters, or not text"
-            raise TableError(message, "Shorten it.", table.rows[at].line)
+            raise TableError(message, "Shorten it.", table.rows[row].line)
 
 
 def _array(name: str, cells: Sequence[str], lines: Sequence[int], file: str) -> NDArray[Any]:
     """Return a column as integers, else as numbers, else as text."""
     where = f"`{shorten(name)}` of {quote(file)}"
     array: NDArray[Any]
-    # `007` and `1.10` are names of nodes, and other ones than `7` and `1.1`.
-    is_name = fold(name) in (*FIRST_END, *SECOND_END) and any(map(_NO_POSITION.match, {*cells}))
-    if is_name:
+    # As names of nodes, `007` and `1.10` differ from `7` and `1.1`, so they must stay text.
+    is_end = fold(name) in (*FIRST_END, *SECOND_END)
+    if is_end and any(map(_NAME_LIKE_NUMBER.match, set(cells))):
         array = _texts(cells, where)
     elif all(map(_INTEGER.fullmatch, cells)):
         array = np.array(list(map(int, cells)), dtype=np.int64)
-    elif all(map(_NOT_FINITE.fullmatch, itertools.filterfalse(_FLOAT.fullmatch, cells))):
-        array = np.array([np.nan if cell[-1].isalpha() else float(cell) for cell in cells])
-        bad = np.flatnonzero(~np.isfinite(array))
-        if bad.size:
-            message = (
-                f"line {lines[bad[0]]}: the column {where} contains `{shorten(cells[bad[0]])}`"
-            )
-            raise field_error("sidecar-not-finite", message, "Write a finite number.")
-        if (array == np.floor(array)).all() and (np.abs(array) < 2**53).all():
-            array = array.astype(np.int64)  # A spreadsheet writes 12 as `12.0` or `1.2E1`.
+    elif _are_floats(cells):
+        array = _numbers(cells, lines, where)
     else:
         array = _texts(cells, where)
     array.setflags(write=False)
     return array
 
 
+def _are_floats(cells: Sequence[str]) -> bool:
+    """Return whether every cell is a decimal number, NaN or infinity."""
+    other_cells = itertools.filterfalse(_FLOAT.fullmatch, cells)
+    return all(map(_NOT_FINITE.fullmatch, other_cells))
+
+
+def _numbers(cells: Sequence[str], lines: Sequence[int], where: str) -> NDArray[Any]:
+    """Return a column of floats, as integers if all are integral; refuse NaN and infinity."""
+    # Only the words for NaN and infinity end in a letter, and `float` cannot read `.nan`.
+    array = np.array([np.nan if cell[-1].isalpha() else float(cell) for cell in cells])
+    bad_rows = np.flatnonzero(~np.isfinite(array))
+    if bad_rows.size:
+        row = bad_rows[0]
+        message = f"line {lines[row]}: the column {where} contains `{shorten(cells[row])}`"
+        raise field_error("sidecar-not-finite", message, "Write a finite number.")
+
+    if (array == np.floor(array)).all() and (np.abs(array) < _MAX_EXACT_INTEGER).all():
+        return array.astype(np.int64)  # A spreadsheet writes 12 as `12.0` or `1.2E1`.
+    return array
+
+
 def _texts(cells: Sequence[str], where: str) -> NDArray[Any]:
-    if 4 * max(map(len, cells)) * len(cells) > ARRAY_BYTES:
+    """Return a column as text, in which numpy pads every cell to the length of the longest."""
+    if _BYTES_PER_CHARACTER * max(map(len, cells)) * len(cells) > ARRAY_BYTES:
         message = f"the column {where} is too wide for its length"
         raise field_error("sidecar-too-large", message, "Shorten the texts.")
     return np.array(cells)

@@ -1,4 +1,11 @@
-"""Tells decimal signs from signs between thousands in the numbers of a table."""
+"""Infers the decimal mark and the thousands separator of a table, and normalises its numbers.
+
+    0,5   1.234,5   1,234,567   1 234    unambiguous: 0.5, 1234.5, 1234567 and 1234
+    1,234   6.100                        ambiguous: the mark may have either meaning
+
+A *mark* is a point or a comma. The unambiguous numbers of a table show what its marks mean, and so
+decide how the ambiguous ones are read.
+"""
 
 import re
 from collections.abc import Collection, Sequence
@@ -8,14 +15,20 @@ from planner.loading.words import quote
 from planner.models.base.errors import PicklableError
 from planner.models.base.sidecar import AmbiguousPoints
 
-_GAP = re.compile(r"(?<=\d)[\s'\u2019](?=\d{3}(?!\d))")
-_DOUBTFUL = re.compile(r"\d[\s'\u2019]\d|,|\..*\.")
-_SIGNED = re.compile(r"([+-]?)([\d.,]*\d)((?:[eE][+-]?\d+)?(?:\s*[^\d\s.,].*)?)", re.DOTALL)
+_THOUSANDS_GAP = re.compile(r"(?<=\d)[\s'\u2019](?=\d{3}(?!\d))")
+"""The space or apostrophe in `1 234` or `1'234`."""
+_NEEDS_NORMALISING = re.compile(r"\d[\s'\u2019]\d|,|\..*\.")
+"""A gap between digits, a comma, or two points."""
+_NUMBER_PARTS = re.compile(r"([+-]?)([\d.,]*\d)((?:[eE][+-]?\d+)?(?:\s*[^\d\s.,].*)?)", re.DOTALL)
+"""Captures the sign, the digits with their marks, and any exponent or unit."""
 _GROUPED = re.compile(r"\d{1,3}(?:([.,])\d{3})(?:\1\d{3})*(?:(?!\1)([.,])\d+)?")
-_OPEN = re.compile(r"[1-9]\d{0,2}([.,])\d{3}")
-_CELL_WITH_SIGN = re.compile(
+"""`1.234.567` or `1.234,5`. Captures the thousands separator and any decimal mark."""
+_AMBIGUOUS = re.compile(r"[1-9]\d{0,2}([.,])\d{3}")
+"""`1,234` or `6.100`. Captures the mark."""
+_CELL_WITH_MARK = re.compile(
     r'(?<![^;\t\n])[ "]*+[+-]?(\d*+[.,][\d.,]++)(?: ?[^\W\d][\w/+-]*+)?[ "]*+(?![^;\t\n])'
 )
+"""A cell between semicolons or tabs, with a number that has a mark. Captures its digits."""
 
 
 class TableError(PicklableError, ValueError):
@@ -33,65 +46,120 @@ class Row(NamedTuple):
     cells: list[str]
 
 
-def write_points(rows: Sequence[Row], columns: Collection[int], separator: str) -> None:
-    """Write the numbers of some columns with a decimal point and nothing between thousands.
+class _Marks(NamedTuple):
+    """The marks of one number; each is empty if the number does not have it."""
 
-    Numbers may end in a unit. What `,` and `.` mean is inferred from numbers that can be read
-    in one way only (`0,5`, `1.234,5`, `1,234,567`). Where none tells it, a point is the decimal
-    sign, and so is a comma where semicolons part the cells. Raises `TableError` for a number that
-    stays open, such as `1,234` in a table with tabs.
+    decimal: str
+    thousands: str
+
+
+_UNKNOWN = _Marks(decimal="", thousands="")
+_DECIMAL_ONLY = {mark: _Marks(decimal=mark, thousands="") for mark in ".,"}
+
+
+class _TableMarks(NamedTuple):
+    """The marks that a table uses in each role. An inconsistent table has a mark in both."""
+
+    decimal: set[str]
+    thousands: set[str]
+
+
+def write_points(rows: Sequence[Row], columns: Collection[int], separator: str) -> None:
+    """Rewrite the numbers of some columns in place, with a decimal point and no other mark.
+
+    Numbers may end in a unit. `separator` is the character between cells. Raises `TableError` for a
+    number that remains ambiguous, such as `1,234` alone in a table with tabs.
     """
     texts = (row.cells[column] for column in columns for row in rows)
-    if not any(map(_DOUBTFUL.search, texts)):
+    if not any(map(_NEEDS_NORMALISING.search, texts)):
         return
-    places = [
-        (row, column, _SIGNED.fullmatch(_GAP.sub("", row.cells[column])))
-        for row in rows
-        for column in columns
-    ]
-    found = [(row, column, match.groups()) for row, column, match in places if match is not None]
-    known = {_signs(digits) for _, _, (_, digits, _) in found}
-    decimals = {decimal for decimal, _ in known if decimal}
-    groups = {group for _, group in known if group}
-    decimals |= {"." if group == "," else "," for group in groups}
-    if not decimals:
-        decimals = {".", ","} if separator == ";" else {"."}
-    for row, column, (sign, digits, rest) in found:
-        decimal, group = _signs(digits)
-        if (match := _OPEN.fullmatch(digits)) is not None:
-            if (match[1] in groups) == (match[1] in decimals):
-                whole, point = digits.replace(match[1], ""), digits.replace(match[1], ".")
-                message = f"{quote(row.cells[column])} can mean {whole} or {point}"
-                # A sign that this table has between thousands, or not for decimals, stays open.
-                mark = next((mark for mark in ".," if mark in decimals - groups), ".")
-                raise TableError(
-                    message, f"Write `{whole}` or `{point.replace('.', mark)}`.", row.line
-                )
-            decimal, group = ("", match[1]) if match[1] in groups else (match[1], "")
-        if decimal or group or digits.isdigit():
-            digits = digits.replace(group, "").replace(decimal or ".", ".")
-            row.cells[column] = f"{sign}{digits}{rest}"
+
+    numbers = []
+    unambiguous: set[_Marks] = set()
+    for row in rows:
+        for column in columns:
+            if match := _NUMBER_PARTS.fullmatch(_THOUSANDS_GAP.sub("", row.cells[column])):
+                sign, digits, suffix = match.groups()
+                numbers.append((row, column, sign, digits, suffix))
+                unambiguous.add(_marks_of(digits))
+    table_marks = _infer_table_marks(unambiguous, separator)
+
+    for row, column, sign, digits, suffix in numbers:
+        decimal, thousands = _marks_of(digits)
+        if ambiguous := _AMBIGUOUS.fullmatch(digits):
+            decimal, thousands = _resolve(ambiguous, table_marks, row.cells[column], row.line)
+
+        # Anything else, such as `1.2.3`, is no number and stays as it is.
+        if decimal or thousands or digits.isdigit():
+            normalised = digits.replace(thousands, "").replace(decimal or ".", ".")
+            row.cells[column] = f"{sign}{normalised}{suffix}"
+
+
+def _infer_table_marks(unambiguous: set[_Marks], separator: str) -> _TableMarks:
+    """Return the roles of the marks in a table, from the marks of its unambiguous numbers."""
+    decimal = {marks.decimal for marks in unambiguous if marks.decimal}
+    thousands = {marks.thousands for marks in unambiguous if marks.thousands}
+
+    # If one mark separates thousands, the other one is the decimal mark.
+    decimal |= {"." if mark == "," else "," for mark in thousands}
+    if not decimal:
+        # Spreadsheets separate cells by semicolons in the locales that have decimal commas.
+        decimal = {".", ","} if separator == ";" else {"."}
+    return _TableMarks(decimal, thousands)
+
+
+def _resolve(ambiguous: re.Match[str], table_marks: _TableMarks, cell: str, line: int) -> _Marks:
+    """Return the marks of an ambiguous number; raise `TableError` if the table does not decide."""
+    digits, mark = ambiguous.group(0, 1)
+    only_decimal = table_marks.decimal - table_marks.thousands
+    only_thousands = table_marks.thousands - table_marks.decimal
+    if mark in only_decimal:
+        return _Marks(decimal=mark, thousands="")
+    if mark in only_thousands:
+        return _Marks(decimal="", thousands=mark)
+
+    as_integer = digits.replace(mark, "")
+    as_decimal = digits.replace(mark, ".")
+    message = f"{quote(cell)} can mean {as_integer} or {as_decimal}"
+    # Suggest a decimal mark that this table would accept.
+    accepted_mark = "," if only_decimal == {","} else "."
+    fix = f"Write `{as_integer}` or `{as_decimal.replace('.', accepted_mark)}`."
+    raise TableError(message, fix, line)
 
 
 def ambiguous_points(text: str) -> AmbiguousPoints | None:
-    """Return the numbers such as `6.100` between semicolons or tabs that no other one explains."""
-    first, count = None, 0
-    for cell in _CELL_WITH_SIGN.finditer(text) if "." in text else ():
-        if any(_signs(cell[1])):
+    """Return the first number such as `6.100` in a table with semicolons or tabs, and their count.
+
+    Returns `None` if there is no such number, or if another number shows what the marks mean.
+    """
+    if "." not in text:
+        return None
+
+    first = None
+    count = 0
+    for cell in _CELL_WITH_MARK.finditer(text):
+        digits = cell[1]
+        if _marks_of(digits) != _UNKNOWN:
             return None
-        if "." in cell[1] and _OPEN.fullmatch(cell[1]):
+        if "." in digits and _AMBIGUOUS.fullmatch(digits):
             first = first or cell
             count += 1
+
     if first is None:
         return None
-    return AmbiguousPoints(first[1], text.count("\n", 0, first.start()) + 1, count)
+    line = text.count("\n", 0, first.start()) + 1
+    return AmbiguousPoints(first[1], line, count)
 
 
-def _signs(digits: str) -> tuple[str, str]:
-    """Return the decimal sign and the one between thousands that a number shows beyond doubt."""
-    if _OPEN.fullmatch(digits):
-        return "", ""
-    if (match := _GROUPED.fullmatch(digits)) is not None and digits[0] != "0":
-        return match[2] or "", match[1]
-    signs = re.sub(r"\d", "", digits)
-    return (signs, "") if len(signs) == 1 else ("", "")
+def _marks_of(digits: str) -> _Marks:
+    """Return the marks that a number shows beyond doubt."""
+    if _AMBIGUOUS.fullmatch(digits):
+        return _UNKNOWN
+
+    grouped = _GROUPED.fullmatch(digits)
+    if grouped is not None and digits[0] != "0":  # The mark in `0,125` must be decimal.
+        thousands, decimal = grouped.groups()
+        return _Marks(decimal or "", thousands)
+
+    # A single mark that cannot separate thousands is decimal.
+    return _DECIMAL_ONLY.get(re.sub(r"\d", "", digits), _UNKNOWN)

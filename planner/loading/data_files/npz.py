@@ -1,6 +1,12 @@
-"""Reads `.npz` archives of plain arrays; sizes are checked before anything is unpacked.
+"""Reads `.npz` archives and `.npy` files of plain arrays, checking sizes before unpacking.
 
-The array headers are parsed and the numbers copied here, so that no pickle can ever be loaded.
+An `.npz` file is a ZIP archive with one `.npy` member per array, which looks like this:
+
+    <magic string> <version> <header length>
+    {'descr': '<f8', 'fortran_order': False, 'shape': (3, 4), }
+    <the raw entries>
+
+The headers are parsed and the entries copied here, so that no pickle can ever be loaded.
 """
 
 import io
@@ -38,20 +44,32 @@ INPUT_ERRORS = {
 }
 
 _SAVE = "Save the arrays again with `numpy.savez_compressed`."
-_MOST_ENTRIES = 2**31
-_MOST_AXES = 4
+_MAX_AXIS_LENGTH = 2**31
+_MAX_AXES = 4
+_ZIP_DIRECTORY_ENTRY = b"PK\x01\x02"
+"""The signature with which each member begins in the directory of a ZIP archive."""
+_BYTES_PER_CHARACTER = 4
+"""numpy stores text as UTF-32."""
+_MAX_CODE_POINT = 0x10FFFF
+_FIRST_SURROGATE = 0xD800
+_LAST_SURROGATE = 0xDFFF
 
 
 def read_npz(raw: bytes, file: str) -> tuple[dict[str, NDArray[Any]], Sequence[int]]:
-    """Return the arrays of an archive by name, read-only and in native byte order, and no lines.
+    """Return the arrays of an archive by name, read-only and in native byte order.
 
-    Allowed are truth values, integers and floats of at most 64 bits, and text of fixed width.
+    The second result, the line of each row of a text file, is empty. `file` is the name for
+    messages. Arrays may hold booleans, integers and floats of at most 64 bits, and text of fixed
+    width.
+
     Raises errors (`sidecar-corrupt`, `sidecar-too-large`, `sidecar-pickle`, `sidecar-dtype`,
     `sidecar-not-finite`).
     """
-    # zipfile reads the whole directory at once, so its length is bounded beforehand.
-    if raw.count(b"PK\x01\x02") > 2 * ARRAYS:
+    # zipfile reads the whole directory at once, so its length is bounded beforehand. The count
+    # is only an upper bound, as the signature can also occur in the data, so it gets a margin.
+    if raw.count(_ZIP_DIRECTORY_ENTRY) > 2 * ARRAYS:
         raise _too_large(file, f"more than {2 * ARRAYS} members")
+
     try:
         with zipfile.ZipFile(io.BytesIO(raw)) as archive:
             members = _members(archive, file)
@@ -78,6 +96,7 @@ def _members(archive: zipfile.ZipFile, file: str) -> dict[str, zipfile.ZipInfo]:
     total = sum(info.file_size for info in infos)
     if len(infos) > ARRAYS or total > ARRAY_BYTES:
         raise _too_large(file, f"{len(infos)} arrays with {total:,} bytes in total")
+
     members: dict[str, zipfile.ZipInfo] = {}
     for info in infos:
         name = info.filename.removesuffix(".npy")
@@ -96,14 +115,17 @@ def _read(archive: zipfile.ZipFile, info: zipfile.ZipInfo, file: str) -> NDArray
 
 
 def _array(stream: Any, length: int, where: str, file: str) -> NDArray[Any]:
+    """Read one `.npy` stream of `length` bytes; `where` names the array in messages."""
     shape, is_fortran, dtype = _header(stream, where)
     size = math.prod(shape) * dtype.itemsize
     if size > length:
         raise _corrupt(file, f"the array {where} ends too early")
-    # One byte more than is needed brings the reader to the end, where it checks the sum.
+
+    # Asking for an extra byte brings zipfile to the member's end, where it verifies the checksum.
     content = stream.read(size + 1)
     if len(content) != size:
         raise _corrupt(file, f"the length of the array {where} does not match its header")
+
     array = np.frombuffer(content, dtype=dtype).reshape(shape, order="F" if is_fortran else "C")
     array = array.astype(dtype.newbyteorder("="), copy=False)
     _check_content(array, where)
@@ -120,30 +142,36 @@ def _header(stream: Any, where: str) -> tuple[tuple[int, ...], bool, np.dtype[An
     with warnings.catch_warnings():
         warnings.simplefilter("ignore")
         shape, is_fortran, dtype = readers[version](stream)
+
     if dtype.hasobject:
         message = f"the array {where} contains pickled Python objects"
         fix = "Convert names with `array.astype(str)` and numbers with `array.astype(float)`."
         raise field_error("sidecar-pickle", message, fix)
+
     is_number = dtype.kind in "biuf" and dtype.itemsize <= 8
-    is_text = dtype.kind == "U" and 0 < dtype.itemsize <= 4 * CELL
-    if dtype.shape or not (is_number or is_text):
+    is_text = dtype.kind == "U" and 0 < dtype.itemsize <= _BYTES_PER_CHARACTER * CELL
+    has_nested_arrays = bool(dtype.shape)
+    if has_nested_arrays or not (is_number or is_text):
         raise _bad_type(where, f"`{str(dtype)[:60]}`")
-    if len(shape) > _MOST_AXES or not all(0 <= length < _MOST_ENTRIES for length in shape):
+    if len(shape) > _MAX_AXES or not all(0 <= length < _MAX_AXIS_LENGTH for length in shape):
         raise _bad_type(where, f"an array of the shape {str(shape)[:60]}")
     return shape, is_fortran, dtype
 
 
 def _check_content(array: NDArray[Any], where: str) -> None:
+    """Refuse NaN, infinity, and bit patterns that are invalid for the type of the array."""
     if array.dtype.kind == "f" and not np.isfinite(array).all():
         message = f"the array {where} contains NaN or infinity"
         fix = "Replace them by numbers, or leave the entries out."
         raise field_error("sidecar-not-finite", message, fix)
+
     flat = np.ascontiguousarray(array).reshape(-1)
     if array.dtype.kind == "b" and flat.size and flat.view(np.uint8).max() > 1:
         raise _bad_type(where, "booleans that are neither 0 nor 1")
     if array.dtype.kind == "U" and flat.size:
         codes = flat.view(np.uint32)
-        if ((codes > 0x10FFFF) | ((codes >= 0xD800) & (codes <= 0xDFFF))).any():
+        is_surrogate = (codes >= _FIRST_SURROGATE) & (codes <= _LAST_SURROGATE)
+        if ((codes > _MAX_CODE_POINT) | is_surrogate).any():
             raise _bad_type(where, "text that is not Unicode")
 
 
