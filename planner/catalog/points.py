@@ -1,4 +1,4 @@
-"""Entry points of other packages: what is of use, and what is wrong with the others."""
+"""Loads the entry points of other packages, so that a broken one does not affect the rest."""
 
 from collections.abc import Iterable
 from importlib.metadata import EntryPoint
@@ -14,12 +14,12 @@ Kind = TypeVar("Kind", bound=_Named)
 
 
 def add_entries(
-    points: Iterable[EntryPoint], kind: type[Kind], found: dict[str, Kind]
+    points: Iterable[EntryPoint], kind: type[Kind], by_name: dict[str, Kind]
 ) -> dict[str, str]:
-    """Load entry points into `found`, in alphabetical order.
+    """Load entry points in alphabetical order, and add their objects to `by_name`.
 
-    Returns what is wrong with each that cannot be loaded, is not of the kind or reuses a name; the
-    message names its package.
+    Returns an error message, by the name of the entry point, for each that cannot be loaded, is no
+    instance of `kind` or reuses a name.
     """
     failures: dict[str, str] = {}
     for point in sorted(points, key=lambda point: point.name):
@@ -29,10 +29,11 @@ def add_entries(
         except (Exception, SystemExit) as error:
             failure = f"cannot be loaded ({type(error).__name__}: {' '.join(str(error).split())})"
         else:
-            if isinstance(loaded, kind) and loaded.name not in found:
-                found[loaded.name] = loaded
+            if isinstance(loaded, kind) and loaded.name not in by_name:
+                by_name[loaded.name] = loaded
                 continue
             failure = f"is not a new planner {kind.__name__}"
+
         package = point.dist.name if point.dist is not None else point.value
         failures[point.name] = (
             f"the entry point `{point.name}` of the package `{package}` {failure}"

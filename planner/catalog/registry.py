@@ -31,10 +31,10 @@ def problems() -> tuple[Problem, ...]:
     An entry point that cannot be loaded, is no `Problem` or reuses a name is left out, with a
     warning in the log that names its package.
     """
-    found, failures = _registered()
+    registered, failures = _registered()
     for failure in failures.values():
         log.warning("left out: %s", failure)
-    return found
+    return registered
 
 
 def names() -> tuple[str, ...]:
@@ -44,7 +44,8 @@ def names() -> tuple[str, ...]:
 
 def broken() -> dict[str, str]:
     """Return what is wrong with each entry point that is left out, by its name."""
-    return _registered()[1]
+    _, failures = _registered()
+    return failures
 
 
 def get(name: str) -> Problem:
@@ -65,11 +66,12 @@ def get(name: str) -> Problem:
 
 def _registered() -> tuple[tuple[Problem, ...], dict[str, str]]:
     """Return the problems, and what is wrong with each broken entry point, by its name."""
-    found = {problem.name: problem for problem in _own()}
-    failures = add_entries(entry_points(group=GROUP), Problem, found)
-    return tuple(found.values()), failures
+    by_name = {problem.name: problem for problem in _built_in()}
+    failures = add_entries(entry_points(group=GROUP), Problem, by_name)
+    return tuple(by_name.values()), failures
 
 
-def _own() -> list[Problem]:
+def _built_in() -> list[Problem]:
+    """Return the `PROBLEM` of each module in the package `entries`."""
     files = sorted(info.name for info in pkgutil.iter_modules(entries.__path__))
     return [importlib.import_module(f"{entries.__name__}.{name}").PROBLEM for name in files]

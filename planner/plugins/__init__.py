@@ -1,4 +1,7 @@
-"""Entry points of vLLM and SGLang. They do nothing unless `PLANNER_REBALANCE` is 1."""
+"""Plug-ins that replace the expert-parallel load balancer (EPLB) of vLLM and SGLang.
+
+The engines load these entry points at start-up. They do nothing unless `PLANNER_REBALANCE` is 1.
+"""
 
 import importlib
 import logging
@@ -7,10 +10,14 @@ from functools import partial
 
 
 def _read(setting: str, log: logging.Logger) -> int | None:
+    """Return the integer in the variable `PLANNER_<SETTING>`; `None` if it is unset or invalid."""
     name = f"PLANNER_{setting.upper()}"
-    if (text := os.environ.get(name, "").strip()) and not text.isdecimal():
+    text = os.environ.get(name, "").strip()
+    if text.isdecimal():
+        return int(text)
+    if text:
         log.error(f"topoplan: {name}={text!r} is ignored. Use an integer from 0; 1 means on.")
-    return int(text) if text.isdecimal() else None
+    return None
 
 
 def _register(engine: str) -> None:

@@ -1,4 +1,11 @@
-"""`rebalance` over a sliding history of load windows, with the error handling of a server."""
+"""Online rebalancing of MoE experts inside a serving engine, over a sliding history of loads.
+
+At each rebalancing the engine reports a *window*: the tokens [steps, L, E] of E experts in L
+layers. The balancer forecasts the next window from the recent ones, and searches for a better *map*
+[L, slots], which gives the expert in each slot. A *placement* is a map reshaped to
+[L, GPUs, slots per GPU]. An error is logged and leaves the map unchanged, so the server keeps
+running.
+"""
 
 import logging
 import time
@@ -11,8 +18,9 @@ from planner.solvers.rebalancing.history import sampled, weighted_steps
 from planner.solvers.rebalancing.policy import move_counts, next_map, peak_sums
 
 SAME_MIX = 0.02
+"""L1 change in the experts' shares of the tokens that warrants another search. A tuning value."""
 SAME_BALANCE = 0.003
-"""Changes in the experts' shares (summed) and in max/mean that do not warrant another search."""
+"""Relative rise of the max/mean GPU load that warrants another search. A tuning value."""
 
 
 @dataclass
@@ -21,17 +29,27 @@ class _Finished:
 
     placed: IntArray
     mix: FloatArray
+    """[1, L, E] each expert's share of all tokens."""
     drift: float
-    calls_left: int  # It expires, because correlations can change while the mix does not.
+    """Standard deviation of the unforeseen change in an expert's load, relative to its mean."""
+    calls_left: int
+    """The result expires, because correlations can change while the mix does not."""
 
     def covers(self, placed: IntArray, mix: FloatArray, drift: float) -> bool:
+        """Count a call, and return whether this result still holds, so that no search is needed."""
         self.calls_left -= 1
+        if self.calls_left <= 0:
+            return False
+
+        # With much less drift, smaller gains justify a move, so a search may now find some.
+        has_similar_drift = drift > self.drift / 2
+        if not has_similar_drift or not np.array_equal(placed, self.placed):
+            return False
+
+        mix_change = np.abs(mix - self.mix).sum()
         return bool(
-            self.calls_left > 0
-            and drift > self.drift / 2
-            and np.array_equal(placed, self.placed)
-            and np.abs(mix - self.mix).sum() < SAME_MIX
-            and _balance(mix, placed) < _balance(self.mix, placed) * (1 + SAME_BALANCE)
+            mix_change < SAME_MIX
+            and _imbalance(mix, placed) < _imbalance(self.mix, placed) * (1 + SAME_BALANCE)
         )
 
 
@@ -41,37 +59,52 @@ class Balancer:
 
     log: logging.Logger
     max_moves: int | None = None
+    """Limit per call on *moves*, each of which copies an expert to a GPU that lacks it."""
     max_moves_per_gpu: int | None = None
     spread_groups: bool = False
+    """Whether the experts of one routing group may be on several nodes."""
     windows: int = 16
-    # Latest first. vLLM does not name the model, so a draft model is known by its shape.
+    """The number of windows in the history."""
+    # Both are keyed by the shape (L, E): vLLM may also serve a draft model, and names neither.
     history: dict[tuple[int, ...], list[FloatArray]] = field(default_factory=dict)
+    """The recent windows, latest first."""
     finished: dict[tuple[int, ...], _Finished] = field(default_factory=dict)
 
     def place(self, loads: IntArray, old: IntArray, gpus: int, nodes: int, groups: int) -> IntArray:
-        """Return the next map for `loads` [steps, layers, experts]; `old` after an error."""
+        """Return the next map for the window `loads`, or the current map `old` after an error."""
         try:
-            start, model = time.perf_counter(), loads.shape[1:]
+            start = time.perf_counter()
+            model = loads.shape[1:]
+
+            # Forecast the next window. Older windows keep fewer steps, and have less weight.
             earlier = self.history.get(model, [])[: self.windows - 1]
             windows = [sampled(window, age) for age, window in enumerate([loads, *earlier])]
-            if not len(windows[0]):  # A profile run, or an idle server.
+            if not len(windows[0]):  # No step has tokens: a profile run, or an idle server.
                 return old
-            steps, drift, used = weighted_steps(windows)
+            steps, drift, windows_used = weighted_steps(windows)
+            mix = steps.sum(axis=0, keepdims=True) / steps.sum()
+
+            # Groups stay on nodes only if each node can have equally many. Treating all GPUs as
+            # one node lifts this constraint.
             if self.spread_groups or groups % nodes:
                 nodes = 1
+
             new = placed = old.reshape(len(old), gpus, -1)
-            mix, moves = steps.sum(axis=0, keepdims=True) / steps.sum(), 0
-            if not (model in self.finished and self.finished[model].covers(placed, mix, drift)):
+            moves = 0
+            last_search = self.finished.get(model)
+            if last_search is None or not last_search.covers(placed, mix, drift):
                 limits = self.max_moves, self.max_moves_per_gpu
                 new = next_map(steps, old, gpus, nodes, groups, *limits, drift).reshape(new.shape)
                 moves = move_counts(placed, new).sum()
+                # Under a limit, a search that made moves may have left others for the next call.
                 if not moves or limits == (None, None):
                     self.finished[model] = _Finished(new.copy(), mix, drift, self.windows)
             self.history[model] = windows
-            before = _balance(steps, placed)
-            after = _balance(steps, new) if moves else before
+
+            before = _imbalance(steps, placed)
+            after = _imbalance(steps, new) if moves else before
             self.log.info(
-                f"topoplan: max/mean {before:.3f} -> {after:.3f} on {used} "
+                f"topoplan: max/mean {before:.3f} -> {after:.3f} on {windows_used} "
                 f"window(s), {moves} moves, {time.perf_counter() - start:.2f} s"
             )
             return new.reshape(old.shape)
@@ -80,6 +113,8 @@ class Balancer:
             return old
 
 
-def _balance(steps: FloatArray, placed: IntArray) -> float:
-    peaks = peak_sums(steps, np.arange(len(placed)), placed)
-    return float(peaks.sum() * placed.shape[1] / steps.sum())
+def _imbalance(steps: FloatArray, placed: IntArray) -> float:
+    """Return the ratio of the peak to the mean GPU load, each summed over steps and layers."""
+    layers, gpus, _ = placed.shape
+    peaks = peak_sums(steps, np.arange(layers), placed)
+    return float(peaks.sum() * gpus / steps.sum())

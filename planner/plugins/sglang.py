@@ -1,4 +1,4 @@
-"""The balancer as a hook around SGLang's `rebalance_experts`."""
+"""The balancer as a hook around `rebalance_experts`, SGLang's expert load balancer (EPLB)."""
 
 from functools import partial
 from typing import Any
@@ -11,14 +11,19 @@ from planner.plugins.balancer import Balancer
 
 
 def _hook(balancer: Balancer, eplb: Any, *args: Any, **call: Any) -> Any:
+    """Answer a call of `rebalance_experts`, or pass it on to the original function `eplb`."""
     try:
-        running, algorithm = get_resources().expert_location_metadata, call["algorithm"].name
-        # There is no map at start-up. Under elastic EP, ranks fail, join and leave.
-        if running is not None and not algorithm.startswith("elasticity_aware"):
+        current = get_resources().expert_location_metadata
+        algorithm = call["algorithm"].name
+        # There is no map at start-up. Under elastic expert parallelism, ranks fail, join and leave.
+        if current is not None and not algorithm.startswith("elasticity_aware"):
+            # Only the hierarchical algorithms keep each group of experts on one node.
             nodes = call["num_nodes"] if algorithm.endswith("hierarchical") else 1
-            sizes = running.ep_size, nodes, call["num_groups"] or 1
-            loads, old = call["tokens_per_expert"].cpu(), running.physical_to_logical_map_cpu
-            return _tables(torch.tensor(balancer.place(loads.numpy(), old.numpy(), *sizes)))
+            gpus = current.ep_size
+            groups = call["num_groups"] or 1
+            loads = call["tokens_per_expert"].cpu().numpy()
+            old = current.physical_to_logical_map_cpu.numpy()
+            return _tables(torch.tensor(balancer.place(loads, old, gpus, nodes, groups)))
         balancer.log.info("topoplan: start-up and elastic EP are left to SGLang's EPLB")
     except Exception:
         balancer.log.exception("topoplan: cannot read this SGLang's state, so its EPLB runs")
@@ -26,10 +31,18 @@ def _hook(balancer: Balancer, eplb: Any, *args: Any, **call: Any) -> Any:
 
 
 def _tables(placement: Any) -> tuple[Any, Any, Any]:
-    """Return the map, each expert's slots padded with -1, and the numbers of replicas."""
+    """Return the three tables that SGLang expects, for L layers of E experts.
+
+    They are `placement` [L, slots] itself, the slots of each expert [L, E, max replicas] padded
+    with -1, and the numbers of replicas [L, E].
+    """
     counts = torch.stack([layer.bincount() for layer in placement])
-    slots = torch.full((*counts.shape, int(counts.max())), -1)
-    slots[torch.arange(slots.shape[2]) < counts[..., None]] = placement.argsort(stable=True).ravel()
+    max_replicas = int(counts.max())
+    slots = torch.full((*counts.shape, max_replicas), -1)
+
+    # Sorting a layer's slots by expert lists them in the order in which the mask is filled.
+    is_replica = torch.arange(max_replicas) < counts[..., None]
+    slots[is_replica] = placement.argsort(stable=True).ravel()
     return placement, slots, counts
 
 

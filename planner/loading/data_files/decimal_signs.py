@@ -135,7 +135,7 @@ def ambiguous_points(text: str) -> AmbiguousPoints | None:
     if "." not in text:
         return None
 
-    first = None
+    first: re.Match[str] | None = None
     count = 0
     for cell in _CELL_WITH_MARK.finditer(text):
         digits = cell[1]

@@ -1,4 +1,10 @@
-"""A document: plain data, and the place of every key and value in its file."""
+"""A document: plain data read from YAML, JSON or TOML, which can locate errors in its source.
+
+A `Path` is a tuple of keys and list positions, and a `Finding` is an error with a suggested fix.
+Loading transforms the data in several steps, each of which returns a new `Document`. The document
+records where values came from, so that `finding` can point at what the user wrote: a line of the
+file, an override, another document or a row of a CSV file.
+"""
 
 import functools
 import re
@@ -45,8 +51,10 @@ _FORMATS = {
     ".json": read_json,
     ".toml": read_toml,
 }
-_HARD_BLANKS = re.compile(r"^[ \u00a0]+|(?<=[-:,=\[{])[ \u00a0]+", re.MULTILINE)
+_SYNTACTIC_SPACES = re.compile(r"^[ \u00a0]+|(?<=[-:,=\[{])[ \u00a0]+", re.MULTILINE)
+"""Ordinary and non-breaking spaces in the indentation or after punctuation."""
 _LOOKS_LIKE_TOML = re.compile(r"\s*(?:#[^\n]*\n\s*)*(?:\[\[?[\w.\" -]+\]|[\w.\"-]+\s*=)")
+"""After any comments, the text begins with `[table]` or `key =`."""
 
 
 @dataclass(frozen=True, eq=False, kw_only=True)
@@ -59,28 +67,31 @@ class Document:
     findings: tuple[Finding, ...] = ()
     """Errors that were found while reading and do not keep the rest from being checked."""
     spellings: tuple[tuple[str, str], ...] = ()
-    """Keys and choices that are spelled otherwise than ours: as written, and as read."""
+    """Keys and choices that differ from the schema's spelling: as written, and as read."""
     unused: tuple[str, ...] = ()
     """Columns of tables and attributes of graphs that stand for no field."""
     scan: Callable[[], Spot] | None = None
-    """Finds where everything stands in the file."""
+    """Builds the tree of the lines and columns of all values, which only errors need."""
     touched: tuple[Path, ...] = ()
-    """Paths whose values do not come from the file but from `touched_by`."""
+    """Paths whose values come from an override instead of the file."""
     touched_by: str = "--set"
+    """What errors show instead of the file name for those values."""
     notes: tuple[str, ...] = ()
     """What was approximated or left out in making the data from what was written."""
     source_of: Callable[[Path], Path | None] | None = None
     """Finds where a value that is not in the file was derived from."""
     sources: Mapping[str, str] = field(default_factory=dict)
-    """As `Expansion.sources`."""
+    """For each derived path, the field that users edit: `{"clusters[0]": "cluster.pools[1]"}`."""
     efficiencies: Mapping[str, float] = field(default_factory=dict)
-    """As `Expansion.efficiencies`."""
+    """For lists such as `topology.links`, their payload rates as a share of the written rates."""
     inlined: tuple[tuple[Path, "Document"], ...] = ()
     """Paths of values that are top-level fields of other files, and those files."""
     moves: tuple[tuple[Path, Path], ...] = ()
     """The old and the new path of each value that was moved, in order."""
     row_files: tuple[RowFile, ...] = ()
+    """The lists that were read from CSV files, with the line of each entry."""
     synonyms: Mapping[Path, str] = field(default_factory=dict)
+    """The user's key for a field of a list's entries: `capacity` for `(topology, links, rate)`."""
 
     @functools.cached_property
     def _root(self) -> Spot | None:
@@ -92,7 +103,7 @@ class Document:
         unchanged = tuple(
             rows
             for rows in self.row_files
-            if not any(path[: len(rows.path)] == rows.path for path in self.touched)
+            if not any(_starts_with(path, rows.path) for path in self.touched)
         )
         return Derivation(
             sources=self.sources,
@@ -109,13 +120,18 @@ class Document:
         """
         if self._root is None:
             return None
+
+        # Undo the moves, to get the path that the value has in the file.
         for old, new in reversed(self.moves):
-            if path[: len(new)] == new:
+            if _starts_with(path, new):
                 path = (*old, *path[len(new) :])
-        spot, depth = self._root.find(path)
-        if spot.key is not None and (
-            at_key or depth < len(path) or spot.place.line > spot.key.line
-        ):
+
+        spot, steps_found = self._root.find(path)
+        if spot.key is None:
+            return spot.place
+        is_missing = steps_found < len(path)
+        begins_below_key = spot.place.line > spot.key.line
+        if at_key or is_missing or begins_below_key:
             return spot.key
         return spot.place
 
@@ -123,36 +139,48 @@ class Document:
         self, code: str, path: Path, message: str, fix: str, *, at_key: bool = False
     ) -> Finding:
         """Return a finding that names the file and the place of `path`."""
-        if self.source_of is not None and (source := self.source_of(path)) is not None:
+        # A derived value is reported at the field from which it was derived.
+        source = self.source_of(path) if self.source_of is not None else None
+        if source is not None:
             message = f"{message} (in `{format_path(path)}`, which is derived from this)"
             path = source
-        is_touched = any(path[: len(prefix)] == prefix for prefix in self.touched)
-        for prefix, other in () if is_touched else self.inlined:
-            if path[: len(prefix)] == prefix:
-                return other.finding(code, path[len(prefix) - 1 :], message, fix, at_key=at_key)
-        place = None if is_touched else self.place(path, at_key=at_key)
+
+        # A value from another document is reported there.
+        is_overridden = any(_starts_with(path, prefix) for prefix in self.touched)
+        if not is_overridden:
+            for prefix, other in self.inlined:
+                if _starts_with(path, prefix):
+                    # The last step of the prefix is the top-level key in the other document.
+                    other_path = path[len(prefix) - 1 :]
+                    return other.finding(code, other_path, message, fix, at_key=at_key)
+
+        place = None if is_overridden else self.place(path, at_key=at_key)
         found = Finding(
             code=code,
             message=printable(shorten(message, 500)),
             fix=printable(shorten(fix, 1000)),
             path=printable(shorten(format_path(path), 200)),
-            file=self.touched_by if is_touched else self.file,
+            file=self.touched_by if is_overridden else self.file,
             line=place.line if place else None,
             column=place.column if place else None,
         )
-        if row := self._row_of(path):
-            return replace(found, file=printable(row[0]), line=row[1], column=None)
+        if csv_row := self._csv_row_of(path):
+            file, line = csv_row
+            return replace(found, file=printable(file), line=line, column=None)
         return found
 
-    def _row_of(self, path: Path) -> tuple[str, int] | None:
+    def _csv_row_of(self, path: Path) -> tuple[str, int] | None:
         """Return the CSV file and the line that hold a value, unless it was overridden."""
         for rows in self.row_files:
             depth = len(rows.path)
-            if path[:depth] != rows.path or len(path) == depth:
+            is_inside_list = _starts_with(path, rows.path) and len(path) > depth
+            if not is_inside_list:
                 continue
+
             row = path[depth]
-            is_changed = any(len(x) > depth and path[: len(x)] == x for x in self.touched)
-            if isinstance(row, int) and row < len(rows.lines) and not is_changed:
+            overrides_inside = (prefix for prefix in self.touched if len(prefix) > depth)
+            is_overridden = any(_starts_with(path, prefix) for prefix in overrides_inside)
+            if isinstance(row, int) and row < len(rows.lines) and not is_overridden:
                 return rows.file, rows.lines[row]
         return None
 
@@ -165,7 +193,7 @@ class Document:
         return InputError([self.finding(code, path, message, fix)])
 
     def with_unique_keys(self) -> "Document":
-        """Return the document, for readers that ignore its other findings; raises `InputError`."""
+        """Return the document if no key is repeated, and otherwise raise `InputError`."""
         if repeated := [found for found in self.findings if found.code == "duplicate-key"]:
             raise InputError(repeated)
         return self
@@ -173,16 +201,24 @@ class Document:
     def part(self, path: Path) -> "Document":
         """Return what stands at `path` as a document of its own, with the lines of this file."""
         root = self._root
-        scan = None if root is None else lambda: root.find(path)[0]
-        return Document(data=at(self.data, path), file=self.file, scan=scan)
+        data = at(self.data, path)
+        if root is None:
+            return Document(data=data, file=self.file)
+
+        def scan() -> Spot:
+            spot, _ = root.find(path)
+            return spot
+
+        return Document(data=data, file=self.file, scan=scan)
 
     def report(self, findings: Iterable[Finding]) -> list[Finding]:
-        """Return the document's own and further findings by line, cut after `limits.FINDINGS`.
+        """Return the document's own and further findings by line, cut after `FINDINGS`."""
+        # An unreadable value, such as NaN, fails validation too, and is reported only once. A
+        # repeated key says nothing about its value, so it hides no other finding.
+        reported_paths = {found.path for found in self.findings if found.code != "duplicate-key"}
+        others = (found for found in findings if found.path not in reported_paths)
 
-        What a value itself is accused of is not said again of the field it stands in.
-        """
-        accused = {found.path for found in self.findings if found.code != "duplicate-key"}
-        others = (found for found in findings if found.path not in accused)
+        # Drop duplicates, and put findings without a line last.
         ordered = sorted(
             dict.fromkeys((*self.findings, *others)),
             key=lambda found: (found.line is None, found.line or 0, found.column or 0),
@@ -203,7 +239,7 @@ class Document:
     def path_after_moves(self, path: Path) -> Path:
         """Return where a path of the file leads now."""
         for old, new in self.moves:
-            if path[: len(old)] == old:
+            if _starts_with(path, old):
                 path = (*new, *path[len(old) :])
         return path
 
@@ -217,13 +253,17 @@ class Document:
         touched_by: str | None = None,
         notes: tuple[str, ...] = (),
     ) -> "Document":
-        """Return the document with other data, and what more there is to say of it."""
+        """Return the document with other data; the given tuples are appended to its own."""
         # A list that an override replaces no longer comes from its file.
-        kept = (x for x in self.row_files if not any(x.path[: len(y)] == y for y in touched))
+        row_files = tuple(
+            rows
+            for rows in self.row_files
+            if not any(_starts_with(rows.path, path) for path in touched)
+        )
         return replace(
             self,
             data=data,
-            row_files=tuple(kept),
+            row_files=row_files,
             findings=(*self.findings, *findings),
             spellings=(*self.spellings, *spellings),
             touched=(*self.touched, *touched),
@@ -247,12 +287,17 @@ def load_document(path: str | FilePath) -> Document:
 
 def from_text(text: str, file: str) -> Document:
     """Return what `load_document` would for a file of that name and text, with Unix line ends."""
-    name, reader = printable(file), _FORMATS.get(FilePath(file).suffix.lower())
+    name = printable(file)
+    reader = _FORMATS.get(FilePath(file).suffix.lower())
     text = tidy(text)
-    if "\u00a0" in text:  # Text copied from a page has them where a format wants blanks.
-        text = _HARD_BLANKS.sub(lambda blanks: " " * len(blanks[0]), text)
+    if "\u00a0" in text:  # Text from a web page has non-breaking spaces, which parsers reject.
+        text = _SYNTACTIC_SPACES.sub(lambda spaces: " " * len(spaces[0]), text)
+
+    reading = None
     try:
-        reading = (reader or _guess(text))(text) if text.strip() else None
+        if text.strip():
+            read = reader or _guess_reader(text)
+            reading = read(text)
     except InputError as error:
         raise InputError(_in_file(error.findings, name)) from None
     if reading is None or reading.data is None:
@@ -273,6 +318,7 @@ def from_data(data: Mapping[str, Any]) -> Document:
 
 
 def _document(reading: Reading, name: str) -> Document:
+    """Return the document of a parsed file, with findings for values that no field can hold."""
     document = Document(
         data=reading.data,
         file=name,
@@ -292,13 +338,18 @@ def _check(document: Document) -> tuple[Finding, ...]:
     )
 
 
-def _guess(text: str) -> Callable[[str], Reading]:
+def _guess_reader(text: str) -> Callable[[str], Reading]:
     if text.lstrip()[:1] == "{":
         return read_json
     return read_toml if _LOOKS_LIKE_TOML.match(text) else read_yaml
 
 
+def _starts_with(path: Path, prefix: Path) -> bool:
+    return path[: len(prefix)] == prefix
+
+
 def _in_file(findings: tuple[Finding, ...], name: str) -> list[Finding]:
+    """Return a parser's findings with the file's name, and with control characters escaped."""
     return [
         replace(
             finding,

@@ -1,4 +1,4 @@
-"""Reads the text of a file, within limits and with a clear word on what is in the way."""
+"""Reads a text file of limited size, and turns failures into errors with a suggested fix."""
 
 from pathlib import Path
 
@@ -49,7 +49,9 @@ def _read(path: Path, limit: int) -> bytes:
         with path.open("rb") as stream:
             raw = stream.read(limit + 1)
     except FileNotFoundError:
-        raise _refuse(path, "file-missing", "there is no such file", _neighbour(path)) from None
+        raise _refuse(
+            path, "file-missing", "there is no such file", _fix_for_missing(path)
+        ) from None
     except IsADirectoryError:
         fix = "Name the instance file inside it."
         raise _refuse(path, "file-unreadable", "this is a folder", fix) from None
@@ -58,6 +60,7 @@ def _read(path: Path, limit: int) -> bytes:
         message = f"the file cannot be read: {what}"
         fix = "Check the file name and its permissions."
         raise _refuse(path, "file-unreadable", message, fix) from None
+
     if len(raw) > limit:
         message = f"the file is larger than {limit // MEBIBYTE} MiB"
         fix = (
@@ -67,8 +70,8 @@ def _read(path: Path, limit: int) -> bytes:
     return raw
 
 
-def _neighbour(path: Path) -> str:
-    if "\n" in str(path):
+def _fix_for_missing(path: Path) -> str:
+    if "\n" in str(path):  # The caller has passed the content of a file as its name.
         return "Give a file name, or the data as a mapping."
     try:
         meant = nearest(path.name, (other.name for other in path.parent.iterdir()), likeness=0.8)

@@ -1,4 +1,10 @@
-"""Reads JSON as strictly as its standard says, and refuses repeated keys."""
+"""Reads strict JSON, and reports repeated keys.
+
+    {"problem": "flow_splitting", "topology": {"leaves": 4, "spines": 2}}
+
+The standard library parses the data, but gives no positions. So a second pass, which runs only if
+there is an error to report, builds a tree of `Spot`s: the line and column of each key and value.
+"""
 
 import functools
 import json
@@ -6,6 +12,7 @@ import math
 import re
 import unicodedata
 from collections import Counter
+from dataclasses import dataclass
 from typing import Any
 
 from pydantic_core import PydanticCustomError
@@ -34,7 +41,11 @@ INPUT_ERRORS = {
     ),
 }
 
-_TOKEN = re.compile(r'\s*(?:("[^"\\]*(?:\\.[^"\\]*)*")|([{}\[\],:])|([^\s{}\[\],:"]+))')
+_TOKEN = re.compile(
+    r'\s*(?:(?P<string>"[^"\\]*(?:\\.[^"\\]*)*")'
+    r"|(?P<punctuation>[{}\[\],:])"
+    r'|(?P<literal>[^\s{}\[\],:"]+))'
+)
 
 
 def read_json(text: str) -> Reading:
@@ -49,33 +60,36 @@ def read_json(text: str) -> Reading:
             "Move large tables into `.npz` or `.csv` data files and refer to them in the instance."
         )
         raise InputError([Finding(code="too-many-values", message=message, fix=fix)])
+
     try:
-        data, has_repeated = _loads(text)
+        data, has_repeated_keys = _loads(text)
     except json.JSONDecodeError as error:
+        raise InputError([_syntax_error(error, text)]) from None
+    except RecursionError:
+        message = f"the lists and mappings are more than {DEPTH} levels deep"
+        fix = "Write the instance with fewer levels."
+        raise InputError([Finding(code="too-deep", message=message, fix=fix)]) from None
+
+    scanner = _Scanner(text)
+    if has_repeated_keys:
+        scanner.scan()
+    return Reading(data, lambda: _Scanner(text).scan(), tuple(scanner.findings))
+
+
+def _syntax_error(error: json.JSONDecodeError, text: str) -> Finding:
+    character = text[error.pos : error.pos + 1]
+    if not character.isascii() and unicodedata.name(character, "").endswith("QUOTATION MARK"):
+        message = f"the quotation mark `{character}` is not a straight one"
+        fix = 'Write `"`.'
+    else:
         message = error.msg[:1].lower() + error.msg[1:]
         fix = (
             "JSON needs double quotes and allows no comments or trailing commas; YAML "
             "(`.yaml`) is more lenient."
         )
-        sign = text[error.pos : error.pos + 1]
-        if not sign.isascii() and unicodedata.name(sign, "").endswith("QUOTATION MARK"):
-            message, fix = f"the quotation mark `{sign}` is not a straight one", 'Write `"`.'
-        found = Finding(
-            code="json-syntax",
-            message=message,
-            fix=fix,
-            line=error.lineno,
-            column=error.colno,
-        )
-        raise InputError([found]) from None
-    except RecursionError:
-        message = f"the lists and mappings are more than {DEPTH} levels deep"
-        fix = "Write the instance with fewer levels."
-        raise InputError([Finding(code="too-deep", message=message, fix=fix)]) from None
-    scanner = _Scanner(text)
-    if has_repeated:
-        scanner.scan()
-    return Reading(data, lambda: _Scanner(text).scan(), tuple(scanner.findings))
+    return Finding(
+        code="json-syntax", message=message, fix=fix, line=error.lineno, column=error.colno
+    )
 
 
 def unique_keys(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
@@ -95,11 +109,31 @@ def _loads(text: str) -> tuple[Any, bool]:
     try:
         return loads(object_pairs_hook=unique_keys), False
     except PydanticCustomError:
-        return loads(object_pairs_hook=lambda pairs: dict(pairs) | dict(reversed(pairs))), True
+        return loads(object_pairs_hook=_first_values), True
+
+
+def _first_values(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+    """Return a mapping in which a repeated key has its first value."""
+    values: dict[str, Any] = {}
+    for key, value in pairs:
+        values.setdefault(key, value)
+    return values
 
 
 def _integer(text: str) -> int | float:
+    """Parse an integer; an overlong one becomes infinite, and is later refused as such."""
     return int(text) if len(text) <= DIGITS else math.inf
+
+
+@dataclass(slots=True)
+class _OpenCollection:
+    """A list or mapping whose closing bracket is still to come."""
+
+    spot: Spot
+    step: str | int
+    """The position or key of the next value."""
+    expects_key: bool
+    """Whether a key comes next, which will replace `step`."""
 
 
 class _Scanner:
@@ -110,74 +144,74 @@ class _Scanner:
         self._text = text
         self._lines = Lines(text)
         self._root = Spot(self._lines.place(len(text) - len(text.lstrip())))
-        # The open collections, outermost first: the spot and the step to the value that is next.
-        self._open: list[tuple[Spot, list[str | int]]] = []
+        self._stack: list[_OpenCollection] = []
 
     def scan(self) -> Spot:
         """Return the spots of the whole text; repeated keys go to `findings`."""
         position = 0
         while match := _TOKEN.match(self._text, position):
             position = match.end()
-            string, sign, _ = match.groups()
-            if sign is None:
-                self._value(match.start(match.lastindex or 0), string)
-            elif sign in "{[":
-                spot = self._enter(match.start(2))
-                self._open.append((spot, [] if sign == "{" else [0]))
-            elif sign in "}]":
-                self._leave()
+            string, punctuation, literal = match.groups()
+            offset = position - len(string or punctuation or literal)
+
+            if punctuation in ("{", "["):
+                spot = self._begin_value(offset)
+                self._stack.append(_OpenCollection(spot, step=0, expects_key=punctuation == "{"))
+            elif punctuation in ("}", "]"):
+                self._stack.pop()
+                self._end_value()
+            elif punctuation is not None:
+                continue  # In valid JSON, commas and colons add no information.
+            elif self._stack and self._stack[-1].expects_key:
+                self._add_key(offset, json.loads(string, strict=False))
+            else:
+                self._begin_value(offset)
+                self._end_value()
         return self._root
 
-    def _value(self, offset: int, string: str | None) -> None:
-        if self._open and not self._open[-1][1] and string is not None:
-            self._key(offset, json.loads(string, strict=False))
-        else:
-            self._enter(offset)
-            self._next()
+    def _add_key(self, offset: int, key: str) -> None:
+        mapping = self._stack[-1]
+        mapping.step = key
+        mapping.expects_key = False
 
-    def _key(self, offset: int, key: str) -> None:
-        spot, step = self._open[-1]
         place = self._lines.place(offset)
-        if key in spot.inside:
-            path = format_path((*(steps[0] for _, steps in self._open[:-1]), key))
-            message = f"the key `{key[:60]}` occurs twice"
-            self.findings.append(
-                Finding(
-                    code="duplicate-key",
-                    message=message,
-                    fix="Keep one of the two.",
-                    path=path,
-                    line=place.line,
-                    column=place.column,
-                )
+        if key not in mapping.spot.inside:
+            # The value has the place of its key until `_begin_value` sets its own.
+            mapping.spot.inside[key] = Spot(place, key=place)
+            return
+        self.findings.append(
+            Finding(
+                code="duplicate-key",
+                message=f"the key `{key[:60]}` occurs twice",
+                fix="Keep one of the two.",
+                path=format_path(tuple(collection.step for collection in self._stack)),
+                line=place.line,
+                column=place.column,
             )
-        else:
-            spot.inside[key] = Spot(place, key=place)
-        step.append(key)
+        )
 
-    def _enter(self, offset: int) -> Spot:
-        """Return the spot of the value that begins at `offset`."""
-        place = self._lines.place(offset)
-        if not self._open:
+    def _begin_value(self, offset: int) -> Spot:
+        """Record the value that begins at `offset`, and return its spot."""
+        if not self._stack:
             return self._root
-        spot, step = self._open[-1]
-        inner = spot.inside.get(step[0])
-        if inner is None:
-            inner = spot.inside[step[0]] = Spot(place)
-        elif inner.place == inner.key:
-            inner.place = place
+        parent = self._stack[-1]
+        place = self._lines.place(offset)
+
+        spot = parent.spot.inside.get(parent.step)
+        if spot is None:  # An entry of a list.
+            spot = parent.spot.inside[parent.step] = Spot(place)
+        elif spot.place == spot.key:  # The first value of a key.
+            spot.place = place
+        else:  # The value of a repeated key stays out of the tree.
+            spot = Spot(place)
+        return spot
+
+    def _end_value(self) -> None:
+        """Advance to the next position of a list, or to the next key of a mapping."""
+        if not self._stack:
+            return
+        parent = self._stack[-1]
+        if isinstance(parent.step, int):
+            parent.step += 1
         else:
-            return Spot(place)  # The value of a repeated key leads nowhere.
-        return inner
-
-    def _next(self) -> None:
-        if self._open:
-            step = self._open[-1][1]
-            if isinstance(step[0], int):
-                step[0] += 1
-            else:
-                step.clear()
-
-    def _leave(self) -> None:
-        self._open.pop()
-        self._next()
+            parent.expects_key = True

@@ -1,6 +1,10 @@
 """Converts pandas, networkx and planner objects to the plain data that a file can hold too.
 
 Neither library is imported here: a user who passes one of its objects has imported it already.
+
+A *record* is a pydantic model, such as an instance. It refers to nodes by name, whereas a graph's
+nodes may be any hashable objects. `keep_nodes` remembers these, so that results can be returned in
+terms of the user's own objects.
 """
 
 import datetime
@@ -19,6 +23,7 @@ from planner.models.topologies.labels import NODE_OBJECTS, NodeObjects
 IS_NORMALISED = "_is_normalised"
 """Attribute of a record that was built with bare numbers for its sizes and rates."""
 _NODE_FIELDS = ("topology", "nodes", "edges", "links", "arcs", "a", "b")
+"""The fields that can name nodes; `a` and `b` are the ends of a link."""
 _PLAIN = (int, str, list, tuple, range, PurePath, np.ndarray, np.generic, type(None))
 
 
@@ -57,39 +62,61 @@ def as_list(array: Any) -> Any:
 
 def keep_nodes(record: BaseModel, *sources: Any) -> None:
     """Attach to a record the node objects of the data that it was made from; later ones prevail."""
-    if found := {node_name(node): node for source in sources for node in _nodes_in(source)}:
-        vars(record)[NODE_OBJECTS] = NodeObjects(found)
+    nodes_by_name = {node_name(node): node for source in sources for node in _nodes_in(source)}
+    if nodes_by_name:
+        vars(record)[NODE_OBJECTS] = NodeObjects(nodes_by_name)
 
 
-def _nodes_in(value: Any, key: str = "topology") -> Iterator[Hashable]:
-    """Yield the nodes that the value of a field names; the value has passed validation."""
+def _nodes_in(value: Any, field: str = "topology") -> Iterator[Hashable]:
+    """Yield the nodes that the value of one of `_NODE_FIELDS` names; it has passed validation."""
     if isinstance(value, BaseModel):
         yield from vars(value).get(NODE_OBJECTS, {}).values()
-    elif hasattr(value, "adj") or (key == "topology" and hasattr(value, "columns")):
-        yield from value  # A graph, or an adjacency matrix.
+        return
+
+    # Iteration gives the nodes of a networkx graph, and the columns of an adjacency DataFrame.
+    is_graph = hasattr(value, "adj")
+    is_frame = hasattr(value, "columns")
+    if is_graph or (is_frame and field == "topology"):
+        yield from value
     elif isinstance(value, dict):
-        for path, inner in value.items():
-            if (field := str(path).removeprefix("topology.")) in _NODE_FIELDS:
-                yield from _nodes_in(inner, field)
-    elif key in ("a", "b"):
-        yield from [value] if isinstance(value, Hashable) else []
-    elif key != "topology" and isinstance(value, Iterable) and not hasattr(value, "columns"):
-        for entry in value:
-            is_pair = key != "nodes" and isinstance(entry, list | tuple)
-            for node in entry[:2] if is_pair else [entry]:
-                yield from _nodes_in(node, "a")
+        # The keys of overrides are dotted paths, such as `topology.links`.
+        for key, inner in value.items():
+            inner_field = str(key).removeprefix("topology.")
+            if inner_field in _NODE_FIELDS:
+                yield from _nodes_in(inner, inner_field)
+    elif field in ("a", "b"):
+        if isinstance(value, Hashable):
+            yield value
+    elif field != "topology" and isinstance(value, Iterable) and not is_frame:
+        yield from _nodes_in_list(value, holds_links=field != "nodes")
+
+
+def _nodes_in_list(entries: Iterable[Any], *, holds_links: bool) -> Iterator[Hashable]:
+    """Yield the nodes of a list of nodes or of links."""
+    for entry in entries:
+        # A tuple is a link `(a, b, ...)` among links, but a single node among nodes.
+        is_link_tuple = holds_links and isinstance(entry, list | tuple)
+        items = entry[:2] if is_link_tuple else [entry]
+        for item in items:
+            # As for the end `a` of a link, this may be a node, a mapping or a record.
+            yield from _nodes_in(item, "a")
 
 
 def mark_normalised(value: object) -> None:
-    """Mark a record and all records inside it as holding bare sizes and rates."""
+    """Mark a record and all records inside it as holding sizes and rates without units."""
+    parts: Iterable[object] = ()
     if isinstance(value, BaseModel):
         vars(value)[IS_NORMALISED] = True
         # Defaults are shared with other instances, and are left out.
-        value = tuple(getattr(value, name) for name in value.model_fields_set)
-    if isinstance(value, dict | tuple):
-        for part in value.values() if isinstance(value, dict) else value:
-            if type(part) not in (str, int, float):
-                mark_normalised(part)
+        parts = [getattr(value, name) for name in value.model_fields_set]
+    elif isinstance(value, dict):
+        parts = value.values()
+    elif isinstance(value, tuple):
+        parts = value
+
+    for part in parts:
+        if type(part) not in (str, int, float):
+            mark_normalised(part)
 
 
 def _record(record: BaseModel) -> dict[str, Any]:
@@ -108,6 +135,7 @@ def _series(series: Any) -> Any:
 
 
 def _frame(frame: Any) -> dict[str, Any]:
+    """Return a DataFrame in the "split" layout, with `None` for missing cells."""
     cells = frame.astype(object).where(frame.notna(), None)
     return {
         "index": list(map(_cell, frame.index.tolist())),
@@ -136,32 +164,44 @@ def _cell(value: Any) -> Any:
 def _node_link(graph: Any) -> dict[str, Any]:
     return {
         "directed": graph.is_directed(),
-        "graph": _known(graph.graph),
-        "nodes": [{**_known(own), "id": node_name(node)} for node, own in graph.nodes(data=True)],
+        "graph": _present_attributes(graph.graph),
+        "nodes": [
+            {**_present_attributes(attributes), "id": node_name(node)}
+            for node, attributes in graph.nodes(data=True)
+        ],
         "edges": [_edge(*edge) for edge in graph.edges(data=True)],
     }
 
 
 def _edge(source: object, target: object, attributes: Mapping[Any, Any]) -> dict[str, Any]:
-    return {**_known(attributes), "source": node_name(source), "target": node_name(target)}
+    return {
+        **_present_attributes(attributes),
+        "source": node_name(source),
+        "target": node_name(target),
+    }
 
 
 def _view(view: Any) -> Any:
     """Return `G.nodes` as names, and `G.edges` as a graph without nodes, which keeps direction."""
-    kind = type(view).__name__
+    # The class name describes the view, as in `NodeView`, `EdgeView` and `OutEdgeDataView`.
+    class_name = type(view).__name__
     items = list(view)
-    if kind == "NodeView":
+    if class_name == "NodeView":
         return list(map(node_name, items))
-    has_data = "Data" in kind
-    # With `data="weight"` an edge ends in a value whose name is lost; validation refuses it.
-    is_nameless = has_data and any(len(e) > 2 and not isinstance(e[-1], dict) for e in items)
-    if "Edge" not in kind or is_nameless:
+    if "Edge" not in class_name:
         return items
-    edges = [_edge(e[0], e[1], e[-1] if has_data and len(e) > 2 else {}) for e in items]
-    return {"directed": kind.startswith(("Out", "In")), "nodes": [], "edges": edges}
+
+    edges = []
+    for source, target, *extras in items:
+        attributes = extras[-1] if extras and "Data" in class_name else {}
+        if not isinstance(attributes, dict):
+            # With `data="weight"` an edge ends in a value without its name; validation refuses it.
+            return items
+        edges.append(_edge(source, target, attributes))
+    return {"directed": class_name.startswith(("Out", "In")), "nodes": [], "edges": edges}
 
 
-def _known(attributes: Mapping[Any, Any]) -> dict[str, Any]:
+def _present_attributes(attributes: Mapping[Any, Any]) -> dict[str, Any]:
     """Return the attributes without those that pandas marks as missing."""
     return {str(key): _cell(value) for key, value in attributes.items() if not _is_missing(value)}
 

@@ -1,8 +1,9 @@
-"""How a place inside an instance is written: `topology.failed_links[0].leaf`."""
+"""Formats and parses paths into an instance, such as `topology.failed_links[0].leaf`."""
 
 import re
 
 Path = tuple[str | int, ...]
+"""The steps from the root to a value: keys, list positions and `Selector`s."""
 
 _STEP = re.compile(
     r"\[(\d{1,9})\]"  # [3]
@@ -10,7 +11,7 @@ _STEP = re.compile(
     r'|\[(?!-?\d+\])((?:[^\s\[\]="]|(?<=[^\s\[]) (?!\]))+)\]'  # [crew], [a, New York], [*]
     r'|(\.?)([^\s.\[\]="]+)'  # .field
 )
-_PLAIN = re.compile(r"[^\W\d][\w-]*")
+_BARE_KEY = re.compile(r"[^\W\d][\w-]*")
 
 
 class Selector(str):
@@ -23,7 +24,7 @@ def format_path(path: Path) -> str:
     for step in path:
         if isinstance(step, int | Selector):
             text += f"[{step}]"
-        elif _PLAIN.fullmatch(step) and len(step) <= 80:
+        elif _BARE_KEY.fullmatch(step) and len(step) <= 80:
             text += f".{step}" if text else step
         else:
             quoted = step.replace("\\", "\\\\").replace('"', '\\"')
@@ -40,13 +41,17 @@ def parse_path(text: str) -> tuple[Path, str]:
     position = 0
     while match := _STEP.match(text, position):
         index, quoted, selector, dot, name = match.groups()
-        if name is not None and bool(dot) != bool(path):
-            break
         if index is not None:
             path.append(int(index))
         elif selector is not None:
             path.append(Selector(selector.replace(", ", ",")))
+        elif quoted is not None:
+            path.append(re.sub(r"\\(.)", r"\1", quoted))
         else:
-            path.append(name if name is not None else re.sub(r"\\(.)", r"\1", quoted))
+            # A name follows a dot, except at the start of the path.
+            expected_dot = "." if path else ""
+            if dot != expected_dot:
+                break
+            path.append(name)
         position = match.end()
     return tuple(path), text[position:]

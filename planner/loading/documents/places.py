@@ -1,4 +1,8 @@
-"""Where the keys and values of a document stand in its text."""
+"""Source positions of the keys and values of a document, for error messages.
+
+A `Place` is a line and a column. A `Spot` holds the places of one value and its key, and the spots
+form a tree of the same shape as the data.
+"""
 
 import bisect
 from collections.abc import Callable
@@ -20,7 +24,8 @@ class Place(NamedTuple):
 class Spot:
     """Where one value stands, where its key stands, and the spots of the values inside it.
 
-    There is one per value of a document, so that places are kept as bare numbers.
+    There is one per value of a document, so places are stored as bare integers to save memory.
+    A key line of 0 means that there is no key.
     """
 
     __slots__ = ("_column", "_key_column", "_key_line", "_line", "inside")
@@ -54,7 +59,7 @@ class Spot:
         self._key_line, self._key_column = key or (0, 0)
 
     def find(self, path: Path) -> "tuple[Spot, int]":
-        """Return the spot of the longest part of `path` that is in the text, and its length."""
+        """Return the spot of the longest prefix of `path` that is in the text, and its length."""
         spot = self
         for depth, step in enumerate(path):
             inner = spot.inner(step)
@@ -65,24 +70,27 @@ class Spot:
 
     def inner(self, step: str | int) -> "Spot | None":
         """Return the spot of the value at `step` inside, or `None`."""
-        found = self.inside.get(step)
-        if found is None and isinstance(step, str):
-            # The key may be spelled otherwise in the text, see `spelling`.
-            keys = [key for key in self.inside if isinstance(key, str)]
-            if step == "pairs" and not keys:
-                return self  # Demands may be a bare list.
-            written = same_word(step, keys) or synonym(step, keys)
-            found = self.inside.get(written) if written is not None else None
-        return found
+        spot = self.inside.get(step)
+        if spot is not None or not isinstance(step, str):
+            return spot
+
+        # Demands `{pairs: [...]}` may be written as the bare list, which is then this spot.
+        keys = [key for key in self.inside if isinstance(key, str)]
+        if step == "pairs" and not keys:
+            return self
+
+        # The text may spell the key differently (`Link Rate`) or use a synonym (`edges`).
+        written = same_word(step, keys) or synonym(step, keys)
+        return self.inside.get(written) if written is not None else None
 
 
 @dataclass(frozen=True, slots=True)
 class Reading:
-    """What a reader made of a text."""
+    """The result of parsing a text."""
 
     data: Any
     scan: Callable[[], Spot]
-    """Finds where everything stands; called only once there is an error to report."""
+    """Builds the tree of spots; called only once there is an error to report."""
     findings: tuple[Finding, ...] = ()
     """Errors that leave the rest of the text readable."""
 

@@ -1,4 +1,7 @@
-"""Turns the bytes of a file into text, whatever program saved it."""
+"""Detects the encoding of a text file, and removes artefacts of copying and pasting.
+
+An encoding is never guessed if a wrong guess could change the text; such a file is refused.
+"""
 
 import codecs
 import functools
@@ -7,21 +10,25 @@ import unicodedata
 
 from planner.models.base.errors import PicklableError
 
-_MARKS = (
+_BYTE_ORDER_MARKS = (
     (codecs.BOM_UTF8, "utf_8"),
     (codecs.BOM_UTF16_LE, "utf_16_le"),
     (codecs.BOM_UTF16_BE, "utf_16_be"),
 )
 _DECLARED = re.compile(
-    rb"""\A\s*<\?xml\s[^>]*?encoding\s*=\s*["']([\w.-]{1,40})|\A[^\n]*\n?[^\n]*?#.*?coding[:=]\s*([\w.-]{1,40})"""
+    # <?xml version="1.0" encoding="cp1252"?>
+    rb"""\A\s*<\?xml\s[^>]*?encoding\s*=\s*["']([\w.-]{1,40})"""
+    # A comment with `coding: cp1252` in the first two lines.
+    rb"|\A[^\n]*\n?[^\n]*?#.*?coding[:=]\s*([\w.-]{1,40})"
 )
-# Codecs of Python that a text may name as its own; others could do more than read letters.
-_NAMED = re.compile(
+# The codecs that a file may declare. Some others, such as `unicode_escape`, transform the text.
+_ALLOWED_CODECS = re.compile(
     r"cp(125\d|437|85\d|866|874|932|936|949|950)|iso8859-\d+|utf-(8|16)(-[bl]e)?|ascii|koi8-[ru]"
     r"|gb2312|gbk|gb18030|big5|euc_(jp|kr)|shift_jis|mac-roman"
 )
+_TERMINAL_COLOUR = re.compile(r"\x1b\[[0-9;]*[mK]")
 _FENCED = re.compile(r"(\s*)```[^\n]*(\n.*\n)```\s*", re.DOTALL)
-_PAGES = tuple(f"cp125{digit}" for digit in range(9))
+_WINDOWS_CODE_PAGES = tuple(f"cp125{digit}" for digit in range(9))
 _SAVE = (
     "Save the file as UTF-8 (Excel: `CSV UTF-8`; editors: `Save as`, then the encoding), or "
     "declare its encoding in the first line, as in `# coding: cp1252`."
@@ -29,16 +36,20 @@ _SAVE = (
 
 
 @functools.cache
-def _unclear() -> re.Pattern[bytes]:
-    """Return what tells code pages apart.
+def _ambiguous_bytes() -> re.Pattern[bytes]:
+    """Return a pattern for the bytes whose meaning depends on the code page.
 
-    Signs such as `µ`, `°` and `–` have the same byte in every Windows code page, letters have not.
-    Two such bytes in a row may be one letter of an East Asian page.
+    Symbols such as `µ` and `°` have the same byte in every Windows code page, but letters do not.
+    Any two non-ASCII bytes in a row may be one character of an East Asian code page.
     """
-    high = [bytes([byte]) for byte in range(0x80, 0x100)]
-    read = {byte: {byte.decode(page, "replace") for page in _PAGES} for byte in high}
-    unclear = [byte for byte in high if len(read[byte]) > 1 or "\ufffd" in read[byte]]
-    return re.compile(rb"[\x80-\xff]{2}|[" + b"".join(unclear) + b"]")
+    ambiguous = b""
+    for value in range(0x80, 0x100):
+        byte = bytes([value])
+        meanings = {byte.decode(page, "replace") for page in _WINDOWS_CODE_PAGES}
+        is_undefined = "\ufffd" in meanings
+        if len(meanings) > 1 or is_undefined:
+            ambiguous += byte
+    return re.compile(rb"[\x80-\xff]{2}|[" + ambiguous + b"]")
 
 
 class TextError(PicklableError, ValueError):
@@ -52,30 +63,35 @@ class TextError(PicklableError, ValueError):
 def decode(raw: bytes) -> str:
     """Return the text of a file, without byte-order mark and with Unix line ends.
 
-    Read are UTF-8; UTF-16 that has a mark or shows itself by its zero bytes; the encoding that the
-    file names in an XML declaration or as `coding: cp1252` in its first two lines; and a Windows
-    code page where all of them agree on what its bytes mean. Raises `TextError` for other bytes.
+    These encodings are tried in turn, and `TextError` is raised if none applies:
+
+    1. the encoding of a byte-order mark;
+    2. UTF-16 without a mark, recognised by its zero bytes;
+    3. UTF-8;
+    4. the encoding in an XML declaration, or in `coding: cp1252` in the first two lines;
+    5. a Windows code page, if all of them agree on the meaning of the file's bytes.
     """
-    for mark, name in _MARKS:
+    for mark, name in _BYTE_ORDER_MARKS:
         if raw.startswith(mark):
-            return _unix(_strictly(raw[len(mark) :], name))
+            return _unix(_decode_strictly(raw[len(mark) :], name))
     if (unmarked := _unmarked_utf16(raw)) is not None:
-        return _unix(_strictly(raw, unmarked))
+        return _unix(_decode_strictly(raw, unmarked))
     try:
         return _unix(raw.decode())
     except UnicodeDecodeError as error:
-        return _unix(_from_page(raw, error.start))
+        return _unix(_decode_legacy(raw, error.start))
 
 
 def tidy(text: str) -> str:
-    """Return a text with one sign per letter and no Markdown fence around it; every line stays.
+    """Return a text in NFC, without terminal colour codes or a Markdown fence around it.
 
-    macOS stores `ü` as `u` and an accent: a name from there looks like another and is not equal.
-    So does one that keeps the colour codes of a terminal, which are dropped.
+    Line numbers do not change. Without NFC, names that look alike could be unequal: macOS stores
+    `ü` as `u` and a combining accent.
     """
-    text = re.sub(r"\x1b\[[0-9;]*[mK]", "", text)
+    text = _TERMINAL_COLOUR.sub("", text)
     if (fenced := _FENCED.fullmatch(text)) is not None:
-        text = fenced[1] + fenced[2]
+        leading_space, content = fenced.groups()
+        text = leading_space + content
     return unicodedata.normalize("NFC", text)
 
 
@@ -86,43 +102,55 @@ def _unix(text: str) -> str:
 
 
 def _unmarked_utf16(raw: bytes) -> str | None:
-    """Return the kind of UTF-16 in which every other byte of a mostly plain text is zero."""
+    """Return the codec of a UTF-16 text that has no byte-order mark, or `None` for other bytes.
+
+    In UTF-16, an ASCII character has a zero as its high byte. The fractions are tuning values.
+    """
+    # The first character must be such a one, and shows the byte order.
     head = raw[:4096]
-    zeros = {"utf_16_le": head[1::2].count(0), "utf_16_be": head[::2].count(0)}
-    name = "utf_16_le" if head[1:2] == b"\0" else "utf_16_be"
-    is_plain = head[:2].count(0) == 1 and zeros[name] >= len(head) / 8
-    return name if is_plain and min(zeros.values()) <= zeros[name] / 8 else None
+    if head[:2].count(0) != 1:
+        return None
+    is_little_endian = head[1:2] == b"\0"
+    high_bytes = head[1::2] if is_little_endian else head[::2]
+    low_bytes = head[::2] if is_little_endian else head[1::2]
+
+    # At least a quarter of the characters have a zero high byte, and zero low bytes are rare.
+    high_zeros = high_bytes.count(0)
+    if high_zeros < len(head) / 8 or low_bytes.count(0) > high_zeros / 8:
+        return None
+    return "utf_16_le" if is_little_endian else "utf_16_be"
 
 
-def _strictly(raw: bytes, name: str) -> str:
+def _decode_strictly(raw: bytes, name: str) -> str:
     try:
         return raw.decode(name)
     except UnicodeDecodeError as error:
         line = raw[: error.start].decode(name, "replace").count("\n") + 1
-        said = name.upper().replace("_", "-")
+        codec = name.upper().replace("_", "-")
         message = (
-            f"the file declares the encoding {said}, but byte {error.start + 1} is not valid in it"
+            f"the file declares the encoding {codec}, but byte {error.start + 1} is not valid in it"
         )
         raise TextError(message, "Save the file again as UTF-8.", line) from None
 
 
-def _from_page(raw: bytes, start: int) -> str:
+def _decode_legacy(raw: bytes, start: int) -> str:
     """Return a text that is not UTF-8; `start` is the first byte that shows it."""
     declared = _DECLARED.match(raw)
     if declared is not None:
-        name = (declared[1] or declared[2]).decode()
+        in_xml, in_comment = declared.groups()
         try:
-            known = codecs.lookup(name).name
+            codec = codecs.lookup((in_xml or in_comment).decode()).name
         except LookupError:
-            known = ""
-        if _NAMED.fullmatch(known):
-            # A comment that names the page has no place in JSON, and no more use elsewhere.
-            return re.sub(r"\A(\s*)#[^\n]*coding[:=][^\n]*", r"\1", _strictly(raw, known))
+            codec = ""
+        if _ALLOWED_CODECS.fullmatch(codec):
+            # Remove a leading `# coding:` comment, since JSON allows no comments.
+            return re.sub(r"\A(\s*)#[^\n]*coding[:=][^\n]*", r"\1", _decode_strictly(raw, codec))
+
     line = raw.count(b"\n", 0, start) + 1
     if b"\0" in raw:
         message = f"byte {start + 1} is not text; this looks like a binary file"
         raise TextError(message, "Give a text file; arrays in binary form go into `.npz`.", line)
-    if _unclear().search(raw) is None:
-        return raw.decode(_PAGES[0])
+    if _ambiguous_bytes().search(raw) is None:
+        return raw.decode(_WINDOWS_CODE_PAGES[0])  # All of them give the same text.
     message = f"byte {start + 1} is not UTF-8 text, and the file declares no other encoding"
     raise TextError(message, _SAVE, line)

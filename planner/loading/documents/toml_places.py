@@ -1,4 +1,12 @@
-"""A light scan of a text that is known to be TOML, for the places of its keys and values."""
+"""Finds the line and column of each key and value in valid TOML, which `tomllib` does not report.
+
+    [topology]                      # the header of a table
+    links = [{a = "x", b = "y"}]    # a pair, whose value is an array of one inline table
+    [[workload.flows]]              # the header of a new entry in an array of tables
+
+A recursive-descent scanner builds a tree of `Spot`s. Each has the `place` of a value, the place of
+its `key`, and the spots `inside` it by key or position.
+"""
 
 import re
 import tomllib
@@ -7,12 +15,13 @@ from planner.loading.documents.places import Lines, Spot
 
 _BLANK = re.compile(r"(?:[ \t\r\n]|#[^\n]*)*")
 _KEY = re.compile(r"""[ \t]*("(?:[^"\\]|\\.)*"|'[^']*'|[A-Za-z0-9_-]+)[ \t]*(\.?)""")
+"""Captures one part of a dotted key, and the dot if another part follows."""
 _SCALAR = re.compile(
-    r'"{3}[\s\S]*?(?<!\\)(?:\\\\)*"{3,5}'
-    r"|'{3}[\s\S]*?'{3,5}"
-    r'|"(?:[^"\\\n]|\\.)*"'
-    r"|'[^'\n]*'"
-    r"|[^,\]}\n#]*"
+    r'"{3}[\s\S]*?(?<!\\)(?:\\\\)*"{3,5}'  # Multi-line basic string.
+    r"|'{3}[\s\S]*?'{3,5}"  # Multi-line literal string.
+    r'|"(?:[^"\\\n]|\\.)*"'  # Basic string.
+    r"|'[^'\n]*'"  # Literal string.
+    r"|[^,\]}\n#]*"  # Number, boolean or date.
 )
 
 
@@ -25,14 +34,14 @@ class _Scanner:
     def __init__(self, text: str) -> None:
         self._text = text
         self._lines = Lines(text)
-        self._at = 0
+        self._offset = 0
 
     def document(self) -> Spot:
         """Scan tables and key-value lines to the end of the text."""
         root = Spot(self._lines.place(0))
         table = root
         while self._skip():
-            if self._text[self._at] == "[":
+            if self._text[self._offset] == "[":
                 table = self._header(root)
             elif not self._pair(table):
                 break
@@ -40,66 +49,76 @@ class _Scanner:
 
     def _skip(self) -> str:
         """Pass over blanks and comments; return the next character, empty at the end."""
-        blank = _BLANK.match(self._text, self._at)
-        self._at = blank.end() if blank else self._at
-        return self._text[self._at : self._at + 1]
+        blank = _BLANK.match(self._text, self._offset)
+        self._offset = blank.end() if blank else self._offset
+        return self._text[self._offset : self._offset + 1]
 
     def _header(self, root: Spot) -> Spot:
-        is_array = self._text.startswith("[[", self._at)
-        self._at += 2 if is_array else 1
+        """Scan `[table]` or `[[array]]`, and return the table to which the next pairs belong."""
+        is_array = self._text.startswith("[[", self._offset)
+        brackets = 2 if is_array else 1
+        self._offset += brackets
         spot = self._keys(root)
-        self._at += 2 if is_array else 1
-        if is_array:
-            entry = Spot(spot.key or spot.place, key=spot.key)
-            spot.inside[len(spot.inside)] = entry
-            return entry
-        return spot
+        self._offset += brackets
+        if not is_array:
+            return spot
+
+        entry = Spot(spot.key or spot.place, key=spot.key)
+        spot.inside[len(spot.inside)] = entry
+        return entry
 
     def _keys(self, table: Spot) -> Spot:
         """Follow a dotted key from `table`; arrays of tables are followed into their last entry."""
         spot = table
-        while match := _KEY.match(self._text, self._at):
+        while match := _KEY.match(self._text, self._offset):
             place = self._lines.place(match.start(1))
-            name = _name(match[1])
-            if isinstance(next(iter(spot.inside), None), int):
+            token, dot = match.groups()
+            name = _unquoted(token)
+
+            is_array = isinstance(next(iter(spot.inside), None), int)
+            if is_array:
                 spot = spot.inside[len(spot.inside) - 1]
             spot = spot.inside.setdefault(name, Spot(place, key=place))
-            self._at = match.end()
-            if not match[2]:
+
+            self._offset = match.end()
+            if not dot:
                 break
         return spot
 
     def _pair(self, table: Spot) -> bool:
         """Scan `key = value`; return whether there was one."""
-        before = self._at
+        before = self._offset
         spot = self._keys(table)
         self._skip()
-        self._at += 1
+        self._offset += len("=")
         self._skip()
         self._value(spot)
-        return self._at > before + 1
+        return self._offset > before + len("=")
 
     def _value(self, spot: Spot) -> None:
-        spot.place = self._lines.place(self._at)
-        opening = self._text[self._at : self._at + 1]
+        """Scan a scalar, an array or an inline table into `spot`."""
+        spot.place = self._lines.place(self._offset)
+        opening = self._text[self._offset : self._offset + 1]
         if opening not in ("[", "{"):
-            scalar = _SCALAR.match(self._text, self._at)
-            self._at = scalar.end() if scalar else len(self._text)
+            scalar = _SCALAR.match(self._text, self._offset)
+            self._offset = scalar.end() if scalar else len(self._text)
             return
-        self._at += 1
+
+        self._offset += 1  # The opening bracket.
         while self._skip() not in ("]", "}", ""):
             if opening == "[":
-                inner = Spot(self._lines.place(self._at))
+                inner = Spot(self._lines.place(self._offset))
                 spot.inside[len(spot.inside)] = inner
                 self._value(inner)
             elif not self._pair(spot):
                 break
             if self._skip() == ",":
-                self._at += 1
-        self._at += 1
+                self._offset += 1
+        self._offset += 1  # The closing bracket.
 
 
-def _name(token: str) -> str:
+def _unquoted(token: str) -> str:
+    """Return the text of a key; `tomllib` resolves the escapes of a quoted one."""
     if token[0] not in "\"'":
         return token
     name: str = next(iter(tomllib.loads(f"{token} = 0")))

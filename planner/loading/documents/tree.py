@@ -1,4 +1,4 @@
-"""Looking into plain data along a path, and changing copies of them."""
+"""Access to nested lists and mappings by path, with copy-on-write updates."""
 
 from collections.abc import Sequence
 from typing import Any
@@ -45,6 +45,7 @@ def put(data: Any, path: Path, value: Any) -> Any:
     step, rest = path[0], path[1:]
     if isinstance(step, int):
         items = list(data or ())
+        # Assigning to a slice also appends, if `step` is the position after the last.
         items[step : step + 1] = [put(inside(data, step), rest, value)]
         return items
     return {**(data or {}), step: put(inside(data, step), rest, value)}
@@ -54,12 +55,14 @@ def put_all(data: Any, paths: Sequence[Path], value: Any) -> Any:
     """Return `data` with `value` at paths of equal length; each list on the way is copied once."""
     if len(paths) == 1:
         return put(data, paths[0], value)
-    rests: dict[Any, list[Path]] = {}
+
+    tails_by_step: dict[Any, list[Path]] = {}
     for path in paths:
-        rests.setdefault(path[0], []).append(path[1:])
+        tails_by_step.setdefault(path[0], []).append(path[1:])
+
     changed = data.copy()
-    for step, inner in rests.items():
-        changed[step] = put_all(data[step], inner, value)
+    for step, tails in tails_by_step.items():
+        changed[step] = put_all(data[step], tails, value)
     return changed
 
 

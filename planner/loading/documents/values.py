@@ -1,4 +1,8 @@
-"""What a value of a document may be, whatever its format: plain, finite, and text that is text."""
+"""Converts Python objects to plain data, and checks that the values are valid in any format.
+
+*Plain data* are lists, mappings with text keys, `None`, booleans, finite numbers and valid Unicode
+text. `plain` copies objects into this form, and `check_values` reports whatever violates it.
+"""
 
 import itertools
 import math
@@ -37,43 +41,51 @@ def check_values(data: object) -> list[Issue]:
     The codes are `not-finite`, `text-invalid` and `value-type`. Raises `InputError` (`too-deep`)
     where lists and mappings are nested more than `DEPTH` deep.
     """
-    found: list[Issue] = []
-    _check(data, (), found)
-    return found
+    issues: list[Issue] = []
+    _check(data, (), issues)
+    return issues
 
 
-def _check(value: object, path: Path, found: list[Issue]) -> None:
+def _check(value: object, path: Path, issues: list[Issue]) -> None:
     if not isinstance(value, dict | list):
         issue = _scalar_issue(value, path)
         if issue is not None:
-            found.append(issue)
+            issues.append(issue)
         return
+
     if len(path) >= DEPTH:
         raise too_deep(path)
-    if isinstance(value, list) and _is_plain(value, len(path)):
+    if isinstance(value, list) and _is_surely_valid(value, len(path)):
         return
-    for step, inner in value.items() if isinstance(value, dict) else enumerate(value):
+
+    children = value.items() if isinstance(value, dict) else enumerate(value)
+    for step, inner in children:
         if isinstance(step, str) and not _is_text(step):
-            found.append(_bad_text((*path, step)))
-        # Most values are plain text: they need no path and no call.
+            issues.append(_bad_text((*path, step)))
+        # Most values are ASCII text, which is valid, so the call is skipped for speed.
         if not (isinstance(inner, str) and inner.isascii()):
-            _check(inner, (*path, step), found)
+            _check(inner, (*path, step), issues)
 
 
-def _is_plain(values: list[Any], depth: int) -> bool:
-    """Return whether a list, or all mappings in it, hold but plain text and ordinary numbers.
+def _is_surely_valid(values: list[Any], depth: int) -> bool:
+    """Return whether a list at nesting `depth` holds only ASCII text and finite numbers.
 
-    This looks at long lists as a whole; `depth` is their own.
+    This is a fast path for long lists. `False` only means that they must be checked one by one.
     """
-    kinds = set(map(type, values))
-    if kinds == {dict} and depth + 1 < DEPTH:
+    # A list of mappings is flattened into its keys and values.
+    types = set(map(type, values))
+    if types == {dict} and depth + 1 < DEPTH:
         keys = set(itertools.chain.from_iterable(values))
         values = [*keys, *itertools.chain.from_iterable(map(dict.values, values))]
-        kinds = set(map(type, values))
-    if not kinds <= {str, int, float, bool, type(None)}:
+        types = set(map(type, values))
+    if not types <= {str, int, float, bool, type(None)}:
         return False
-    numbers = values if str not in kinds else [one for one in values if type(one) in (int, float)]
-    texts = () if str not in kinds else [one for one in values if type(one) is str]
+
+    numbers = values
+    texts: list[str] = []
+    if str in types:
+        numbers = [value for value in values if type(value) in (int, float)]
+        texts = [value for value in values if type(value) is str]
     try:
         return all(map(str.isascii, texts)) and all(map(math.isfinite, numbers))
     except (OverflowError, TypeError):  # An integer beyond the largest float, or null.
@@ -109,25 +121,34 @@ def plain(value: object) -> Any:
 
 
 class _Copier:
+    """Copies one object recursively, and counts its values against the limit `VALUES`."""
+
     def __init__(self) -> None:
-        self._left = VALUES
+        self._values_left = VALUES
 
     def copy(self, value: Any, path: Path) -> Any:
+        # Arrays are counted before they are converted, because a sparse one may become huge.
         is_sparse = hasattr(value, "toarray")
-        self._left -= math.prod(value.shape) if is_sparse or isinstance(value, np.ndarray) else 1
-        if self._left < 0:
+        is_array = isinstance(value, np.ndarray)
+        self._values_left -= math.prod(value.shape) if is_sparse or is_array else 1
+        if self._values_left < 0:
             message = f"the data contain more than {VALUES:,} values"
             raise refuse("too-many-values", message, "Move large tables into data files.")
+
         if type(value) in (str, float, int):
             return value
-        if isinstance(value, np.ndarray) and value.dtype.kind in "biuf" and value.itemsize <= 8:
+        if is_array and value.dtype.kind in "biuf" and value.itemsize <= 8:
             return value.tolist()  # Its entries are counted already, and are plain.
+
+        # Convert the outermost level of numpy objects and of other libraries' objects.
         if is_sparse or isinstance(value, np.ndarray | np.generic):
             value = as_list(value.toarray() if is_sparse else value)
         if type(value) not in (dict, list):
             value = as_data(value)
+
         if isinstance(value, Mapping | list | tuple | range):
             return self._copy_collection(value, path)
+        # Instances of subclasses become the built-in type. `bool` is an `int`, so it comes first.
         for kind in (bool, str, int, float):
             if isinstance(value, kind):
                 return kind(value)
@@ -140,17 +161,23 @@ class _Copier:
             raise too_deep(path)
         if not isinstance(value, Mapping):
             return [self.copy(item, (*path, index)) for index, item in enumerate(value)]
+
         copied = {}
         for key, item in value.items():
-            is_whole = type(key) is int or isinstance(key, np.integer)
-            is_digits = is_whole and 0 <= key < 2**63 and str(key) not in value
-            if not (isinstance(key, str) or is_digits):
+            if not isinstance(key, str) and not _is_index_key(key, value):
                 message = f"the key {show(key)} is not text"
                 raise refuse(
                     "key-not-text", message, "Use a string as the key.", path=format_path(path)
                 )
             copied[str(key)] = self.copy(item, (*path, str(key)))
         return copied
+
+
+def _is_index_key(key: object, mapping: Mapping[Any, Any]) -> bool:
+    """Return whether a key is a non-negative 64-bit integer whose text is not a key already."""
+    if type(key) is int or isinstance(key, np.integer):
+        return 0 <= int(key) < 2**63 and str(key) not in mapping
+    return False
 
 
 def too_deep(path: Path) -> InputError:
@@ -161,6 +188,7 @@ def too_deep(path: Path) -> InputError:
 
 
 def _is_text(text: str) -> bool:
+    """Return whether a string is valid Unicode, that is, has no unpaired surrogate."""
     if text.isascii():
         return True
     try:

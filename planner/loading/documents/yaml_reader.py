@@ -1,4 +1,13 @@
-"""Reads YAML 1.2 from the events of PyYAML's C parser; nothing in a file can run code."""
+"""Reads YAML 1.2 from the events of PyYAML's C parser; nothing in a file can run code.
+
+    topology:
+      spines: &spines [s0, s1]    # `&spines` is an anchor, which names a value
+    preferred: *spines            # `*spines` is an alias, which repeats it
+
+The parser emits one event per scalar and alias, and per start and end of a list or mapping.
+`_Composer` builds the data from them. If an error has to be located, it runs again and also builds
+a tree of `Spot`s, which hold the line and column of each key and value.
+"""
 
 import functools
 import re
@@ -37,12 +46,14 @@ INPUT_ERRORS = {
 }
 
 _Parser: Any = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
-_MANY = f"the file contains more than {VALUES:,} values after expanding aliases"
-_SIDECARS = "Move large tables into `.npz` or `.csv` data files and refer to them in the instance."
+_TOO_MANY_MESSAGE = f"the file contains more than {VALUES:,} values after expanding aliases"
+_TOO_MANY_FIX = (
+    "Move large tables into `.npz` or `.csv` data files and refer to them in the instance."
+)
 _COMMENT = re.compile(r"(?:^| )#[^\n]*", re.MULTILINE)
 _DASH = re.compile(r"^ *- ", re.MULTILINE)
-_HERE = Place(1, 1)
-_NOTHING: dict[str | int, Spot] = {}  # Shared by all scalars, which have nothing inside.
+_START = Place(1, 1)
+_NO_CHILDREN: dict[str | int, Spot] = {}  # Shared by all scalars, which have nothing inside.
 
 
 def read_yaml(text: str) -> Reading:
@@ -52,10 +63,17 @@ def read_yaml(text: str) -> Reading:
     keys, keys that are not text, tags, merge keys and bad aliases are findings of the reading.
     """
     if _is_far_too_long(text):
-        raise InputError([Finding(code="too-many-values", message=_MANY, fix=_SIDECARS)])
+        raise InputError(
+            [Finding(code="too-many-values", message=_TOO_MANY_MESSAGE, fix=_TOO_MANY_FIX)]
+        )
     composer = _Composer(text)
     data, _ = composer.compose()
-    return Reading(data, lambda: _Composer(text, track=True).compose()[1], tuple(composer.findings))
+
+    def scan() -> Spot:
+        _, root = _Composer(text, track=True).compose()
+        return root
+
+    return Reading(data, scan, tuple(composer.findings))
 
 
 def _is_far_too_long(text: str) -> bool:
@@ -64,7 +82,7 @@ def _is_far_too_long(text: str) -> bool:
     The estimate counts `key: ` or commas, whichever are more, and the dashes before entries. The
     margin of 10 % allows for such characters inside strings.
     """
-    if len(text) < 2 * VALUES:
+    if len(text) < 2 * VALUES:  # A value and its separator take at least two characters.
         return False
     bare = _COMMENT.sub("", text)
     values = max(bare.count(": "), bare.count(",")) + len(_DASH.findall(bare))
@@ -79,6 +97,7 @@ class _Anchor:
     spot: Spot
     size: int = 0
     is_open: bool = True
+    """Whether the value is still being read, so that an alias to it would be recursive."""
 
 
 class _Composer:
@@ -91,8 +110,8 @@ class _Composer:
         self._parser = _Parser(text)
         self._anchors: dict[str, _Anchor] = {}
         self._path: list[str | int] = []
-        self._values = 0
-        self._nowhere = Spot(_HERE)
+        self._value_count = 0
+        self._dummy_spot = Spot(_START)  # Stands for every value unless `track` is set.
 
     def compose(self) -> tuple[Any, Spot]:
         """Return the value and the spot of the only document; `None` for an empty text."""
@@ -103,55 +122,67 @@ class _Composer:
             raise InputError([*self.findings, found]) from None
 
     def _document(self) -> tuple[Any, Spot]:
-        self._parser.get_event()
-        if isinstance(self._parser.get_event(), yaml.StreamEndEvent):
-            return None, self._nowhere
-        found = self._node(self._parser.get_event())
-        self._parser.get_event()
+        self._parser.get_event()  # The start of the stream.
+        document_start = self._parser.get_event()
+        if isinstance(document_start, yaml.StreamEndEvent):
+            return None, self._dummy_spot
+
+        value, spot = self._node(self._parser.get_event())
+        self._parser.get_event()  # The end of the document.
+
         after = self._parser.get_event()
         if not isinstance(after, yaml.StreamEndEvent):
             message = "a second document begins here"
             fix = "Keep one instance per file: remove the `---` line or move the rest away."
             self._stop("yaml-documents", message, fix, after)
-        return found
+        return value, spot
 
     def _node(self, event: Any) -> tuple[Any, Spot]:
+        """Read the value that begins with `event`, and return it with its spot."""
         kind = type(event)
         if kind is yaml.AliasEvent:
             return self._alias(event)
-        self._values += 1
-        if self._values > VALUES:
+
+        self._value_count += 1
+        if self._value_count > VALUES:
             self._too_many(event)
         if event.tag is not None:
             tag = event.tag.replace("tag:yaml.org,2002:", "!!")
             message = f"the tag `{tag[:60]}` is not allowed"
             self._note("yaml-tag", message, "Remove the tag; write the plain value.", event)
+
         is_scalar = kind is yaml.ScalarEvent
-        spot = self._nowhere
+        spot = self._dummy_spot
         if self._track:
-            spot = Spot(_place(event), inside=_NOTHING if is_scalar else {})
-        if is_scalar:
-            value = yaml_scalars.resolve(event.value) if event.implicit[0] else event.value
-            if event.anchor is not None:
-                self._anchors[event.anchor] = _Anchor(value, spot, 1, is_open=False)
-            return value, spot
-        return self._collection(event, spot), spot
+            spot = Spot(_place(event), inside=_NO_CHILDREN if is_scalar else {})
+        if not is_scalar:
+            return self._collection(event, spot), spot
+
+        # Only a plain scalar, which has no quotes or tag, can be a number, a boolean or null.
+        is_plain, _ = event.implicit
+        value = yaml_scalars.resolve(event.value) if is_plain else event.value
+        if event.anchor is not None:
+            self._anchors[event.anchor] = _Anchor(value, spot, size=1, is_open=False)
+        return value, spot
 
     def _collection(self, event: Any, spot: Spot) -> Any:
         if len(self._path) >= DEPTH:
             message = f"the lists and mappings are more than {DEPTH} levels deep"
             self._stop("too-deep", message, "Write the instance with fewer levels.", event)
+
         is_list = type(event) is yaml.SequenceStartEvent
         value: Any = [] if is_list else {}
-        before = self._values - 1
+        count_before = self._value_count - 1  # `_node` has counted the collection itself.
         anchor = _Anchor(value, spot)
         if event.anchor is not None:
             self._anchors[event.anchor] = anchor
+
         if is_list:
             self._items(value, spot)
         else:
             self._pairs(value, spot)
-        anchor.size, anchor.is_open = self._values - before, False
+        anchor.size = self._value_count - count_before
+        anchor.is_open = False
         return value
 
     def _items(self, values: list[Any], spot: Spot) -> None:
@@ -171,6 +202,8 @@ class _Composer:
                 message = f"the key `{key[:60]}` occurs twice"
                 self._note("duplicate-key", message, "Keep one of the two.", event)
                 key = None
+
+            # The value of a skipped pair is read too, to get past its events.
             value, inner = self._node(self._parser.get_event())
             self._path.pop()
             if key is not None:
@@ -190,35 +223,47 @@ class _Composer:
                 self._note("key-not-text", message, "Write the key as text.", event)
                 return None
             return value
-        if event.implicit[0] and event.value == "<<":
+
+        key: str = event.value
+        is_plain, _ = event.implicit
+        if is_plain and key == "<<":
             fix = "Write the keys out; an alias `*name` is still allowed for a whole value."
             self._note("yaml-merge", "merge keys (`<<`) are not supported", fix, event)
             return None
-        key: str = event.value
-        if key.isdigit() and self._is_cut_off(event):
+        if key.isdigit() and self._report_split_number(event):
             return None
+
         if event.tag is not None:
             self._note("yaml-tag", "a key has a tag", "Remove the tag.", event, key)
-        elif event.implicit[0] and not _is_text(key):
+        elif is_plain and not _is_text(key):
             message = f"the key `{key[:60]}` is not text"
             self._note("key-not-text", message, f'Put it in quotes: `"{key[:60]}"`.', event, key)
         if event.anchor is not None:
-            self._anchors[event.anchor] = _Anchor(key, Spot(_place(event)), 1, is_open=False)
+            self._anchors[event.anchor] = _Anchor(key, Spot(_place(event)), size=1, is_open=False)
         return key
 
-    def _is_cut_off(self, event: Any) -> bool:
-        """Return whether a key is the end of a number in braces, `2,000` or `1,5`, and note it."""
+    def _report_split_number(self, event: Any) -> bool:
+        """Return whether a key of digits is really the tail of a number, and report that number.
+
+        YAML reads `{size: 2,000}` as `size: 2` and a further key `000`.
+        """
         start, end = event.start_mark.index, event.end_mark.index
-        before = self._text[max(start - 5, 0) : start]
-        if not (before[-2:-1].isdigit() and before[-1] == ","):
+        before = self._text[max(start - len(",000,"), 0) : start]
+        follows_digit_and_comma = before[-2:-1].isdigit() and before[-1] == ","
+        if not follows_digit_and_comma:
             return False
-        if len(event.value) != 3 and self._text[end : end + 8].lstrip().startswith(":"):
+
+        # The `2` in `{b: 1,2: 3}` is a real key. Three digits always count as a group of thousands.
+        has_colon = self._text[end : end + 8].lstrip().startswith(":")
+        if has_colon and len(event.value) != 3:
             return False
-        if before[0] != "," or not before[1:-1].isdigit():
+
+        # Report `2,000,000` once: its last group follows another group, `,000,`.
+        follows_group = before[0] == "," and before[1:-1].isdigit()
+        if not follows_group:
+            message = "commas split this number into several values"
             fix = "Write the number without commas: `1.5`, `2000000` or `2_000_000`."
-            self._note(
-                "number-ambiguous", "commas split this number into several values", fix, event
-            )
+            self._note("number-ambiguous", message, fix, event)
         return True
 
     def _alias(self, event: Any) -> tuple[Any, Spot]:
@@ -229,16 +274,18 @@ class _Composer:
             fix = "Write the value out, or define it with `&name` before its first use."
             self._note("yaml-alias", message, fix, event)
             return None, Spot(_place(event))
-        self._values += anchor.size
-        if self._values > VALUES:
+
+        self._value_count += anchor.size
+        if self._value_count > VALUES:
             self._too_many(event)
         # The alias has a place of its own; what is inside stands where the anchor is.
         return anchor.value, Spot(_place(event), inside=anchor.spot.inside)
 
     def _too_many(self, event: Any) -> None:
-        self._stop("too-many-values", _MANY, _SIDECARS, event)
+        self._stop("too-many-values", _TOO_MANY_MESSAGE, _TOO_MANY_FIX, event)
 
     def _note(self, code: str, message: str, fix: str, event: Any, *key: str) -> None:
+        """Record an error at the current path, or at a `key` inside it, and carry on."""
         path = format_path((*self._path, *key)[:12])
         place = _place(event)
         self.findings.append(
@@ -248,6 +295,7 @@ class _Composer:
         )
 
     def _stop(self, code: str, message: str, fix: str, event: Any) -> None:
+        """Record an error, and raise `InputError` with all errors so far."""
         self._note(code, message, fix, event)
         raise InputError(self.findings)
 

@@ -1,8 +1,8 @@
-"""The YAML 1.2 core schema: which plain scalars are null, truth values or numbers.
+"""The YAML 1.2 core schema: which plain (unquoted) scalars are null, booleans or numbers.
 
-YAML 1.2.2, section 10.3.2. Everything else is text: `no`, `12:30`, `2024-01-01`. So are whole
-numbers that would not be written back as they stand, `007` and `0x1F`: a node may be called so,
-and fields for numbers read them.
+See YAML 1.2.2, section 10.3.2. Everything else is text: `no`, `12:30`, `2024-01-01`. Unlike in the
+standard, `007` and `0x1F` are text too, because they may be names of nodes. A numeric field
+converts them later.
 """
 
 import math
@@ -18,9 +18,9 @@ _WORDS = {
     **dict.fromkeys(("-.inf", "-.Inf", "-.INF"), -math.inf),
     **dict.fromkeys((".nan", ".NaN", ".NAN"), math.nan),
 }
-_FIRST = frozenset("0123456789+-.")
+_NUMBER_STARTS = frozenset("0123456789+-.")
 _INTEGER = re.compile(r"[-+]?(?:0|[1-9][0-9]*)")
-_SPELLED = re.compile(r"[-+]?0[0-9]+")
+_ZERO_PADDED = re.compile(r"[-+]?0[0-9]+")
 _FLOAT = re.compile(r"[-+]?(\.[0-9]+|[0-9]+(\.[0-9]*)?)([eE][-+]?[0-9]+)?")
 
 
@@ -31,8 +31,10 @@ def resolve(text: str) -> str | int | float | bool | None:
     """
     if text in _WORDS:
         return _WORDS[text]
-    if text[0] not in _FIRST:
+    if text[0] not in _NUMBER_STARTS:
         return text
     if _INTEGER.fullmatch(text):
         return int(text) if len(text) <= DIGITS else math.inf
-    return float(text) if _FLOAT.fullmatch(text) and not _SPELLED.fullmatch(text) else text
+    if _FLOAT.fullmatch(text) and not _ZERO_PADDED.fullmatch(text):
+        return float(text)
+    return text

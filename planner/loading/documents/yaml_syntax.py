@@ -1,4 +1,4 @@
-"""Puts the C parser's complaints into words that say what to change."""
+"""Translates the syntax errors of PyYAML's C parser into messages with a suggested fix."""
 
 import re
 
@@ -16,8 +16,9 @@ INPUT_ERRORS = {
 }
 
 _CONTROL = re.compile("[^\t\n\r\x20-\x7e\x85\xa0-\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]")
+"""The characters that YAML does not allow."""
 
-# What the parser says, what it means, how to fix it; the first match counts.
+# Each entry has a part of the parser's message, our message and the fix. The first match counts.
 _MEANINGS = (
     (
         "mapping values are not allowed",
@@ -79,20 +80,25 @@ def _place(error: yaml.YAMLError, text: str) -> Place | None:
     if isinstance(error, yaml.MarkedYAMLError):
         mark = error.problem_mark or error.context_mark
         return Place(mark.line + 1, mark.column + 1) if mark else None
+
+    # An error without a mark is about a forbidden character.
     found = _CONTROL.search(text)
     return Lines(text).place(found.start()) if found else None
 
 
 def _meaning(error: yaml.YAMLError, text: str, place: Place | None) -> tuple[str, str]:
+    """Return the message and the fix for a parser error."""
     if not isinstance(error, yaml.MarkedYAMLError):
         return (
             "there is a control character here; this is not a text file",
             "Remove the character; put binary arrays into a data file.",
         )
+
     problem = error.problem or "the text is not valid YAML"
     for said, message, fix in _MEANINGS:
         if said in problem:
             return message, fix
+
     if "cannot start any token" in problem and place is not None:
         lines = text.split("\n")
         line = lines[place.line - 1] if place.line <= len(lines) else ""
