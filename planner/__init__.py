@@ -131,7 +131,7 @@ __all__ = [
 
 __version__: str
 
-_NAMES_BY_MODULE = {
+_WHERE = {
     "planner.api.catalogue": ("methods", "new", "problems"),
     "planner.api.check": ("check",),
     "planner.api.compare": ("Comparison", "compare"),
@@ -177,7 +177,7 @@ _NAMES_BY_MODULE = {
     "planner.studies.sources": ("study",),
     "planner.studies.study": ("Study",),
 }
-_MODULE_BY_NAME = {name: module for module, names in _NAMES_BY_MODULE.items() for name in names}
+_MODULE = {name: module for module, names in _WHERE.items() for name in names}
 
 
 def __getattr__(name: str) -> Any:
@@ -186,8 +186,8 @@ def __getattr__(name: str) -> Any:
         value: Any = importlib.import_module("planner.results.version").VERSION
     elif name == "types":
         value = importlib.import_module("planner.types")
-    elif name in _MODULE_BY_NAME:
-        value = getattr(importlib.import_module(_MODULE_BY_NAME[name]), name)
+    elif name in _MODULE:
+        value = getattr(importlib.import_module(_MODULE[name]), name)
     else:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     globals()[name] = value
