@@ -1,5 +1,13 @@
 """Abstract interpretation of a shell script: the commands that it would run, without running any.
 
+    TP=2
+    if nvidia-smi | grep H100; then TP=4; fi
+    torchrun pretrain_gpt.py --micro-batch-size 1 --tensor-model-parallel-size $TP
+
+Here the result is the `torchrun` command, with an unknown value in place of `$TP`. Values are text,
+in which an unknown part is a *mark* (see `MARK`) that may name the variable on which it depends.
+The `Status` of a command is true, false or, if it is unknown, a string of such marks.
+
 A branch with a known condition is decided. Otherwise both arms are followed, and the variables in
 which they differ become unknown. So do those of a statement that may assign and is not understood.
 """
@@ -12,6 +20,7 @@ from contextlib import contextmanager
 from functools import partial
 from itertools import pairwise, takewhile
 from pathlib import Path
+from typing import NamedTuple
 
 from planner.formats.frameworks.configuration import Supplied, Written
 from planner.formats.frameworks.shell import syntax
@@ -30,87 +39,126 @@ from planner.formats.frameworks.shell.values import (
 from planner.formats.source import Source
 
 MOST_STEPS = 20_000
+"""Limit on the statements that are followed, so that nested loops end soon. A tuning value."""
 
 _ASSIGNMENT = re.compile(r"([A-Za-z_]\w*)(\[.*?\])?(\+?)=(.*)", re.DOTALL)
+"""`name[index]+=value`, where the index and the plus are optional."""
 _CALCULATION = re.compile(r"(?:let |\(\() *(\w+) *(?:([-+*/]?)=(?!=)(.*?)|\+\+|--) *(?:\)\))?")
+"""`let N=2*2` or `((N += 3))`: the variable, the operator before `=`, and the operand."""
 _DECLARATIONS = ("export", "local", "declare", "readonly", "typeset")
 _TESTS = ("[", "[[", "test")
 _SUCCEEDING = ("true", ":", "mkdir", "echo", "printf", "set")
+_POSITIONAL_PARAMETERS = "123456789@*#"
+"""Each character names a parameter: `$1` to `$9`, `$@`, `$*` and `$#`."""
+
 _ASSIGNING = re.compile(
     rf"(?:builtin |command )?(?:(?:printf -v|wait .*-p) ?(\S+)"
     rf"|(?:read|mapfile|readarray|getopts|{'|'.join(_DECLARATIONS)})( .*|$))",
     re.DOTALL,
 )
-"""Commands that assign to their arguments."""
+"""Commands that assign to their arguments, such as `read N`. One of the groups has the names."""
 _EVALUATING = re.compile(r"(eval|alias|builtin|let|source|unset|command(?! -v)) |trap .*DEBUG")
+"""Commands that may run their arguments as code of this shell."""
 _REPOSITIONING = re.compile(r"shift\b|set (?:[-+]\w*o \w+ ?|[-+]\w+ ?)*+.")
+"""Commands that change the positional parameters: `shift`, and `set` with more than options."""
 _WRITING = re.compile(r"(sed|yq) .*-i|(tee|cp|mv) ")
+"""Commands that write the file in their last argument."""
 _WITHOUT_EFFECT = re.compile(
     r"eval \W*(\$\(|`)[^)]*(conda|mamba|pyenv|module|spack|brew|ssh-agent)|\[ -n \$\S+ \]$"
 )
 """The set-up of software, and a test that always succeeds for lack of quotes."""
+_HAS_SETTINGS = re.compile(r"--|\.(ya?ml|json)\b| train ")
+"""Commands that are collected: those with a long option, a configuration file or `train`."""
 _TRAINS = re.compile(r"\.py | (sft|train|rlhf|dpo) ")
+"""Commands that seem to start a training run."""
+
+
+class _Jump(NamedTuple):
+    """The state at a `return`, `break` or `continue`, which is merged in where the jump lands."""
+
+    values: dict[str, str]
+    conditions: str
 
 
 class Shell:
-    """Follows a script, and collects the commands that have settings; raises `ShellError`."""
+    """Follows a script, and collects the commands that have settings; raises `ShellError`.
+
+    Parameters
+    ----------
+    path
+        The script, relative to which included files are found.
+    supplied
+        Its `values` are the user's definitions. A name such as `1` gives an argument of the script.
+        Any other gives an exported variable, which keeps its value whatever the script assigns.
+    environment
+        Further initial variables.
+    """
 
     def __init__(self, path: Path, supplied: Supplied, environment: Mapping[str, str]) -> None:
-        self.path, self.supplied = path, supplied
-        fixed = dict(supplied.values)
-        arguments = {name: fixed.pop(name) for name in sorted(fixed) if name.isdecimal()}
-        initial = dict.fromkeys("@*", " ".join(arguments.values())) | {"#": str(len(arguments))}
-        initial |= dict.fromkeys(("HOME", "PWD", "USER", "HOSTNAME", "RANDOM"), unknown())
-        initial |= {EXPORTED + name: "yes" for name in fixed}
-        self.variables = Variables({**initial, **arguments, **environment}, fixed)
+        self.path = path
+        self.supplied = supplied
+        self.variables = _initial_variables(supplied.values, environment)
+
         self.commands: list[tuple[Written, str]] = []
-        """Each with the marks of the conditions under which it runs."""
+        """Each expanded command, with the marks of the unknown conditions under which it runs."""
         self.environments: dict[Written, dict[str, str]] = {}
         """The variables at each of the commands."""
         self.places: dict[str, Written] = {}
         """Where each option and variable was last written, with `_` for `-` in its name."""
         self.command_places: dict[Written, dict[str, Written]] = {}
-        """The same at each of the commands."""
-        self.unread: list[Written] = []
-        """Included files that are not at hand."""
-        self.unnamed: list[Written] = []
+        """A copy of `places` at each of the commands."""
+        self.missing_includes: list[Written] = []
+        """Included files that were not found."""
+        self.unknown_includes: list[Written] = []
         """Variables without a value that name an included file."""
         self.outputs: set[str] = set()
         """The names of the files that the script writes: what they hold now does not count."""
-        self._guarded: set[str] = set()
-        """Variables with attributes that change what an assignment does."""
+
+        self._with_attributes: set[str] = set()
+        """Variables with attributes, such as read-only, that change what an assignment does."""
         self._functions: dict[str, Block] = {}
         self._file: str | None = None
+        """The included file that is being followed; `None` in the script itself."""
         self._conditions = ""
+        """The marks of the unknown conditions of all enclosing branches."""
         self._is_reachable = True
-        self._jumps: dict[str, list[tuple[dict[str, str], str]]] = {}
+        """False after a jump or an exit, until another path joins."""
+        self._jumps: dict[str, list[_Jump]] = {}
+        """The jumps that have not landed yet, by their keyword."""
         self._shadowed: list[dict[str, str]] = [{}]
+        """For the script and then each active function call, the values that its locals hide."""
         self._steps = 0
 
     def follow(self, text: str) -> None:
         """Follow the text of a script."""
         try:
+            # Tolerate stray spaces after the backslash of a line continuation.
             block = syntax.Parser(re.sub(r"\\[^\S\n]+\n", "\\\\\n", text)).block()
-            self._until("return", lambda: self._block(block))
+            self._catch_jump("return", lambda: self._block(block))
         except RecursionError:
             raise ShellError("too deep nesting", None) from None
 
     def _block(self, block: Block) -> Status:
+        """Follow the statements of a block, and return the last status."""
         status: Status = True
         for node in block:
             self._steps += 1
             if self._steps > MOST_STEPS:
                 raise ShellError(f"it has over {MOST_STEPS:,} steps", None)
-            match node if self._is_reachable else None:
+            if not self._is_reachable:
+                continue
+
+            match node:
                 case syntax.Command(words, outputs):
-                    self.outputs |= {Path(self.variables.expand(x.text)).name for x in outputs}
+                    for output in outputs:
+                        self.outputs.add(Path(self.variables.expand(output.text)).name)
                     status = self._command(words)
                 case syntax.Branch(condition, then, otherwise):
                     status = self._branch(self._block(condition), then, otherwise)
                 case syntax.Function(name, body):
                     self._functions[name] = body
                 case syntax.Loop() as loop:
-                    self._until("break", partial(self._loop, loop))
+                    self._catch_jump("break", partial(self._loop, loop))
                 case syntax.Subshell(body):
                     with self._subshell():
                         status = self._block(body)
@@ -118,148 +166,217 @@ class Shell:
 
     @contextmanager
     def _subshell(self) -> Iterator[None]:
-        before = dict(self.variables.values)
+        """Undo the assignments of the enclosed code, and go on even if it exits."""
+        values_before = dict(self.variables.values)
         yield
-        self.variables.values, self._is_reachable = before, True
+        self.variables.values = values_before
+        self._is_reachable = True
 
     def _branch(self, condition: Status, then: Block, otherwise: Block) -> Status:
+        """Follow the arm that a known condition selects, or else both arms."""
         if isinstance(condition, bool) or not self._is_reachable:
             return self._block(then if condition else otherwise)
-        before, outer = dict(self.variables.values), self._conditions
-        self._conditions = unknown(outer, condition)
-        first = self._block(then)
-        after, continues = self.variables.values, self._is_reachable
-        self.variables.values, self._is_reachable = before, True
-        second = self._block(otherwise)
-        self._conditions = outer
-        if continues:
-            self._join(after, condition)
-        return first if first == second else unknown(condition, str(first), str(second))
+
+        values_before = dict(self.variables.values)
+        outer_conditions = self._conditions
+        self._conditions = unknown(outer_conditions, condition)
+
+        then_status = self._block(then)
+        then_values = self.variables.values
+        then_reaches_end = self._is_reachable
+
+        self.variables.values = values_before
+        self._is_reachable = True
+        otherwise_status = self._block(otherwise)
+
+        self._conditions = outer_conditions
+        if then_reaches_end:
+            self._join(then_values, condition)
+        if then_status == otherwise_status:
+            return then_status
+        return unknown(condition, str(then_status), str(otherwise_status))
 
     def _join(self, other: dict[str, str], cause: str) -> None:
-        """Merge the variables of another path that reaches this point."""
-        own = self.variables.values if self._is_reachable else other
+        """Merge in the variables of another path to this point; `cause` decides which is taken."""
+        current = self.variables.values if self._is_reachable else other
         self.variables.values = {
-            name: merged(other.get(name, ""), own.get(name, ""), cause) for name in own | other
+            name: merged(other.get(name, ""), current.get(name, ""), cause)
+            for name in current | other
         }
         self._is_reachable = True
 
-    def _until(self, jump: str, follow: Callable[[], object]) -> None:
-        """Follow code that `return`, `break` or `continue` may leave early."""
-        outer, self._jumps[jump] = self._jumps.get(jump, []), []
+    def _catch_jump(self, keyword: str, follow: Callable[[], object]) -> None:
+        """Follow code that `return`, `break` or `continue` may leave early, and join its exits."""
+        outer_jumps = self._jumps.get(keyword, [])
+        self._jumps[keyword] = []
         follow()
-        for values, cause in self._jumps[jump]:
-            self._join(values, cause)
-        self._jumps[jump] = outer
+        for jump in self._jumps[keyword]:
+            self._join(jump.values, jump.conditions)
+        self._jumps[keyword] = outer_jumps
 
     def _loop(self, loop: syntax.Loop) -> None:
-        values = [(word.text, self.variables.expand(word.text)) for word in loop.values]
-        for text, value in values:
-            for each in [value] if text[0] in "'\"" and "@" not in text else value.split():
-                self.variables[loop.name] = each
-                runs = unknown(each) if MARK.search(each) or ".." in each else True
-                self._until("continue", partial(self._branch, runs, loop.body, []))
+        """Follow the body of a `for` loop once for each of its values."""
+        items = []
+        for word in loop.values:
+            value = self.variables.expand(word.text)
+            # A quoted word is a single item, except for lists such as "$@" and "${array[@]}".
+            if word.text[0] in "'\"" and "@" not in word.text:
+                items.append(value)
+            else:
+                items += value.split()
+
+        for item in items:
+            self.variables[loop.name] = item
+            # An unknown item, or a range such as {1..4}, stands for an unknown number of rounds.
+            # The body is then followed as a branch that may or may not be taken.
+            runs: Status = True
+            if MARK.search(item) or ".." in item:
+                runs = unknown(item)
+            self._catch_jump("continue", partial(self._branch, runs, loop.body, []))
 
     def _command(self, words: list[Word]) -> Status:
+        """Follow a simple command, `NAME=value ... program arguments`; each part may be absent."""
         if words and words[0].text in _DECLARATIONS:
             self._declare(words[0].text, words[1:])
             return True
-        prefix = list(takewhile(lambda word: _ASSIGNMENT.fullmatch(word.text), words))
-        rest = [word for word in words[len(prefix) :] if word.text != "\n"]
-        values = list(map(self._expand, rest))
-        before = {name: self.variables[name] for name in (x.text.split("=")[0] for x in prefix)}
-        for word in prefix:
+
+        # As in Bash, the command is expanded before the assignments in front of it take effect.
+        assignments = list(takewhile(lambda word: _ASSIGNMENT.fullmatch(word.text), words))
+        command_words = [word for word in words[len(assignments) :] if word.text != "\n"]
+        expanded = [self._expand(word) for word in command_words]
+        assigned_names = [word.text.split("=")[0] for word in assignments]
+        values_before = {name: self.variables[name] for name in assigned_names}
+        for word in assignments:
             self._assign(word)
-        if not values:
-            return not any(re.search(r"\$\((?!\()|`", word.text) for word in prefix) or unknown()
-        if _WITHOUT_EFFECT.match(" ".join(word.text for word in rest)):
+
+        # Assignments alone succeed, unless a command substitution in them fails.
+        if not expanded:
+            runs_command = any(re.search(r"\$\((?!\()|`", word.text) for word in assignments)
+            return unknown() if runs_command else True
+        if _WITHOUT_EFFECT.match(" ".join(word.text for word in command_words)):
             return True
-        for at, word in enumerate(rest[1:], 1):
-            # An empty value must not turn a flag into a switch.
-            if values[at - 1].startswith("--") and re.fullmatch(r"""['"][^@]*""", word.text):
-                values[at] = values[at] or "''"
-            elif values[at - 1] in ("=", "==", "!=") and values[0] in _TESTS:
-                pattern = self.variables.expand(word.text, is_pattern=True)
-                values[at] = pattern if values[0] == "[[" else glob.escape(values[at])
-        exports = {EXPORTED + name: "yes" for name in before}
-        before |= {key: self.variables.values.get(key, "") for key in exports}
+        self._respect_quotes(command_words, expanded)
+
+        # `NAME=1 command` sets and exports the variable for that command only.
+        exports = {EXPORTED + name: "yes" for name in assigned_names}
+        values_before |= {key: self.variables.values.get(key, "") for key in exports}
         self.variables.values |= exports
-        status = self._invoke(values, rest[0].line)
-        self.variables.values |= before  # `NAME=1 command` sets it for that command only.
+        status = self._invoke(expanded, command_words[0].line)
+        self.variables.values |= values_before
         return status
 
+    def _respect_quotes(self, words: list[Word], expanded: list[str]) -> None:
+        """Correct `expanded`, the values of `words`, in the two places where quotes matter."""
+        program = expanded[0]
+        for at, word in enumerate(words[1:], 1):
+            previous = expanded[at - 1]
+            if previous.startswith("--") and re.fullmatch(r"""['"][^@]*""", word.text):
+                # In `--name ""`, the empty value must not vanish and leave a switch behind.
+                expanded[at] = expanded[at] or "''"
+            elif previous in ("=", "==", "!=") and program in _TESTS:
+                # The right side is later matched as a glob pattern. Only `[[` has wildcards, and
+                # only outside quotes, so everything else is escaped.
+                pattern = self.variables.expand(word.text, is_pattern=True)
+                expanded[at] = pattern if program == "[[" else glob.escape(expanded[at])
+
     def _declare(self, keyword: str, words: list[Word]) -> None:
+        """Follow `export`, `local`, `declare`, `readonly` or `typeset` with these arguments."""
         options = "".join(word.text for word in words if word.text.startswith("-"))
-        is_local = keyword not in ("export", "readonly") and "g" not in options
-        earlier: set[str] = set()
+        is_in_function = len(self._shadowed) > 1
+        is_global = keyword in ("export", "readonly") or "g" in options
+
+        earlier_names: set[str] = set()
         for word in words:
             name = word.text.partition("=")[0]
-            if is_local and len(self._shadowed) > 1 and name not in self._shadowed[-1]:
+            if is_in_function and not is_global and name not in self._shadowed[-1]:
                 self._shadowed[-1][name] = self.variables[name]
-                if name == word.text:
+                if name == word.text:  # `local NAME` without a value starts empty.
                     self.variables[name] = ""
-            if earlier.intersection(re.findall(r"\$\{?(\w+)", word.text)):
-                self.variables.forget([name])  # Bash expands all words before it assigns any.
+
+            if earlier_names.intersection(re.findall(r"\$\{?(\w+)", word.text)):
+                # In `export A=1 B=$A`, Bash gives B the old value of A, which is already lost here.
+                self.variables.forget([name])
             elif _ASSIGNMENT.fullmatch(word.text):
                 self._assign(word)
-            elif not name.isidentifier():
+            elif not name.isidentifier():  # As in `export $(cat job.env)`.
                 self._forget_assigned([self._expand(word)])
-            earlier.add(name)
+            earlier_names.add(name)
+
+            # `-x` exports, and `export -n` undoes that. Elsewhere, `-n` declares a reference.
             if keyword == "export" or "x" in options:
                 self.variables[EXPORTED + name] = "" if "n" in options else "yes"
-            if keyword == "readonly" or set(options) & set("rilu"):
-                self._guarded.add(name)
-            if "n" in options and keyword != "export":  # Either name now changes the other.
+            if "n" in options and keyword != "export":
                 raise ShellError("a variable refers to another", word.line)
+
+            # The options stand for read-only, integer, lower case and upper case.
+            if keyword == "readonly" or set(options) & set("rilu"):
+                self._with_attributes.add(name)
 
     def _forget_assigned(self, arguments: list[str]) -> None:
         """Make unknown the variables that arguments name; all, if a name is itself unknown."""
-        targets = re.sub(r"=\S*|(?<!\S)-\w+", "", " ".join(arguments))
-        self.variables.forget(None if MARK.search(targets) else NAME.findall(targets))
+        without_values_and_options = re.sub(r"=\S*|(?<!\S)-\w+", "", " ".join(arguments))
+        if MARK.search(without_values_and_options):
+            self.variables.forget()
+        else:
+            self.variables.forget(NAME.findall(without_values_and_options))
 
-    def _invoke(self, values: list[str], line: int) -> Status:
-        name, *arguments = values
-        text = " ".join(values)
+    def _invoke(self, expanded: list[str], line: int) -> Status:
+        """Follow an expanded command. Its status is unknown, except for a few built-in commands."""
+        name, *arguments = expanded
+        text = " ".join(expanded)
+
         if name in _TESTS:
-            self.variables.forget(["BASH_REMATCH"])
-            return self.variables.test(arguments if name == "test" else arguments[:-1])
-        if name == "false" or (name == "getopts" and not (self.variables["@"] or arguments[2:])):
+            self.variables.forget(["BASH_REMATCH"])  # `[[ a =~ b ]]` assigns it.
+            without_bracket = arguments if name == "test" else arguments[:-1]
+            return self.variables.test(without_bracket)
+        if name == "false":
             return False
+        # `getopts OPTIONS NAME [words]` fails if neither the script nor the call has any words.
+        if name == "getopts" and not self.variables["@"] and not arguments[2:]:
+            return False
+
+        # `set -a` exports all later assignments, until `set +a`.
         if switch := re.match(r"set (?:[-+]?\w+ )*([-+])(\w*a|\w*o allexport)", text):
             self.variables[EXPORTED] = "yes" if switch[1] == "-" else ""
+
         if calculation := _CALCULATION.fullmatch(text):
             target, sign, operand = calculation.groups("")
             formula = f"{target} {sign} ({operand})" if sign else operand
             self.variables[target] = self.variables.arithmetic(formula)
         elif name == "let" or name.startswith("(("):
-            self.variables.arithmetic(text)
+            self.variables.arithmetic(text)  # This forgets the variables that it may assign.
         elif name in self._functions:
             self._call(self._functions[name], arguments)
         elif assigning := _ASSIGNING.match(text):
+            # `read`, `getopts` and `mapfile` may also assign these variables of their own.
             self._forget_assigned([assigning[1] or assigning[2], "REPLY OPTARG MAPFILE"])
         elif _REPOSITIONING.match(text):
-            self.variables.forget("123456789@*#" if name == "set" or self.variables["@"] else "")
+            if name == "set" or self.variables["@"]:  # Without arguments, `shift` changes nothing.
+                self.variables.forget(_POSITIONAL_PARAMETERS)
         elif name in _SUCCEEDING:
             return True
         else:
-            self._effect(name, arguments, line)
+            self._builtin_or_program(name, arguments, line)
         return unknown(name)
 
-    def _effect(self, name: str, arguments: list[str], line: int) -> None:
+    def _builtin_or_program(self, name: str, arguments: list[str], line: int) -> None:
+        """Follow a built-in command that changes the flow or the shell's state, or a program."""
         if name in ("return", "break", "continue"):
             if name != "return" and arguments:
                 raise ShellError(f"`{name}` leaves several loops", line)
-            state = dict(self.variables.values), self._conditions
-            self._jumps.setdefault(name, []).append(state)
+            jump = _Jump(dict(self.variables.values), self._conditions)
+            self._jumps.setdefault(name, []).append(jump)
             self._is_reachable = False
         elif name == "cd":
             self.variables[FOLDER] = str(Path(self.variables.values.get(FOLDER, ""), *arguments))
         elif name == "shopt" and "lastpipe" in arguments:
             raise ShellError("pipelines may assign", line)
         elif name == "exit":
-            # A certain exit before the training is a check for arguments that we were not given.
+            # A script that is certain to exit before it trains has presumably checked for arguments
+            # that the user did not give us. Such an exit is ignored.
             has_trained = any(_TRAINS.search(command.value) for command, _ in self.commands)
-            self._is_reachable = not (self._conditions or has_trained)
+            if self._conditions or has_trained:
+                self._is_reachable = False
         elif name in ("source", ".") and arguments:
             self._include(arguments[0], line)
         elif name == "unset" and all(map(str.isidentifier, arguments)):
@@ -268,82 +385,146 @@ class Shell:
         elif name == "unset":
             self._forget_assigned(arguments)
         else:
-            self._run(name, arguments, line)
+            self._program(name, arguments, line)
 
-    def _run(self, name: str, arguments: list[str], line: int) -> None:
+    def _program(self, name: str, arguments: list[str], line: int) -> None:
         """Follow another program, or `eval`."""
         text = " ".join([name, *arguments])
         if _WRITING.match(text):
             self.outputs.add(Path(text.split()[-1]).name)
-        elif script := next((b for a, b in pairwise(arguments) if a == "-c" and "$" in b), None):
-            known = dict(self.places)
+        elif script := _inline_script(arguments):
+            # The blank lines keep the line numbers. Options that were seen before keep their
+            # places, since expansion may have copied them into the inline script.
+            earlier_places = dict(self.places)
             with self._subshell():
                 self.follow("\n" * (line - 1) + script)
-            self.places |= known
+            self.places |= earlier_places
         elif name == "eval" and re.fullmatch(r"eval \w+=[^\s;&|]*", text):
             self._assign(Word(arguments[0], line))
-        elif re.search(r"--|\.(ya?ml|json)\b| train ", text):
+        elif _HAS_SETTINGS.search(text):
             if name == "eval":
-                self.variables.forget(re.findall(r"(?<![\w-])(\w+)\+?=", text))
-            # `eval` and remote shells expand their arguments once more.
-            text = re.sub(r"\$\w+|\$\{[^{}]*\}", lambda each: self.variables.expand(each[0]), text)
-            command = Written(text, line, self._file)
-            self.commands.append((command, self._conditions))
-            self.command_places[command] = dict(self.places)
-            self.environments[command] = {**self.variables.values, **self.variables.fixed}
+                assigned_names = re.findall(r"(?<![\w-])(\w+)\+?=", text)
+                self.variables.forget(assigned_names)
+            self._collect(text, line)
         elif _EVALUATING.match(text) or text == unknown() or self._may_be_function(name):
-            names = set(NAME.findall(text))
-            is_open = MARK.search(text) or names & {*self._functions, "source"} or "$" in text
-            self.variables.forget(None if is_open or " . " in text else names)
+            self._forget_evaluated(text)
+
+    def _collect(self, text: str, line: int) -> None:
+        """Add a command to the results, with the current variables and places."""
+        # `eval` and remote shells expand their arguments once more.
+        text = re.sub(r"\$\w+|\$\{[^{}]*\}", lambda match: self.variables.expand(match[0]), text)
+        command = Written(text, line, self._file)
+        self.commands.append((command, self._conditions))
+        self.command_places[command] = dict(self.places)
+        self.environments[command] = {**self.variables.values, **self.variables.fixed}
+
+    def _forget_evaluated(self, text: str) -> None:
+        """Make unknown the variables that `text` may assign if the shell runs it as code."""
+        names = set(NAME.findall(text))
+        has_unknown_parts = MARK.search(text) or "$" in text
+        runs_other_code = names & {*self._functions, "source"} or " . " in text
+        if has_unknown_parts or runs_other_code:
+            self.variables.forget()
+        else:
+            self.variables.forget(names)
 
     def _may_be_function(self, name: str) -> bool:
+        """Return whether a partly unknown name, as in `setup_$SIZE`, fits one of the functions."""
         pattern = MARK.sub("*", name)
         return bool(pattern.strip("*") and fnmatch.filter(self._functions, pattern))
 
     def _assign(self, word: Word) -> None:
-        if not (match := _ASSIGNMENT.fullmatch(word.text)):
+        """Follow `name=value`, `name+=value` or `name=(elements)`."""
+        match = _ASSIGNMENT.fullmatch(word.text)
+        if not match:
             return
         name, index, appends, text = match.groups()
-        if is_array := text.startswith("(") and text.endswith(")"):
-            elements = (
-                each for each in syntax.words_of(text[1:-1], word.line) if each.text != "\n"
-            )
-            value = " " * bool(appends) + " ".join(map(self._expand, elements))
+
+        is_array = text.startswith("(") and text.endswith(")")
+        if is_array:
+            elements = syntax.words_of(text[1:-1], word.line)
+            value = " ".join(self._expand(element) for element in elements if element.text != "\n")
+            if appends:
+                value = " " + value
         else:
             value = self._expand(Word(text, word.line))
-        before = self.variables.values.get(name, "") if appends else ""
-        self.variables[name] = unknown() if index or name in self._guarded else before + value
-        if is_array or (ARRAY + name in self.variables.values and not appends):
-            self.variables[ARRAY + name] = "yes" if is_array else ""
+
+        # Single elements of an array are not tracked, nor is the effect of attributes.
+        if index or name in self._with_attributes:
+            self.variables[name] = unknown()
+        elif appends:
+            self.variables[name] = self.variables.values.get(name, "") + value
+        else:
+            self.variables[name] = value
+
+        if is_array:
+            self.variables[ARRAY + name] = "yes"
+        elif ARRAY + name in self.variables.values and not appends:
+            self.variables[ARRAY + name] = ""
         self.places[name] = Written(value, word.line, self._file)
 
     def _expand(self, word: Word) -> str:
+        """Return the value of a word, and record the line of each `--option` in it."""
         for line, text in enumerate(word.text.split("\n"), word.line):
             for option in re.findall(r"--[\w-]+", text):
                 self.places[option.replace("-", "_")] = Written("", line, self._file)
-        return word.text if word.text == "(" else self.variables.expand(word.text)
+
+        if word.text == "(":  # On its own this is an operator, with nothing to expand.
+            return word.text
+        return self.variables.expand(word.text)
 
     def _call(self, body: Block, arguments: list[str]) -> None:
-        own = dict.fromkeys("123456789", "") | dict.fromkeys("@*", " ".join(arguments))
-        own |= {str(at): each for at, each in enumerate(arguments, 1)} | {"#": str(len(arguments))}
-        self._shadowed.append({name: self.variables[name] for name in own})
-        self.variables.values |= own
-        self._until("return", lambda: self._block(body))
+        """Follow a function with its own positional parameters, and then drop its locals."""
+        parameters = dict.fromkeys("123456789", "") | dict.fromkeys("@*", " ".join(arguments))
+        for number, argument in enumerate(arguments, 1):
+            parameters[str(number)] = argument
+        parameters["#"] = str(len(arguments))
+
+        self._shadowed.append({name: self.variables[name] for name in parameters})
+        self.variables.values |= parameters
+        self._catch_jump("return", lambda: self._block(body))
         self.variables.values |= self._shadowed.pop()
 
     def _include(self, name: str, line: int) -> None:
-        """Follow a sourced file; an unknown start of its path is left out."""
-        relative = MARK.split(name)[-1].lstrip("/")
+        """Follow a sourced file. For `$ROOT/job.env` with an unknown root, `job.env` is sought."""
         if re.search(r"(activate|conda\.sh|bashrc|profile)$|/profile\.d/", name):
             return  # These set up the software, not the job.
-        if re.search(r"^$|^dev/|\*", relative) or Path(name).name in self.outputs:
+
+        # A file that is unknown, a device, a wildcard or written by the script may assign anything.
+        known_suffix = MARK.split(name)[-1].lstrip("/")
+        if re.search(r"^$|^dev/|\*", known_suffix) or Path(name).name in self.outputs:
             self.variables.forget()
-            if (unknown := MARK.fullmatch(name)) and unknown[1]:
-                self.unnamed.append(Written(unknown[1], line, self._file))
+            mark = MARK.fullmatch(name)
+            if mark and mark[1]:
+                self.unknown_includes.append(Written(mark[1], line, self._file))
             return
-        if not (path := self.supplied.locate(Path(relative), self.path)):
-            self.unread.append(Written(MARK.sub(r"$\1", name), line, self._file))
+
+        path = self.supplied.locate(Path(known_suffix), self.path)
+        if not path:
+            self.missing_includes.append(Written(MARK.sub(r"$\1", name), line, self._file))
             return
-        outer, self._file = self._file, relative
+
+        outer_file = self._file
+        self._file = known_suffix
         self.follow(Source(path).text)
-        self._file = outer
+        self._file = outer_file
+
+
+def _initial_variables(definitions: Mapping[str, str], environment: Mapping[str, str]) -> Variables:
+    """Return the variables at the start of a script, given the user's definitions."""
+    arguments = {name: definitions[name] for name in sorted(definitions) if name.isdecimal()}
+    fixed = {name: value for name, value in definitions.items() if name not in arguments}
+
+    values = dict.fromkeys("@*", " ".join(arguments.values()))
+    values["#"] = str(len(arguments))
+    values |= dict.fromkeys(("HOME", "PWD", "USER", "HOSTNAME", "RANDOM"), unknown())
+    values |= {EXPORTED + name: "yes" for name in fixed}
+    return Variables({**values, **arguments, **environment}, fixed)
+
+
+def _inline_script(arguments: list[str]) -> str | None:
+    """Return the script of `bash -c SCRIPT`, if it still has variables to expand."""
+    for option, value in pairwise(arguments):
+        if option == "-c" and "$" in value:
+            return value
+    return None

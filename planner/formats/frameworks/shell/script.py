@@ -1,4 +1,13 @@
-"""From a script, a batch job or a pasted command to the commands that it would run."""
+r"""From a script, a batch job or a pasted command to the commands that it would run.
+
+    #SBATCH --nodes=2
+    #SBATCH --gres=gpu:8
+    srun torchrun --nnodes $SLURM_NNODES pretrain_gpt.py \
+        --micro-batch-size ${BATCH:-1}
+
+This module prepares the text and Slurm's environment for `Shell`, which interprets the script
+without running it. It then reports what the interpreter had to assume or could not find.
+"""
 
 import re
 
@@ -10,40 +19,58 @@ from planner.formats.source import Source
 
 NO_COMMAND = "no command has arguments of Megatron-LM or Trainer"
 TRACE = "or the command as `set -x` prints it"
+"""The end of a suggested fix, for a script that cannot be followed."""
+
 _SBATCH = {
     "SLURM_NNODES SLURM_JOB_NUM_NODES": r"--nodes[= ]+|-N *",
     "SLURM_GPUS_ON_NODE SLURM_GPUS_PER_NODE": r"(?:--gres[= ]+gpu:|--gpus-per-node[= ]+)(?:\S+:)?",
 }
+"""Variables that Slurm sets, with the pattern of the `#SBATCH` option that precedes their value."""
 
 
 def follow_script(source: Source, supplied: Supplied, reader: NamedValues) -> Shell:
     """Follow a script, and add its assumptions to the remarks of `reader`; raises `InputError`."""
-    text = source.text
-    environment = {
-        name: match[1]
-        for names, option in _SBATCH.items()
-        for match in re.finditer(rf"(?m)^\s*#SBATCH[^#\n]*?\s(?:{option})(\d+)(?!\S)", text)
-        for name in names.split()
-    }
-    if not re.search(r"(?m)\\\s*$|^\s*#!|=\(", text):  # Pasted without its backslashes.
-        text = re.sub(r"\n(?=\s*--)", " \\\\\n", text)
-    text = re.sub(r"\b(sbatch|bash)\b.*<<.*", "", text)  # This here-document is a script.
-    shell = Shell(source.path, supplied, environment)
+    shell = Shell(source.path, supplied, _slurm_environment(source.text))
+    text = _as_script(source.text)
+
+    # Lines of Megatron-LM's log may have been pasted below the command.
+    without_log = re.sub(r"(?m)^.*elapsed time per iteration.*", "", text)
     try:
-        shell.follow(re.sub(r"(?m)^.*elapsed time per iteration.*", "", text))
+        shell.follow(without_log)
     except ShellError as error:
         cause, line = error.args
-        message, fix = (
-            f"cannot follow the script: {cause}",
-            f"Correct it, or give its log, {TRACE}.",
-        )
+        message = f"cannot follow the script: {cause}"
+        fix = f"Correct it, or give its log, {TRACE}."
         source.stop("import-syntax", message, fix, line=line)
-    if re.search(r"\$\{\w+:?[-=]", re.sub(r"(?m)^[ \t]*#.*", "", text)):
+
+    without_comments = re.sub(r"(?m)^[ \t]*#.*", "", text)
+    if re.search(r"\$\{\w+:?[-=]", without_comments):
         reader.remark("assumed", "the script's defaults apply, as in ${NAME:-default}")
-    for place in shell.unread:
+    for place in shell.missing_includes:
         message = f"the included file {place.value} is missing"
         reader.remark("unresolved", message, place, affects=("memory", "time"))
-    for place in shell.unnamed:
+    for place in shell.unknown_includes:
         message = f"the included file is unknown: give it with `--define {place.value}=FILE`"
         reader.remark("unresolved", message, place)
     return shell
+
+
+def _slurm_environment(text: str) -> dict[str, str]:
+    """Return the variables that Slurm would derive from the `#SBATCH` lines of a script."""
+    environment = {}
+    for names, option in _SBATCH.items():
+        for match in re.finditer(rf"(?m)^\s*#SBATCH[^#\n]*?\s(?:{option})(\d+)(?!\S)", text):
+            for name in names.split():
+                environment[name] = match[1]
+    return environment
+
+
+def _as_script(text: str) -> str:
+    """Return the text as an ordinary script, with every statement on its original line."""
+    # A text without a line continuation, a shebang or an array may be a command that was pasted
+    # without its backslashes. Restore them before the lines that begin with an option.
+    if not re.search(r"(?m)\\\s*$|^\s*#!|=\(", text):
+        text = re.sub(r"\n(?=\s*--)", " \\\\\n", text)
+
+    # The parser skips here-documents, but that of `sbatch <<EOF` or `bash <<EOF` is the job itself.
+    return re.sub(r"\b(sbatch|bash)\b.*<<.*", "", text)

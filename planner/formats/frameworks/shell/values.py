@@ -1,7 +1,14 @@
 """Expansion, arithmetic and tests of the shell, on values that may be partly unknown.
 
-A value is text, and an array is the text of its elements. What cannot be known without running the
-script is a mark in that text, which names the variable that would settle it.
+A value is text, and an array is the text of its elements, joined by spaces. What cannot be known
+without running the script appears in that text as a *mark*. A mark names the variable that the user
+would have to give, if there is one. There are two kinds, written here in angle brackets:
+
+    "--tp $TP"        ->  "--tp <unset TP>"   if nothing has set TP
+    "--tp $(nproc)"   ->  "--tp <unknown>"
+
+They differ in tests for emptiness: an unset variable counts as empty, so that `${TP:-4}` gives 4,
+whereas the test of an unknown value has an unknown result.
 """
 
 import ast
@@ -16,18 +23,31 @@ from planner.formats.frameworks.shell.syntax import PLACEHOLDER, ShellError, end
 Status = bool | str
 """Whether a command succeeds, or the marks on which that depends."""
 
-_UNSET, _UNKNOWN, _END = "\ue000", "\ue001", "\ue002"  # Private-use characters.
+# A mark is its kind, a name that may be empty, and `_END`. These are private-use characters.
+_UNSET, _UNKNOWN, _END = "\ue000", "\ue001", "\ue002"
 MARK = re.compile(rf"[{_UNSET}{_UNKNOWN}](\w*){_END}")
 LONGEST_VALUE = 200_000
+"""Limit on the characters of a value, which a script could otherwise double again and again."""
+
+# Other state of the shell is stored among the variables, under keys that no script can use. It is
+# thus copied and merged with them in branches and subshells.
+ARRAY = "<array>"
+"""`ARRAY + name` is non-empty if the variable is an array."""
+EXPORTED = "<exported>"
+"""`EXPORTED + name` is non-empty if the variable is exported, and `EXPORTED` after `set -a`."""
+FOLDER = "<folder>"
+"""Holds the working directory."""
+_ANY = "<any>"
+"""Is present once a statement may have assigned any variable."""
 
 NAME = re.compile(r"\b[A-Za-z_]\w*")
-_ANY = "<any>"
-"""A key among the variables once a statement may have assigned any of them."""
-ARRAY, EXPORTED, FOLDER = "<array>", "<exported>", "<folder>"
-"""Further keys, so that they follow branches and subshells; the first two precede a name."""
 _SIDE_EFFECT = re.compile(r"(?<![=!<>])=(?!=)|<<=|>>=|\+\+|--")
+"""An arithmetic operator that assigns."""
 _VARIABLE = re.compile(r"\$([A-Za-z_]\w*|[\d@*#?])")
 _PARAMETER = re.compile(r"(\w+|[@*#])(?:\[[@*]\])?(?:(:?)([-=+?])(.*))?", re.DOTALL)
+"""The inside of `${name}`, `${name[@]}` or `${name:-word}`: name, colon, action and word."""
+
+# By the names of Python's syntax nodes. Unlike Python, Bash rounds a quotient towards zero.
 _OPERATIONS: dict[str, Callable[[int, int], int]] = {
     "Add": operator.add,
     "Sub": operator.sub,
@@ -39,112 +59,190 @@ _OPERATIONS: dict[str, Callable[[int, int], int]] = {
 
 
 def unknown(*values: str) -> str:
-    """Return the marks of something that is computed from these values."""
+    """Return an unknown value that depends on `values`, and thus has the names of their marks."""
     names = dict.fromkeys(MARK.findall("".join(values))) or [""]
     return "".join(f"{_UNKNOWN}{name}{_END}" for name in names)
 
 
 def merged(first: str, second: str, cause: str) -> str:
-    """Return a value that is one of two: the options that only one of them has are marked."""
+    """Return a value that is `first` or `second`, depending on the marks in `cause`.
+
+    Both are read as lists of options. An option that both have stays known, and every word of the
+    others is marked. Thus `--a 1 --b 2` and `--a 1` give `--a 1 --b<unknown> 2<unknown>`.
+    """
     if first == second:
         return first
-    ours, theirs = (re.split(r" (?=--)", " ".join(each.split())) for each in (first, second))
-    common = set(ours) & set(theirs)
-    return " ".join(
-        word if option in common else MARK.sub("", word) + unknown(cause, word)
-        for option in (*ours, *(each for each in theirs if each not in common))
-        for word in option.split()
-    )
+
+    first_options = _options(first)
+    second_options = _options(second)
+    common = set(first_options) & set(second_options)
+    only_in_second = [option for option in second_options if option not in common]
+
+    words = []
+    for option in first_options + only_in_second:
+        for word in option.split():
+            if option in common:
+                words.append(word)
+            else:
+                words.append(MARK.sub("", word) + unknown(cause, word))
+    return " ".join(words)
 
 
-def _is_filled(value: str) -> Status:
+def _options(value: str) -> list[str]:
+    """Split a value before each `--`, so that an option stays together with its arguments."""
+    return re.split(r" (?=--)", " ".join(value.split()))
+
+
+def _is_non_empty(value: str) -> Status:
     """Return whether a value is not empty; a variable that nothing sets is empty."""
-    return unknown(value) if _UNKNOWN in value else bool(MARK.sub("", value))
+    if _UNKNOWN in value:
+        return unknown(value)
+    return bool(MARK.sub("", value))
 
 
 class Variables:
     """The variables of a script; `fixed` ones keep their value whatever it assigns."""
 
     def __init__(self, values: Mapping[str, str], fixed: Mapping[str, str]) -> None:
-        self.values, self.fixed = dict(values), fixed
+        self.values = dict(values)
+        self.fixed = fixed
         self.used: set[str] = set()
+        """The names that have been read."""
         self.removed: set[str] = set()
-        """Those whose empty value may stand for none."""
+        """The names given to `unset`, which stores an empty value instead of deleting them."""
 
     def __getitem__(self, name: str) -> str:
         self.used.add(name)
-        kind = _UNKNOWN if _ANY in self.values and name.isidentifier() else _UNSET
-        return self.fixed.get(name, self.values.get(name, f"{kind}{name}{_END}"))
+        if name in self.fixed:
+            return self.fixed[name]
+        if name in self.values:
+            return self.values[name]
+
+        may_be_assigned = _ANY in self.values and name.isidentifier()
+        kind = _UNKNOWN if may_be_assigned else _UNSET
+        return f"{kind}{name}{_END}"
 
     def __setitem__(self, name: str, value: str) -> None:
+        # A mark that names no variable takes this name: after `TP=$3`, the user is asked for `TP`.
         mark = MARK.fullmatch(value)
-        if mark and not mark[1].isidentifier():  # After `TP=$3`, ask for `TP`.
-            value = f"{value[0]}{name}{_END}"
+        if mark and not mark[1].isidentifier():
+            kind = value[0]
+            value = f"{kind}{name}{_END}"
+
         self.values[name] = value
-        if self.values.get(EXPORTED):  # After `set -a`.
+        exports_all = self.values.get(EXPORTED)
+        if exports_all:
             self.values[EXPORTED + name] = "yes"
 
     def forget(self, names: Iterable[str] | None = None) -> None:
         """Make variables unknown; by default all, including those that nothing has set."""
-        for name in [_ANY, *filter(str.isidentifier, self.values)] if names is None else names:
-            self[name] = self.values[EXPORTED + name] = unknown()
+        if names is None:
+            names = [_ANY, *filter(str.isidentifier, self.values)]
+        for name in names:
+            self[name] = unknown()
+            self.values[EXPORTED + name] = unknown()
 
     def expand(self, text: str, *, is_quoted: bool = False, is_pattern: bool = False) -> str:
-        """Return a word with its substitutions made and its quotes removed."""
+        """Return a word with its substitutions made and its quotes removed.
+
+        `is_quoted` says that the text stands within double quotes. With `is_pattern`, the result is
+        a glob pattern, in which the quoted parts match only themselves.
+        """
         text = PLACEHOLDER.sub(unknown(), text)
-        value, at = "", 0
+        value = ""
+        at = 0
         while at < len(text):
-            variable = _VARIABLE.match(text, at)
-            end = variable.end() if variable else end_of(text, at, is_quoted=is_quoted)
-            part = self._parameter(variable[1]) if variable else self._part(text[at:end])
-            value += glob.escape(part) if is_pattern and text[at] in "'\"\\" else part
+            if variable := _VARIABLE.match(text, at):
+                end = variable.end()
+                expansion = self._expand_parameter(variable[1])
+            else:
+                end = end_of(text, at, is_quoted=is_quoted)
+                expansion = self._expand_piece(text[at:end])
+            if is_pattern and text[at] in "'\"\\":
+                expansion = glob.escape(expansion)
+
+            value += expansion
             at = end
             if len(value) > LONGEST_VALUE:
                 raise ShellError(f"a value has over {LONGEST_VALUE:,} characters", None)
         return value
 
-    def _part(self, part: str) -> str:
-        if len(part) == 1 or part[0] == "\\":
-            return "" if part == "\\\n" else part[-1]
-        inner = part.removeprefix("$")[1:-1]
-        if part[0] in "'\"(":
-            value = inner if part[0] == "'" else self.expand(inner, is_quoted=True)
-            return f"({value})" if part[0] == "(" else value
-        if part.startswith("${"):
-            return self._parameter(inner)
-        if part.startswith(("$((", "$[")):
+    def _expand_piece(self, piece: str) -> str:
+        """Return the value of one character, escape sequence, quotation or substitution."""
+        if piece == "\\\n":
+            return ""
+        if len(piece) == 1 or piece[0] == "\\":
+            return piece[-1]
+
+        inner = piece.removeprefix("$")[1:-1]
+        if piece[0] == "'":
+            return inner
+        if piece[0] == '"':
+            return self.expand(inner, is_quoted=True)
+        if piece[0] == "(":
+            return f"({self.expand(inner, is_quoted=True)})"
+        if piece.startswith("${"):
+            return self._expand_parameter(inner)
+        if piece.startswith(("$((", "$[")):
             return self.arithmetic(self.expand(inner))
-        words = [self.expand(x.text) for x in words_of(inner) if x.text != "("]
-        match words:  # Of command substitutions, only calculations are followed.
+
+        # This is a command substitution. Its output is unknown, unless it is a calculation.
+        words = [self.expand(word.text) for word in words_of(inner) if word.text != "("]
+        match words:
             case ["expr", *terms] | ["echo", *terms, "|", "bc"]:
                 return self.arithmetic(" ".join(terms))
         return unknown() if words else ""
 
-    def _parameter(self, text: str) -> str:
-        if not (match := _PARAMETER.fullmatch(text)):
-            self.arithmetic("".join(re.findall(r"\[(.*)\]", text)))  # An index may assign.
+    def _expand_parameter(self, text: str) -> str:
+        """Return the value of `${text}`; forms that `_PARAMETER` does not match are unknown."""
+        match = _PARAMETER.fullmatch(text)
+        if not match:
+            # An index is evaluated for its side effects, as in `${A[N=4]}`.
+            self.arithmetic("".join(re.findall(r"\[(.*)\]", text)))
             return unknown()
-        name, colon, action, alternative = match.groups()
+        name, colon, action, word = match.groups()
         value = self[name]
-        if self.values.get(ARRAY + name) and " " in value and not text.startswith(f"{name}["):
-            return unknown()  # This is the first element, whose end is not recorded.
+
+        # Without an index, an array gives its first element, whose end is not recorded.
+        has_several_elements = self.values.get(ARRAY + name) and " " in value
+        if has_several_elements and not text.startswith(f"{name}["):
+            return unknown()
         if action in (None, "?"):
             return value
-        if not (value or colon) and name in self.removed:
-            return unknown()
-        is_set = _is_filled(value) if value else not colon
+
+        # The other actions ask whether the variable is set. With a colon, empty counts as unset.
+        if value:
+            is_set = _is_non_empty(value)
+        elif colon:
+            is_set = False
+        elif name in self.removed:
+            return unknown()  # The empty value may be genuine, or stand for an unset variable.
+        else:
+            is_set = True
+
+        # `${name:+word}` gives the word if the variable is set.
         if action == "+":
-            added = self.expand(alternative) if is_set else ""
-            return merged(added, "", is_set) if isinstance(is_set, str) else added
-        value = value if is_set else self.expand(alternative)
+            if isinstance(is_set, str):
+                return merged(self.expand(word), "", cause=is_set)
+            return self.expand(word) if is_set else ""
+
+        # `${name:-word}` gives the word if it is not set, and `${name:=word}` also assigns it.
+        if not is_set:
+            value = self.expand(word)
         if action == "=":
             self[name] = value
         return value
 
     def arithmetic(self, text: str) -> str:
-        """Return the value of an expanded integer expression."""
-        for formula in (text, *(self[name] for name in NAME.findall(text))):
-            self.forget(NAME.findall(formula) if _SIDE_EFFECT.search(formula) else ())
+        """Return the value of an expanded integer expression; unknown if it cannot be computed."""
+        # Assignments within a formula are not followed. Bash evaluates the value of a variable as a
+        # formula too, so they may also hide there.
+        formulas = [text, *(self[name] for name in NAME.findall(text))]
+        for formula in formulas:
+            if _SIDE_EFFECT.search(formula):
+                self.forget(NAME.findall(formula))
+
+        # Replace the variables by their values, but leave the names within marks alone.
         text = re.sub(rf"\b[A-Za-z_]\w*\b(?!{_END})", lambda name: f"({self[name[0]]})", text)
         try:
             return str(_integer(ast.parse(" ".join(text.split()), mode="eval").body))
@@ -155,29 +253,56 @@ class Variables:
         """Return the status of `[ words ]` in three-valued logic."""
         if "(" in words:
             return unknown(*words)
-        for connectives, decisive in ((("||", "-o"), True), (("&&", "-a"), False)):
-            if at := next((at for at, word in enumerate(words) if word in connectives), 0):
-                sides = self.test(words[:at]), self.test(words[at + 1 :])
-                undecided = "".join(side for side in sides if isinstance(side, str))
-                return decisive if decisive in sides else undecided or not decisive
-        status: Status = unknown(*words)
+
+        # OR binds less tightly than AND, so the test is split there first.
+        if at := _position(words, "||", "-o"):
+            return _either(self.test(words[:at]), self.test(words[at + 1 :]))
+        if at := _position(words, "&&", "-a"):
+            return _both(self.test(words[:at]), self.test(words[at + 1 :]))
+
         match words:
             case ["!" | "-z", *rest]:
                 status = self.test(rest)
-                status = status if isinstance(status, str) else not status
+                return status if isinstance(status, str) else not status
             case [value] | ["-n", value]:
-                status = _is_filled(value)
+                return _is_non_empty(value)
             case [value, "=" | "==" | "!=" as sign, ""]:
-                status = self.test(["-n" if sign == "!=" else "-z", value])
+                return self.test(["-n" if sign == "!=" else "-z", value])
             case [left, "=" | "==" | "!=" as sign, right] if not MARK.search(left + right):
-                status = fnmatchcase(left, right) == (sign != "!=")
+                is_match = fnmatchcase(left, right)
+                return not is_match if sign == "!=" else is_match
             case [left, "-eq" | "-ne" | "-lt" | "-le" | "-gt" | "-ge" as sign, right]:
-                value = self.arithmetic(f"({left}) - ({right})")
-                status = value if MARK.search(value) else getattr(operator, sign[1:])(int(value), 0)
-        return status
+                difference = self.arithmetic(f"({left}) - ({right})")
+                if MARK.search(difference):
+                    return difference
+                compare = getattr(operator, sign.removeprefix("-"))
+                return bool(compare(int(difference), 0))
+        return unknown(*words)
+
+
+def _position(words: Sequence[str], *wanted: str) -> int | None:
+    """Return the index of the first word that is one of `wanted`."""
+    return next((at for at, word in enumerate(words) if word in wanted), None)
+
+
+def _either(*sides: Status) -> Status:
+    """Return the three-valued OR: true if a side is true, else unknown if a side is unknown."""
+    if True in sides:
+        return True
+    marks = "".join(side for side in sides if isinstance(side, str))
+    return marks or False
+
+
+def _both(*sides: Status) -> Status:
+    """Return the three-valued AND: false if a side is false, else unknown if a side is unknown."""
+    if False in sides:
+        return False
+    marks = "".join(side for side in sides if isinstance(side, str))
+    return marks or True
 
 
 def _integer(node: ast.expr) -> int:
+    """Evaluate a formula of integer constants, and raise an error for anything else."""
     match node:
         case ast.Constant(int(value)):
             return value
