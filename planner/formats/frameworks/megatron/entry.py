@@ -1,4 +1,9 @@
-"""The command of a rank, and the entry point for what no argument of Megatron-LM sets."""
+"""The command that each rank of a training job runs, and a Python entry point for patches.
+
+Some models need changes that no argument of Megatron-LM makes. The job then starts a generated
+script, which patches Megatron's classes in memory and runs the usual program, such as
+`pretrain_gpt.py`. The user's checkout stays unmodified.
+"""
 
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
@@ -46,14 +51,14 @@ class Command(NamedTuple):
     program: str
     """A script of Megatron-LM."""
     settings: dict[str, object]
-    """By the names of Megatron's arguments; `True` is a flag."""
+    """The program's arguments, with `_` for `-` in their names; `True` is a flag."""
     environment: dict[str, str]
     notes: Sequence[str]
-    """What is left to the user."""
+    """Sentences for the user, on what to check or add before starting the job."""
     patches: Sequence[str] = ()
-    """Python source that must run before the program; with any, the entry point is started."""
+    """Python source that must run first. If there is any, `entry_point` replaces the program."""
     pool_environment: Mapping[str, Mapping[str, str]] = {}
-    """Further variables for the nodes of each pool, by its name."""
+    """Further environment variables for the nodes of each GPU pool, by the pool's name."""
     prologue: str = ""
     """Lines of the launch script that run directly before the program."""
     uses_torchrun: bool = True

@@ -1,4 +1,8 @@
-"""A model as the arguments of older forks of Megatron-LM."""
+"""A model as the arguments of older forks of Megatron-LM.
+
+The model is first written as arguments of Megatron-LM 0.21. Two arguments that a fork may lack can
+be avoided: the RoPE base and the padded vocabulary. Any other that it lacks is an `Obstacle`.
+"""
 
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, NamedTuple
@@ -17,6 +21,7 @@ _SHARED = {
     *("normalization", "norm_epsilon", "disable_bias_linear"),
     *("swiglu", "squared_relu", "no_bias_gelu_fusion", "make_vocab_size_divisible_by"),
 }
+"""The model arguments that all forks have."""
 
 _DEFAULT_ROPE_BASE = 10_000
 
@@ -24,7 +29,7 @@ _DEFAULT_ROPE_BASE = 10_000
 class Fork(NamedTuple):
     """Which of the model arguments of Megatron-LM 0.21 a fork has, besides those that all have."""
 
-    further: tuple[str, ...]
+    extra_arguments: tuple[str, ...]
 
     def model_arguments(
         self, model: "Transformer | None", sequence: int | None, tensor: int
@@ -32,23 +37,29 @@ class Fork(NamedTuple):
         """Return the model by the names of Megatron-LM 0.21, and what the fork cannot build."""
         if model is None or sequence is None:
             return {}, []
+        supported = {*_SHARED, *self.extra_arguments}
         settings = model_settings(model, sequence, tensor)
-        if "rotary_base" not in self.further and settings.get("rotary_base") == _DEFAULT_ROPE_BASE:
+
+        if "rotary_base" not in supported and settings.get("rotary_base") == _DEFAULT_ROPE_BASE:
             del settings["rotary_base"]
-        if "padded_vocab_size" not in self.further:
-            # The tokenizer's vocabulary is padded to a multiple of this times the tensor degree.
-            rows = settings.pop("padded_vocab_size")
-            assert isinstance(rows, int)
-            settings["make_vocab_size_divisible_by"] = rows // tensor
-        obstacles = list(model_obstacles(model, sequence))
-        if model.settings and model.settings.parallel_residual and not obstacles:
+        if "padded_vocab_size" not in supported:
+            # The fork pads the vocabulary to a multiple of this argument times the tensor degree.
+            padded_size = settings.pop("padded_vocab_size")
+            assert isinstance(padded_size, int)
+            settings["make_vocab_size_divisible_by"] = padded_size // tensor
+
+        # What Megatron-LM itself cannot build comes first, since the advice below would not help.
+        if obstacles := list(model_obstacles(model, sequence)):
+            return settings, obstacles
+
+        lacking = {name: value for name, value in settings.items() if name not in supported}
+        if model.settings and model.settings.parallel_residual:
             what = "a model with `parallel_residual: true`"
-            obstacles.append(Obstacle(what, advice="export `megatron` for such a model"))
-        lacking = {name: x for name, x in settings.items() if name not in {*_SHARED, *self.further}}
-        if lacking and not obstacles:
+        elif lacking:
             what = f"a model that needs `{arguments(lacking).strip()}`"
-            obstacles.append(Obstacle(what, advice="export `megatron` for such a model"))
-        return settings, obstacles
+        else:
+            return settings, []
+        return settings, [Obstacle(what, advice="export `megatron` for such a model")]
 
 
 FLAGSCALE = Fork(
@@ -58,7 +69,8 @@ FLAGSCALE = Fork(
         *("use_rope_scaling", "rope_scaling_factor"),
     )
 )
-"""flagos-ai/FlagScale 16a2dd5b. It misnumbers some stages' layers, so patterns are left out."""
+"""flagos-ai/FlagScale 16a2dd5b. It misnumbers the layers of some stages, so the arguments that
+select layers by their number are left out."""
 
 HOLMES = Fork(("add_qkv_bias", "rotary_seq_len_interpolation_factor"))
 """CodexDive/Holmes 03d9522b. Its pipeline uses the legacy model, which has no RoPE base."""
@@ -76,9 +88,12 @@ _DEEPSPEED_NAMES = {
 def deepspeed_names(settings: Mapping[str, object]) -> dict[str, object]:
     """Return model arguments as Megatron-DeepSpeed spells them."""
     renamed = {_DEEPSPEED_NAMES.get(name, name): value for name, value in settings.items()}
-    renamed.pop("group_query_attention", None)
+    renamed.pop("group_query_attention", None)  # `num_key_value_heads` implies it.
     if "normalization" in renamed:
         renamed["normalization"] = str(renamed["normalization"]).lower()
-    positions = renamed.pop("position_embedding_type", None)
-    renamed["use_rotary_position_embeddings"] = positions == "rope"
-    return renamed | {"no_position_embedding": positions == "none"}
+
+    # Two switches replace the type of the position embedding.
+    position_type = renamed.pop("position_embedding_type", None)
+    renamed["use_rotary_position_embeddings"] = position_type == "rope"
+    renamed["no_position_embedding"] = position_type == "none"
+    return renamed

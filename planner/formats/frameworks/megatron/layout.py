@@ -1,4 +1,10 @@
-"""The arguments of Megatron-LM for a layout."""
+"""The arguments of Megatron-LM for a parallel layout.
+
+    --micro-batch-size 1 --tensor-model-parallel-size 2 --sequence-parallel --bf16
+
+They are first collected as *settings*, such as `{"micro_batch_size": 1, "bf16": True}`, which
+callers may extend. `arguments` then writes the line.
+"""
 
 import shlex
 import textwrap
@@ -42,10 +48,10 @@ def megatron_settings(
     """
     if layout.zero_stage > 1:
         raise ValueError(f"Megatron-LM's distributed optimizer does not shard {layout.sharding}")
+
     is_distributed = layout.sharding == "optimizer"
-    is_full = layout.recompute == "full"
     overlaps_gather = layout.recipe.overlap_gradients and not serialises_gathers(layout)
-    settings = {
+    settings: dict[str, object] = {
         "num_layers": layers,
         "seq_length": sequence,
         "micro_batch_size": layout.micro_batch,
@@ -60,20 +66,31 @@ def megatron_settings(
         "overlap_grad_reduce": layout.recipe.overlap_gradients,
         "overlap_param_gather": overlaps_gather and is_distributed,
         "untie_embeddings_and_output_weights": is_untied,
-        "recompute_granularity": layout.recompute != "none" and layout.recompute,
-        "recompute_method": is_full and "uniform",
-        "recompute_num_layers": is_full and 1,
     }
+    if layout.recompute != "none":
+        settings["recompute_granularity"] = layout.recompute
+    if layout.recompute == "full":  # Every layer is checkpointed on its own.
+        settings["recompute_method"] = "uniform"
+        settings["recompute_num_layers"] = 1
     return {name: value for name, value in settings.items() if value}
 
 
 def arguments(settings: dict[str, object]) -> str:
-    """Return settings as one line of arguments, quoted for a shell."""
+    """Return settings as one line of arguments, quoted for a shell; `False` is left out."""
     words = []
     for name, value in settings.items():
-        values = [] if value is True else value if isinstance(value, list) else [value]
-        words += [] if value is False else ["--" + name.replace("_", "-"), *map(str, values)]
+        if value is not False:
+            words += ["--" + name.replace("_", "-"), *value_words(value)]
     return shlex.join(words) + "\n"
+
+
+def value_words(value: object) -> list[str]:
+    """Return the words that follow an argument's name: none for `True`, and several for a list."""
+    if value is True:
+        return []
+    if isinstance(value, list):
+        return [str(item) for item in value]
+    return [str(value)]
 
 
 def comment(notes: Iterable[str]) -> str:

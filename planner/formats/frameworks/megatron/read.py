@@ -1,4 +1,15 @@
-"""Megatron-LM's arguments as a job and a layout, and a layout as arguments."""
+r"""Megatron-LM's arguments as a job and a layout, and a layout as arguments.
+
+    torchrun pretrain_gpt.py --num-layers 32 --hidden-size 4096 --num-attention-heads 32 \
+        --seq-length 4096 --micro-batch-size 1 --global-batch-size 256 --bf16 \
+        --tensor-model-parallel-size 2 --use-distributed-optimizer
+
+`read` takes such a command, a script that runs it, or the table of arguments in its log. It returns
+a `Configuration`, with remarks on whatever the prediction has to assume or leaves out.
+
+`_spell` goes the other way. It writes another layout as arguments that the user's version of
+Megatron-LM accepts, so that a recommendation can be shown as edits to the user's own file.
+"""
 
 import re
 from collections.abc import Sequence
@@ -16,7 +27,7 @@ from planner.formats.frameworks.configuration import (
 from planner.formats.frameworks.logs import Log
 from planner.formats.frameworks.megatron.arguments import FLAGS, HARMLESS, Arguments, dashed
 from planner.formats.frameworks.megatron.job import MegatronJob, ignores_tensor_overlap
-from planner.formats.frameworks.megatron.layout import serialises_gathers
+from planner.formats.frameworks.megatron.layout import serialises_gathers, value_words
 from planner.formats.frameworks.megatron.shape import read_chunks, read_model
 from planner.formats.source import whole
 from planner.models.costs.layout import FSDP, Layout, Recompute, Sharding
@@ -30,20 +41,25 @@ _STRATEGIES: dict[str, Sharding] = {
     "optim_grads": "gradients",
     "optim_grads_params": "parameters",
 }
+_16_BIT_TYPES = ("bf16", "bfloat16", "fp16", "float16")
+
+# Two passages of the launch scripts that this project exports.
 _EXPORTED_NODES = re.compile(r"\(([\d|]+)\)\s+pool=(\S+) gpus=(\d{1,4}) kind=(\S+)")
+"""`(0|1) pool=fast gpus=8 kind=h100`, which describes the nodes 0 and 1."""
 _RANK_TABLE = re.compile(r"RANKS_BY_NODE = \[\r?\n((?: *\[(?:\d{1,7}(?:, )?)+\],\r?\n)+)")
-_BF16 = ("bf16", "bfloat16", "fp16", "float16")
+"""A Python list with one line per node, such as `[0, 1, 4, 5],`."""
 
 
 def read(path: Path, supplied: Supplied) -> Configuration:
     """Return the configuration of a script, a command or a log; raises `InputError`."""
     arguments = Arguments(Log(path), supplied)
     _refuse_unsupported(arguments)
+
     model = supplied.model or read_model(arguments)
     stages = arguments.needed("pipeline_model_parallel_size")
     chunks = read_chunks(arguments, model.layers, stages)
     tensor = arguments.needed("tensor_model_parallel_size")
-    recompute, modules = _recomputation(arguments, max(chunks))
+    recompute, recomputed_modules = _recomputation(arguments, max(chunks))
     expert = arguments.needed("expert_model_parallel_size")
     expert_tensor = arguments.number("expert_tensor_parallel_size") or tensor
     layout = Layout(
@@ -57,39 +73,46 @@ def read(path: Path, supplied: Supplied) -> Configuration:
         sharding=_sharding(arguments),
         recompute=recompute,
     )
+
     batch = supplied.batch or arguments.number("global_batch_size") or None
-    job = _precision(arguments) | _kernels(arguments) | {"recompute_modules": modules}
+    job = _precision(arguments) | _kernels(arguments) | {"recompute_modules": recomputed_modules}
     if job["overlap_tensor"] and ignores_tensor_overlap(model):
         job["overlap_tensor"] = False
         arguments.remark("assumed", "it has no effect with latent attention", "tp_comm_overlap")
-
     job["sequence"] = supplied.sequence or arguments.needed("seq_length")
-    job |= {"global_batch": batch} if batch else {}
-    copies = arguments.needed("num_distributed_optimizer_instances") if layout.uses_fsdp else 1
-    job["outer_sharding"] = arguments.text("outer_dp_sharding_strategy") == "optim" or copies == 1
-    free = ["sequence_parallel"] * arguments.is_available("sequence_parallel")
-    free += ["flash_attention"] * arguments.is_available("use_flash_attn")
-    free += ["overlap_gradients"] * arguments.is_available("overlap_grad_reduce")
-    is_as_logged = not (arguments.defined - {"vocab_size", "world_size"} or supplied.sequence)
-    _list_unpriced(arguments)
-    flags = {f"--{dashed(name)}": each for name, each in arguments.written.items()}
-    required = [f"--{dashed(name)}" for name in FLAGS["required"]]
-    required += [] if batch else ["--global-batch-size"]  # Its default depends on the layout.
-    required += [] if arguments.rows else [CONNECTIONS]  # A log does not show the environment.
+    if batch:
+        job["global_batch"] = batch
+
+    # With one optimizer instance there is no outer group, so the state is sharded over all ranks.
+    state_copies = 1
+    if layout.uses_fsdp:
+        state_copies = arguments.needed("num_distributed_optimizer_instances")
+    shards_outer_group = arguments.text("outer_dp_sharding_strategy") == "optim"
+    job["outer_sharding"] = shards_outer_group or state_copies == 1
+
+    # A logged step time describes this job only if the user has not changed it since.
+    changed_arguments = arguments.defined - {"vocab_size", "world_size"}
+    is_as_logged = not changed_arguments and not supplied.sequence
+
+    # An argument counts as unknown if nothing has asked for it, so the warnings come last.
+    improvements = _free_improvements(arguments)
+    _remark_on_unpriced(arguments)
+
+    flags = {_flag(name): place for name, place in arguments.written.items()}
     return Configuration(
         program="Megatron-LM",
         model=model,
         job=job,
         layout=layout,
         chunks=chunks,
-        state_copies=copies,
+        state_copies=state_copies,
         is_fp16=arguments.has("fp16"),
         spell=partial(_spell, arguments),
         written=flags | arguments.variables,
-        groups=[[f"--{dashed(name)}" for name in group.split()] for group in FLAGS["groups"]],
-        required=required,
+        groups=[[_flag(name) for name in group.split()] for group in FLAGS["groups"]],
+        required=_required_settings(arguments, batch),
         harmful=[OVERLAPPED_GATHER] if serialises_gathers(layout) else [],
-        improvements=dict.fromkeys(free, True) | {"outer_sharding": True, "recompute_modules": []},
+        improvements=improvements,
         search=_supported_search(arguments, layout),
         gpus=arguments.gpus,
         gpus_per_node=arguments.gpus_per_node,
@@ -101,22 +124,49 @@ def read(path: Path, supplied: Supplied) -> Configuration:
     )
 
 
+def _flag(name: str) -> str:
+    return f"--{dashed(name)}"
+
+
+def _free_improvements(arguments: Arguments) -> dict[str, Any]:
+    """Return the job fields that a recommendation may set without changing the training result."""
+    improvements: dict[str, Any] = {}
+    if arguments.is_available("sequence_parallel"):
+        improvements["sequence_parallel"] = True
+    if arguments.is_available("use_flash_attn"):
+        improvements["flash_attention"] = True
+    if arguments.is_available("overlap_grad_reduce"):
+        improvements["overlap_gradients"] = True
+    return improvements | {"outer_sharding": True, "recompute_modules": []}
+
+
+def _required_settings(arguments: Arguments, batch: int | None) -> list[str]:
+    """Return the settings that must have the exported value for the prediction to hold."""
+    required = [_flag(name) for name in FLAGS["required"]]
+    if not batch:  # Its default depends on the layout.
+        required.append("--global-batch-size")
+    if not arguments.has_table:  # A log does not show the environment, so it cannot be checked.
+        required.append(CONNECTIONS)
+    return required
+
+
 def _exported_nodes(text: str) -> list[Node]:
     """Return the nodes that an exported launch script describes, with their renumbered ranks."""
-    nodes = [
-        Node(pool, kind, int(gpus))
-        for node_ranks, pool, gpus, kind in _EXPORTED_NODES.findall(text)
-        for _ in node_ranks.split("|")
-    ]
+    nodes = []
+    for node_numbers, pool, gpus, gpu_name in _EXPORTED_NODES.findall(text):
+        nodes += [Node(pool, gpu_name, int(gpus))] * len(node_numbers.split("|"))
+
     table = _RANK_TABLE.search(text)
-    rows = [tuple(map(int, re.findall(r"\d+", x))) for x in table[1].splitlines()] if table else []
+    if not table:
+        return nodes
+    node_ranks = [tuple(map(int, re.findall(r"\d+", line))) for line in table[1].splitlines()]
 
     # An edited table says nothing unless it still gives each GPU a rank of its own.
-    ranks = sorted(rank for row in rows for rank in row)
-    has_all_nodes = [len(row) for row in rows] == [node.gpus for node in nodes]
-    if not has_all_nodes or ranks != list(range(len(ranks))):
+    all_ranks = sorted(rank for ranks in node_ranks for rank in ranks)
+    has_all_nodes = [len(ranks) for ranks in node_ranks] == [node.gpus for node in nodes]
+    if not has_all_nodes or all_ranks != list(range(len(all_ranks))):
         return nodes
-    return [node._replace(ranks=row) for node, row in zip(nodes, rows, strict=True)]
+    return [node._replace(ranks=ranks) for node, ranks in zip(nodes, node_ranks, strict=True)]
 
 
 def _is_zero(value: str) -> bool:
@@ -124,6 +174,7 @@ def _is_zero(value: str) -> bool:
 
 
 def _refuse_unsupported(arguments: Arguments) -> None:
+    """Raise `InputError` for a feature that cannot be planned, or a fork's renamed argument."""
     active = [name for name, place in arguments.written.items() if not _is_zero(place.value)]
     for pattern, what in FLAGS["unsupported"].items():
         for name in filter(re.compile(pattern).fullmatch, active):
@@ -135,7 +186,9 @@ def _refuse_unsupported(arguments: Arguments) -> None:
 def _sharding(arguments: Arguments) -> Sharding:
     is_distributed = arguments.has("use_distributed_optimizer")
     if arguments.has("use_megatron_fsdp", "use_custom_fsdp"):
-        return _STRATEGIES[arguments.choice("data_parallel_sharding_strategy", _STRATEGIES) or ""]
+        strategy = arguments.choice("data_parallel_sharding_strategy", _STRATEGIES)
+        assert strategy is not None  # The argument has a default.
+        return _STRATEGIES[strategy]
     if arguments.has("use_torch_fsdp2"):
         arguments.remark("assumed", "--use-torch-fsdp2 costs as much as Megatron-FSDP")
         stays_gathered = arguments.has("torch_fsdp2_no_reshard_after_forward")
@@ -146,28 +199,47 @@ def _sharding(arguments: Arguments) -> Sharding:
 def _recomputation(arguments: Arguments, chunk_layers: int) -> tuple[Recompute, list[str]]:
     """Return the kind of recomputation, and the modules that are recomputed beside it."""
     granularity = arguments.choice("recompute_granularity", ("full", "selective"))
-    method, layers = arguments.text("recompute_method"), arguments.number("recompute_num_layers")
-    if arguments.has("recompute_activations"):
+    method = arguments.text("recompute_method")
+    layers = arguments.number("recompute_num_layers")
+    if arguments.has("recompute_activations"):  # Shorthand for selective recomputation.
         granularity = "selective"
     elif granularity == "full" and method == "block" and not layers:
-        granularity = None
+        granularity = None  # A block of no layers recomputes nothing.
+
+    # The cost model checkpoints every layer on its own. The method `block` recomputes only so many
+    # `layers` of a chunk, and `uniform` checkpoints them in groups of so many.
     is_old_form = arguments.has("checkpoint_activations", "activations_checkpoint_method")
     if granularity == "full" or is_old_form:
-        if layers < chunk_layers if method == "block" else layers > 1:
+        if method == "block":
+            differs_from_cost_model = layers < chunk_layers
+        else:
+            differs_from_cost_model = layers > 1
+        if differs_from_cost_model:
             arguments.remark("unpriced", "priced as every layer singly", "recompute_num_layers")
         return "full", []
-    modules = (arguments.text("recompute_modules") or "").split() if granularity else []
-    modules += ["moe"] * arguments.has("moe_layer_recompute")
-    if others := [each for each in modules if each not in get_args(RecomputedModule)]:
-        arguments.remark("unpriced", f"--recompute-modules {' '.join(others)}")
-    modules = [each for each in dict.fromkeys(modules) if each not in others]
-    return ("selective", []) if modules == ["core_attn"] else ("none", modules)
+
+    modules = []
+    if granularity == "selective":
+        modules = (arguments.text("recompute_modules") or "").split()
+    if arguments.has("moe_layer_recompute"):
+        modules.append("moe")
+    unpriced = [module for module in modules if module not in get_args(RecomputedModule)]
+    if unpriced:
+        arguments.remark("unpriced", f"--recompute-modules {' '.join(unpriced)}")
+
+    # In a `Layout`, `selective` means the attention core. Any other list goes with `none`.
+    priced = [module for module in dict.fromkeys(modules) if module not in unpriced]
+    if priced == ["core_attn"]:
+        return "selective", []
+    return "none", priced
 
 
 def _precision(arguments: Arguments) -> dict[str, Any]:
+    """Return the job fields for the number formats and the optimizer."""
     if not arguments.has("bf16", "fp16"):
         fix = "Add it, or give `--define bf16=true`."
         arguments.stop("bf16", "is missing, and training in 32 bits is not priced", fix)
+
     job: dict[str, Any] = {"framework": "megatron", "precision": "bf16"}
     if arguments.has("fp4_format"):
         job["precision"] = "nvfp4"
@@ -175,102 +247,119 @@ def _precision(arguments: Arguments) -> dict[str, Any]:
         job["precision"] = "mxfp8" if arguments.text("fp8_recipe") == "mxfp8" else "fp8"
     if arguments.choice("optimizer", ("adam", "muon", "dist_muon")) != "adam":
         job["optimizer"] = "muon"
-    gradients = {arguments.text(f"{each}main_grads_dtype") for each in ("", "megatron_fsdp_")}
-    is_narrow = arguments.has("grad_reduce_in_bf16", "fp16") or gradients.intersection(_BF16)
-    if not arguments.has("accumulate_allreduce_grads_in_fp32") and is_narrow:
+
+    gradient_types = {
+        arguments.text("main_grads_dtype"),
+        arguments.text("megatron_fsdp_main_grads_dtype"),
+    }
+    has_16_bit_switch = arguments.has("grad_reduce_in_bf16", "fp16")
+    asks_for_16_bits = has_16_bit_switch or gradient_types.intersection(_16_BIT_TYPES)
+    if not arguments.has("accumulate_allreduce_grads_in_fp32") and asks_for_16_bits:
         job["gradient_bytes"] = 2
+
+    # The optimizer holds a master weight and two moments, each in 4 bytes unless stated otherwise.
     if arguments.has("use_precision_aware_optimizer"):
-        widths = dict.fromkeys(_BF16, 2) | {"fp8": 1, "uint8": 1}
+        type_bytes = dict.fromkeys(_16_BIT_TYPES, 2) | {"fp8": 1, "uint8": 1}
         names = ("main_params_dtype", "exp_avg_dtype", "exp_avg_sq_dtype")
-        job["optimizer_bytes"] = sum(widths.get(arguments.text(name) or "", 4) for name in names)
+        state_types = [arguments.text(name) or "" for name in names]
+        job["optimizer_bytes"] = sum(type_bytes.get(dtype, 4) for dtype in state_types)
     return job
 
 
-def _lacks_engine(arguments: Arguments) -> bool:
+def _lacks_transformer_engine(arguments: Arguments) -> bool:
     """Return whether Transformer Engine, which fuses attention by default, is not in use."""
     is_local = arguments.text("transformer_impl") == "local"
     return is_local or not arguments.is_available("transformer_impl")
 
 
 def _kernels(arguments: Arguments) -> dict[str, Any]:
+    """Return the job fields for the choice of kernels and the overlap of communication."""
     dispatcher = arguments.text("moe_token_dispatcher_type")
-    backend = arguments.choice("moe_flex_dispatcher_backend", ("deepep", "hybridep"))
-    graphs = {arguments.text("cuda_graph_impl"), arguments.text("cuda_graph_scope")}
-    has_graphs = arguments.has("enable_cuda_graph", "external_cuda_graph") or "none" not in graphs
-    scope = "full" if "full_iteration" in graphs else "partial"
-    has_flash = arguments.has("use_flash_attn") or not _lacks_engine(arguments)
+    flex_backend = arguments.choice("moe_flex_dispatcher_backend", ("deepep", "hybridep"))
+    cuda_graphs = _cuda_graphs(arguments)
+    has_flash = arguments.has("use_flash_attn") or not _lacks_transformer_engine(arguments)
     is_unfused = arguments.text("attention_backend") in ("unfused", "local")
-    loss = arguments.has("cross_entropy_loss_fusion") and arguments.text(
-        "cross_entropy_fusion_impl"
-    )
+    has_fused_loss = arguments.has("cross_entropy_loss_fusion")
+    has_engine_loss = has_fused_loss and arguments.text("cross_entropy_fusion_impl") == "te"
     return {
-        "native_loss": loss != "te",
+        "native_loss": not has_engine_loss,
         "sequence_parallel": arguments.has("sequence_parallel"),
         "flash_attention": has_flash and not is_unfused,
         "overlap_gradients": arguments.has("overlap_grad_reduce", "use_torch_fsdp2"),
         "overlap_tensor": arguments.has("tp_comm_overlap"),
         "overlap_experts": arguments.has("overlap_moe_expert_parallel_comm"),
-        "dispatcher": backend if dispatcher == "flex" else "alltoall",
-        "cuda_graphs": scope if has_graphs else "none",
+        "dispatcher": flex_backend if dispatcher == "flex" else "alltoall",
+        "cuda_graphs": cuda_graphs,
     }
 
 
+def _cuda_graphs(arguments: Arguments) -> str:
+    """Return how much of a step is captured in CUDA graphs: `none`, `partial` or `full`."""
+    choices = {arguments.text("cuda_graph_impl"), arguments.text("cuda_graph_scope")}
+    has_switch = arguments.has("enable_cuda_graph", "external_cuda_graph")
+    if "none" in choices and not has_switch:  # `none` is the default of `cuda_graph_impl`.
+        return "none"
+    return "full" if "full_iteration" in choices else "partial"
+
+
 def _supported_search(arguments: Arguments, layout: Layout) -> dict[str, Any]:
+    """Return the limits that keep the search to layouts that the user's installation can run."""
     search: dict[str, Any] = {}
-    if _lacks_engine(arguments) or not arguments.is_available("context_parallel_size"):
+    lacks_engine = _lacks_transformer_engine(arguments)
+    lacks_context = lacks_engine or not arguments.is_available("context_parallel_size")
+    if lacks_context:
         search["context"] = [layout.context]
-    lacks_fsdp = search or arguments.has("fp16") or not arguments.is_available("use_megatron_fsdp")
+
+    # Megatron-FSDP is not proposed to such an installation either, nor for a job in fp16.
+    lacks_fsdp = (
+        lacks_context or arguments.has("fp16") or not arguments.is_available("use_megatron_fsdp")
+    )
     if lacks_fsdp and layout.sharding not in FSDP:
         can_shard = arguments.is_available("use_distributed_optimizer")
         search["sharding"] = ["optimizer" if can_shard else "none"]
+
     if not arguments.is_available("recompute_granularity"):
         search["recompute"] = ["none", "full"]
     return search
 
 
-def _list_unpriced(arguments: Arguments) -> None:
+def _remark_on_unpriced(arguments: Arguments) -> None:
+    """Add a remark for each argument that may change time or memory beyond the cost model."""
     for name, place in arguments.written.items():
-        is_known = arguments.rows or name in arguments.used or HARMLESS.fullmatch(name)
-        is_off = _is_zero(place.value) or place.value == FLAGS["defaults"].get(name)
-        is_listed = re.fullmatch("|".join(FLAGS["unpriced"]), name)
-        if is_listed and "offload" in name and not is_off:
+        if _is_zero(place.value) or place.value == FLAGS["defaults"].get(name):
+            continue
+
+        # A log lists every argument that exists, so only those of a script can be called unknown.
+        is_known = arguments.has_table or name in arguments.used or HARMLESS.fullmatch(name)
+        is_unpriced = re.fullmatch("|".join(FLAGS["unpriced"]), name)
+        if is_unpriced and "offload" in name:
             arguments.remark("unpriced", "not priced", name, affects=("memory", "time"))
-        elif (is_listed or not is_known) and not is_off:
-            arguments.remark("unpriced", "" if is_listed else UNKNOWN, name)
-    if not {"hidden_dropout", "attention_dropout"} <= arguments.written.keys():
+        elif is_unpriced:
+            arguments.remark("unpriced", "", name)
+        elif not is_known:
+            arguments.remark("unpriced", UNKNOWN, name)
+
+    if "hidden_dropout" not in arguments.written or "attention_dropout" not in arguments.written:
         arguments.remark("unpriced", "dropout, which is 0.1 by default")
     if arguments.written.keys() & {"finetune", "pretrained_checkpoint"}:
         arguments.remark("assumed", "the checkpoint loads with any TP and PP, as `torch_dist` does")
 
 
 def _spell(arguments: Arguments, setup: Setup) -> dict[str, str]:
-    """Return the arguments of the export, in the forms that suit the user's file."""
+    """Return the flags and variables that run `setup`, in the forms that suit the user's file."""
     layout = setup.layout
     if layout.tensor == 1:
         layout = layout.with_recipe(sequence_parallel=False)
     job = MegatronJob(layout, setup.chunks, setup.model, setup.sequence)
-    kept = arguments.rows.intersection(arguments.written, FLAGS["always_logged"])
-    settings = {name: arguments.written[name].value for name in sorted(kept)} | job.settings()
-    simple = _simple_pipeline(setup.chunks, layout)
-    if simple is not None and settings.pop("pipeline_model_parallel_layout", None):
-        settings |= simple
-    settings |= _for_version(arguments, layout)
-    if layout.replicas == 1 and not setup.model.moe_layers:  # There is nothing to overlap.
-        settings |= {
-            x: x in arguments.written for x in ("overlap_grad_reduce", "overlap_param_gather")
-        }
-    padded = arguments.written.get("padded_vocab_size")
-    if arguments.rows or not padded or (whole(padded.value) or 0) % layout.tensor == 0:
-        settings["padded_vocab_size"] = padded and padded.value
+
     spelling = {}
-    for name, value in settings.items():
-        words = [] if value is True else value if isinstance(value, list) else [value]
-        text = " ".join(map(str, words))
-        # The other defaults differ between versions, so only a log can show that they apply.
-        is_certain = name in arguments.rows or text in ("1", "core_attn")
-        is_implied = is_certain and text == FLAGS["defaults"].get(name)
-        if value and (name in arguments.written or not is_implied):
-            spelling[f"--{dashed(name)}"] = text
+    for name, value in _adapted_settings(arguments, job, setup).items():
+        if not value:
+            continue
+        text = " ".join(value_words(value))
+        if name in arguments.written or not _is_certain_default(arguments, name, text):
+            spelling[_flag(name)] = text
+
     # Megatron-LM checks the variable only for TP, CP and FSDP; otherwise it may stay as it is.
     if layout.tensor * layout.context > 1 or layout.uses_fsdp:
         spelling[CONNECTIONS] = job.environment()[CONNECTIONS]
@@ -279,24 +368,78 @@ def _spell(arguments: Arguments, setup: Setup) -> dict[str, str]:
     return spelling
 
 
+def _is_certain_default(arguments: Arguments, name: str, text: str) -> bool:
+    """Return whether the user's version is certain to have this value as an argument's default."""
+    if text != FLAGS["defaults"].get(name):
+        return False
+    # The other defaults differ between versions, so only a log can show that they apply.
+    return text in ("1", "core_attn") or name in arguments.logged_names
+
+
+def _adapted_settings(arguments: Arguments, job: MegatronJob, setup: Setup) -> dict[str, object]:
+    """Return the exported arguments of a job, adapted so that the user's file needs few edits.
+
+    An argument with a false value is to be left out.
+    """
+    layout = job.layout
+
+    # A log shows some arguments even where they have no effect. They need not be removed.
+    always_logged = arguments.logged_names.intersection(arguments.written, FLAGS["always_logged"])
+    settings: dict[str, object] = {
+        name: arguments.written[name].value for name in sorted(always_logged)
+    }
+    settings |= job.settings()
+
+    simple_pipeline = _simple_pipeline(setup.chunks, layout)
+    if simple_pipeline is not None and "pipeline_model_parallel_layout" in settings:
+        del settings["pipeline_model_parallel_layout"]
+        settings |= simple_pipeline
+    settings |= _for_version(arguments, layout)
+
+    # One replica of a dense model has nothing to overlap, so these switches stay as they are.
+    if layout.replicas == 1 and not setup.model.moe_layers:
+        for name in ("overlap_grad_reduce", "overlap_param_gather"):
+            settings[name] = name in arguments.written
+
+    # The padding of the vocabulary stays too, unless a script fixes a size that TP does not divide.
+    padded = arguments.written.get("padded_vocab_size")
+    if padded is None:
+        settings["padded_vocab_size"] = None
+    elif arguments.has_table or (whole(padded.value) or 0) % layout.tensor == 0:
+        settings["padded_vocab_size"] = padded.value
+    return settings
+
+
 def _for_version(arguments: Arguments, layout: Layout) -> dict[str, object]:
     """Return what replaces the exported arguments that the user's installation would reject."""
-    recipe, optional = layout.recipe, (*FLAGS["required"], "no_create_attention_mask_in_dataloader")
-    settings: dict[str, object] = {x: False for x in optional if not arguments.is_available(x)}
+    recipe = layout.recipe
+    settings: dict[str, object] = {}
+    for name in (*FLAGS["required"], "no_create_attention_mask_in_dataloader"):
+        if not arguments.is_available(name):
+            settings[name] = False
+
     if not arguments.is_available("transformer_impl"):
-        return settings | {"use_flash_attn": recipe.flash_attention}
-    if not _lacks_engine(arguments):
-        return settings
-    adds_flash = recipe.flash_attention and not arguments.has("use_flash_attn")
-    if adds_flash or recipe.overlap_tensor or recipe.cuda_graphs != "none":
-        return settings | {"transformer_impl": "transformer_engine"}
-    return settings | {"moe_permute_fusion": False}  # A kernel of Transformer Engine.
+        # Versions from before Transformer Engine have a switch for FlashAttention.
+        settings["use_flash_attn"] = recipe.flash_attention
+    elif _lacks_transformer_engine(arguments):
+        # The file turns Transformer Engine off. It is turned on only if the layout needs it.
+        adds_flash = recipe.flash_attention and not arguments.has("use_flash_attn")
+        if adds_flash or recipe.overlap_tensor or recipe.cuda_graphs != "none":
+            settings["transformer_impl"] = "transformer_engine"
+        else:
+            settings["moe_permute_fusion"] = False  # A kernel of Transformer Engine.
+    return settings
 
 
 def _simple_pipeline(chunks: Sequence[int], layout: Layout) -> dict[str, int] | None:
-    """Return arguments that older versions know too, if they can express the chunks."""
-    if len(set(chunks)) == 1:
-        return {"num_layers_per_virtual_pipeline_stage": chunks[0]} if layout.interleave > 1 else {}
+    """Return the chunks as arguments that older versions know too; `None` if they have none."""
+    are_all_equal = len(set(chunks)) == 1
+    if are_all_equal and layout.interleave > 1:
+        return {"num_layers_per_virtual_pipeline_stage": chunks[0]}
+    if are_all_equal:
+        return {}
+
+    # Otherwise, only the first and the last stage may differ, and only without interleaving.
     if layout.interleave > 1 or len(set(chunks[1:-1])) > 1:
         return None
     return {

@@ -1,4 +1,13 @@
-"""The model that Megatron-LM's arguments build, and its division into pipeline chunks."""
+"""The model that Megatron-LM's arguments build, and its division into pipeline chunks.
+
+    --num-layers 8 --hidden-size 4096 --num-attention-heads 32 --swiglu --vocab-size 32000
+    --pipeline-model-parallel-size 2 --pipeline-model-parallel-layout "Et*5|t*3,L"
+
+`read_model` turns the first line into a `Transformer`, and `read_chunks` the second into [5, 3]. A
+chunk is a run of consecutive layers on one stage; with interleaving, a stage has several.
+
+An absent argument is read as 0 or `False`, and its field then keeps the default of `Transformer`.
+"""
 
 import re
 from typing import Any
@@ -15,6 +24,7 @@ from planner.models.descriptions.variants import MAX_LAYERS
 
 NOT_IMPORTED = "RoPE, norms and router left in the imported file"
 _TOKENIZERS = {"GPT2BPETokenizer": 50257, "Llama2Tokenizer": 32000, "Llama3Tokenizer": 128256}
+"""The usual vocabulary of each `--tokenizer-type`."""
 _MOST_PADDING = 1024
 """Rows that alignment adds to the embedding: up to 128 for each of 8 tensor ranks."""
 
@@ -33,85 +43,152 @@ def read_model(arguments: Arguments) -> Transformer:
         "attention_gate": arguments.has("attention_output_gate"),
         "blocks": blocks,
     }
-    variant = arguments.choice("experimental_attention_variant", ("dsa", "gdn", "gated_delta_net"))
-    parts = {
-        "dense": True,
-        "experts": arguments.number("num_experts") > 1,
-        "latent": arguments.has("multi_latent_attention", "multi_head_latent_attention"),
-        "dsa": variant == "dsa",
-        "gdn": variant not in (None, "dsa"),
-        "mamba": "M" in blocks,
-    }
-    for part in filter(parts.get, parts):
+
+    # Each part of a model has sizes that map directly to arguments, which `FLAGS` lists.
+    parts = _model_parts(arguments, blocks)
+    for part in parts:
         fields |= {field: arguments.number(name) for field, name in FLAGS["model"][part].items()}
+
     is_grouped = arguments.has("group_query_attention") or "num_query_groups" in arguments.defined
-    if is_grouped and not parts["latent"]:
+    if is_grouped and "latent" not in parts:
         fields["key_value_heads"] = arguments.number("num_query_groups")
     elif arguments.number("num_query_groups") not in (1, fields["heads"]):
         arguments.remark("assumed", "--num-query-groups is ignored without --group-query-attention")
+
+    # Megatron-LM derives these two sizes if they are not given.
     if arguments.has("swiglu") and not fields["feed_forward"]:
         # As many parameters as two matrices of 4 x hidden, rounded down to a multiple of 64.
         fields["feed_forward"] = 8 * hidden // 3 // 64 * 64
-    if parts["mamba"] and not fields["mamba_heads"]:
+    if "mamba" in parts and not fields["mamba_heads"]:
         fields["mamba_heads"] = 2 * hidden // arguments.needed("mamba_head_dim")
-    if parts["experts"] and not blocks:
+
+    if "experts" in parts and not blocks:
         fields["dense_layers"] = _dense_layers(arguments, layers)
-    if parts["gdn"] and arguments.text("linear_attention_freq") != f"[1]*{layers}":
-        fields["full_attention_every"] = arguments.number("linear_attention_freq")
-    if window := re.match(r"\(?(\d{1,9})", arguments.text("window_size") or ""):
-        fields["window"] = int(window[1]) + 1
-        fields["full_attention_every"] = arguments.number("window_attn_skip_freq")
-    has_rope = arguments.has("use_rotary_position_embeddings", "no_position_embedding")
-    is_learned = not has_rope and arguments.text("position_embedding_type") == "learned_absolute"
-    fields["positions"] = is_learned and arguments.number("max_position_embeddings")
-    has_biases = not arguments.has("disable_bias_linear")
-    fields["biases"] = has_biases and arguments.text("normalization") != "RMSNorm"
-    fields["settings"] = {
-        "qk_norm": "head" if arguments.has("qk_layernorm") else "none",
-        "attention_sinks": arguments.text("softmax_type") == "learnable",
-        "feed_forward_bias": has_biases,
-        # A launch file written from this shape would build another model, so exports refuse it.
-        "unsupported": [NOT_IMPORTED],
-    }
-    fields = {name: value for name, value in fields.items() if value}
+    fields |= _attention_pattern(arguments, layers, has_linear_attention="gdn" in parts)
+    fields |= _positions_and_settings(arguments)
+
+    given = {name: value for name, value in fields.items() if value}
     try:
-        return Transformer(**fields, vocabulary=_vocabulary(arguments, fields))
+        return Transformer(**given, vocabulary=_vocabulary(arguments, given))
     except ValidationError as error:
         first = error.errors()[0]
         message = " ".join(map(str, ["the model is not supported:", *first["loc"], first["msg"]]))
         arguments.source.stop("import-unsupported", message, "Check its arguments.")
 
 
+def _model_parts(arguments: Arguments, blocks: str) -> list[str]:
+    """Return the parts that the model has, as keys of `FLAGS["model"]`."""
+    variant = arguments.choice("experimental_attention_variant", ("dsa", "gdn", "gated_delta_net"))
+    is_present = {
+        "dense": True,
+        "experts": arguments.number("num_experts") > 1,
+        "latent": arguments.has("multi_latent_attention", "multi_head_latent_attention"),
+        "dsa": variant == "dsa",  # DeepSeek's sparse attention.
+        "gdn": variant not in (None, "dsa"),  # Gated DeltaNet, a linear attention.
+        "mamba": "M" in blocks,
+    }
+    return [part for part in is_present if is_present[part]]
+
+
+def _attention_pattern(
+    arguments: Arguments, layers: int, *, has_linear_attention: bool
+) -> dict[str, Any]:
+    """Return the sliding window, and the period of the layers that keep full attention."""
+    fields = {}
+    all_layers_linear = f"[1]*{layers}"
+    if has_linear_attention and arguments.text("linear_attention_freq") != all_layers_linear:
+        fields["full_attention_every"] = arguments.number("linear_attention_freq")
+
+    # `--window-size 127,0` counts the tokens before and after the query, but not the query itself.
+    if tokens_before := re.match(r"\(?(\d{1,9})", arguments.text("window_size") or ""):
+        fields["window"] = int(tokens_before[1]) + 1
+        fields["full_attention_every"] = arguments.number("window_attn_skip_freq")
+    return fields
+
+
+def _positions_and_settings(arguments: Arguments) -> dict[str, Any]:
+    """Return the fields for learned positions, biases and the other weights beside the matrices."""
+    fields: dict[str, Any] = {}
+    # These two switches override `--position-embedding-type`, whose default is learned positions.
+    is_overridden = arguments.has("use_rotary_position_embeddings", "no_position_embedding")
+    if not is_overridden and arguments.text("position_embedding_type") == "learned_absolute":
+        fields["positions"] = arguments.number("max_position_embeddings")
+
+    # The field `biases` means that the norms have them too, which RMSNorm does not.
+    has_linear_biases = not arguments.has("disable_bias_linear")
+    fields["biases"] = has_linear_biases and arguments.text("normalization") != "RMSNorm"
+    fields["settings"] = {
+        "qk_norm": "head" if arguments.has("qk_layernorm") else "none",
+        "attention_sinks": arguments.text("softmax_type") == "learnable",
+        "feed_forward_bias": has_linear_biases,
+        # A launch file written from this shape would build another model, so exports refuse it.
+        "unsupported": [NOT_IMPORTED],
+    }
+    return fields
+
+
 def _vocabulary(arguments: Arguments, fields: dict[str, Any]) -> int:
-    """Return the vocabulary, which most scripts leave to a tokenizer file."""
-    size, padded = arguments.number("vocab_size"), arguments.number("padded_vocab_size")
-    file = arguments.written.get("vocab_file", Written("")).value
-    origin = arguments.written.get("tokenizer_type", Written("GPT2BPETokenizer" * bool(file))).value
-    is_certain = arguments.rows or "vocab_size" in arguments.defined
-    # These tokenizers ignore `--vocab-size`, so a smaller one is probably left over.
-    if padded or (size and (is_certain or size >= _TOKENIZERS.get(origin, 0))):
-        return size if size and padded - size < _MOST_PADDING else padded
-    width = "expert_feed_forward" if "expert_feed_forward" in fields else "feed_forward"
-    keys = ("layers", "hidden", "heads", "experts", width)
-    sizes: dict[int, str] = {}
-    for name, model in model_catalog().items():
-        if all(model.get(key) == fields.get(key) for key in keys):
-            sizes.setdefault(model["vocabulary"], name)
-    tokenizer = arguments.written.get("tokenizer_model", Written("")).value
-    if owners := names.matches(re.sub(r"/tokenizer\.\w+$", "", tokenizer), model_catalog()):
-        sizes = {model_catalog()[name]["vocabulary"]: name for name in owners}
-    elif origin in _TOKENIZERS:
-        sizes = {_TOKENIZERS[origin]: origin}
-    known = ", ".join(f"{size} as in {name}" for size, name in sizes.items())
-    is_own = file and "gpt" not in file.lower() and not MARK.fullmatch(file)
-    if len(sizes) != 1 or is_own or size:
-        fix = "Give the tokenizer's size with `--define vocab-size=N`" + f": {known}" * bool(known)
+    """Return the size of the vocabulary, which most scripts leave to a tokenizer file."""
+    size = arguments.number("vocab_size")
+    padded_size = arguments.number("padded_vocab_size")
+    if padded_size:
+        # The padded size is what is built. The plain size is kept if only alignment separates them.
+        if size and padded_size - size < _MOST_PADDING:
+            return size
+        return padded_size
+
+    vocabulary_file = arguments.written.get("vocab_file", Written("")).value
+    default_type = "GPT2BPETokenizer" if vocabulary_file else ""
+    tokenizer_type = arguments.written.get("tokenizer_type", Written(default_type)).value
+
+    # The tokenizers in `_TOKENIZERS` ignore `--vocab-size`. A smaller value in a script is thus
+    # probably left over, whereas a log or the user gives the real size.
+    is_certain = arguments.has_table or "vocab_size" in arguments.defined
+    if size and (is_certain or size >= _TOKENIZERS.get(tokenizer_type, 0)):
+        return size
+
+    # Guess the size, unless the guess is ambiguous or the script contradicts it.
+    guesses = _vocabulary_guesses(arguments, fields, tokenizer_type)
+    listed = ", ".join(f"{guess} as in {origin}" for guess, origin in guesses.items())
+    has_custom_vocabulary = (
+        vocabulary_file
+        and "gpt" not in vocabulary_file.lower()
+        and not MARK.fullmatch(vocabulary_file)  # The name is only known when the script runs.
+    )
+    if len(guesses) != 1 or has_custom_vocabulary or size:
+        fix = "Give the tokenizer's size with `--define vocab-size=N`"
+        if listed:
+            fix += f": {listed}"
         arguments.stop("vocab_size", "depends on the tokenizer's file", f"{fix}.")
-    arguments.remark("assumed", f"vocabulary {known}; otherwise give --define vocab-size=N")
-    return int(*sizes)
+    arguments.remark("assumed", f"vocabulary {listed}; otherwise give --define vocab-size=N")
+    return next(iter(guesses))
+
+
+def _vocabulary_guesses(
+    arguments: Arguments, fields: dict[str, Any], tokenizer_type: str
+) -> dict[int, str]:
+    """Return the likely sizes of the vocabulary, each with the model or tokenizer that has it."""
+    catalog = model_catalog()
+
+    # The best evidence is a path that names a model, such as `Llama-2-7b/tokenizer.model`.
+    tokenizer_path = arguments.written.get("tokenizer_model", Written("")).value
+    if named_models := names.matches(re.sub(r"/tokenizer\.\w+$", "", tokenizer_path), catalog):
+        return {catalog[name]["vocabulary"]: name for name in named_models}
+    if tokenizer_type in _TOKENIZERS:
+        return {_TOKENIZERS[tokenizer_type]: tokenizer_type}
+
+    # Otherwise, look for models of the same shape.
+    width = "expert_feed_forward" if "expert_feed_forward" in fields else "feed_forward"
+    shape_keys = ("layers", "hidden", "heads", "experts", width)
+    guesses: dict[int, str] = {}
+    for name, model in catalog.items():
+        if all(model.get(key) == fields.get(key) for key in shape_keys):
+            guesses.setdefault(model["vocabulary"], name)
+    return guesses
 
 
 def _hybrid_pattern(arguments: Arguments) -> str:
+    """Return a hybrid model's letter per layer, with `|` between chunks; empty for other models."""
     pattern = arguments.text("hybrid_layer_pattern") or arguments.text("hybrid_override_pattern")
     if arguments.text("spec") not in (None, "local") and not pattern:
         fix = "If the other arguments describe the layers, give `--define spec=false`."
@@ -119,56 +196,90 @@ def _hybrid_pattern(arguments: Arguments) -> str:
     return pattern or ""
 
 
-def _repeated(arguments: Arguments, name: str) -> str:
-    """Return a pattern such as `E(t*2|)*3L` or `[0]+[1]*3` as a string without repetition."""
+def _expanded_pattern(arguments: Arguments, name: str) -> str:
+    """Return an argument with its repetitions written out.
+
+    `E(t*2|)*2tL` becomes `Ett|tt|tL`, and `[0]+[1]*3` becomes `0111`.
+    """
     text = (arguments.text(name) or "").replace("[", "(").replace("]", ")").replace(" ", "")
+
+    # Expand from the inside out: a group without inner groups or repetitions, or a repeated letter.
     innermost = re.compile(r"(?:\(([^()*]*)\)|([A-Za-z])(?=\*))(?:\*(\d{1,4}))?")
-    while len(text) < MAX_LAYERS and (match := innermost.search(text)):
-        repeated = (match[1] or match[2] or "") * int(match[3] or 1)
+    while len(text) < MAX_LAYERS:
+        match = innermost.search(text)
+        if not match:
+            break
+        group, letter, count = match.groups("")
+        repeated = (group or letter) * int(count or 1)
         text = text[: match.start()] + repeated + text[match.end() :]
     return re.sub("[,+]", "", text)
 
 
 def _dense_layers(arguments: Arguments, layers: int) -> list[int]:
+    """Return the layers without experts. The argument is a period, or a list with 1 for experts."""
     name = "moe_layer_freq"
     if "[" not in (arguments.text(name) or ""):
         period = arguments.number(name) or 1
-        return [layer for layer in range(layers) if layer % period]
-    digits = _repeated(arguments, name)
+        return [layer for layer in range(layers) if layer % period != 0]
+
+    digits = _expanded_pattern(arguments, name)
     if len(digits) != layers or digits.strip("01"):
         arguments.stop(name, f"is not a list of {layers} zeros and ones")
     return [layer for layer, digit in enumerate(digits) if digit == "0"]
 
 
 def read_chunks(arguments: Arguments, layers: int, stages: int) -> list[int]:
-    """Return the layers of each pipeline chunk, in the order of the model."""
-    name = "pipeline_model_parallel_layout"
-    if "|" in (pattern := _hybrid_pattern(arguments)):
-        name, chunks = "hybrid_layer_pattern", [len(each) for each in pattern.split("|")]
-    elif arguments.has(name):
-        chunks = [each.count("t") for each in _repeated(arguments, name).split("|")]
+    """Return the number of layers in each pipeline chunk, in the order of the model."""
+    hybrid_pattern = _hybrid_pattern(arguments)
+    if "|" in hybrid_pattern:
+        argument = "hybrid_layer_pattern"
+        chunks = [len(letters) for letters in hybrid_pattern.split("|")]
+    elif arguments.has("pipeline_model_parallel_layout"):
+        # In a layout, `t` is a transformer layer, `E` the embedding and `L` the loss.
+        argument = "pipeline_model_parallel_layout"
+        layout = _expanded_pattern(arguments, argument)
+        chunks = [letters.count("t") for letters in layout.split("|")]
     else:
-        name, chunks = "pipeline_model_parallel_size", _regular_chunks(arguments, layers, stages)
+        argument = "pipeline_model_parallel_size"
+        chunks = _regular_chunks(arguments, layers, stages)
+
     if sum(chunks) != layers or len(chunks) % stages or min(chunks) < 0:
         what = f"does not divide {layers} layers into the chunks of {stages} stages"
-        arguments.stop(name, what, "Correct it: Megatron-LM rejects it too.", "import-syntax")
+        arguments.stop(argument, what, "Correct it: Megatron-LM rejects it too.", "import-syntax")
     return chunks
 
 
 def _regular_chunks(arguments: Arguments, layers: int, stages: int) -> list[int]:
-    embedding = arguments.has("account_for_embedding_in_pipeline_split")
-    loss = arguments.has("account_for_loss_in_pipeline_split")
-    first = arguments.number("decoder_first_pipeline_num_layers")
-    last = arguments.number("decoder_last_pipeline_num_layers")
-    per_chunk = arguments.number("num_layers_per_virtual_pipeline_stage")
+    """Return the chunks of an even division, in which the first and the last stage may differ.
+
+    Remainders are dropped, so the caller must check that the chunks hold all layers.
+    """
+    # With these switches, the embedding and the loss each take the place of one layer.
+    embedding_slots = 1 if arguments.has("account_for_embedding_in_pipeline_split") else 0
+    loss_slots = 1 if arguments.has("account_for_loss_in_pipeline_split") else 0
+    first_layers = arguments.number("decoder_first_pipeline_num_layers")
+    last_layers = arguments.number("decoder_last_pipeline_num_layers")
+    chunk_layers = arguments.number("num_layers_per_virtual_pipeline_stage")
     interleave = arguments.number("num_virtual_stages_per_pipeline_rank") or 1
-    if stages == 1 or stages * interleave > layers + 2:
+
+    if stages == 1:
         return [layers]
-    middle = (layers + embedding + loss - first - last) // (stages - bool(first) - bool(last) or 1)
-    if per_chunk:
-        interleave = max(middle // per_chunk, 1)
-    counts = [first or middle, *[middle] * (stages - 2), last or middle]
-    chunks = [per_chunk or count // interleave for count in counts] * interleave
-    chunks[0] -= embedding
-    chunks[-1] -= loss
+    most_chunks = layers + 2  # One per layer, one for the embedding and one for the loss.
+    if stages * interleave > most_chunks:
+        return [layers]  # The caller rejects a single chunk for several stages.
+
+    # The stages whose layers are not given divide the rest evenly.
+    given_stages = [count for count in (first_layers, last_layers) if count]
+    remaining_layers = layers + embedding_slots + loss_slots - sum(given_stages)
+    even_layers = remaining_layers // max(stages - len(given_stages), 1)
+    stage_layers = [even_layers] * stages
+    stage_layers[0] = first_layers or even_layers
+    stage_layers[-1] = last_layers or even_layers
+
+    # With interleaving, the model passes through all stages several times.
+    if chunk_layers:
+        interleave = max(even_layers // chunk_layers, 1)
+    chunks = [chunk_layers or count // interleave for count in stage_layers] * interleave
+    chunks[0] -= embedding_slots
+    chunks[-1] -= loss_slots
     return chunks
