@@ -1,4 +1,9 @@
-"""What the arguments of a script and the keys of a YAML file share: places, remarks and errors."""
+"""Base class for the settings of a training script or YAML file, with remarks and errors on them.
+
+A subclass fills `written` with the value, line and file of each setting. A *remark* tells the user
+where the prediction may not match the file, and does not stop the reading. An error raises
+`InputError`, and usually suggests `--define NAME=VALUE`, by which the user overrides a setting.
+"""
 
 import re
 from abc import ABC, abstractmethod
@@ -8,6 +13,9 @@ from typing import NoReturn
 
 from planner.formats.frameworks.configuration import Quantity, Remark, RemarkKind, Written
 from planner.models.base.errors import Finding, InputError
+
+_NOWHERE = Written("")
+"""The place of a setting that the file lacks: it has no line."""
 
 
 class NamedValues(ABC):
@@ -35,36 +43,59 @@ class NamedValues(ABC):
         affects: tuple[Quantity, ...] = (),
         **memory_factors: float,
     ) -> None:
-        """Add a remark about a setting, a place or the whole file."""
+        """Add a remark about a setting, a place or the whole file.
+
+        Parameters
+        ----------
+        kind
+            Whether something is assumed, unresolved, unpriced or unsupported.
+        text
+            The remark. It may be empty if `about` names a setting.
+        about
+            The name of a setting, which is then quoted before the text. Or a place in a file, or
+            `None` for the whole file.
+        affects
+            The predictions that may be wrong by more than the cost model's usual error.
+        memory_factors
+            For metrics such as `peak_memory`, the multiple of the prediction that a run may need.
+        """
         if isinstance(about, str):
-            text, about = f"{self.shown(about)}: {text}".removesuffix(": "), self.written.get(about)
-        _, line, file = about or Written("")
-        factors = tuple(memory_factors.items())
+            text = f"{self.shown(about)}: {text}".removesuffix(": ")
+            place = self.written.get(about, _NOWHERE)
+        else:
+            place = about or _NOWHERE
+
         self.remarks.append(
             Remark(
                 kind=kind,
                 text=text,
-                file=file,
-                line=line,
+                file=place.file,
+                line=place.line,
                 affects=affects,
-                memory_factors=factors,
+                memory_factors=tuple(memory_factors.items()),
             )
         )
 
     def premise(self, text: str) -> None:
-        """Add an assumption on which job the file describes."""
+        """Add an assumption about which job the file describes; it is shown before the verdict."""
         self.remarks.append(Remark(kind="assumed", text=text, is_premise=True))
 
     def explained(self, message: str) -> str:
         """Return a message followed by its possible causes: all that stayed unresolved."""
-        return "; ".join([message, *(x.text for x in self.remarks if x.kind == "unresolved")])
+        causes = [remark.text for remark in self.remarks if remark.kind == "unresolved"]
+        return "; ".join([message, *causes])
 
     def finding(self, name: str, what: str, fix: str, code: str) -> Finding:
-        """Return an error at the line of a setting."""
-        _, line, file = self.written.get(name, Written(""))
-        message = f"{self.shown(name)} {what if fix else self.explained(what)}"
-        fix = fix or f"Correct the file, or give {self.definition(name)}."
-        return Finding(code=code, message=message, fix=fix, file=file or str(self.path), line=line)
+        """Return an error at the line of a setting; `what` is a predicate, such as `is missing`."""
+        # Without a specific fix, list the possible causes and suggest a general one.
+        if not fix:
+            what = self.explained(what)
+            fix = f"Correct the file, or give {self.definition(name)}."
+
+        place = self.written.get(name, _NOWHERE)
+        file = place.file or str(self.path)
+        message = f"{self.shown(name)} {what}"
+        return Finding(code=code, message=message, fix=fix, file=file, line=place.line)
 
     def stop(
         self, name: str, what: str, fix: str = "", code: str = "import-unresolved"
@@ -76,14 +107,18 @@ class NamedValues(ABC):
         """Raise `InputError` if an unknown name matches the pattern of a missing setting.
 
         Forks and private scripts rename settings; the default would then describe another job.
+        `lookalikes` maps the name of a setting to a regular expression for its other names.
         """
         errors = []
-        for missing, pattern in lookalikes.items():
-            name = next((each for each in unknown if re.search(pattern, each)), None)
-            if name and missing not in self.written:
+        for setting, pattern in lookalikes.items():
+            lookalike = next((name for name in unknown if re.search(pattern, name)), None)
+            if lookalike and setting not in self.written:
                 what = "is unknown, and may replace a default that the prediction depends on"
-                ignore = self.definition(name, "false")
-                fix = f"Give {self.definition(missing)}, or {ignore} if it has no such effect."
-                errors.append(self.finding(name, what, fix, "import-unresolved"))
-        if errors and all(each.kind != "unsupported" for each in self.remarks):
+                ignore = self.definition(lookalike, "false")
+                fix = f"Give {self.definition(setting)}, or {ignore} if it has no such effect."
+                errors.append(self.finding(lookalike, what, fix, "import-unresolved"))
+
+        # A file with an unsupported feature is refused later, and that reason takes precedence.
+        is_unsupported = any(remark.kind == "unsupported" for remark in self.remarks)
+        if errors and not is_unsupported:
             raise InputError(errors)

@@ -1,4 +1,4 @@
-"""What stands between a plan and a training framework."""
+"""Parts of a plan that a training framework cannot express, and the message that lists them."""
 
 import shlex
 from collections.abc import Iterable
@@ -19,20 +19,37 @@ class Obstacle(NamedTuple):
 
 
 def described(obstacles: Iterable[Obstacle], further_changes: Iterable[str] = ()) -> str:
-    """Return what cannot be expressed and, after a semicolon, all that avoids it."""
-    obstacles = list(obstacles)
-    changes = [*(change for each in obstacles for change in each.changes), *further_changes]
-    fixes = list(dict.fromkeys(each.advice for each in obstacles if each.advice))
+    """Return what cannot be expressed and, after a semicolon, all that avoids it.
+
+    An example is "partial CUDA graphs; solve with `--set training.cuda_graphs=none`".
+    """
+    descriptions = []
+    changes: list[str] = []
+    advice = []
+    for obstacle in obstacles:
+        descriptions.append(obstacle.what)
+        changes += obstacle.changes
+        if obstacle.advice:
+            advice.append(obstacle.advice)
+    changes += further_changes
+
+    # Several obstacles may have the same fix, which is given once.
+    fixes = []
     if changes:
-        words = (x if x.startswith("--") else f"--set {shlex.quote(x)}" for x in changes)
-        options = " ".join(dict.fromkeys(words))
-        fixes.insert(0, f"solve with `{options}`")
-    return f"{', or '.join(each.what for each in obstacles)}; {', and '.join(fixes)}"
+        options = " ".join(dict.fromkeys(map(_as_option, changes)))
+        fixes.append(f"solve with `{options}`")
+    fixes += dict.fromkeys(advice)
+    return f"{', or '.join(descriptions)}; {', and '.join(fixes)}"
+
+
+def _as_option(change: str) -> str:
+    return change if change.startswith("--") else f"--set {shlex.quote(change)}"
 
 
 def other_bytes(parameter: float, gradient: float, optimizer: float) -> str:
     """Return the phrase for byte widths that a framework does not have."""
-    return f"{parameter:g}-byte parameters with {gradient:g}-byte gradients and " + (
+    return (
+        f"{parameter:g}-byte parameters with {gradient:g}-byte gradients and "
         f"{optimizer:g} bytes of optimizer state"
     )
 
@@ -42,7 +59,7 @@ USUAL_BYTES = (
     "training.gradient_bytes=4",
     "training.optimizer_bytes=12",
 )
-"""The widths that every framework has."""
+"""The changes that select the byte widths which every framework has."""
 
 OTHER_MODEL = (
     "to train a different model of this shape, solve again: change what is named under "

@@ -1,4 +1,13 @@
-"""All arguments and variables with which Megatron-LM 0.21 runs a model in a layout."""
+"""All arguments and variables with which Megatron-LM 0.21 runs a model in a layout.
+
+    CUDA_DEVICE_MAX_CONNECTIONS=1 torchrun pretrain_gpt.py --num-layers 32 --bf16 ...
+
+`MegatronJob` collects the arguments topic by topic as *settings*, such as `{"bf16": True}`. A
+setting whose value is false, `None` or empty is not written. The aim is a run that matches the
+predicted time and memory, so `obstacles` lists what the prediction assumes but no argument can set.
+
+A layout's `recipe` holds its choice of precision, kernels and overlap.
+"""
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
@@ -17,7 +26,7 @@ from planner.formats.frameworks.obstacles import USUAL_BYTES, Obstacle, other_by
 from planner.models.descriptions.job import EXPERT_LOADS
 
 if TYPE_CHECKING:
-    from planner.models.costs.layout import Layout
+    from planner.models.costs.layout import Layout, Recompute, Sharding
     from planner.models.descriptions.transformer import Transformer
 
 VERSION = "Megatron-LM 0.21"
@@ -30,6 +39,10 @@ _PRECISIONS: dict[str, dict[str, object]] = {
 }
 
 _FSDP_STRATEGIES = {"gradients": "optim_grads", "parameters": "optim_grads_params"}
+"""The kinds of sharding that need Megatron-FSDP, with its names for them."""
+
+_16_BIT_MOMENTS_BYTES = 8
+"""Adam's state per parameter with a 4-byte master weight and two 2-byte moments."""
 
 
 def ignores_tensor_overlap(model: "Transformer") -> bool:
@@ -43,35 +56,30 @@ def ignores_tensor_overlap(model: "Transformer") -> bool:
 
 def expert_capacity(layout: "Layout") -> float:
     """Return a rank's buffer for routed tokens under full CUDA graphs, over the mean load."""
-    return layout.recipe.expert_load or EXPERT_LOADS[0]
+    default_load = EXPERT_LOADS[0]
+    return layout.recipe.expert_load or default_load
 
 
 @dataclass(frozen=True)
 class MegatronJob:
-    """A layout that meets Megatron's rules, with its model unless the layers were profiled."""
+    """A layout that meets Megatron's rules, with the model that it trains."""
 
     layout: "Layout"
     """`sequence_parallel` is off for one tensor rank."""
     chunks: Sequence[int]
     """Layers of each chunk, in the order of the model."""
     model: "Transformer | None" = None
+    """`None` if only profiled costs of the layers are known; the user then adds its arguments."""
     sequence: int | None = None
+    """Tokens of a sample."""
     in_fp16: bool = False
     """Whether a GPU lacks bf16."""
 
     def settings(self) -> dict[str, object]:
         """Return the settings by the names of Megatron's arguments; `True` is a flag."""
         layout, model = self.layout, self.model
-        # Megatron-FSDP builds on the distributed optimizer.
-        basic = replace(
-            layout,
-            sharding="optimizer" if self._is_distributed else "none",
-            recompute="selective" if self._recomputed_modules else "none",
-        ).with_recipe(overlap_gradients=layout.recipe.overlap_gradients or self._is_fsdp)
-        if layout.recompute == "full":
-            basic = replace(basic, recompute="full")
         settings = megatron_settings(
-            basic,
+            self._basic_layout(),
             layers=sum(self.chunks),
             sequence=self.sequence,
             is_untied=model is not None and not model.tied,
@@ -81,11 +89,26 @@ class MegatronJob:
         settings |= self._precision() | self._fsdp()
         settings["tp_comm_overlap"] = layout.overlaps_tensor
         settings["recompute_modules"] = self._recomputed_modules
+
         if model and self.sequence:
             settings |= self._context(model, self.sequence) | self._experts(model)
-            settings |= self._kernels(model) | self._cuda_graphs(model)
+            settings |= self._kernels() | self._cuda_graphs(model)
             settings |= model_settings(model, self.sequence, layout.tensor)
         return {name: value for name, value in settings.items() if value}
+
+    def _basic_layout(self) -> "Layout":
+        """Return the layout for `megatron_settings`, which knows neither FSDP nor modules."""
+        layout = self.layout
+        recompute: Recompute = "none"
+        if layout.recompute == "full":
+            recompute = "full"
+        elif self._recomputed_modules:
+            recompute = "selective"
+
+        # Megatron-FSDP builds on the distributed optimizer, and overlaps its reductions.
+        sharding: Sharding = "optimizer" if self._uses_distributed_optimizer else "none"
+        basic = replace(layout, sharding=sharding, recompute=recompute)
+        return basic.with_recipe(overlap_gradients=layout.recipe.overlap_gradients or self._is_fsdp)
 
     def environment(self) -> dict[str, str]:
         """Return the environment: what Megatron-LM checks, and the allocator's setting."""
@@ -93,6 +116,7 @@ class MegatronJob:
         # and the overlap of experts need their streams to run side by side instead.
         needs_queues = self._is_fsdp or self.layout.overlaps_experts
         variables = {"CUDA_DEVICE_MAX_CONNECTIONS": "32" if needs_queues else "1"}
+
         # Plans fill the allocated memory, which leaves little for fragmentation.
         variables["PYTORCH_CUDA_ALLOC_CONF"] = "expandable_segments:True"
         if self.layout.recipe.cuda_graphs != "none":
@@ -111,28 +135,41 @@ class MegatronJob:
             yield Obstacle("TorchTitan's selective recomputation", ("training.framework=megatron",))
         if recipe.optimizer == "muon" and recipe.precision != "bf16":
             yield Obstacle("Muon with quantised products", ("training.precision=bf16",))
+        yield from self._byte_obstacles()
+
+        if model and self.sequence:
+            yield from model_obstacles(model, self.sequence)
+            yield from self._combination_obstacles(model)
+        elif recipe.cuda_graphs != "none":
+            what = "CUDA graphs of profiled layers"
+            yield Obstacle(what, advice="add the arguments you profiled with", is_fatal=False)
+
+    def _byte_obstacles(self) -> Iterator[Obstacle]:
+        """Yield an obstacle unless Megatron-LM can store the state in the planned widths."""
+        recipe = self.layout.recipe
         parameter_widths = (1, 2) if recipe.precision == "fp8" else (2,)
-        if (
-            recipe.parameter_bytes not in parameter_widths
-            or recipe.gradient_bytes not in (2, 4)
-            or recipe.optimizer_bytes not in (8, 12)
-        ):
-            yield Obstacle(other_bytes(*layout.byte_widths), USUAL_BYTES, is_fatal=False)
-        elif self._has_narrow_state and not self._is_distributed:
+        has_supported_widths = (
+            recipe.parameter_bytes in parameter_widths
+            and recipe.gradient_bytes in (2, 4)
+            and recipe.optimizer_bytes in (8, 12)  # Moments of 16 or of 32 bits.
+        )
+        if not has_supported_widths:
+            yield Obstacle(other_bytes(*self.layout.byte_widths), USUAL_BYTES, is_fatal=False)
+        elif self._has_low_precision_state and not self._uses_distributed_optimizer:
             what = "8-bit parameters or 16-bit moments without a sharded optimizer"
             yield Obstacle(what, ("search.sharding=optimizer",), is_fatal=False)
-        if not (model and self.sequence):
-            if recipe.cuda_graphs != "none":
-                what = "CUDA graphs of profiled layers"
-                yield Obstacle(what, advice="add the arguments you profiled with", is_fatal=False)
-            return
-        yield from model_obstacles(model, self.sequence)
+
+    def _combination_obstacles(self, model: "Transformer") -> Iterator[Obstacle]:
+        """Yield the optimisations of the layout that Megatron-LM cannot apply to this model."""
+        layout, recipe = self.layout, self.layout.recipe
         if layout.overlaps_tensor and ignores_tensor_overlap(model):
             what = "`overlap_tensor` with latent attention"
             yield Obstacle(what, ("training.overlap_tensor=false",))
+
         if recipe.cuda_graphs == "full" and model.moe_layers and recipe.dispatcher != "hybridep":
             what = "full CUDA graphs of experts without HybridEP"
             yield Obstacle(what, ("training.cuda_graphs=partial",))
+
         recomputes_predictions = layout.recompute == "full" and (model.prediction_layers or 0) > 1
         if layout.overlaps_experts and (model.blocks or recomputes_predictions):
             what = "`overlap_experts` with `blocks`, or with several recomputed prediction layers"
@@ -143,43 +180,53 @@ class MegatronJob:
         return self.layout.sharding in _FSDP_STRATEGIES
 
     @property
-    def _has_narrow_state(self) -> bool:
+    def _has_low_precision_state(self) -> bool:
+        """Whether parameters have 8 bits, or Adam's moments 16."""
         recipe = self.layout.recipe
-        has_narrow_moments = recipe.optimizer == "adamw" and recipe.optimizer_bytes == 8
-        return recipe.parameter_bytes == 1 or has_narrow_moments
+        has_16_bit_moments = (
+            recipe.optimizer == "adamw" and recipe.optimizer_bytes == _16_BIT_MOMENTS_BYTES
+        )
+        return recipe.parameter_bytes == 1 or has_16_bit_moments
 
     @property
-    def _is_distributed(self) -> bool:
-        """Whether the distributed optimizer runs; on one replica it only narrows the state."""
-        is_narrowed = self._has_narrow_state or self.layout.recipe.precision != "bf16"
-        return self.layout.sharding != "none" or (self.layout.replicas == 1 and is_narrowed)
+    def _uses_distributed_optimizer(self) -> bool:
+        if self.layout.sharding != "none":
+            return True
+
+        # Only the distributed optimizer can keep state in low precision. On a single replica it
+        # shards nothing, so it can be turned on for this purpose without changing the layout.
+        is_low_precision = self._has_low_precision_state or self.layout.recipe.precision != "bf16"
+        return self.layout.replicas == 1 and is_low_precision
 
     @property
     def _recomputed_modules(self) -> list[str]:
         """What selective recomputation repeats; Megatron rejects modules that a model lacks."""
-        model = self.model
-        modules = self.layout.recomputed_modules
-        if model is None:
-            return list(modules)
-        is_present = {
-            "mla_up_proj": model.key_value_rank,
-            "moe": model.moe_layers,
-            "moe_act": model.moe_layers,
-        }
-        return [module for module in modules if is_present.get(module, True)]
+        absent = []
+        if self.model is not None and not self.model.key_value_rank:  # No latent attention (MLA).
+            absent += ["mla_up_proj"]
+        if self.model is not None and not self.model.moe_layers:
+            absent += ["moe", "moe_act"]
+        return [module for module in self.layout.recomputed_modules if module not in absent]
 
     def _precision(self) -> dict[str, object]:
+        """Return the settings for the number formats and the optimizer."""
         recipe = self.layout.recipe
+        is_distributed = self._uses_distributed_optimizer
         settings = _PRECISIONS[recipe.precision] | {
             "bf16": True,
-            "fp8_param_gather": recipe.precision in ("fp8", "mxfp8") and self._is_distributed,
+            "fp8_param_gather": recipe.precision in ("fp8", "mxfp8") and is_distributed,
         }
         if self.in_fp16:  # Unlike `--bf16`, this keeps gradients in 16 bits by default.
             settings |= {"bf16": False, "grad_reduce_in_bf16": False, "fp16": True}
             settings["accumulate_allreduce_grads_in_fp32"] = recipe.gradient_bytes == 4
+
+        # A 4-byte parameter is its own master weight, so the same bytes then mean 32-bit moments.
+        has_16_bit_moments = (
+            recipe.optimizer_bytes == _16_BIT_MOMENTS_BYTES and recipe.parameter_bytes <= 2
+        )
         if recipe.optimizer == "muon":
             settings["optimizer"] = "muon"
-        elif recipe.optimizer_bytes == 8 and recipe.parameter_bytes <= 2 and self._is_distributed:
+        elif has_16_bit_moments and is_distributed:
             settings |= {
                 "use_precision_aware_optimizer": True,
                 "exp_avg_dtype": "bf16",
@@ -191,12 +238,16 @@ class MegatronJob:
         layout, recipe = self.layout, self.layout.recipe
         if not self._is_fsdp:
             return {}
-        copies = layout.replicas // layout.shards
+
+        # Under hybrid sharding, each shard group holds a copy of the state.
+        state_copies = layout.replicas // layout.shards
+        is_hybrid = state_copies > 1
+        shards_across_copies = is_hybrid and layout.has_outer_sharding
         return {
             "use_megatron_fsdp": True,
             "data_parallel_sharding_strategy": _FSDP_STRATEGIES[layout.sharding],
-            "num_distributed_optimizer_instances": copies > 1 and copies,
-            "outer_dp_sharding_strategy": copies > 1 and layout.has_outer_sharding and "optim",
+            "num_distributed_optimizer_instances": state_copies if is_hybrid else None,
+            "outer_dp_sharding_strategy": "optim" if shards_across_copies else None,
             "megatron_fsdp_main_grads_dtype": "bf16" if recipe.gradient_bytes == 2 else "fp32",
             "ckpt_format": "fsdp_dtensor",
             # The whole model need not fit a GPU before it is sharded.
@@ -206,73 +257,85 @@ class MegatronJob:
     def _context(self, model: "Transformer", sequence: int) -> dict[str, object]:
         if self.layout.context == 1:
             return {}
-        if has_sinks(model):
-            return {"context_parallel_size": self.layout.context, "cp_comm_type": "a2a"}
-        # The ring of Transformer Engine has neither windows nor sparse attention.
-        gathered = set(model.window_layers if has_window(model, sequence) else ())
-        kinds = [
-            "all_gather" if model.index_heads or layer in gathered else "p2p"
-            for layer in range(model.layers)
-        ]
-        is_uniform = len(set(kinds)) == 1 or model.prediction_layers
         return {
             "context_parallel_size": self.layout.context,
-            "cp_comm_type": ("all_gather" if "all_gather" in kinds else "p2p")
-            if is_uniform
-            else kinds,
+            "cp_comm_type": _context_communication(model, sequence),
         }
 
     def _experts(self, model: "Transformer") -> dict[str, object]:
         layout, recipe = self.layout, self.layout.recipe
         if not model.moe_layers:
             return {}
-        # DeepEP rejects a group of one GPU, which has nothing to exchange.
-        is_flex = recipe.dispatcher == "hybridep" or (
-            recipe.dispatcher == "deepep" and layout.expert_gpus > 1
-        )
+
+        # DeepEP and HybridEP are back ends of the `flex` dispatcher. DeepEP rejects a group of one
+        # GPU, which has nothing to exchange.
+        uses_deepep = recipe.dispatcher == "deepep" and layout.expert_gpus > 1
+        is_flex = uses_deepep or recipe.dispatcher == "hybridep"
         return {
             "expert_model_parallel_size": layout.expert,
             "expert_tensor_parallel_size": layout.expert_tensor,  # The default is `tensor`.
             "moe_token_dispatcher_type": "flex" if is_flex else "alltoall",
-            "moe_flex_dispatcher_backend": is_flex and recipe.dispatcher,
+            "moe_flex_dispatcher_backend": recipe.dispatcher if is_flex else None,
             "overlap_moe_expert_parallel_comm": bool(layout.overlaps_experts),
             "moe_grouped_gemm": True,
             "moe_permute_fusion": True,
             "moe_router_dtype": "fp32",
         }
 
-    def _kernels(self, model: "Transformer") -> dict[str, object]:
+    def _kernels(self) -> dict[str, object]:
         is_flash = self.layout.recipe.flash_attention
+        uses_engine_loss = self.layout.recipe.native_loss is False  # `None` means native.
         return {
-            "attention_backend": not is_flash and "unfused",
-            # The mask has the square of the sequence, and fused attention does not read it.
+            "attention_backend": None if is_flash else "unfused",
+            # The mask grows with the square of the sequence, and fused attention does not read it.
             "no_create_attention_mask_in_dataloader": is_flash,
             "cross_entropy_loss_fusion": True,
-            "cross_entropy_fusion_impl": self.layout.recipe.native_loss is False and "te",
+            "cross_entropy_fusion_impl": "te" if uses_engine_loss else None,
         }
 
     def _cuda_graphs(self, model: "Transformer") -> dict[str, object]:
         layout = self.layout
         if layout.recipe.cuda_graphs == "none":
             return {}
+
         if layout.recipe.cuda_graphs == "full":
-            has_experts = bool(model.moe_layers)
-            return {
+            settings: dict[str, object] = {
                 "cuda_graph_impl": "full_iteration",
                 "no_check_for_nan_in_loss_and_grad": True,  # The check waits for the GPU.
-                "use_transformer_engine_op_fuser": has_experts,
-                "moe_expert_rank_capacity_factor": has_experts and expert_capacity(layout),
-                "moe_paged_stash": has_experts,
             }
-        captures_router = model.moe_layers and "moe" not in self._recomputed_modules
-        modules = {
-            "attn": True,
-            "mamba": model.mamba_layers,
-            "mlp": not model.moe_layers,
-            "moe_router": captures_router,
-            "moe_preprocess": captures_router,
-        }
-        return {
-            "cuda_graph_impl": "transformer_engine",
-            "cuda_graph_modules": [name for name, is_captured in modules.items() if is_captured],
-        }
+            if model.moe_layers:
+                # A graph has static shapes, so the routed tokens need buffers of a fixed size.
+                settings["use_transformer_engine_op_fuser"] = True
+                settings["moe_expert_rank_capacity_factor"] = expert_capacity(layout)
+                settings["moe_paged_stash"] = True
+            return settings
+
+        # Partial graphs capture single modules. The routed experts stay outside.
+        modules = ["attn"]
+        if model.mamba_layers:
+            modules.append("mamba")
+        if not model.moe_layers:
+            modules.append("mlp")
+        elif "moe" not in self._recomputed_modules:
+            modules += ["moe_router", "moe_preprocess"]
+        return {"cuda_graph_impl": "transformer_engine", "cuda_graph_modules": modules}
+
+
+def _context_communication(model: "Transformer", sequence: int) -> str | list[str]:
+    """Return how context-parallel ranks communicate: one method for all layers, or one for each."""
+    if has_sinks(model):
+        return "a2a"  # Attention sinks need the ranks to exchange heads.
+
+    # The ring of Transformer Engine (`p2p`) has neither sparse attention nor windows, so such
+    # layers gather all keys and values instead.
+    if model.index_heads:
+        return "all_gather"
+    if not has_window(model, sequence):
+        return "p2p"
+    window_layers = set(model.window_layers)
+    methods = ["all_gather" if layer in window_layers else "p2p" for layer in range(model.layers)]
+
+    # The list has no entries for multi-token prediction layers, so with those all layers gather.
+    if "p2p" not in methods or model.prediction_layers:
+        return "all_gather"
+    return methods

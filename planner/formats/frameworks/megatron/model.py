@@ -1,4 +1,14 @@
-"""The arguments of Megatron-LM 0.21 that build a model."""
+"""The arguments of Megatron-LM 0.21 that build a model.
+
+    --hidden-size 4096 --ffn-hidden-size 14336 --swiglu --num-attention-heads 32 ...
+
+They are returned by name, such as `{"swiglu": True}`; one with a false or empty value is left out.
+The shape of the model is written here. `architecture_settings` adds the optional `model.settings`:
+RoPE, norms, biases and router. `model_obstacles` lists what no argument builds.
+
+In a model, `key_value_rank` implies latent attention, `index_heads` sparse attention and
+`positions` learned positions. `blocks` gives a hybrid model's letter for each layer.
+"""
 
 from collections.abc import Iterator, Sequence
 from itertools import accumulate, groupby, pairwise
@@ -29,6 +39,7 @@ _OTHER_FRAMEWORK = (
 def model_settings(model: "Transformer", sequence: int, tensor: int) -> dict[str, object]:
     """Return a model by the names of Megatron's arguments; `True` is a flag."""
     multiple = _ROW_ALIGNMENT * tensor
+    padded_vocabulary = (model.vocabulary + multiple - 1) // multiple * multiple
     settings: dict[str, object] = {
         "hidden_size": model.hidden,
         "ffn_hidden_size": model.effective_feed_forward,
@@ -39,15 +50,18 @@ def model_settings(model: "Transformer", sequence: int, tensor: int) -> dict[str
         "max_position_embeddings": max(sequence, model.positions or 0),
         "vocab_size": model.vocabulary,
         # Otherwise the tokenizer decides, whose vocabulary is often smaller than the embedding.
-        "padded_vocab_size": -(-model.vocabulary // multiple) * multiple,
-        # Time and memory are predicted without dropout; Megatron's default is 0.1.
+        "padded_vocab_size": padded_vocabulary,
+        # Time and memory are predicted without dropout; Megatron's default is 0.1. The zeros are
+        # text, so that they are not left out.
         "attention_dropout": "0.0",
         "hidden_dropout": "0.0",
         "mtp_num_layers": model.prediction_layers,
     }
     settings |= _attention(model, sequence) | _experts(model) | _hybrid(model)
+
     if model.settings:
         settings |= architecture_settings(model, model.settings)
+        # Without a table of learned positions, the argument only states the context length.
         if not model.positions:
             settings["max_position_embeddings"] = max(sequence, model.settings.context_length or 0)
     return {name: value for name, value in settings.items() if value}
@@ -66,15 +80,21 @@ def has_sinks(model: "Transformer") -> bool:
 def chunk_settings(
     model: "Transformer | None", chunks: Sequence[int], stages: int
 ) -> dict[str, object]:
-    """Return the argument that gives each chunk of a pipeline its number of layers."""
+    """Return the argument that gives each chunk of a pipeline its number of layers.
+
+    Chunks of 3 and 2 layers give `Et*3|t*2,L`: the embedding, transformer layers, and the loss. `m`
+    stands for a multi-token prediction layer. A hybrid model's letters are divided, as in `M*M|E*`.
+    """
     if model and model.blocks:
         spans = pairwise(accumulate(chunks, initial=0))
         return {"hybrid_layer_pattern": "|".join(model.blocks[start:end] for start, end in spans)}
     if stages == 1:
         return {}
+
     layers = "|".join(f"t*{count}" for count in chunks)
-    predictions = f",m*{model.prediction_layers}" if model and model.prediction_layers else ""
-    return {"pipeline_model_parallel_layout": f"E{layers}{predictions},L"}
+    if model and model.prediction_layers:
+        layers += f",m*{model.prediction_layers}"
+    return {"pipeline_model_parallel_layout": f"E{layers},L"}
 
 
 def program(model: "Transformer | None") -> str:
@@ -87,8 +107,10 @@ def model_obstacles(model: "Transformer", sequence: int) -> Iterator[Obstacle]:
     if model.chunked and has_window(model, sequence):
         changes = [f"model.sequence={model.window}"]
         if model.settings and model.settings.query_scaling_after:
-            changes.append("model.settings.query_scaling_after=null")  # It affects the last token.
+            # Query scaling would still affect the last token of the shortened sequence.
+            changes.append("model.settings.query_scaling_after=null")
         yield Obstacle("chunked attention", tuple(changes))
+
     if model.key_value_rank and model.attention_gate:
         yield Obstacle("a gate on latent attention", ("model.attention_gate=false",))
     if model.full_head_size:
@@ -100,6 +122,7 @@ def model_obstacles(model: "Transformer", sequence: int) -> Iterator[Obstacle]:
     if model.index_heads and not model.index_tokens:
         what = "sparse attention without the number of tokens that a query attends to"
         yield Obstacle(what, advice="give `model.index_tokens`")
+
     if model.settings is not None:
         yield from _settings_obstacles(model, model.settings, sequence)
 
@@ -107,18 +130,20 @@ def model_obstacles(model: "Transformer", sequence: int) -> Iterator[Obstacle]:
 def _settings_obstacles(
     model: "Transformer", settings: "ModelSettings", sequence: int
 ) -> Iterator[Obstacle]:
-    scaling = settings.rope_scaling
-    if model.prediction_layers and scaling and scaling.kind == "yarn" and not model.key_value_rank:
+    has_yarn = settings.rope_scaling is not None and settings.rope_scaling.kind == "yarn"
+    if model.prediction_layers and has_yarn and not model.key_value_rank:
         what = "prediction layers of a model with YaRN and without latent attention"
         yield Obstacle(what, ("model.prediction_layers=0",))
-    parts = list(unbuildable_settings(model, settings, sequence))
+
+    unbuildable = list(unbuildable_settings(model, settings, sequence))
     if model.key_value_rank and not model.query_rank:
-        # `--qk-layernorm` would put a further norm before the queries.
-        parts.append("latent attention without `query_rank`")
-    if parts:
-        has_no_recipe = any(torchtitan_model.model_obstacles(model, sequence))
-        advice = OTHER_MODEL if has_no_recipe else _OTHER_FRAMEWORK
-        yield Obstacle(f"a model with {', '.join(parts)}", advice=advice)
+        # Latent attention needs `--qk-layernorm` for the norms of its latents. If the queries have
+        # no latent, that switch would give them a norm that the model lacks.
+        unbuildable.append("latent attention without `query_rank`")
+    if unbuildable:
+        fails_in_torchtitan = any(torchtitan_model.model_obstacles(model, sequence))
+        advice = OTHER_MODEL if fails_in_torchtitan else _OTHER_FRAMEWORK
+        yield Obstacle(f"a model with {', '.join(unbuildable)}", advice=advice)
 
 
 def model_notes(model: "Transformer") -> Iterator[str]:
@@ -128,6 +153,7 @@ def model_notes(model: "Transformer") -> Iterator[str]:
         unknown = "; ".join(_unknown_settings(model))
         yield f"Not specified by the planned model, so left at Megatron's defaults: {unknown}."
         return
+
     if model.moe_layers and not settings.router.is_balanced:
         yield (
             "The model has no usable router balancing. Time and memory assume even loads, "
@@ -149,23 +175,20 @@ def model_notes(model: "Transformer") -> Iterator[str]:
         yield "To train the indexer, add --dsa-indexer-loss-coeff."
 
 
-def _unknown_settings(model: "Transformer") -> list[str]:
-    """Return what a shape does not hold, so that Megatron's defaults apply."""
-    is_rotary = _position_type(model) == "rope"
-    topics = {
-        "RoPE base and scaling (--rotary-base)": is_rotary,
-        "biases and LayerNorm (remove --disable-bias-linear and --normalization)": (
-            bool(model.positions) and not model.biases
-        ),
-        "norm epsilon (--norm-epsilon)": True,
-        "norms and biases of queries and keys (--qk-layernorm, --add-qkv-bias)": (
-            not model.key_value_rank
-        ),
-        f"an activation other than {'SwiGLU' if model.gated else 'GELU'}": True,
-        "scores, groups and load balancing of the router (--moe-router-*)": model.moe_layers,
-        "the loss of the indexer (--dsa-indexer-loss-coeff)": model.index_heads,
-    }
-    return [topic for topic, applies in topics.items() if applies]
+def _unknown_settings(model: "Transformer") -> Iterator[str]:
+    """Yield what a shape does not hold, so that Megatron's defaults apply."""
+    if _position_type(model) == "rope":
+        yield "RoPE base and scaling (--rotary-base)"
+    if model.positions and not model.biases:
+        yield "biases and LayerNorm (remove --disable-bias-linear and --normalization)"
+    yield "norm epsilon (--norm-epsilon)"
+    if not model.key_value_rank:
+        yield "norms and biases of queries and keys (--qk-layernorm, --add-qkv-bias)"
+    yield f"an activation other than {'SwiGLU' if model.gated else 'GELU'}"
+    if model.moe_layers:
+        yield "scores, groups and load balancing of the router (--moe-router-*)"
+    if model.index_heads:
+        yield "the loss of the indexer (--dsa-indexer-loss-coeff)"
 
 
 def _position_type(model: "Transformer") -> str:
@@ -192,6 +215,7 @@ def _attention(model: "Transformer", sequence: int) -> dict[str, object]:
         }
     elif model.effective_key_value_heads < model.heads:
         settings |= {"group_query_attention": True, "num_query_groups": model.key_value_heads}
+
     if model.window and has_window(model, sequence):
         settings |= {
             "window_size": f"{model.window - 1},0",  # Tokens before and after the query.
@@ -211,7 +235,11 @@ def _attention(model: "Transformer", sequence: int) -> dict[str, object]:
 def _experts(model: "Transformer") -> dict[str, object]:
     if not model.moe_layers:
         return {}
-    has_dense_layers = bool(model.feed_forward_layers) and not model.blocks
+
+    # A hybrid model's letters already say which layers have experts.
+    expert_pattern = None
+    if model.feed_forward_layers and not model.blocks:
+        expert_pattern = _pattern(model.moe_layers, model.layers)
     return {
         "num_experts": model.experts,
         "moe_router_topk": model.experts_per_token,
@@ -220,11 +248,12 @@ def _experts(model: "Transformer") -> dict[str, object]:
         "moe_ffn_hidden_size": model.effective_expert_feed_forward,
         "moe_shared_expert_intermediate_size": model.shared_feed_forward,
         "moe_latent_size": model.expert_latent,
-        "moe_layer_freq": has_dense_layers and _pattern(model.moe_layers, model.layers),
+        "moe_layer_freq": expert_pattern,
     }
 
 
 def _hybrid(model: "Transformer") -> dict[str, object]:
+    """Return the arguments for layers that replace attention: Gated DeltaNet and Mamba-2."""
     settings: dict[str, object] = {}
     if model.linear_attention_layers:
         settings |= {
@@ -248,5 +277,6 @@ def _hybrid(model: "Transformer") -> dict[str, object]:
 
 def _pattern(chosen: Sequence[int], layers: int) -> str:
     """Return a list expression with 1 for the chosen layers, such as `[0]*3+[1]*58`."""
-    runs = groupby(range(layers), set(chosen).__contains__)
-    return "+".join(f"[{int(is_chosen)}]*{len(list(run))}" for is_chosen, run in runs)
+    chosen_layers = set(chosen)
+    digits = ["1" if layer in chosen_layers else "0" for layer in range(layers)]
+    return "+".join(f"[{digit}]*{len(list(run))}" for digit, run in groupby(digits))

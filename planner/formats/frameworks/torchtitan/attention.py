@@ -1,4 +1,15 @@
-"""Python source for the attention of a model in TorchTitan 0.4, with its RoPE."""
+"""Python source for the attention of a model in TorchTitan 0.4, with its RoPE.
+
+    def rope():
+        return ComplexRoPE.Config(dim=128, max_context_length=SEQUENCE, theta=ROPE_BASE)
+
+    def attention(layer, split):
+        return config_utils.make_gqa_config(dim=HIDDEN, n_heads=32, rope=rope(), ...)
+
+This becomes part of a *recipe*, the Python module that configures a job. The rest of the recipe
+defines the upper-case constants and `norm`, and passes the options of sequence parallelism as
+`split`. Each *family*, or model class of TorchTitan, has its own builder for attention.
+"""
 
 import math
 from typing import TYPE_CHECKING, NamedTuple
@@ -28,7 +39,10 @@ class Source(NamedTuple):
 
 
 def attention_source(model: "Transformer", sequence: int, backend: str) -> Source:
-    """Return the functions `rope()` and `attention(layer, split)`."""
+    """Return the functions `rope()` and `attention(layer, split)`.
+
+    `backend` is TorchTitan's attention kernel, `varlen` or `flex`.
+    """
     family = family_of(model)
     if family is DEEPSEEK:
         attention = _latent(model, backend)
@@ -38,6 +52,7 @@ def attention_source(model: "Transformer", sequence: int, backend: str) -> Sourc
         attention = _with_sinks(model, backend)
     else:
         attention = _gqa(model, sequence, backend)
+
     rope = _rope(model)
     return Source([*rope.imports, *attention.imports], f"{rope.text}\n\n{attention.text}")
 
@@ -45,33 +60,63 @@ def attention_source(model: "Transformer", sequence: int, backend: str) -> Sourc
 def has_complex_rope(model: "Transformer") -> bool:
     """Return whether the recipe rotates adjacent elements, rather than those half a head apart."""
     settings = settings_of(model)
-    # Llama's checkpoints are permuted to adjacent pairs, and only that class has Llama's scaling.
-    scaling = _scaling_options(settings.rope_scaling) if settings.rope_scaling else {}
-    is_llama = family_of(model) is LLAMA or scaling.get("scaling") == '"llama"'
-    return settings.rope_interleaved or is_llama
+    # Llama's checkpoints are permuted to adjacent pairs.
+    if settings.rope_interleaved or family_of(model) is LLAMA:
+        return True
+
+    # Every scaling but YaRN is written as Llama's, which only `ComplexRoPE` implements.
+    return settings.rope_scaling is not None and settings.rope_scaling.kind != "yarn"
 
 
 def _rope(model: "Transformer") -> Source:
+    """Return the function `rope()`, preceded by a class of its own if the model needs one."""
     settings, family = settings_of(model), family_of(model)
     scaling = settings.rope_scaling
-    options = _scaling_options(scaling) if scaling else {}
-    is_complex = has_complex_rope(model)
-    name = "ComplexRoPE" if is_complex else "CosSinRoPE"
-    imports = [f"{COMMON}:{name}"]
+    class_name = "ComplexRoPE" if has_complex_rope(model) else "CosSinRoPE"
+    imports = [f"{COMMON}:{class_name}"]
+
+    # TorchTitan's RoPE is a pure rotation, whereas YaRN also scales the rotated vectors.
     factor = 1.0
     if scaling and scaling.kind == "yarn":
-        # The attention of gpt-oss applies YaRN's usual factor itself.
-        factor = _yarn_factor(scaling) / (_magnitude(scaling, 1) if family is GPT_OSS else 1)
+        factor = _yarn_factor(scaling)
+        if family is GPT_OSS:  # Its attention applies YaRN's usual factor itself.
+            factor /= _yarn_magnitude(scaling)
+
+    # A subclass applies that factor, or rotates only a part of each head. The attention of the
+    # DeltaNet family slices its heads itself.
+    is_partial = settings.rope_share < 1 and family is not DELTA_NET
     subclass = ""
-    is_partial = settings.rope_share < 1 and family is not DELTA_NET  # That slices heads itself.
     if is_partial or factor != 1:
         imports += ["dataclasses:dataclass", "torch:cat"]
-        subclass = f'''\
-class ModelRoPE({name}):
+        subclass = _rope_subclass(class_name, factor)
+        class_name = "ModelRoPE"
+
+    rotated_width = model.rope_size or int(model.effective_head_size * settings.rope_share)
+    advice = ""
+    if model.settings is None and family is DELTA_NET:
+        advice = "  # Adjust: the dimensions of a head with RoPE."
+    options = _scaling_options(scaling) if scaling else {}
+    option_lines = "".join(f"        {option}={value},\n" for option, value in options.items())
+    text = f"""\
+{subclass}\
+def rope():
+    return {class_name}.Config(
+        dim={rotated_width},{advice}
+        max_context_length=SEQUENCE,
+        theta=ROPE_BASE,
+{option_lines}\
+    )
+"""
+    return Source(imports, text)
+
+
+def _rope_subclass(base_class: str, factor: float) -> str:
+    return f'''\
+class ModelRoPE({base_class}):
     """Rotates the first `dim` elements of a head, and multiplies them by `factor` (YaRN)."""
 
     @dataclass(kw_only=True, slots=True)
-    class Config({name}.Config):
+    class Config({base_class}.Config):
         factor: float = {factor}
 
     def forward(self, query, key, positions=None):
@@ -82,25 +127,10 @@ class ModelRoPE({name}):
 
 
 '''
-        name = "ModelRoPE"
-    rows = "".join(f"        {option}={value},\n" for option, value in options.items())
-    advice = ""
-    if model.settings is None and family is DELTA_NET:
-        advice = "  # Adjust: the dimensions of a head with RoPE."
-    text = f"""\
-{subclass}\
-def rope():
-    return {name}.Config(
-        dim={model.rope_size or int(model.effective_head_size * settings.rope_share)},{advice}
-        max_context_length=SEQUENCE,
-        theta=ROPE_BASE,
-{rows}\
-    )
-"""
-    return Source(imports, text)
 
 
 def _scaling_options(scaling: "RopeScaling") -> dict[str, object]:
+    """Return the arguments of TorchTitan's RoPE for a scaling; the values are Python source."""
     if scaling.kind == "yarn":
         return {
             "scaling": '"yarn"',
@@ -110,9 +140,11 @@ def _scaling_options(scaling: "RopeScaling") -> dict[str, object]:
             "beta_slow": scaling.beta_slow,
             "truncate": scaling.truncate,
         }
+
     options = {"scaling": '"llama"', "scaling_factor": scaling.factor}
     if scaling.kind == "linear":
         # Llama's scaling divides all frequencies whose wavelength exceeds the original context.
+        # With a context of one token, that is every frequency, as in linear scaling.
         return options | {"original_max_position_embeddings": 1}
     return options | {
         "original_max_position_embeddings": scaling.original_context,
@@ -121,43 +153,52 @@ def _scaling_options(scaling: "RopeScaling") -> dict[str, object]:
     }
 
 
-def _magnitude(scaling: "RopeScaling", weight: float) -> float:
+def _yarn_magnitude(scaling: "RopeScaling", weight: float = 1) -> float:
+    """Return YaRN's m(weight) = 0.1 weight ln(factor) + 1, where m(1) is the usual multiplier."""
     return 0.1 * weight * math.log(scaling.factor) + 1
 
 
 def _yarn_factor(scaling: "RopeScaling") -> float:
-    """Return what multiplies cosines and sines; TorchTitan's RoPE is a pure rotation."""
+    """Return the multiplier of RoPE's cosines and sines, as `transformers` computes it."""
     if scaling.attention_factor:
         return scaling.attention_factor
     if scaling.mscale and scaling.mscale_all_dim:
-        return _magnitude(scaling, scaling.mscale) / _magnitude(scaling, scaling.mscale_all_dim)
-    return _magnitude(scaling, 1)
+        numerator = _yarn_magnitude(scaling, scaling.mscale)
+        return numerator / _yarn_magnitude(scaling, scaling.mscale_all_dim)
+    return _yarn_magnitude(scaling)
 
 
-def _except_every(value: object, every: int | None) -> str:
-    """Return an expression that is None in every n-th layer."""
-    return f"{value} if (layer + 1) % {every} else None" if every else str(value)
+def _except_every(value: object, period: int | None) -> str:
+    """Return an expression for `value` that gives `None` in the last layer of each period."""
+    if not period:
+        return str(value)
+    return f"{value} if (layer + 1) % {period} else None"
 
 
 def _gqa(model: "Transformer", sequence: int, backend: str) -> Source:
+    """Return grouped-query attention, for the Llama and Qwen families."""
     settings = settings_of(model)
     imports = []
-    window = ""
+
+    # Layers with a sliding window replace the default kernel.
+    window_lines = ""
     if model.window and model.window < sequence:
         if backend == "flex":
-            kernel, size = "SlidingWindowFlexInnerAttention", str(model.window)
+            kernel = "SlidingWindowFlexInnerAttention"
+            size = str(model.window)
         else:
-            kernel, size = "VarlenInnerAttention", f"({model.window - 1}, 0)"
+            kernel = "VarlenInnerAttention"
+            size = f"({model.window - 1}, 0)"  # Tokens before and after the query.
         imports.append(f"{COMMON}.attention:{kernel}")
-        every = model.full_attention_every
-        window = f"    core = {kernel}.Config(window_size={size})\n"
-        if every:
-            window = f"    if (layer + 1) % {every}:\n    {window}"
+        window_lines = f"    core = {kernel}.Config(window_size={size})\n"
+        if model.full_attention_every:
+            window_lines = f"    if (layer + 1) % {model.full_attention_every}:\n    {window_lines}"
+
     qk_norm = f"norm(None, {model.effective_head_size})" if settings.qk_norm == "head" else None
     text = f"""\
 def attention(layer, split):
     core = config_utils.get_attention_config("{backend}")
-{window}\
+{window_lines}\
     return config_utils.make_gqa_config(
         dim=HIDDEN,
         n_heads={model.heads},
@@ -175,6 +216,7 @@ def attention(layer, split):
 
 
 def _with_sinks(model: "Transformer", backend: str) -> Source:
+    """Return the attention of gpt-oss, which has a trained sink logit for each head."""
     text = f"""\
 def attention(layer, split):
     return flavors._make_gptoss_attn_config(
@@ -193,7 +235,12 @@ def attention(layer, split):
 
 
 def _latent(model: "Transformer", backend: str) -> Source:
+    """Return DeepSeek's multi-head latent attention."""
     scaling = settings_of(model).rope_scaling
+    score_mscale = 0.0
+    if scaling and scaling.mscale_all_dim:
+        score_mscale = scaling.mscale_all_dim
+
     text = f"""\
 def attention(layer, split):
     return make_mla_attention_config(
@@ -207,7 +254,7 @@ def attention(layer, split):
         v_head_dim={model.effective_value_size},
         attn_backend="{backend}",
         rope=rope(),
-        mscale={(scaling and scaling.mscale_all_dim) or 0.0},
+        mscale={score_mscale},
         linear_init=MATRIX,
         depth_init=lambda layer: RESIDUAL_MATRIX,
         norm_init=SCALE,
@@ -218,11 +265,15 @@ def attention(layer, split):
 
 
 def _delta_net(model: "Transformer", backend: str) -> Source:
-    linear = f"(layer + 1) % {model.full_attention_every}" if model.full_attention_every else "True"
+    """Return the attention of Qwen3.5: Gated DeltaNet, with full attention in some layers."""
+    is_linear_layer = "True"
+    if model.full_attention_every:
+        is_linear_layer = f"(layer + 1) % {model.full_attention_every}"
     epsilon = "NORM_EPSILON" if model.settings else "1e-6"
+
     text = f"""\
 def attention(layer, split):
-    if {linear}:
+    if {is_linear_layer}:
         config = flavors._qwen35_deltanet_config(
             layer_id=layer,
             dim=HIDDEN,

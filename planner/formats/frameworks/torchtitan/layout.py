@@ -1,4 +1,10 @@
-"""What the flags of TorchTitan 0.3 and the recipes of 0.4 share, and those flags."""
+"""A parallel layout in TorchTitan's terms, and its command-line flags for version 0.3.
+
+    --training.local-batch-size 2 --parallelism.tensor-parallel-degree 2 activation-checkpoint:full
+
+Version 0.4 is configured by a Python module instead, which is written elsewhere. It uses the same
+degrees, number formats and pipeline modules from `TorchTitanJob`.
+"""
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
@@ -18,21 +24,24 @@ class Dtypes(NamedTuple):
     state: str = "float32"
     """Of the sharded parameters and gradients."""
     reduction: str = "float32"
-    has_narrow_moments: bool = False
+    """Of the gradients while they are reduced."""
+    has_16_bit_moments: bool = False
+    """Whether Adam's moments are in bfloat16 although `state` is not."""
 
 
 _DTYPES: dict[tuple[float, float, float], Dtypes] = {
     (2, 4, 12): Dtypes(),
     (4, 4, 8): Dtypes(),
     (2, 2, 12): Dtypes(reduction="bfloat16"),
-    (2, 4, 8): Dtypes(has_narrow_moments=True),
-    (4, 4, 4): Dtypes(has_narrow_moments=True),
-    (2, 2, 8): Dtypes(reduction="bfloat16", has_narrow_moments=True),
+    (2, 4, 8): Dtypes(has_16_bit_moments=True),
+    (4, 4, 4): Dtypes(has_16_bit_moments=True),
+    (2, 2, 8): Dtypes(reduction="bfloat16", has_16_bit_moments=True),
     (2, 2, 4): Dtypes(state="bfloat16", reduction="bfloat16"),
 }
-"""By the bytes of parameter, gradient and optimizer state; none takes more than their sum.
+"""The formats for a plan's bytes of (parameter, gradient, optimizer state) per parameter.
 
-The float32 copy of a 2-byte parameter counts as optimizer state. In TorchTitan it is the parameter.
+A plan counts the float32 copy of a 2-byte parameter as optimizer state, whereas TorchTitan regards
+that copy as the parameter. So (2, 4, 12) and (4, 4, 8) have the same formats.
 """
 
 
@@ -52,12 +61,14 @@ class TorchTitanJob:
     def degrees(self) -> dict[str, int]:
         """Return the degrees by the names in TorchTitan's `parallelism`."""
         layout = self.layout
-        # FSDP spans the shard degree times the context degree.
-        shard = 1 if layout.sharding == "none" else layout.shards // layout.context
+
+        # TorchTitan shards over its shard degree times the context degree, whereas `layout.shards`
+        # is that whole product.
+        shard_degree = 1 if layout.sharding == "none" else layout.shards // layout.context
         return {
             "tensor_parallel_degree": layout.tensor,
-            "data_parallel_shard_degree": shard,
-            "data_parallel_replicate_degree": layout.data // shard,
+            "data_parallel_shard_degree": shard_degree,
+            "data_parallel_replicate_degree": layout.data // shard_degree,
             "pipeline_parallel_degree": layout.pipeline,
             "context_parallel_degree": layout.context,
             "expert_parallel_degree": layout.expert,
@@ -84,7 +95,7 @@ class TorchTitanJob:
         return parts
 
     def obstacles(self) -> Iterator[Obstacle]:
-        """Yield what neither version can do."""
+        """Yield what neither version can do, each with the changes that avoid it."""
         layout = self.layout
         if layout.micro_batches < layout.pipeline:
             advice = "allow fewer stages in `search.pipeline`"
@@ -108,47 +119,66 @@ class TorchTitanJob:
         if layout.recipe.precision != "bf16":
             yield Obstacle(f"`{layout.recipe.precision}` by flags", ("training.precision=bf16",))
         if layout.expert > 1 and layout.recipe.dispatcher != "alltoall":
-            yield Obstacle(
-                f"`{layout.recipe.dispatcher}` by flags", ("training.dispatcher=alltoall",)
-            )
+            what = f"`{layout.recipe.dispatcher}` by flags"
+            yield Obstacle(what, ("training.dispatcher=alltoall",))
         if self.dtypes.reduction != "float32" and layout.pipeline > 1:
-            # A stage keeps whole gradients in the format of their reduction.
+            # The flags leave the reduction in float32, and a stage keeps whole gradients in the
+            # format of their reduction.
             yield Obstacle("2-byte gradients on several stages", USUAL_BYTES, is_fatal=False)
         if layout.recipe.cuda_graphs == "full" and (layout.pipeline > 1 or layout.expert > 1):
             what = "CUDA graphs with several stages or expert parallelism"
             yield Obstacle(what, ("training.cuda_graphs=none",))
 
     def flags(self, sequence: int | None) -> str:
-        """Return the line that overrides a recipe of TorchTitan 0.3."""
+        """Return the flags that override a job of TorchTitan 0.3, as one line."""
         layout = self.layout
-        has_stages = layout.pipeline > 1
-        # Without a pipeline, the trainer accumulates gradients up to the global batch.
-        local_batch = layout.micro_batch * (layout.micro_batches if has_stages else 1)
-        parallelism: dict[str, object] = {**self.degrees()}
-        if has_stages:
-            parallelism |= {
-                "module_fqns_per_model_part": [",".join(part) for part in self.modules()],
-                "pipeline_parallel_schedule": self.schedule,
-                "pipeline_parallel_microbatch_size": layout.micro_batch,
-            }
-        negation = "" if layout.recipe.sequence_parallel or layout.tensor == 1 else "no_"
-        parallelism[f"{negation}enable_sequence_parallel"] = True
-        parallelism["fsdp_reshard_after_forward"] = self.reshard
-        negation = "no_" if layout.recipe.cuda_graphs == "full" else ""
-        is_async = layout.overlaps_tensor
-        # The measured runs behind a prediction for TorchTitan were compiled.
-        is_compiled = is_async or (layout.framework == "torchtitan" and sequence is not None)
-        settings = {
+
+        # A pipeline divides the local batch into micro-batches. Without a pipeline, the trainer
+        # accumulates the gradients of several local batches up to the global batch.
+        local_batch = layout.micro_batch
+        if layout.pipeline > 1:
+            local_batch *= layout.micro_batches
+        settings: dict[str, object] = {
             "training.global_batch_size": layout.global_batch,
             "training.local_batch_size": local_batch,
             "training.seq_len": sequence,
             "training.dtype": self.dtypes.state,
-            f"training.{negation}disable_cuda_graphs": True,
-            "optimizer.implementation": self.dtypes.has_narrow_moments and "fused_opt_states_bf16",
-            "compile.enable": is_compiled,
-            "compile.components": is_compiled and "model,loss",
-            "compile.enable_async_tensor_parallel": is_async,
-            **{f"parallelism.{name}": value for name, value in parallelism.items()},
         }
+
+        # A switch is turned off by its name with `no_` in front.
+        if layout.recipe.cuda_graphs == "full":
+            settings["training.no_disable_cuda_graphs"] = True
+        else:
+            settings["training.disable_cuda_graphs"] = True
+        if self.dtypes.has_16_bit_moments:
+            settings["optimizer.implementation"] = "fused_opt_states_bf16"
+
+        # Asynchronous tensor parallelism needs the compiler. So does a prediction by the cost model
+        # for TorchTitan, since the runs on which it was calibrated were compiled.
+        is_predicted_for_torchtitan = layout.framework == "torchtitan" and sequence is not None
+        if layout.overlaps_tensor or is_predicted_for_torchtitan:
+            settings["compile.enable"] = True
+            settings["compile.components"] = "model,loss"
+        settings["compile.enable_async_tensor_parallel"] = layout.overlaps_tensor
+
+        for name, value in self._parallelism_flags().items():
+            settings[f"parallelism.{name}"] = value
         line = arguments({name: value for name, value in settings.items() if value})
         return f"{line.rstrip()} activation-checkpoint:{layout.recompute}\n"
+
+    def _parallelism_flags(self) -> dict[str, object]:
+        """Return the flags of the section `parallelism`, by their names within it."""
+        layout = self.layout
+        flags: dict[str, object] = {**self.degrees()}
+        if layout.pipeline > 1:
+            flags["module_fqns_per_model_part"] = [",".join(part) for part in self.modules()]
+            flags["pipeline_parallel_schedule"] = self.schedule
+            flags["pipeline_parallel_microbatch_size"] = layout.micro_batch
+
+        # With one tensor rank the switch has no effect, so it stays on.
+        if layout.recipe.sequence_parallel or layout.tensor == 1:
+            flags["enable_sequence_parallel"] = True
+        else:
+            flags["no_enable_sequence_parallel"] = True
+        flags["fsdp_reshard_after_forward"] = self.reshard
+        return flags

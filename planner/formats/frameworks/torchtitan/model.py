@@ -1,6 +1,14 @@
 """Python source that builds a model in TorchTitan 0.4 from its shape and its settings.
 
-A model without settings becomes the flavour of TorchTitan that has its shape, if there is one.
+    def model_config(parallelism):
+        return build_model_config("8B", parallelism=parallelism, seq_len=SEQUENCE, ...)
+
+This becomes part of a *recipe*, the Python module that configures a job. A model's *settings* are
+its optional RoPE, norms, biases and router. A model without them becomes, as above, the predefined
+*flavour* of TorchTitan that has its shape, if there is one. Any other model is put together from
+TorchTitan's building blocks, within the closest model class, which is called its *family*.
+
+The writing functions each return a `Source`: a piece of text, with the imports that it needs.
 """
 
 from collections.abc import Iterator
@@ -65,47 +73,60 @@ FLAVORS = {
 
 def flavor_of(model: "Transformer", sequence: int) -> Flavor | None:
     """Return the flavour that has the weights and the attention of a model without settings."""
-
-    def shape(each: "Transformer") -> tuple[object, ...]:
-        attention = each.heads, each.window, each.window_layers, bool(each.chunked)
-        return each.tensors(), each.experts_per_token, attention
-
     if model.settings:
         return None
-    wanted = shape(model)
+
+    wanted_shape = _shape(model)
     for name, flavor in FLAVORS.items():
-        known = model.named(name).model_copy(update={"settings": None})
-        if sequence <= flavor.longest_sequence and shape(known) == wanted:
+        catalog_model = model.named(name).model_copy(update={"settings": None})
+        if sequence <= flavor.longest_sequence and _shape(catalog_model) == wanted_shape:
             return flavor
     return None
 
 
+def _shape(model: "Transformer") -> tuple[object, ...]:
+    """Return what a model must have in common with a flavour."""
+    attention = model.heads, model.window, model.window_layers, bool(model.chunked)
+    return model.tensors(), model.experts_per_token, attention
+
+
 def model_obstacles(model: "Transformer", sequence: int) -> Iterator[Obstacle]:
     """Yield the parts and settings of a model that the recipe cannot build."""
-    family = family_of(model)
-    if model.prediction_layers and family is not DEEPSEEK:
+    if model.prediction_layers and family_of(model) is not DEEPSEEK:
         what = "multi-token prediction layers in a model without latent attention"
         yield Obstacle(what, ("model.prediction_layers=0",))
     if flavor_of(model, sequence):
         return
+
+    unbuildable = [*_unbuildable_parts(model, sequence), *unbuildable_settings(model, sequence)]
+    if unbuildable:
+        advice = "try the export `megatron`"
+        if model.settings and any(unbuildable_in_megatron(model, model.settings, sequence)):
+            advice = OTHER_MODEL
+        yield Obstacle(f"a model with {', '.join(unbuildable)}", advice=advice)
+
+
+def _unbuildable_parts(model: "Transformer", sequence: int) -> Iterator[str]:
+    """Yield a phrase for each part of the model's shape that has no building block."""
     has_window = bool(model.window_layers) and (model.window or 0) < sequence
-    lacking = {
-        "feed-forward blocks without a gate": not model.gated,
-        "biases": model.biases and model.settings is None,
-        "learned positions": model.positions,
-        "chunked attention": model.chunked and has_window,
-        "latent attention with a window": model.key_value_rank and has_window,
-    }
-    built = ["experts", "latent_attention", "window", "head_size", "prediction_layers"]
-    if family is DELTA_NET:
-        built += ["linear_attention", "attention_gate"]
-    parts = [part for part, is_present in lacking.items() if is_present]
-    parts += [feature.phrase for name, feature in model.features.items() if name not in built]
-    if parts := [*parts, *unbuildable_settings(model, sequence)]:
-        settings = model.settings
-        lacks_too = settings and any(unbuildable_in_megatron(model, settings, sequence))
-        advice = OTHER_MODEL if lacks_too else "try the export `megatron`"
-        yield Obstacle(f"a model with {', '.join(parts)}", advice=advice)
+    if not model.gated:
+        yield "feed-forward blocks without a gate"
+    if model.biases and model.settings is None:  # With settings, each bias is checked there.
+        yield "biases"
+    if model.positions:
+        yield "learned positions"
+    if model.chunked and has_window:
+        yield "chunked attention"
+    if model.key_value_rank and has_window:
+        yield "latent attention with a window"
+
+    # `features` lists all that a model has beyond a plain dense transformer.
+    buildable = ["experts", "latent_attention", "window", "head_size", "prediction_layers"]
+    if family_of(model) is DELTA_NET:
+        buildable += ["linear_attention", "attention_gate"]
+    for name, feature in model.features.items():
+        if name not in buildable:
+            yield feature.phrase
 
 
 def model_notes(model: "Transformer", sequence: int) -> Iterator[str]:
@@ -126,7 +147,10 @@ def model_notes(model: "Transformer", sequence: int) -> Iterator[str]:
             "The model has no usable router balancing. Time and memory assume even loads, "
             f"so the recipe adds an auxiliary loss of weight {BALANCING_COEFFICIENT}."
         )
-    if model.settings and has_complex_rope(model) != (family_of(model) in (LLAMA, DEEPSEEK)):
+
+    # A "complex" RoPE rotates adjacent elements, which the adapters of these two families assume.
+    adapter_assumes_complex = family_of(model) in (LLAMA, DEEPSEEK)
+    if model.settings and has_complex_rope(model) != adapter_assumes_complex:
         yield (
             "TorchTitan's adapter for Hugging Face checkpoints assumes another order of the rotary "
             "elements than this model has: convert a checkpoint before loading it."
@@ -138,7 +162,10 @@ def model_source(model: "Transformer", sequence: int, backend: str) -> Source:
     flavor = flavor_of(model, sequence)
     if flavor is None:
         return _from_blocks(model, sequence, backend)
-    predictions = f", num_mtp_layers={model.prediction_layers}" if model.prediction_layers else ""
+
+    predictions = ""
+    if model.prediction_layers:
+        predictions = f", num_mtp_layers={model.prediction_layers}"
     text = f"""\
 def model_config(parallelism):
     return build_model_config(
@@ -150,13 +177,24 @@ def model_config(parallelism):
 
 
 def _from_blocks(model: "Transformer", sequence: int, backend: str) -> Source:
+    """Return the constants and functions that put a model together from building blocks."""
     settings, family = settings_of(model), family_of(model)
-    name, module = family.prefix, f"torchtitan.models.{family.package}.model"
-    parts = [attention_source(model, sequence, backend), _feed_forward(model), *_adapter(model)]
-    changes = list(_changes(model))
-    norm, width, scale = f"{COMMON}:RMSNorm", "normalized_shape", "ones_"
+    prefix = family.prefix
+    module = f"torchtitan.models.{family.package}.model"
+    definitions = [attention_source(model, sequence, backend), _feed_forward(model)]
+    definitions += _checkpoint_adapter(model)
+    adjustments = list(_config_adjustments(model))
+
+    # A zero-centred norm multiplies by 1 plus its weight, so that the weight starts at 0.
     if settings.norm_zero_centred:
-        norm, width, scale = f"{module}:OffsetRMSNorm", "dim", "zeros_"
+        norm_module, norm_class = module, "OffsetRMSNorm"
+        width_argument = "dim"
+        norm_initialiser = "zeros_"
+    else:
+        norm_module, norm_class = COMMON, "RMSNorm"
+        width_argument = "normalized_shape"
+        norm_initialiser = "ones_"
+
     imports = [
         "functools:partial",
         "torch.nn:init",
@@ -164,13 +202,16 @@ def _from_blocks(model: "Transformer", sequence: int, backend: str) -> Source:
         f"{COMMON}:Linear",
         f"{COMMON}:config_utils",
         f"{COMMON}:decoder_sharding",
-        f"{module}:{name}Model",
-        f"{module}:{name}TransformerBlock",
-        norm,
-        *(each for part in (*parts, *changes) for each in part.imports),
+        f"{module}:{prefix}Model",
+        f"{module}:{prefix}TransformerBlock",
+        f"{norm_module}:{norm_class}",
     ]
+    for source in definitions + adjustments:
+        imports += source.imports
+
     advice = "" if model.settings else "\n# Adjust: these are not part of the planned model.\n"
-    functions = "\n\n".join(part.text for part in parts)
+    definitions_text = "\n\n".join(source.text for source in definitions)
+    adjustments_text = "".join(source.text for source in adjustments)
     text = f"""\
 # The model is put together from TorchTitan's building blocks.
 LAYERS = {model.layers}
@@ -183,21 +224,21 @@ NORM_EPSILON = {settings.norm_epsilon}
 # Adjust: the initial weights.
 MATRIX = {{"weight": partial(init.normal_, std=0.02)}}
 RESIDUAL_MATRIX = {{"weight": partial(init.normal_, std=0.02 / (2 * LAYERS) ** 0.5)}}
-SCALE = {{"weight": init.{scale}}}
+SCALE = {{"weight": init.{norm_initialiser}}}
 
 
 def norm(sharding, width=HIDDEN):
-    return {norm.partition(":")[2]}.Config(
-        {width}=width, eps=NORM_EPSILON, param_init=SCALE, sharding_config=sharding
+    return {norm_class}.Config(
+        {width_argument}=width, eps=NORM_EPSILON, param_init=SCALE, sharding_config=sharding
     )
 
 
-{functions}
+{definitions_text}
 
 def model_config(parallelism):
     split = {{"enable_sp": parallelism.enable_sequence_parallel}}
     layers = [
-        {name}TransformerBlock.Config(
+        {prefix}TransformerBlock.Config(
             attention_norm=norm(decoder_sharding.norm_sharding_config(**split)),
             attention=attention(layer, split),
             ffn_norm=norm(decoder_sharding.norm_sharding_config(**split)),
@@ -205,7 +246,7 @@ def model_config(parallelism):
         )
         for layer in range(LAYERS)
     ]
-    config = {name}Model.Config(
+    config = {prefix}Model.Config(
         max_context_length=SEQUENCE,
         dim=HIDDEN,
         vocab_size=VOCABULARY,
@@ -225,14 +266,14 @@ def model_config(parallelism):
             sharding_config=decoder_sharding.lm_head_sharding_config(),
         ),
     )
-{"".join(change.text for change in changes)}\
+{adjustments_text}\
     return config
 """
     return Source(imports, text)
 
 
-def _changes(model: "Transformer") -> Iterator[Source]:
-    """Yield statements for what TorchTitan's builders have no arguments for."""
+def _config_adjustments(model: "Transformer") -> Iterator[Source]:
+    """Yield statements that edit the finished `config`, where no builder has an argument."""
     settings = settings_of(model)
     has_bias = {
         ".wqkv": settings.qkv_bias,
@@ -241,7 +282,8 @@ def _changes(model: "Transformer") -> Iterator[Source]:
         ".w2": settings.feed_forward_bias,
         ".router.gate": settings.router.bias,
     }
-    if biased := tuple(name for name in has_bias if has_bias[name]):
+    biased = tuple(name_suffix for name_suffix in has_bias if has_bias[name_suffix])
+    if biased:
         text = f"""\
     for name, linear, _, _ in config.traverse(Linear.Config):
         if name.endswith({biased}):
@@ -249,6 +291,7 @@ def _changes(model: "Transformer") -> Iterator[Source]:
             linear.param_init = {{**linear.param_init, "bias": init.zeros_}}
 """
         yield Source([], text)
+
     if model.prediction_layers:
         text = f"""\
     config.mtp_layers = _build_mtp_layers(
@@ -260,36 +303,49 @@ def _changes(model: "Transformer") -> Iterator[Source]:
         yield Source(["torchtitan.models.deepseek_v3.flavors:_build_mtp_layers"], text)
 
 
-def _adapter(model: "Transformer") -> Iterator[Source]:
-    """Yield the checkpoint names of weights that Qwen3 lacks; its adapter would skip them."""
+def _extra_weight_names(model: "Transformer") -> dict[str, str]:
+    """Return TorchTitan's name for each weight that Qwen3 lacks, by its published name."""
     settings = settings_of(model)
     router = settings.router
     matrices = {"gate_proj": "w1", "up_proj": "w3", "down_proj": "w2"}
-    names: dict[str, str] = {}
+    names = {}
+
     if settings.qkv_bias:
-        names |= {f"self_attn.{x}_proj.bias": f"attention.qkv_linear.w{x}.bias" for x in "qkv"}
+        for letter in "qkv":
+            names[f"self_attn.{letter}_proj.bias"] = f"attention.qkv_linear.w{letter}.bias"
     if settings.attention_output_bias:
         names["self_attn.o_proj.bias"] = "attention.wo.bias"
     if settings.feed_forward_bias:
-        names |= {f"mlp.{old}.bias": f"feed_forward.{new}.bias" for old, new in matrices.items()}
+        for published, matrix in matrices.items():
+            names[f"mlp.{published}.bias"] = f"feed_forward.{matrix}.bias"
+
     if model.shared_feed_forward:
         shared = "mlp.shared_expert" if router.shared_gate else "mlp.shared_experts"
-        for old, new in matrices.items():
-            names[f"{shared}.{old}.weight"] = f"feed_forward.shared_experts.{new}.weight"
+        for published, matrix in matrices.items():
+            names[f"{shared}.{published}.weight"] = f"feed_forward.shared_experts.{matrix}.weight"
     if router.shared_gate:
         names["mlp.shared_expert_gate.weight"] = "feed_forward.shared_experts.gate.weight"
     if router.bias:
         names["mlp.gate.bias"] = "feed_forward.router.gate.bias"
     if router.expert_bias:
         names["mlp.gate.e_score_correction_bias"] = "feed_forward.expert_bias_E"
-    if not (names and model.settings and family_of(model) is QWEN):
+    return names
+
+
+def _checkpoint_adapter(model: "Transformer") -> Iterator[Source]:
+    """Yield a class that loads the extra weights, if another model is built with Qwen3's class."""
+    if not model.settings or family_of(model) is not QWEN:
         return
-    rows = "".join(f'        "{old}": "{new}",\n' for old, new in names.items())
+    names = _extra_weight_names(model)
+    if not names:
+        return
+
+    name_lines = "".join(f'        "{published}": "{name}",\n' for published, name in names.items())
     text = f"""\
 class Adapter(Qwen3Model.state_dict_adapter_cls):
     # Qwen3 lacks these weights, and its adapter would skip them in a Hugging Face checkpoint.
     NAMES = {{
-{rows}\
+{name_lines}\
     }}
 
     def __init__(self, model_config, hf_assets_path):
@@ -304,17 +360,21 @@ Qwen3Model.state_dict_adapter_cls = Adapter
 
 
 def _feed_forward(model: "Transformer") -> Source:
+    """Return the function `feed_forward(layer, split)`, which gives a dense block or experts."""
     head = """\
 def feed_forward(layer, split):
     block = {"dim": HIDDEN, "w13_param_init": MATRIX, "w2_param_init": RESIDUAL_MATRIX, **split}
 """
-    dense = f"return config_utils.make_ffn_config(hidden_dim={model.effective_feed_forward}, "
-    dense += "**block)\n"
+    width = model.effective_feed_forward
+    return_dense = f"return config_utils.make_ffn_config(hidden_dim={width}, **block)\n"
     if not model.moe_layers:
-        return Source([], f"{head}    {dense}")
+        return Source([], f"{head}    {return_dense}")
     if model.feed_forward_layers:
-        head += f"    if layer in {list(model.feed_forward_layers)}:\n        {dense}"
-    router, routed, shared = _router(model), _routed_experts(model), _shared_experts(model)
+        head += f"    if layer in {list(model.feed_forward_layers)}:\n        {return_dense}"
+
+    router = _router(model)
+    routed = _routed_experts(model)
+    shared = _shared_experts(model)
     text = f"""\
 {head}\
     experts = {{"dim": HIDDEN, "num_experts": {model.experts}, "top_k": {model.experts_per_token}}}
@@ -336,7 +396,10 @@ def _router(model: "Transformer") -> Source:
     router = settings_of(model).router
     score = router.score.capitalize()
     imports = [f"{COMMON}:{score}"]
-    builder, groups = "config_utils.make_router_config", ""
+
+    # Only DeepSeek-V3's router can limit a token to some groups of experts.
+    builder = "config_utils.make_router_config"
+    groups = ""
     if has_group_limit(model):
         builder = "make_deepseek_v3_router_config"
         imports.append(f"torchtitan.models.deepseek_v3.flavors:{builder}")
@@ -344,14 +407,27 @@ def _router(model: "Transformer") -> Source:
             num_expert_groups={model.expert_groups},
             num_limited_groups={router.groups_per_token},
 """
-    loss = router.balancing_coefficient if router.has_usable_loss else 0
+
+    # The predicted time assumes even loads, so a router without any balancing gets a loss.
+    loss_weight = None
+    if router.has_usable_loss:
+        loss_weight = router.balancing_coefficient
+    elif not router.is_balanced:
+        loss_weight = BALANCING_COEFFICIENT
+
     # TorchTitan has no loss per sequence; its own DeepSeek-V3 balances each micro-batch.
-    scope = "batch_wise" if router.balancing == "global_batch" else "microbatch_wise"
-    # Without a step there is no expert bias at all.
-    step = (router.bias_update_rate or BALANCING_COEFFICIENT) if router.expert_bias else None
-    advice = "        # Adjust: the scores of the router, and load balancing.\n"
+    loss_scope = "batch_wise" if router.balancing == "global_batch" else "microbatch_wise"
+
+    # TorchTitan creates the expert bias only if it is given a step by which to update it.
+    bias_step = None
+    if router.expert_bias:
+        bias_step = router.bias_update_rate or BALANCING_COEFFICIENT
+
+    advice = ""
+    if model.settings is None:
+        advice = "        # Adjust: the scores of the router, and load balancing.\n"
     text = f"""\
-{"" if model.settings else advice}\
+{advice}\
         router={builder}(
             gate_param_init=MATRIX,
             score_func={score}.Config(),
@@ -360,14 +436,15 @@ def _router(model: "Transformer") -> Source:
 {groups}\
             **experts,
         ),
-        aux_loss_coeff={(loss or None) if router.is_balanced else BALANCING_COEFFICIENT},
-        aux_loss_type="{scope}",
-        load_balance_coeff={step},
+        aux_loss_coeff={loss_weight},
+        aux_loss_type="{loss_scope}",
+        load_balance_coeff={bias_step},
 """
     return Source(imports, text)
 
 
 def _routed_experts(model: "Transformer") -> Source:
+    """Return the statements that assign the routed experts to the variable `routed`."""
     width = model.effective_expert_feed_forward
     if family_of(model) is GPT_OSS:
         text = f"""\
@@ -377,6 +454,7 @@ def _routed_experts(model: "Transformer") -> Source:
     routed.activation_fn.swiglu_limit = {settings_of(model).activation_clamp}
 """
         return Source(["torchtitan.models.gpt_oss:flavors"], text)
+
     text = f"""\
     routed = config_utils.make_routed_experts_config(
         hidden_dim={width},
@@ -393,6 +471,7 @@ def _routed_experts(model: "Transformer") -> Source:
 
 
 def _shared_experts(model: "Transformer") -> Source:
+    """Return an expression for the shared experts."""
     width = model.shared_feed_forward
     if not width:
         return Source([], "None")
