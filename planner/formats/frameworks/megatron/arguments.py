@@ -29,6 +29,7 @@ from planner.formats.source import Source, whole
 from planner.loading.words import choices, quote
 
 FLAGS = tomllib.loads(Path(__file__).with_name("flags.toml").read_text(encoding="utf-8"))
+"""Tables about Megatron-LM's arguments, such as their defaults and their aliases in forks."""
 HARMLESS = re.compile("|".join(FLAGS["harmless"]))
 """Arguments that need no warning, since they do not affect the predicted time and memory."""
 
@@ -161,10 +162,11 @@ class Arguments(NamedValues):
         if self.has_table:
             return name.removeprefix("no_") in self.logged_names  # `--no-x` is logged as `x`.
 
-        # A script counts as recent if it uses the argument or Megatron-Core. Otherwise, an argument
-        # that has since been retired shows that it predates the arguments that were added later.
+        # A script that uses the argument itself, or Megatron-Core, is recent enough.
         if name in self.written or self.has("use_mcore_models"):
             return True
+
+        # A script with a retired argument is too old for the arguments that were added later.
         for retired, added_later in FLAGS["added_since"].items():
             if re.fullmatch(added_later, name) and self.written.keys() & retired.split():
                 return False
@@ -180,7 +182,7 @@ class Arguments(NamedValues):
         text = self._run_text
         has_steps = logs.MEGATRON_STEP.search(text)
 
-        # Errors count only in a log: a script may contain their words, to search its own output.
+        # Only a log can show errors. A script may merely quote them, to search its own output.
         if self.has_table or "Traceback (most" in text or has_steps:
             # A run that went on training after running out of memory has recovered.
             after_error = logs.after_out_of_memory(text)

@@ -372,7 +372,9 @@ def _is_certain_default(arguments: Arguments, name: str, text: str) -> bool:
     """Return whether the user's version is certain to have this value as an argument's default."""
     if text != FLAGS["defaults"].get(name):
         return False
-    # The other defaults differ between versions, so only a log can show that they apply.
+
+    # Defaults of 1 and `core_attn` hold in every version. The others differ between versions, so
+    # only a log can show that they apply.
     return text in ("1", "core_attn") or name in arguments.logged_names
 
 

@@ -34,7 +34,7 @@ LONGEST_VALUE = 200_000
 ARRAY = "<array>"
 """`ARRAY + name` is non-empty if the variable is an array."""
 EXPORTED = "<exported>"
-"""`EXPORTED + name` is non-empty if the variable is exported, and `EXPORTED` after `set -a`."""
+"""`EXPORTED + name` is non-empty if the variable is exported. The bare key records `set -a`."""
 FOLDER = "<folder>"
 """Holds the working directory."""
 _ANY = "<any>"
