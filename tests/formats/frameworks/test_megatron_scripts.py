@@ -302,3 +302,10 @@ def test_tensor_overlap_has_no_effect_with_latent_attention(read):
     latent = read(f"{overlapped} --multi-latent-attention")
     assert not latent.job["overlap_tensor"]
     assert any("no effect with latent attention" in each.text for each in latent.remarks)
+
+
+def test_options_that_stand_only_in_a_comment_give_an_input_error(tmp_path):
+    script = tmp_path / "train.sh"
+    script.write_text('python x.py "a # --micro-batch-size 1"\n', encoding="utf-8")
+    with pytest.raises(pl.InputError, match="`--num-layers` is missing"):
+        read_configuration(script, Supplied())

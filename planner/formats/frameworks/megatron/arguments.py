@@ -364,7 +364,8 @@ class Arguments(NamedValues):
 
 def _program_index(words: list[str]) -> int | None:
     """Return the index of the last Python file or `-m` module before Megatron-LM's options."""
-    first_option = next(at for at, word in enumerate(words) if _TRAINING.search(word))
+    options = (at for at, word in enumerate(words) if _TRAINING.search(word))
+    first_option = next(options, len(words))  # The options may all have been in a comment.
     for at in reversed(range(first_option)):
         if ".py" in words[at] or words[at - 1] == "-m":
             return at
