@@ -1,5 +1,14 @@
-"""From `H100:64,A100-80G:32` to a cluster with the nodes and NICs that such GPUs usually have."""
+"""Parsing of a list of GPUs into a cluster with the nodes and NICs that such GPUs usually have.
 
+    H100:64,A100-80G:32     64 H100 and 32 A100, each in their usual server
+    H100:4x2                4 nodes with 2 H100 each
+
+`read_gpus` parses the list, and `cluster_of` makes a cluster description of it, with a *pool* for
+each set of identical nodes. If the user has also given a cluster, called `site` here, `resized`
+takes that many GPUs from one of its pools instead.
+"""
+
+import math
 import re
 from collections import Counter
 from collections.abc import Mapping, Sequence
@@ -27,24 +36,31 @@ INPUT_ERRORS = {
 
 
 class Node(NamedTuple):
-    """A usual server: the `node` of a GPU in `hardware.toml`. Every answer prints it."""
+    """The server in which a GPU usually comes: the GPU's `node` in `hardware.toml`."""
 
     gpus: int
     nics: int
     profile: str
+    """The catalog name of the NICs."""
     is_in_rack: bool = False
     """Whether NVLink reaches the other nodes of an NVL72 rack."""
 
 
 RACK_GPUS = 72
+"""GPUs of an NVL72 rack, which form one NVLink domain."""
 RACK_GPUS_IN_USE = 64
-"""Of a rack, in a job that does not consist of whole racks: powers of two do not divide 72."""
+"""GPUs used per rack if a job has several racks but not whole ones: the power of two that fits."""
 SHARED_ETHERNET = "TCP-25"
-"""What connects pools whose own networks differ in protocol."""
+"""The NIC that connects pools whose own networks differ in protocol."""
 
 _FABRICS = {"ib": "ib", "roce": "roce", "tcp": "ethernet", "slingshot": "slingshot"}
+"""The name of the fabric for each protocol of a NIC."""
+_REQUIRED_PEAK = {"fp8": "peak_8bit", "mxfp8": "peak_4bit", "nvfp4": "peak_4bit"}
+"""The peak rate that a GPU's catalog entry must have for each low precision. MXFP8 needs block
+scaling, which came with the generation that has 4-bit products."""
 _ENTRY = re.compile(r"(.+?)\s*[:=]\s*(\d{1,9})(?:\s*[x*]\s*(\d{1,9}))?", re.IGNORECASE | re.ASCII)
-_FORM = "Write NAME:COUNT or NAME:NODESxGPUS, as in `H100:64,A100-80G:4x8`."
+"""`NAME:COUNT` or `NAME:NODESxGPUS`."""
+_SYNTAX_FIX = "Write NAME:COUNT or NAME:NODESxGPUS, as in `H100:64,A100-80G:4x8`."
 
 
 class Gpus(NamedTuple):
@@ -53,6 +69,7 @@ class Gpus(NamedTuple):
     name: str
     """As the catalog spells it."""
     number: int
+    """GPUs in all nodes together."""
     per_node: int
 
     @property
@@ -77,10 +94,12 @@ def read_gpus(given: str | Mapping[str, int]) -> list[Gpus]:
     else:
         entries = [entry.strip() for entry in re.split(r"[,+;]", str(given)) if entry.strip()]
     if not entries:
-        raise _invalid("no GPUs are given", _FORM)
+        raise _invalid("no GPUs are given", _SYNTAX_FIX)
+
     numbers = Counter[tuple[str, int]]()
     for entry in map(_read_entry, entries):
         numbers[entry.name, entry.per_node] += entry.number
+
     if numbers.total() > MAX_GPUS:
         raise _invalid(f"there are {numbers.total():,} GPUs", f"Give at most {MAX_GPUS:,}.")
     if mixes_vendors([name for name, _ in numbers]):
@@ -92,65 +111,92 @@ def read_gpus(given: str | Mapping[str, int]) -> list[Gpus]:
 
 
 def _read_entry(entry: str) -> Gpus:
-    if found := names.matches(entry.partition(":")[0], table("clusters")):
-        raise _invalid(f"{quote(entry)} is a cluster", f"Write `--cluster {found[0]}:NODES`.")
+    """Parse one entry of the list, such as `H100:64`; raises `InputError`."""
+    if clusters := names.matches(entry.partition(":")[0], table("clusters")):
+        raise _invalid(f"{quote(entry)} is a cluster", f"Write `--cluster {clusters[0]}:NODES`.")
     match = _ENTRY.fullmatch(entry)
     if match is None:
-        raise _invalid(f"{quote(entry)} is not a GPU with a count", _FORM)
-    written, count, per_node = match.groups()
-    code = "profile-unknown"
-    own = f"give --cluster a file whose pool has a specification such as {GPU_SPECIFICATION}"
-    try:
-        name = names.find(
-            written, catalog("gpus"), code=code, what="GPU", otherwise=own, list_all=True
-        )
-    except PydanticCustomError as error:
-        raise refuse(error.type, error.message(), fix_of(error), path="gpus") from None
+        raise _invalid(f"{quote(entry)} is not a GPU with a count", _SYNTAX_FIX)
+
+    # `count` is the number of nodes if `per_node` is given, and else the number of GPUs.
+    written_name, count, per_node = match.groups()
+    name = _catalog_name(written_name)
     number = int(count) * int(per_node or 1)
     if not number:
         raise _invalid(f"{quote(entry)} has no GPUs", "Give at least one, or leave it out.")
     if per_node and int(per_node) > RACK_GPUS:
-        raise _invalid(f"{quote(entry)} has {per_node} GPUs in a node", _FORM)
+        raise _invalid(f"{quote(entry)} has {per_node} GPUs in a node", _SYNTAX_FIX)
     return Gpus(name, number, int(per_node or _usual(name).gpus))
+
+
+def _catalog_name(written: str) -> str:
+    """Return the catalog's name for a GPU as the user wrote it; raises `InputError`."""
+    code = "profile-unknown"
+    advice = f"give --cluster a file whose pool has a specification such as {GPU_SPECIFICATION}"
+    try:
+        return names.find(
+            written, catalog("gpus"), code=code, what="GPU", otherwise=advice, list_all=True
+        )
+    except PydanticCustomError as error:
+        raise refuse(error.type, error.message(), fix_of(error), path="gpus") from None
 
 
 def check_precision(kinds: Sequence[Gpus], precision: str) -> None:
     """Refuse a number format that some of the GPUs lack; raises `InputError`."""
-    # Block scaling came with the generation that has 4-bit products.
-    peak = {"fp8": "peak_8bit", "mxfp8": "peak_4bit", "nvfp4": "peak_4bit"}.get(precision)
-    for kind in kinds if peak else ():
-        figures = look_up("gpus", kind.name)
-        if peak not in figures or (precision == "nvfp4" and is_amd(kind.name)):
-            able = "bf16 or fp8" if "peak_8bit" in figures else "bf16"
-            others = f", or leave {kind.name} out: a job has one precision" * (len(kinds) > 1)
+    required_peak = _REQUIRED_PEAK.get(precision)
+    if required_peak is None:
+        return
+
+    for kind in kinds:
+        specification = look_up("gpus", kind.name)
+        # NVFP4 is NVIDIA's own format.
+        if required_peak not in specification or (precision == "nvfp4" and is_amd(kind.name)):
+            supported = "bf16 or fp8" if "peak_8bit" in specification else "bf16"
+            fix = f"Train in {supported}"
+            if len(kinds) > 1:
+                fix += f", or leave {kind.name} out: a job has one precision"
             message = f"the catalog has no {precision} matrix products for {kind.name}"
-            raise refuse("choice-unsupported", message, f"Train in {able}{others}.", "precision")
+            raise refuse("choice-unsupported", message, f"{fix}.", "precision")
 
 
 def cluster_of(kinds: Sequence[Gpus]) -> dict[str, Any]:
     """Return the field `cluster` of an instance. Pools with NICs of one protocol share a fabric."""
     pools: list[dict[str, Any]] = []
     for kind in kinds:
-        family = kind.name.removeprefix("RTX-").partition("-")[0].lower()
-        name = f"rtx{family}" if kind.name.startswith("RTX") else family
-        nodes, rest = divmod(kind.number, kind.per_node)
-        for pool_nodes, per_node in ((nodes, kind.per_node), (1, rest)):
-            if pool_nodes and per_node:
-                taken = sum(pool["name"].partition("_")[0] == name for pool in pools)
-                own = f"{name}_{taken + 1}" if taken else name
-                pools.append({"name": own, **_pool(kind, pool_nodes, per_node)})
-    if len({pool["nics"][0]["fabric"] for pool in pools}) > 1:
-        for pool in pools:
-            if pool["nics"][0]["fabric"] != _FABRICS["tcp"]:
+        # GPUs that do not fill a node get a smaller node in a pool of their own.
+        full_nodes, remaining_gpus = divmod(kind.number, kind.per_node)
+        if full_nodes:
+            pools.append({"name": _pool_name(kind, pools)} | _pool(kind, full_nodes, kind.per_node))
+        if remaining_gpus:
+            pools.append({"name": _pool_name(kind, pools)} | _pool(kind, 1, remaining_gpus))
+
+    # So far each pool is on one fabric. If these differ, all pools need Ethernet to communicate.
+    fabrics = [pool["nics"][0]["fabric"] for pool in pools]
+    if len(set(fabrics)) > 1:
+        for pool, fabric in zip(pools, fabrics, strict=True):
+            if fabric != _FABRICS["tcp"]:
                 pool["nics"].append(_nic(SHARED_ETHERNET, 1))
     return {"pools": pools}
 
 
+def _pool_name(kind: Gpus, earlier_pools: list[dict[str, Any]]) -> str:
+    """Return `a100` for the first pool of `A100-80G` or `A100-40G`, then `a100_2`, and so on."""
+    family = kind.name.removeprefix("RTX-").partition("-")[0].lower()
+    if kind.name.startswith("RTX"):
+        family = f"rtx{family}"
+
+    namesakes = sum(pool["name"].partition("_")[0] == family for pool in earlier_pools)
+    return f"{family}_{namesakes + 1}" if namesakes else family
+
+
 def pool_with(site: Mapping[str, Any], kind: Gpus) -> Pool:
     """Return the pool of a valid cluster description that has these GPUs; raises `InputError`."""
-    given = site.get("pools") or cluster_fields_of(site["base"])["pools"]
-    pools = [x for x in map(Pool.model_validate, given) if site.get("pool") in (None, x.name)]
-    pools = [x for x in pools if kind.name in names.matches(x.gpu.name, catalog("gpus"))]
+    pool_fields = site.get("pools") or cluster_fields_of(site["base"])["pools"]
+    pools = [Pool.model_validate(fields) for fields in pool_fields]
+    if site.get("pool") is not None:
+        pools = [pool for pool in pools if pool.name == site["pool"]]
+
+    pools = [pool for pool in pools if kind.name in names.matches(pool.gpu.name, catalog("gpus"))]
     if len(pools) != 1:
         fix = "Beside --cluster, name the GPU of exactly one pool; its field `pool` selects one."
         raise _invalid(f"the cluster has {len(pools)} pools of {kind.name}", fix)
@@ -158,30 +204,42 @@ def pool_with(site: Mapping[str, Any], kind: Gpus) -> Pool:
 
 
 def resized(site: Mapping[str, Any], kinds: Sequence[Gpus]) -> dict[str, Any]:
-    """Return the field `cluster` for so many GPUs of one of its pools; raises `InputError`."""
-    kind, pool = kinds[0], pool_with(site, kinds[0])
-    nodes, rest = divmod(kind.number, pool.gpus_per_node)
-    if rest or len(kinds) > 1 or kind.per_node not in (kind.usual.gpus, pool.gpus_per_node):
+    """Return the cluster `site` with the nodes for these GPUs selected; raises `InputError`."""
+    kind = kinds[0]
+    pool = pool_with(site, kind)
+    nodes, remaining_gpus = divmod(kind.number, pool.gpus_per_node)
+
+    # `per_node` is the usual number if the user gave none, so only a third value is a conflict.
+    has_other_node_size = kind.per_node not in (kind.usual.gpus, pool.gpus_per_node)
+    if remaining_gpus or len(kinds) > 1 or has_other_node_size:
         message = "beside --cluster, the GPUs must be whole nodes of one pool"
         raise _invalid(message, f"Give a multiple of {pool.gpus_per_node} {kind.name}.")
-    if pool.hosts and nodes > len(pool.hosts):  # Nodes that are yet to be rented have no names.
+
+    if pool.hosts and nodes > len(pool.hosts):
+        # A fabric that lists where each host is cabled has no place for further nodes.
         if any(site.get("fabrics", {}).get(nic.fabric, {}).get("hosts") for nic in pool.nics):
-            held = len(pool.hosts) * pool.gpus_per_node
-            message = f"the fabric holds {held:,} GPUs of `{pool.name}`, not {kind.number:,}"
-            raise _invalid(message, f"Give at most {held:,}, or describe a larger fabric.")
-        grown = pool.model_dump(mode="json", exclude_unset=True, exclude={"hosts"})
-        site = {**site, "pools": [grown | {"nodes": nodes}], "links": [], "groups": {}}
+            max_gpus = len(pool.hosts) * pool.gpus_per_node
+            message = f"the fabric holds {max_gpus:,} GPUs of `{pool.name}`, not {kind.number:,}"
+            raise _invalid(message, f"Give at most {max_gpus:,}, or describe a larger fabric.")
+
+        # The additional nodes have no names, so only this pool is kept, without its host names.
+        unnamed_pool = pool.model_dump(mode="json", exclude_unset=True, exclude={"hosts"})
+        site = {**site, "pools": [unnamed_pool | {"nodes": nodes}], "links": [], "groups": {}}
     return {**site, "pool": pool.name, "nodes": nodes}
 
 
 def _pool(kind: Gpus, nodes: int, per_node: int) -> dict[str, Any]:
+    """Return the fields of a pool, apart from its name."""
     usual = kind.usual
     pool: dict[str, Any] = {"gpu": kind.name, "nodes": nodes, "gpus_per_node": per_node}
     if usual.is_in_rack and nodes > 1:
         gpus = nodes * per_node
-        is_whole = gpus <= RACK_GPUS or gpus % RACK_GPUS == 0
-        pool["nodes_per_domain"] = max((RACK_GPUS if is_whole else RACK_GPUS_IN_USE) // per_node, 1)
-    nics = -(-usual.nics * per_node // usual.gpus)
+        is_one_rack_or_whole_racks = gpus <= RACK_GPUS or gpus % RACK_GPUS == 0
+        domain_gpus = RACK_GPUS if is_one_rack_or_whole_racks else RACK_GPUS_IN_USE
+        pool["nodes_per_domain"] = max(domain_gpus // per_node, 1)
+
+    # A node has the usual number of NICs per GPU, rounded up.
+    nics = math.ceil(usual.nics * per_node / usual.gpus)
     return pool | {"nics": [_nic(usual.profile, nics)]}
 
 
