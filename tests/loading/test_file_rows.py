@@ -81,7 +81,7 @@ def declared_lists(form, path=()):
     """Yield the path, without positions, of every list of records that a form allows."""
     if form.entry.fields:
         yield path
-    if form.is_free and form.at("").matters:
+    if form.takes_any_key and form.at("").is_respellable:
         yield from declared_lists(form.at(""), (*path, "net"))  # The examples' only such key.
     for owner in (form, form.entry):
         for name in owner.fields:

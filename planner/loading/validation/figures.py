@@ -1,9 +1,9 @@
-"""The quantities of an instance as they were understood, for people to check."""
+"""Summary of an instance's quantities with their units, so that a user can spot a misread value."""
 
 import functools
 import itertools
 from collections.abc import Iterable, Mapping
-from typing import Any, get_args
+from typing import Any, NamedTuple, get_args
 
 from pydantic import BaseModel
 
@@ -14,61 +14,92 @@ from planner.models.base.instance import Instance
 from planner.models.base.quantities import Dimension, Quantity
 from planner.models.base.readable import readable
 
+_DIGITS = 6
+"""Significant digits that are shown."""
+
+
+class _FieldValues(NamedTuple):
+    """All values that the user gave for one field, in base units."""
+
+    path: str
+    dimension: Dimension
+    values: list[float]
+
 
 def figures(instance: BaseModel) -> dict[str, str]:
-    """Return the quantities of an instance or description, by their field, as they were understood.
+    """Return the quantities of an instance or description as text, by the path of their field.
 
-    Those of a list are one entry: `{"workload.flows.size": "1 MB to 64 MB"}`.
+    The values of a field in a list become one range: `{"workload.flows.size": "1 MB to 64 MB"}`.
     """
-    shown: dict[str, str] = {}
     is_normalised = isinstance(instance, Instance) and instance.is_normalised
+
+    texts: dict[str, str] = {}
     for path, dimension, values in _quantities((instance,), ""):
-        if not (is_normalised and dimension.normalisable):
-            ends = dict.fromkeys(readable(end, dimension, 6) for end in (min(values), max(values)))
-            shown[path] = " to ".join(ends)
-    return shown
+        if is_normalised and dimension.normalisable:
+            continue  # With `units: normalised`, sizes and rates are bare numbers.
+
+        smallest = readable(min(values), dimension, _DIGITS)
+        largest = readable(max(values), dimension, _DIGITS)
+        texts[path] = smallest if smallest == largest else f"{smallest} to {largest}"
+    return texts
 
 
 def written_figures(instance: Instance) -> dict[str, str]:
-    """Return `figures` with those of `cluster`, `model` and `job` in place of the derived ones."""
+    """Return the `figures` of the fields that the user wrote.
+
+    If the instance was derived from the shared descriptions `cluster`, `model` and `job`, their
+    quantities are listed in place of the derived ones.
+    """
     written = dict(instance._written or {})
     problem = get(instance.problem)
-    shared = shared_paths(written, problem)
-    if not shared:
+    description_paths = shared_paths(written, problem)
+    if not description_paths:
         return figures(instance)
 
     from planner.loading.shared.expand import descriptions_in
 
-    shown = figures(descriptions_in(written, problem))
+    texts = figures(descriptions_in(written, problem))
     for field, text in figures(instance).items():
-        section, *inner = field.split(".")
-        # The user may have added only some fields to a section that is otherwise derived.
-        path = (section, *inner[:1]) if isinstance(written.get(section), dict) else (section,)
-        if exists(written, path) and path not in shared:
-            shown[field] = text
-    return shown
+        # The user may have added only some fields to a section that is otherwise derived, so in a
+        # mapping the second key of the path must have been written too.
+        keys = tuple(field.split("."))
+        path = keys[:2] if isinstance(written.get(keys[0]), dict) else keys[:1]
+        if exists(written, path) and path not in description_paths:
+            texts[field] = text
+    return texts
 
 
-def _quantities(
-    records: Iterable[BaseModel], path: str
-) -> Iterable[tuple[str, Dimension, list[float]]]:
-    """Yield the values that were given of every field, over all the records at one path."""
-    groups: dict[type[BaseModel], list[BaseModel]] = {}
+def _quantities(records: Iterable[BaseModel], prefix: str) -> Iterable[_FieldValues]:
+    """Yield the values of each quantity in some records, and in the records inside them.
+
+    The records all stand at the path `prefix`, for example as the entries of one list.
+    """
+    records_by_type: dict[type[BaseModel], list[BaseModel]] = {}
     for record in records:
-        groups.setdefault(type(record), []).append(record)
-    for model, group in groups.items():
+        records_by_type.setdefault(type(record), []).append(record)
+
+    for model, group in records_by_type.items():
         for name, field in model.model_fields.items():
             dimension, holds_records = _contents(model, name)
             if dimension is None and not holds_records:
                 continue
-            given: list[Any] = [getattr(one, name) for one in group if name in one.model_fields_set]
-            while any(isinstance(value, tuple | Mapping) for value in given):
-                given = list(itertools.chain.from_iterable(map(_inside, given)))
-            at = f"{path}{field.alias or name}"
-            values = [value for value in given if isinstance(value, float)]
-            if dimension is not None and values:
-                yield at, dimension, values
-            yield from _quantities((one for one in given if isinstance(one, BaseModel)), f"{at}.")
+
+            path = f"{prefix}{field.alias or name}"
+            given = [getattr(record, name) for record in group if name in record.model_fields_set]
+            values = _flattened(given)
+            numbers = [value for value in values if isinstance(value, float)]
+            if dimension is not None and numbers:
+                yield _FieldValues(path, dimension, numbers)
+
+            inner_records = (value for value in values if isinstance(value, BaseModel))
+            yield from _quantities(inner_records, f"{path}.")
+
+
+def _flattened(values: list[Any]) -> list[Any]:
+    """Replace tuples and mappings by the values inside them, at any depth."""
+    while any(isinstance(value, tuple | Mapping) for value in values):
+        values = list(itertools.chain.from_iterable(map(_inside, values)))
+    return values
 
 
 def _inside(value: Any) -> Iterable[Any]:
@@ -81,9 +112,12 @@ def _inside(value: Any) -> Iterable[Any]:
 def _contents(model: type[BaseModel], name: str) -> tuple[Dimension | None, bool]:
     """Return what a field measures, and whether it holds records, wherever in its type."""
     field = model.model_fields[name]
+
+    # Collect all nested types and `Annotated` marks, breadth first: the list is its own queue.
     parts = [*field.metadata, field.annotation]
-    for part in parts:  # The list grows while it is read.
+    for part in parts:
         parts += [*getattr(part, "__metadata__", ()), *get_args(part)]
+
     dimensions = [part.dimension for part in parts if isinstance(part, Quantity)]
     holds_records = any(isinstance(part, type) and issubclass(part, BaseModel) for part in parts)
     return (dimensions[0] if dimensions else None), holds_records

@@ -1,7 +1,13 @@
-"""Replaces `{file: rows.csv}` by the file's table wherever a list of records is expected.
+"""Inlining of CSV files that stand for lists of records.
 
-From there on the rows are read like a DataFrame, and become part of the instance. The fields for
-large tables (`flow_table`, `demands.table`, `edge_table`) are read as arrays by their problems.
+    links: {file: links.csv}        a,b,rate [Gbit/s]
+                                    A,B,100
+
+Wherever the instance's types expect a list of records, `{file: NAME}` is replaced by the file's
+table in the layout of a DataFrame. A later step turns each row into a record.
+
+The *array fields* `flow_table`, `demands.table` and `edge_table` also name files, which may be much
+longer. These normally stay references, and their problems read them as arrays.
 """
 
 import contextlib
@@ -33,7 +39,7 @@ _FOR_LONG_FILES = {
     "pairs": "Give it as `demands.table`.",
     "edges": "Give `nodes`, and an `edge_table` with only `a`, `b`, `cost` and `max_rate`.",
 }
-"""Suggested fixes, by the name of a list."""
+"""The fix for a file that is too long to inline, by the name of its list."""
 _LISTED_ONLY = {"bandwidth", "latency", "min_rate"}
 """Fields of an edge that the arrays of an `edge_table` do not have."""
 
@@ -53,17 +59,19 @@ def with_file_rows(
 ) -> Document:
     """Return the document with the tables of the files inside the value at `path`.
 
-    Raises `InputError` for a file that cannot be read.
+    `form` describes the type of that value, and `sidecars` reads a file by its name. Raises
+    `InputError` for a file that cannot be read.
     """
-    opener = _Opener(document, KnownReader({}, sidecars))
-    opener.visit(at(document.data, path), form, path, path)
-    return opener.document
+    inliner = _FileInliner(document, KnownReader({}, sidecars))
+    inliner.visit(at(document.data, path), form, path, path)
+    return inliner.document
 
 
-class _Opener:
+class _FileInliner:
     """Walks through a document along the types of an instance, and reads the files of rows.
 
-    A `path` has the keys as they are written, and a `field` has them in our spelling.
+    The keys are not yet in their standard spelling, so each place has two paths: `path` has the
+    keys as they are written, and `field` has the names of the fields that they stand for.
     """
 
     def __init__(self, document: Document, sidecars: SidecarReader) -> None:
@@ -71,96 +79,130 @@ class _Opener:
         self._sidecars = sidecars
 
     def visit(self, data: Any, form: Form, path: Path, field: Path) -> None:
-        """Read the files in a value."""
-        if isinstance(data, list) and form.entry.deep:
-            for position, entry in enumerate(data):
-                self.visit(entry, form.entry, (*path, position), (*field, position))
-        elif names_file(data) and form.entry.fields and "file" not in form.fields:
-            self._list(data, form.entry, path, field)
-        elif isinstance(data, dict) and form.is_demands:
-            self._demands(data, form, path, field)
-        elif isinstance(data, dict):
-            self._record(data, form, path, field)
+        """Inline the files in a value, whose type `form` describes."""
+        if isinstance(data, list):
+            # Only entries with a list or a mapping in some field can name a file.
+            if form.entry.respellable_fields:
+                for position, entry in enumerate(data):
+                    self.visit(entry, form.entry, (*path, position), (*field, position))
+            return
+        if not isinstance(data, dict):
+            return
 
-    def _record(self, data: dict[str, Any], form: Form, path: Path, field: Path) -> None:
+        # If the type has a field `file` itself, the mapping is an ordinary record.
+        if names_file(data) and form.entry.fields and "file" not in form.fields:
+            self._inline_list(data, form.entry, path, field)
+        elif form.is_demands:
+            self._visit_demands(data, form, path, field)
+        else:
+            self._visit_record(data, form, path, field)
+
+    def _visit_record(self, data: dict[str, Any], form: Form, path: Path, field: Path) -> None:
         for key, value in data.items():
             if not isinstance(value, list | dict):
                 continue
-            meant = form.field_for(key) or (form.graph and form.graph.field_for(key))
+
+            meant = form.field_for(key)
+            if meant is None and form.graph is not None:
+                meant = form.graph.field_for(key)  # A graph also knows `links` as `edges`.
             name = meant.name if meant else key
-            if name == "edge_table" and meant and names_file(value) and "edges" not in data:
-                self._edge_table(data, key, form.at("edges").entry, path, field)
+
+            is_edge_table = meant is not None and name == "edge_table"
+            if is_edge_table and names_file(value) and "edges" not in data:
+                self._visit_edge_table(data, key, form.at("edges").entry, path, field)
             else:
                 self.visit(value, form.at(name), (*path, key), (*field, name))
 
-    def _list(self, given: dict[str, Any], record: Form, path: Path, field: Path) -> None:
-        """Put a file's table in the place of its name."""
-        file = given["file"]
-        unit = given.get("unit")
-        content = self._content(file, path)
-        if "corner" in list(content.arrays):
+    def _inline_list(
+        self, reference: dict[str, Any], record: Form, path: Path, field: Path
+    ) -> None:
+        """Put the table of the file that `reference` names at `path`; each row is a `record`."""
+        file = reference["file"]
+        unit = reference.get("unit")
+        content = self._read_csv(file, path)
+        if _is_matrix(content):
             fix = "Give a row per entry, or a traffic matrix as `demands: {file: NAME}`."
             raise self.document.error("sidecar-array", path, f"{quote(file)} is a matrix", fix)
-        if not _fits(len(content.lines), len(content.arrays)):
+        if not _can_inline(len(content.lines), len(content.arrays)):
             message = f"{quote(file)} has more than {ROWS:,} rows or {ROW_CELLS:,} cells"
             fix = _FOR_LONG_FILES.get(str(field[-1]), "Reduce the data.")
             raise self.document.error("sidecar-too-large", path, message, fix)
 
         with self._placing_errors(file, path):
             table = table_of(content, record, unit)
-        if unit is not None and not any(takes_unit(x, record, unit) for x in table["columns"]):
+        headings = table["columns"]
+        if unit is not None and not any(takes_unit(name, record, unit) for name in headings):
             self._note(f"`unit: {unit}` applies to no column of {quote(file)}.")
-        self._put(table, record, file, path, field)
+        self._put_table(table, record, file, path, field)
 
-    def _demands(self, data: dict[str, Any], form: Form, path: Path, field: Path) -> None:
-        """Read a file that stands for all demands, for `matrix` or for `table`."""
+    def _visit_demands(self, data: dict[str, Any], form: Form, path: Path, field: Path) -> None:
+        """Read traffic given as `{file: F}`, `{matrix: {file: F}}` or `{table: {file: F}}`.
+
+        The file either becomes the list `pairs`, or ends up in the array field `table`.
+        """
         keys = [key.name if key else None for key in map(form.field_for, data)]
-        is_table = keys in (["table"], ["matrix"])
-        given = next(iter(data.values())) if is_table else data
-        if not names_file(given):
-            self._record(data, form, path, field)
+        is_nested = keys in (["table"], ["matrix"])
+        reference = next(iter(data.values())) if is_nested else data
+        if not names_file(reference):
+            self._visit_record(data, form, path, field)
             return
 
-        file = given["file"]
-        unit = given.get("unit")
+        file = reference["file"]
+        unit = reference.get("unit")
+        content = self._try_csv(file)
         pair = form.at("pairs").entry
-        content = self._csv(file)
-        heading = _listed_rates(content, unit) if content else None
-        pairs = (*field, "pairs")
-        if content and heading:
-            with self._placing_errors(file, path):
-                table = rate_table_of(content, heading, pair, unit)
-            self._set(path, {})
-            self._put(table, pair, file, (*path, "pairs"), pairs)
-        elif content and not is_table and _lists_sizes(content, unit):
-            self._set(path, {})
-            self._list(given, pair, (*path, "pairs"), pairs)
-        elif keys != ["table"]:
-            self._set(path, {"table": given})
+        pairs_path = (*path, "pairs")
+        pairs_field = (*field, "pairs")
 
-    def _edge_table(
+        # Steady rates become pairs in all three forms.
+        rate_heading = _inlinable_rates(content, unit) if content else None
+        if content and rate_heading:
+            with self._placing_errors(file, path):
+                table = rate_table_of(content, rate_heading, pair, unit)
+            self._set(path, {})
+            self._put_table(table, pair, file, pairs_path, pairs_field)
+            return
+
+        # Sizes become pairs only if the user has not asked for a table or a matrix.
+        if content and not is_nested and _lists_sizes(content, unit):
+            self._set(path, {})
+            self._inline_list(reference, pair, pairs_path, pairs_field)
+            return
+
+        if keys != ["table"]:
+            self._set(path, {"table": reference})
+
+    def _visit_edge_table(
         self, graph: dict[str, Any], key: str, edge: Form, path: Path, field: Path
     ) -> None:
-        """Read an `edge_table` as `edges` where arrays would lose a column, or lack the nodes."""
-        given = graph[key]
-        content = self._csv(given["file"])
+        """Turn the `edge_table` under `key` into the list `edges` if arrays would not suffice.
+
+        Arrays need the nodes to be given elsewhere, and lack the columns in `_LISTED_ONLY`.
+        """
+        reference = graph[key]
+        content = self._try_csv(reference["file"])
         if content is None:
             return
-        lost = _LISTED_ONLY & {x.name for x in map(edge.field_for, content.arrays) if x}
+
+        columns = {column.name for column in map(edge.field_for, content.arrays) if column}
+        lost_columns = _LISTED_ONLY & columns
         has_nodes = "cluster" in self.document.data or "nodes" in map(str.lower, graph)
-        if has_nodes and not lost:
+        if has_nodes and not lost_columns:
             return
+
+        # A valid file of schema version 1 keeps its meaning, in which these columns are ignored.
         if has_nodes and self.document.data.get("schema_version") == 1:
-            fix = f"write `edges: {{file: {given['file']}}}` instead of `edge_table`"
-            self._note(f"To use {choices(sorted(lost))}, {fix}.")
+            fix = f"write `edges: {{file: {reference['file']}}}` instead of `edge_table`"
+            self._note(f"To use {choices(sorted(lost_columns))}, {fix}.")
             return
 
-        edges = (*path, "edges")
-        self.document = self.document.moved((*path, key), edges)
-        self._list(given, edge, edges, (*field, "edges"))
-        self._set(edges, _with_named_ends(at(self.document.data, edges), edge, graph.get("nodes")))
+        edges_path = (*path, "edges")
+        self.document = self.document.moved((*path, key), edges_path)
+        self._inline_list(reference, edge, edges_path, (*field, "edges"))
+        table = at(self.document.data, edges_path)
+        self._set(edges_path, _with_named_ends(table, edge, graph.get("nodes")))
 
-    def _content(self, file: str, path: Path) -> SidecarContent:
+    def _read_csv(self, file: str, path: Path) -> SidecarContent:
         if not file.lower().endswith(".csv"):
             message = f"{quote(file)} is not a `.csv` file"
             raise self.document.error("sidecar-format", path, message, "Save the rows as CSV.")
@@ -169,26 +211,31 @@ class _Opener:
         except PydanticCustomError as error:
             raise self.document.error(error.type, path, error.message(), fix_of(error)) from None
 
-    def _csv(self, file: str) -> SidecarContent | None:
-        """Return a CSV file of a field that takes arrays too, whose validation reports errors."""
+    def _try_csv(self, file: str) -> SidecarContent | None:
+        """Return a readable CSV file, or `None`; an array field reports its own errors later."""
         with contextlib.suppress(PydanticCustomError):
             return self._sidecars(file) if file.lower().endswith(".csv") else None
         return None
 
     @contextlib.contextmanager
     def _placing_errors(self, file: str, path: Path) -> Iterator[None]:
+        """Turn a `TableError` into an `InputError` at the place that names the file."""
         try:
             yield
         except TableError as error:
             message = f"line {error.line} of {quote(file)}: {error.message}"
             raise self.document.error("sidecar-table", path, message, error.fix) from None
 
-    def _put(self, table: dict[str, Any], record: Form, file: str, path: Path, field: Path) -> None:
+    def _put_table(
+        self, table: dict[str, Any], record: Form, file: str, path: Path, field: Path
+    ) -> None:
+        """Store a table at `path`, and record its origin so that errors name lines of `file`."""
         self._set(path, table)
+
         keys = {heading: record.field_for(heading) for heading in table["columns"]}
-        columns = {key.name: heading for heading, key in keys.items() if key}
-        row_files = (*self.document.row_files, RowFile(field, file, table["lines"], columns))
-        self.document = replace(self.document, row_files=row_files)
+        heading_of_field = {key.name: heading for heading, key in keys.items() if key}
+        row_file = RowFile(field, file, table["lines"], heading_of_field)
+        self.document = replace(self.document, row_files=(*self.document.row_files, row_file))
 
     def _set(self, path: Path, value: Any) -> None:
         self.document = self.document.changed(put(self.document.data, path, value))
@@ -198,45 +245,62 @@ class _Opener:
             self.document = self.document.changed(self.document.data, notes=(note,))
 
 
-def _fits(rows: int, columns: int) -> bool:
+def _can_inline(rows: int, columns: int) -> bool:
     return rows <= ROWS and rows * columns <= ROW_CELLS
 
 
+def _is_matrix(content: SidecarContent) -> bool:
+    """Return whether a CSV file is a square table with the same labels on its rows and columns.
+
+    Such a file is read into the arrays `matrix`, `from` (the labels) and `corner` (the first cell).
+    """
+    return "corner" in list(content.arrays)
+
+
 def _lists_sizes(content: SidecarContent, unit: str | None) -> bool:
-    """Return whether a traffic table has a row per size, and few enough to be listed."""
-    is_long_form = "corner" not in list(content.arrays)
+    """Return whether a traffic table has one size per row, and is short enough to inline."""
+    has_row_per_pair = not _is_matrix(content)
     has_sizes = rate_column(content, unit) is None
-    return is_long_form and has_sizes and _fits(len(content.lines), len(content.arrays))
+    return has_row_per_pair and has_sizes and _can_inline(len(content.lines), len(content.arrays))
 
 
-def _listed_rates(content: SidecarContent, unit: str | None) -> str | None:
-    """Return the heading of a traffic table's rates, unless they are left to the array reader.
+def _inlinable_rates(content: SidecarContent, unit: str | None) -> str | None:
+    """Return the heading of a traffic table's rates (`matrix` for a matrix), if it can be inlined.
 
-    That reader takes long tables and nodes by position, and reports contradicting units.
+    Returns `None` for a table of sizes, and for three cases that are left to the array field: nodes
+    are given by position, two units contradict each other, or the table is too long.
     """
     heading = rate_column(content, unit)
     if heading is None:
         return None
+
     arrays = content.arrays
     ends = ("from",) if heading == "matrix" else ("from", "to")
-    has_names = all(end in arrays and arrays[end].dtype.kind == "U" for end in ends)
+    ends_are_text = all(end in arrays and arrays[end].dtype.kind == "U" for end in ends)
     units = {unit, unit_in(content.title(heading), RATE)} - {None}
-    is_listed = has_names and len(units) < 2 and _fits(arrays[heading].size, len(arrays))
-    return heading if is_listed else None
+    if ends_are_text and len(units) < 2 and _can_inline(arrays[heading].size, len(arrays)):
+        return heading
+    return None
 
 
 def _with_named_ends(table: dict[str, Any], edge: Form, nodes: Any) -> dict[str, Any]:
-    """Return an `edge_table` whose ends are all positions in `nodes` with names in their place."""
+    """Return a table of edges with node names as ends, if all its ends are positions in `nodes`.
+
+    An `edge_table` may refer to nodes by position, but the list `edges` needs their names. `nodes`
+    is the graph's list of nodes, or their number.
+    """
     if not isinstance(nodes, int | list):
         return table
     names = Naming(nodes if isinstance(nodes, int) else list(map(node_name, nodes)), "node")
-    keys = enumerate(map(edge.field_for, table["columns"]))
-    ends = [position for position, key in keys if key and key.name in edge.ends]
-    cells = {row[end] for row in table["data"] for end in ends}
-    if not all(cell and cell.isdecimal() and int(cell) < len(names) for cell in cells):
+
+    keys = map(edge.field_for, table["columns"])
+    end_columns = [column for column, key in enumerate(keys) if key and key.name in edge.ends]
+    ends = {row[column] for row in table["data"] for column in end_columns}
+    if not all(end and end.isdecimal() and int(end) < len(names) for end in ends):
         return table
-    rows = [
-        [names[int(cell)] if position in ends else cell for position, cell in enumerate(row)]
-        for row in table["data"]
-    ]
+
+    rows = [list(row) for row in table["data"]]
+    for row in rows:
+        for column in end_columns:
+            row[column] = names[int(row[column])]
     return {**table, "data": rows}

@@ -1,4 +1,11 @@
-"""Reads a CSV file into the layout of a DataFrame, with each cell in the type of its field."""
+"""Reading of a CSV file into the layout of a DataFrame, with each cell in the type of its field.
+
+    a,b,rate        {"columns": ["a", "b", "rate"], "data": [["A", "B", "100 Gbit/s"]],
+    A,B,100          "index": [0], "lines": [2]}
+
+In this example the instance gives `unit: Gbit/s` beside the file's name. Throughout, `record` is
+the `Form` of one row: it tells which field a heading means, and which types that field allows.
+"""
 
 import contextlib
 from collections.abc import Sequence
@@ -10,6 +17,7 @@ from planner.loading.documents.text import decode, tidy
 from planner.loading.documents.values import check_values
 from planner.loading.documents.yaml_reader import read_yaml
 from planner.loading.validation.forms import Form, measures, with_unit
+from planner.loading.validation.schema import ANY_KEY
 from planner.loading.words import quote
 from planner.models.base.errors import InputError
 from planner.models.base.quantities import RATE, unit_in
@@ -21,7 +29,7 @@ _TRUTH = {"true": True, "yes": True, "1": True, "false": False, "no": False, "0"
 def table_of(content: SidecarContent, record: Form, unit: str | None) -> dict[str, Any]:
     """Return the rows of a file as a table that also has their `lines`; raises `TableError`.
 
-    `unit` is that of the bare numbers in the columns that it can measure.
+    `unit` is added to the bare numbers of each column for which `takes_unit` holds.
     """
     table = read_table(tidy(decode(content.document or b"")))
     return _typed(table.columns, table.rows, table.separator, record, unit)
@@ -30,9 +38,9 @@ def table_of(content: SidecarContent, record: Form, unit: str | None) -> dict[st
 def rate_table_of(
     content: SidecarContent, heading: str, record: Form, unit: str | None
 ) -> dict[str, Any]:
-    """Return what `table_of` does for a traffic table whose rates are under `heading`.
+    """Return a traffic file as a table with a row per pair of nodes; raises `TableError`.
 
-    As in a table of sizes, zeros and the traffic from a node to itself are left out.
+    The rates are in the column `heading`. The heading `matrix` means that the file is a matrix.
     """
     unit = unit or unit_in(content.title(heading), RATE)
     if heading == "matrix":
@@ -41,11 +49,16 @@ def rate_table_of(
         separator = ","
     else:
         written = read_table(tidy(decode(content.document or b"")))
-        key = record.field_for(heading)
-        name = heading if key and key.name == "rate" else "rate"
-        columns = [name if each == heading else each for each in written.columns]
-        rows, separator = written.rows, written.separator
+        columns = list(written.columns)
+        rows = written.rows
+        separator = written.separator
 
+        # The rates may stand under a heading such as `size`, which would mean another field.
+        key = record.field_for(heading)
+        if key is None or key.name != "rate":
+            columns = ["rate" if name == heading else name for name in columns]
+
+    # Zero rates, and the traffic from a node to itself, are no demands.
     fields = [key.name if key else None for key in map(record.field_for, columns)]
     source, target, rate = map(fields.index, ("from", "to", "rate"))
     rows = [
@@ -63,6 +76,7 @@ def takes_unit(heading: str, record: Form, unit: str) -> bool:
 
 
 def _matrix_rows(content: SidecarContent) -> list[Row]:
+    """Return a row `from, to, rate` for each cell of a matrix."""
     nodes = content.arrays["from"].tolist()
     return [
         Row(line, [source, target, str(cell)])
@@ -72,25 +86,33 @@ def _matrix_rows(content: SidecarContent) -> list[Row]:
 
 
 def _is_zero(cell: str) -> bool:
+    """Return whether a cell is zero, with any decimal sign or unit: `0`, `0,0`, `0 Gbit/s`."""
     return cell.startswith("0") and not any(digit in cell for digit in "123456789")
 
 
 def _typed(
     columns: Sequence[str], rows: list[Row], separator: str, record: Form, unit: str | None
 ) -> dict[str, Any]:
+    """Return rows of text as a table of typed values; raises `TableError`."""
     forms = [_form_of(heading, record) for heading in columns]
-    write_points(rows, [at for at, form in enumerate(forms) if _is_number(form)], separator)
+
+    # This rewrites numbers such as `1.234,5` in place as `1234.5`.
+    numeric_columns = [column for column, form in enumerate(forms) if _is_number(form)]
+    write_points(rows, numeric_columns, separator)
 
     typed_columns = []
-    for at, (heading, form) in enumerate(zip(columns, forms, strict=True)):
-        values = [_value(row.cells[at], form, row.line) for row in rows]
+    for column, (heading, form) in enumerate(zip(columns, forms, strict=True)):
+        values = [_value(row.cells[column], form, row.line) for row in rows]
         if unit is not None and takes_unit(heading, record, unit):
             values = with_unit(values, unit)
         typed_columns.append(values)
 
+    # Refuse the values that no document may hold, such as NaN.
     if issues := check_values(typed_columns):
-        _, row, *_ = issues[0].loc
-        raise TableError(issues[0].message, issues[0].fix, rows[int(row)].line)
+        issue = issues[0]
+        _column, row_index, *_ = issue.loc
+        raise TableError(issue.message, issue.fix, rows[int(row_index)].line)
+
     return {
         "index": list(range(len(rows))),
         "columns": list(columns),
@@ -102,11 +124,12 @@ def _typed(
 def _form_of(heading: str, record: Form) -> Form:
     """Return the form of a column; `gpu.memory` is a field inside `gpu`."""
     name, is_nested, inner = heading.partition(".")
+    # The row of a quantum link may also have the fields of the link's one capability.
     for owner in (record, record.capability):
         if key := owner.field_for(name):
             form = owner.at(key.name)
             return _form_of(inner, form) if is_nested else form
-    return record.at("")
+    return record.at(ANY_KEY)
 
 
 def _is_number(form: Form) -> bool:
@@ -117,16 +140,18 @@ def _value(cell: str, form: Form, line: int) -> Any:
     """Return a cell as the value that would be written inline; `None` for an empty one."""
     if not cell:
         return None
-    if cell[0] in "[{" and (form.entries or form.fields or form.is_free):
+    if cell[0] in "[{" and (form.entries or form.fields or form.takes_any_key):
         return _nested(cell, line)
     if bool in form.types:
         return _TRUTH.get(cell.lower(), cell)
     if _is_number(form):
-        with contextlib.suppress(ValueError):
+        with contextlib.suppress(ValueError):  # A quantity with a unit stays text.
             return int(cell) if cell.lstrip("+-").isdecimal() else float(cell)
-    # Where a name may stand, only a number that is written back the same is one: not `007`.
-    is_integer = cell.isdecimal() and str(int(cell)) == cell
-    return int(cell) if is_integer and form.types != {str} else cell
+
+    # If the field takes both names and numbers, `7` is a number, but `007` can only be a name.
+    is_plain_integer = cell.isdecimal() and str(int(cell)) == cell
+    takes_only_text = form.types == {str}
+    return int(cell) if is_plain_integer and not takes_only_text else cell
 
 
 def _nested(cell: str, line: int) -> Any:

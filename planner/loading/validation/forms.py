@@ -1,4 +1,10 @@
-"""What the types of an instance allow at one place: keys, choices, and the forms inside."""
+"""`Form`: a cached summary of what the types of an instance allow at one place.
+
+The loader accepts other spellings of keys, and tables or graphs in place of lists. To convert them,
+it walks through the data and a tree of forms side by side. `form_of(model)` is the root,
+`form.at(key)` leads into a field and `form.entry` into a list. `form.field_for(key)` says which
+field a key or a column heading means: `Link Rate` is `link_rate`, and `size [MB]` is `size` in MB.
+"""
 
 import functools
 import re
@@ -9,14 +15,16 @@ from pydantic import BaseModel
 from pydantic_core import PydanticCustomError
 
 from planner.loading.data_files.tables import same_end
-from planner.loading.validation.schema import Kind, field_names, fitting
+from planner.loading.validation.schema import ANY_KEY, Kind, field_names, fitting
 from planner.loading.words import LINKS, RATES, nearest, quote, same_word, synonym
 from planner.models.base.errors import PicklableError
 from planner.models.base.quantities import Dimension, factor_of
 
 UNIT_IN_BRACKETS = re.compile(r"(.{1,80}?) ?[\[(]([^\[\]()]{1,30})[\])]")
+"""Matches `size [MB]` or `size (MB)`; the groups are the name and the unit."""
 _MISSPELT = 0.8
-"""Likeness from which an unknown column is taken for a misspelt field, which is an error."""
+"""The `difflib` similarity from which an unknown column counts as a misspelt field. A tuning
+value."""
 
 
 class ShapeError(PicklableError):
@@ -39,46 +47,63 @@ class Key(NamedTuple):
 
 
 class Form:
-    """What the kinds that a value may have allow: keys, choices, and the forms inside."""
+    """The keys, choices and inner forms that any of the candidate types (`Kind`) of a value allows.
+
+    Attributes
+    ----------
+    fields
+        The field names of all candidate records, as an ordered set.
+    takes_any_key
+        Whether the value may be a mapping whose keys the user chooses.
+    options
+        The allowed words if the value is one of a few choices; empty if any text is allowed.
+    dimension
+        What the value measures, such as a size or a rate; `None` if it is no quantity.
+    """
 
     def __init__(self, kinds: Sequence[Kind]) -> None:
         self._kinds = tuple(kinds)
         self._inner: dict[str | int, Form] = {}
         self._fitted: dict[tuple[int, ...], Form] = {}
         self.field_for = functools.lru_cache(maxsize=256)(self._field_for)
+
         self.types = {kind.type for kind in kinds}
         self.models = [kind.model for kind in kinds if kind.model is not None]
         self.dimension = next((kind.dimension for kind in kinds if kind.dimension), None)
         self.fields = dict.fromkeys(field_names(kinds))
-        self.is_free = any(kind.is_mapping or kind.is_open for kind in kinds)
-        words = [kind.type for kind in kinds if get_origin(kind.type) is Literal]
-        is_text = any(kind.type is str or kind.is_open for kind in kinds)
-        options = () if is_text else [option for word in words for option in get_args(word)]
-        self.options = [option for option in options if isinstance(option, str)]
+        self.takes_any_key = any(kind.is_mapping or kind.is_open for kind in kinds)
+        self.options = _options(kinds)
 
     def at(self, step: str | int) -> "Form":
         """Return the form of what stands at `step` inside."""
         if isinstance(step, str) and step not in self.fields:
-            step = ""  # Users' own keys share one form, so that none of them is kept.
+            step = ANY_KEY  # Otherwise the cache would grow with every key that a user chooses.
         if step not in self._inner:
             self._inner[step] = Form([child for kind in self._kinds for child in kind.child(step)])
         return self._inner[step]
 
     def fitted(self, data: object) -> "Form":
-        """Return the form of those kinds that `data` are meant as."""
+        """Return the form of only those candidate types that match `data` in shape and tags."""
         if len(self._kinds) < 2:
             return self
+
         kinds = fitting(self._kinds, data)
-        if (key := tuple(map(id, kinds))) not in self._fitted:
-            self._fitted[key] = self if len(kinds) == len(self._kinds) else Form(kinds)
-        return self._fitted[key]
+        cache_key = tuple(map(id, kinds))
+        if cache_key not in self._fitted:
+            self._fitted[cache_key] = self if len(kinds) == len(self._kinds) else Form(kinds)
+        return self._fitted[cache_key]
 
     @functools.cached_property
     def entries(self) -> "list[Form]":
-        """The forms of the first entries of a list; that of the last holds for all that follow."""
-        lists = [kind for kind in self._kinds if kind.is_list]
-        fixed = [len(get_args(kind.type)) for kind in lists if Ellipsis not in get_args(kind.type)]
-        return [self.at(step) for step in range(max(fixed, default=1))] if lists else []
+        """The forms of a list's entries by position; empty if the value cannot be a list.
+
+        `tuple[A, B]` has two forms. `tuple[A, ...]` has one, as the last holds for all that follow.
+        """
+        type_arguments = [get_args(kind.type) for kind in self._kinds if kind.is_list]
+        if not type_arguments:
+            return []
+        fixed_lengths = [len(types) for types in type_arguments if Ellipsis not in types]
+        return [self.at(position) for position in range(max(fixed_lengths, default=1))]
 
     @property
     def entry(self) -> "Form":
@@ -88,12 +113,17 @@ class Form:
     @functools.cached_property
     def ends(self) -> tuple[str, ...]:
         """The two fields that are the ends of an edge or a flow; empty where there are none."""
-        first, second = same_end("from", self.fields), same_end("to", self.fields)
+        # `same_end` knows all usual names of the two ends, such as `a` and `b`.
+        first = same_end("from", self.fields)
+        second = same_end("to", self.fields)
         return (first, second) if first and second else ()
 
     @functools.cached_property
     def capability(self) -> "Form":
-        """The form of a quantum link's operating point, whose keys the link may have itself."""
+        """The form of an entry of a quantum link's `capabilities`; empty for any other value.
+
+        A link with just one capability may give its `fidelity` and `rate` directly.
+        """
         return self.at("capabilities").entry if self.ends else _NOTHING
 
     @property
@@ -119,41 +149,75 @@ class Form:
         """Return the field that a key stands for, or `None`; called as `field_for`."""
         if key in self.fields:
             return Key(key)
+
+        # The key may end in a unit, as `size [MB]` and `length_km` do.
         in_brackets = UNIT_IN_BRACKETS.fullmatch(key)
-        name, unit = in_brackets.groups() if in_brackets else key.rpartition("_")[::2]
-        found = self._spelled(name)
-        # A unit comes first: without its signs, `task_time [s]` would spell `task_times`.
-        if found and (unit == "%" or measures(unit, self.at(found.name).dimension)):
-            return Key(found.name, unit)
-        if spelled := self._spelled(key):
-            return spelled
-        return Key(found.name, unit) if found and in_brackets else None
+        if in_brackets:
+            name, unit = in_brackets.groups()
+        else:
+            name, _, unit = key.rpartition("_")
+        field = self._field_by_name(name)
 
-    def _spelled(self, key: str) -> Key | None:
-        if key in self.fields:
-            return Key(key)
-        if key == "fidelity" and "min_fidelity" in self.fields:
+        # A suitable unit is tried first. Names are compared without punctuation, so the whole key
+        # `task_time [s]` would match the field `task_times`.
+        if field and (unit == "%" or measures(unit, self.at(field.name).dimension)):
+            return Key(field.name, unit)
+        if whole_key_field := self._field_by_name(key):
+            return whole_key_field
+
+        # Brackets hold a unit even if it does not suit the field. Validation then reports it.
+        if field and in_brackets:
+            return Key(field.name, unit)
+        return None
+
+    def _field_by_name(self, name: str) -> Key | None:
+        """Return the field that a name without a unit stands for, or `None`."""
+        if name in self.fields:
+            return Key(name)
+        if name == "fidelity" and "min_fidelity" in self.fields:
             return Key("min_fidelity")
-        meant = same_word(key, self.fields) or (self.ends and same_end(key, self.fields))
-        if meant:
-            return Key(meant, is_standard=False)
-        meant = synonym(key, self.fields) if self.ends or self.graph is self else None
-        if meant is None:
+
+        # The name may differ in case and punctuation, or be another name of an end, such as `src`.
+        field = same_word(name, self.fields)
+        if not field and self.ends:
+            field = same_end(name, self.fields)
+        if field:
+            return Key(field, is_standard=False)
+
+        is_link_or_graph = bool(self.ends) or self.graph is self
+        return self._field_by_synonym(name) if is_link_or_graph else None
+
+    def _field_by_synonym(self, name: str) -> Key | None:
+        """Return `links` for `edges`, `rate` for `bandwidth` or `capacity`, and so on."""
+        field = synonym(name, self.fields)
+        if field is None:
             return None
-        # The `rate` of a demand for entangled pairs is a frequency, and no bandwidth.
-        is_rate = getattr(self.at(meant).dimension, "name", None) == "rate"
-        return Key(meant) if is_rate or meant not in RATES else None
+
+        # The synonyms in `RATES` are for data rates. The `rate` of entangled pairs is a frequency.
+        dimension = self.at(field).dimension
+        is_data_rate = dimension is not None and dimension.name == "rate"
+        if field in RATES and not is_data_rate:
+            return None
+        return Key(field)
 
     @functools.cached_property
-    def deep(self) -> frozenset[str]:
-        """The fields inside of which there can be another word."""
-        return frozenset(name for name in self.fields if self.at(name).matters)
+    def respellable_fields(self) -> frozenset[str]:
+        """The fields whose values may need respelling; a walk can skip the others."""
+        return frozenset(name for name in self.fields if self.at(name).is_respellable)
 
     @functools.cached_property
-    def matters(self) -> bool:
-        """Whether it can be written in another way: a word, a list or a mapping."""
+    def is_respellable(self) -> bool:
+        """Whether the value may be written in other ways: it is a choice, a list or a mapping."""
         is_mapping = any(kind.is_mapping for kind in self._kinds)
         return bool(self.fields or self.options or self.entries or is_mapping)
+
+
+def _options(kinds: Sequence[Kind]) -> list[str]:
+    """Return the words that the `Literal` types among the kinds allow, unless any text is valid."""
+    if any(kind.type is str or kind.is_open for kind in kinds):
+        return []
+    literals = [kind.type for kind in kinds if get_origin(kind.type) is Literal]
+    return [word for literal in literals for word in get_args(literal) if isinstance(word, str)]
 
 
 _NOTHING = Form(())
@@ -166,7 +230,10 @@ def form_of(model: type[BaseModel]) -> Form:
 
 
 class Reading:
-    """What the readers of tables and graphs have found so far."""
+    """The state that the readers of tables and graphs share in one document.
+
+    Its dictionaries serve as ordered sets.
+    """
 
     def __init__(self) -> None:
         self.unused: dict[str, None] = {}
@@ -179,13 +246,19 @@ class Reading:
         """Columns that were read as another field, and that field."""
 
     def used_keys(self, keys: Iterable[str], form: Form, what: str) -> set[str]:
-        """Return the columns or attributes that are fields, or look like misspelt ones."""
-        meant = {key: form.field_for(key) or form.capability.field_for(key) for key in keys}
-        if {"fidelity", "min_fidelity"} <= meant.keys():
-            meant["fidelity"] = None  # Beside the requirement, it is an achieved value.
-        absent = form.fields.keys() - {field.name for field in meant.values() if field}
-        used = {key for key, field in meant.items() if field or _is_misspelt(key, absent)}
-        self.unused |= {f"{what} {quote(key)}": None for key in meant if key not in used}
+        """Return the columns or attributes to keep, and record the others in `unused`.
+
+        `what` is their name in the note, such as "column".
+        """
+        field_of = {key: form.field_for(key) or form.capability.field_for(key) for key in keys}
+        if {"fidelity", "min_fidelity"} <= field_of.keys():
+            # Alone, `fidelity` means `min_fidelity`. Beside it, it is an achieved value.
+            field_of["fidelity"] = None
+
+        # A key that resembles an absent field is kept, so that validation reports the misspelling.
+        absent = form.fields.keys() - {field.name for field in field_of.values() if field}
+        used = {key for key, field in field_of.items() if field or _is_misspelt(key, absent)}
+        self.unused |= {f"{what} {quote(key)}": None for key in field_of if key not in used}
         return used
 
 

@@ -8,7 +8,7 @@ from contextlib import contextmanager
 
 @contextmanager
 def without_notes() -> Iterator[None]:
-    """Keep the loader from repeating its notes; those of other threads are still logged."""
+    """Drop the notes that the loader logs in this thread; those of other threads still appear."""
     log = logging.getLogger("planner.loading.validate")
     own_thread = threading.get_ident()
 

@@ -1,4 +1,14 @@
-"""Reads a table's column of predecessors into `successors` or `after`."""
+"""Reading of a table's column of predecessors into the field `successors` or `after`.
+
+    name     depends_on
+    design
+    build    design
+    test     design, build
+
+If the records have the field `after`, it gets each row's predecessors as they are listed. If they
+have `successors`, the relation is reversed: `design` gets `[build, test]`. Throughout, `form`
+describes the type of one record.
+"""
 
 import re
 from typing import Any
@@ -10,7 +20,7 @@ _HEADINGS = ("predecessors", "predecessor", "depends_on", "dependencies", "after
 _FIELDS = ("successors", "after")
 
 
-def column_of(columns: list[str], form: Form) -> str | None:
+def predecessor_column(columns: list[str], form: Form) -> str | None:
     """Return the column that lists predecessors under a name that is no field of `form`."""
     if "name" not in form.fields or form.fields.keys().isdisjoint(_FIELDS):
         return None
@@ -18,38 +28,47 @@ def column_of(columns: list[str], form: Form) -> str | None:
     return next((name for name in others if same_word(name, _HEADINGS)), None)
 
 
-def add(
+def add_precedences(
     records: list[dict[str, Any]], column: str, cells: list[Any], form: Form, reading: Reading
 ) -> None:
     """Add the precedences of `column`, which has one of `cells` per record, to the records."""
     field = next(name for name in _FIELDS if name in form.fields)
-    names = [_under(record, "name", form) for record in records]
-    if None in names:
+    is_reversed = field == "successors"
+
+    written_names = [record.get(_written_key(record, "name", form)) for record in records]
+    if None in written_names:
         message = f"the column {quote(column)} needs a name in every row"
         raise ShapeError(message, "Give a column `name`, or an index of strings.")
-    by_name = dict(zip(map(_text, names), records, strict=True))
-    for name, cell in zip(map(_text, names), cells, strict=True):
-        for before in _listed(cell, by_name):
-            if before not in by_name:
-                message = f"{quote(before)} in {quote(column)} of {quote(name)} names no row"
-                raise ShapeError(message, suggest(before, list(by_name), "names"))
-            owner, other = (before, name) if field == "successors" else (name, before)
-            record = by_name[owner]
-            key = _key(record, field, form)
-            given = _listed(record.get(key), by_name)
-            record[key] = given if other in given else [*given, other]
-    meant = "successors, reversed" if field == "successors" else field
-    reading.renamed[column, meant] = None
+    names = [_text(name) for name in written_names]
+    by_name = dict(zip(names, records, strict=True))
+
+    def add_neighbour(record: dict[str, Any], neighbour: str) -> None:
+        key = _written_key(record, field, form)
+        neighbours = _listed(record.get(key), by_name)
+        record[key] = neighbours if neighbour in neighbours else [*neighbours, neighbour]
+
+    for name, cell in zip(names, cells, strict=True):
+        for predecessor in _listed(cell, by_name):
+            if predecessor not in by_name:
+                message = f"{quote(predecessor)} in {quote(column)} of {quote(name)} names no row"
+                raise ShapeError(message, suggest(predecessor, list(by_name), "names"))
+            if is_reversed:
+                add_neighbour(by_name[predecessor], name)
+            else:
+                add_neighbour(by_name[name], predecessor)
+
+    # A note tells the user how the column was read.
+    read_as = "successors, reversed" if is_reversed else field
+    reading.renamed[column, read_as] = None
 
 
-def _key(record: dict[str, Any], field: str, form: Form) -> str:
-    """Return how a record spells a field."""
-    spelt = (key for key in record if (meant := form.field_for(key)) and meant.name == field)
-    return next(spelt, field)
-
-
-def _under(record: dict[str, Any], field: str, form: Form) -> Any:
-    return record.get(_key(record, field, form))
+def _written_key(record: dict[str, Any], field: str, form: Form) -> str:
+    """Return the key by which a record spells a field, or the field's name if it is absent."""
+    for key in record:
+        meant = form.field_for(key)
+        if meant and meant.name == field:
+            return key
+    return field
 
 
 def _text(name: Any) -> str:

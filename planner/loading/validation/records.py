@@ -1,4 +1,9 @@
-"""Validates a document against a record type, and words the errors of its fields."""
+"""Validation of a document against a pydantic record type, with its errors worded for the user.
+
+Valid data in the standard spelling is validated just once. Only after a failure does
+`build_record` try to respell the data or to infer a missing `kind`. A pydantic error is a
+`FieldFailure`, and becomes a `Finding` once it has a message, a fix and a line of the file.
+"""
 
 import logging
 from typing import Any, TypeVar
@@ -27,12 +32,17 @@ def validate_record(
     *,
     is_normalised: bool = False,
 ) -> tuple[Document, Model]:
-    """Return a document that is no instance in our spelling, and typed; raises `InputError`."""
+    """Return the document in the standard spelling, and its record; raises `InputError`.
+
+    This is for documents other than instances, such as a cluster or a study.
+    """
     if document.findings:
         raise InputError(document.report([]))
+
     document, record, findings = build_record(document, model, sidecars, is_normalised)
     if record is None or findings or document.findings:
         raise InputError(document.report(findings))
+
     for note in spelling_note(document):
         log.warning("%s", note)
     return document, record
@@ -44,37 +54,46 @@ def build_record(
     sidecars: SidecarReader | None,
     is_normalised: bool = False,
 ) -> tuple[Document, Model | None, list[Finding]]:
-    """Return the instance, without its unknown keys, and the findings of its fields.
+    """Return the document in the standard spelling, its record, and the errors of its fields.
 
-    The document comes back in our spelling, which only one with errors needs.
+    The record is `None` if it cannot be built. `sidecars` reads the data files that fields name,
+    and `is_normalised` allows sizes and rates without units.
     """
-    instance, found = _attempt(document.data, model, sidecars, is_normalised)
-    if found and (spelled := respelled(document, model)) is not document:
-        document = spelled
-        instance, found = _attempt(document.data, model, sidecars, is_normalised)
-    if implied := _implied_kinds(found, document.data, model):
-        document = respelled(document.changed(implied), model)
-        instance, found = _attempt(document.data, model, sidecars, is_normalised)
-    findings = _findings(found, document, model)
-    unknown = [failure.path for failure in found if failure.type == "extra_forbidden"]
-    if unknown and len(unknown) == len(found) <= FINDINGS:
+    record, failures = _attempt(document.data, model, sidecars, is_normalised)
+
+    if failures:
+        respelled_document = respelled(document, model)
+        if respelled_document is not document:
+            document = respelled_document
+            record, failures = _attempt(document.data, model, sidecars, is_normalised)
+
+    if data_with_kinds := _with_implied_kinds(failures, document.data, model):
+        document = respelled(document.changed(data_with_kinds), model)
+        record, failures = _attempt(document.data, model, sidecars, is_normalised)
+    findings = _findings(failures, document, model)
+
+    # If unknown keys are the only errors, build the record without them. They are still reported,
+    # but the checks that need a whole record can then report their errors in the same run.
+    unknown_keys = [failure.path for failure in failures if failure.type == "extra_forbidden"]
+    has_only_unknown_keys = bool(failures) and len(unknown_keys) == len(failures)
+    if has_only_unknown_keys and len(failures) <= FINDINGS:
         data = document.data
-        for path in unknown:
+        for path in unknown_keys:
             data = remove(data, path)
-        instance, found = _attempt(data, model, sidecars, is_normalised)
-        findings += _findings(found, document.changed(data), model)
-    return document, instance, findings
+        record, failures = _attempt(data, model, sidecars, is_normalised)
+        findings += _findings(failures, document.changed(data), model)
+    return document, record, findings
 
 
-def _implied_kinds(
-    found: list[pydantic_errors.FieldFailure], data: Any, model: type[BaseModel]
+def _with_implied_kinds(
+    failures: list[pydantic_errors.FieldFailure], data: Any, model: type[BaseModel]
 ) -> Any:
     """Return the data with each missing `kind` that its other keys imply; `None` if none is."""
     completed = data
-    for failure in found[:FINDINGS]:
-        if failure.type == "union_tag_not_found" and (
-            kind := implied_kind(model, failure.path, data)
-        ):
+    for failure in failures[:FINDINGS]:
+        if failure.type != "union_tag_not_found":
+            continue
+        if kind := implied_kind(model, failure.path, data):
             completed = put(completed, (*failure.path, "kind"), kind)
     return None if completed is data else completed
 
@@ -82,6 +101,7 @@ def _implied_kinds(
 def _attempt(
     data: Any, model: type[Model], sidecars: SidecarReader | None, is_normalised: bool
 ) -> tuple[Model | None, list[pydantic_errors.FieldFailure]]:
+    """Validate once, and return either the record or the failures."""
     is_normalised = is_normalised or data.get("units") == "normalised"
     context = {"normalised": is_normalised, "sidecars": sidecars}
     try:
@@ -91,10 +111,12 @@ def _attempt(
 
 
 def _findings(
-    found: list[pydantic_errors.FieldFailure], document: Document, model: type[BaseModel]
+    failures: list[pydantic_errors.FieldFailure], document: Document, model: type[BaseModel]
 ) -> list[Finding]:
+    # A report shows `FINDINGS` errors. One more makes it say that there are further ones.
+    distinct = pydantic_errors.without_follow_ups(failures, document.data)
     findings = []
-    for failure in pydantic_errors.without_echoes(found, document.data)[: FINDINGS + 1]:
+    for failure in distinct[: FINDINGS + 1]:
         issue = word(failure, model, document.data)
         findings.append(
             document.finding(issue.code, issue.loc, issue.message, issue.fix, at_key=failure.at_key)

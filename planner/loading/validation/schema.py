@@ -1,4 +1,12 @@
-"""Follows a path through the types of an instance: which fields there are, and their kinds."""
+"""Introspection of the pydantic types of an instance: which types may stand at a given path.
+
+A field's annotation may be a union, so a place has several candidate types, each a `Kind`. `kinds`
+takes an annotation apart, `Kind.child` steps into a field or an entry, and `fitting` narrows the
+candidates to those that match the data. `kinds_at` repeats the last two steps along a path.
+
+The class `Kind` is distinct from the field `kind`, the tag by which a user selects one record of a
+union, as in `kind: leaf_spine`.
+"""
 
 import functools
 import typing
@@ -16,13 +24,17 @@ from planner.models.base.docstrings import field_descriptions
 from planner.models.base.former import is_former
 from planner.models.base.quantities import Dimension, Quantity
 
+ANY_KEY = ""
+"""A step into a mapping with arbitrary keys, whose values all have the same type."""
+
 
 @dataclass(frozen=True, slots=True)
 class Kind:
-    """One type that a value may have, and the labels by which pydantic tells it from others."""
+    """One type that a value may have: a member of a union, without its annotations."""
 
     type: Any
     labels: frozenset[str] = frozenset()
+    """The names by which the path of a pydantic error may refer to this member of a union."""
     dimension: Dimension | None = None
     """What it measures, if it is a quantity."""
 
@@ -59,19 +71,32 @@ class Kind:
         return self.type is Any or self.type is object
 
     def child(self, step: str | int) -> "tuple[Kind, ...]":
-        """Return the kinds of what stands at `step` inside."""
-        arguments = typing.get_args(self.type)
+        """Return the kinds of the value under a key or at a position; empty if there is none."""
         if isinstance(step, str):
-            if self.model is not None:
-                info = self.fields.get(step)
-                return kinds(info.annotation, info.metadata) if info is not None else ()
-            return kinds(arguments[1]) if self.is_mapping and len(arguments) == 2 else ()
+            return self._value_kinds(step)
+        return self._entry_kinds(step)
+
+    def _value_kinds(self, key: str) -> "tuple[Kind, ...]":
+        if self.model is not None:
+            info = self.fields.get(key)
+            return kinds(info.annotation, info.metadata) if info is not None else ()
+
+        arguments = typing.get_args(self.type)
+        if self.is_mapping and len(arguments) == 2:
+            _, value_type = arguments
+            return kinds(value_type)
+        return ()
+
+    def _entry_kinds(self, position: int) -> "tuple[Kind, ...]":
+        arguments = typing.get_args(self.type)
         if not self.is_list or not arguments:
             return ()
-        is_fixed = len(arguments) > 1 and arguments[1] is not Ellipsis
-        if not is_fixed:
+
+        # `tuple[A, B]` has a type per position, whereas `tuple[A, ...]` and `list[A]` have one.
+        has_fixed_length = len(arguments) > 1 and arguments[1] is not Ellipsis
+        if not has_fixed_length:
             return kinds(arguments[0])
-        return kinds(arguments[step]) if step < len(arguments) else ()
+        return kinds(arguments[position]) if position < len(arguments) else ()
 
 
 @functools.cache
@@ -80,7 +105,10 @@ def _fields(model: type[BaseModel]) -> dict[str, FieldInfo]:
 
 
 def kinds(annotation: Any, marks: Sequence[Any] = ()) -> tuple[Kind, ...]:
-    """Return the types that an annotation allows, unions taken apart, `None` left out."""
+    """Return the types other than `None` that an annotation allows.
+
+    `marks` is the field's `Annotated` metadata, which pydantic keeps apart from the annotation.
+    """
     return tuple(_kinds(annotation, frozenset(), _dimension(marks)))
 
 
@@ -89,7 +117,9 @@ def _dimension(marks: Sequence[Any]) -> Dimension | None:
 
 
 def _kinds(annotation: Any, labels: frozenset[str], dimension: Dimension | None) -> Iterator[Kind]:
+    """Unwrap aliases, `Annotated` and unions, passing down the labels and the dimension."""
     origin = typing.get_origin(annotation)
+    # `TypeAliasType` exists from Python 3.12.
     if isinstance(annotation, typing.TypeAliasType if hasattr(typing, "TypeAliasType") else ()):
         yield from _kinds(annotation.__value__, labels, dimension)
     elif origin is Annotated:
@@ -105,6 +135,7 @@ def _kinds(annotation: Any, labels: frozenset[str], dimension: Dimension | None)
 
 
 def _own_labels(kind: Kind) -> Iterator[str]:
+    """Yield the names by which pydantic may label a record: its class name, or one of its tags."""
     if kind.model is not None:
         yield kind.model.__name__
         for info in kind.fields.values():
@@ -118,18 +149,19 @@ def _literals(info: FieldInfo) -> tuple[str, ...]:
 
 
 def fitting(candidates: Sequence[Kind], data: object) -> tuple[Kind, ...]:
-    """Return the kinds that `data` seem to be meant as; all of them where none fits."""
+    """Return the candidates that match `data` in shape and tags; all of them if none matches."""
     if isinstance(data, dict):
-        shaped = [kind for kind in candidates if kind.model is not None or kind.is_mapping]
-        found = [kind for kind in shaped if _tags_agree(kind, data)] or shaped
+        mappings = [kind for kind in candidates if kind.model is not None or kind.is_mapping]
+        matches = [kind for kind in mappings if _tags_agree(kind, data)] or mappings
     elif isinstance(data, list):
-        found = [kind for kind in candidates if kind.is_list]
+        matches = [kind for kind in candidates if kind.is_list]
     else:
-        found = []
-    return tuple(found or candidates)
+        matches = []
+    return tuple(matches or candidates)
 
 
 def _tags_agree(kind: Kind, data: dict[str, Any]) -> bool:
+    """Return whether each `Literal` field that `data` gives has a value that the record allows."""
     return all(
         key not in data or not _literals(info) or str(data[key]) in _literals(info)
         for key, info in kind.fields.items()
@@ -137,29 +169,40 @@ def _tags_agree(kind: Kind, data: dict[str, Any]) -> bool:
 
 
 def kinds_at(model: type[BaseModel], path: Path, data: object) -> tuple[Kind, ...]:
-    """Return the kinds of what stands at `path` in an instance, as far as they are known."""
-    found: tuple[Kind, ...] = (Kind(model),)
+    """Return the kinds of the value at `path` in a record of type `model`.
+
+    `data` is the whole record as plain data, or `None`. It only serves to choose within unions.
+    """
+    candidates: tuple[Kind, ...] = (Kind(model),)
     for step in path:
-        found = tuple(child for kind in fitting(found, data) for child in kind.child(step))
+        parents = fitting(candidates, data)
+        candidates = tuple(child for kind in parents for child in kind.child(step))
         data = inside(data, step)
-    return fitting(found, data)
+    return fitting(candidates, data)
 
 
 def implied_kind(model: type[BaseModel], path: Path, data: object) -> str | None:
-    """Return the only `kind` that suits the keys of the mapping at `path`, if there is just one."""
-    given, candidates = at(data, path), kinds_at(model, path, data)
+    """Return the tag `kind` that the keys of the mapping at `path` imply; `None` if ambiguous."""
+    given = at(data, path)
+    candidates = kinds_at(model, path, data)
     if not isinstance(given, dict):
         return None
-    # A key that no kind has is reported later, with the field that it may have meant.
-    keys = {"kind"} | (given.keys() & set(field_names(candidates)))
+
+    # A key that no candidate has is reported later, with the field that it may have meant.
+    known_keys = given.keys() & set(field_names(candidates))
+    keys = {"kind"} | known_keys
+    if keys == {"kind"}:
+        return None
+
+    # Of the records that have all these keys, prefer those that require no further key.
     suited = [kind for kind in candidates if keys <= kind.fields.keys()]
-    complete = [
-        kind
-        for kind in suited
-        if all(name in keys for name, info in kind.fields.items() if info.is_required())
-    ]
+    complete = [kind for kind in suited if _required_names(kind) <= keys]
     tags = [tag for kind in complete or suited for tag in _literals(kind.fields["kind"])]
-    return tags[0] if len(tags) == 1 and len(keys) > 1 else None
+    return tags[0] if len(tags) == 1 else None
+
+
+def _required_names(kind: Kind) -> set[str]:
+    return {name for name, info in kind.fields.items() if info.is_required()}
 
 
 def description_at(model: type[BaseModel], path: Path, data: object) -> str:
@@ -175,7 +218,7 @@ def field_names(candidates: Sequence[Kind]) -> list[str]:
 
 
 def offered_names(candidates: Sequence[Kind]) -> list[str]:
-    """Return the `field_names` that a message may suggest: all but those of former behaviour."""
+    """Return the `field_names` that a message may suggest: all but the deprecated ones."""
     fields = (field for kind in candidates for field in kind.fields.items())
     return list(dict.fromkeys(name for name, info in fields if not is_former(info)))
 

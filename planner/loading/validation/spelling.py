@@ -1,4 +1,15 @@
-"""Takes keys and choices in another spelling for ours: `link-rate`, `Link Rate`, `FREE`."""
+"""Normalisation of keys and choices to the standard spelling: `Link Rate` becomes `link_rate`.
+
+`respelled` walks through the data and the instance's types side by side. A `Form` describes the
+type at one place: its fields, its choices, and which field a key stands for. The walk
+
+1. renames keys that differ from a field only in case, spaces and punctuation, or that are a known
+   synonym, and moves a unit from a key (`size [MB]`) to its values;
+2. corrects choices in the same way (`FREE` becomes `free`);
+3. converts tables, arrays with one unit and graphs to plain lists and mappings (see `shapes`).
+
+Data that needs no change is returned as the same object, which callers test with `is`.
+"""
 
 from dataclasses import replace
 from typing import Any
@@ -14,53 +25,61 @@ from planner.loading.words import quote, same_word
 from planner.models.base.errors import Finding
 from planner.models.base.instance import Instance
 
-_MOST = 12
-"""Spellings that a note lists."""
+_MAX_LISTED = 12
+"""Spellings or unused columns that a note lists."""
 
 
 def respelled(document: Document, model: type[BaseModel]) -> Document:
     """Return the document with keys and choices in the spelling of `model`.
 
-    A key is taken for a field, and a text for one of a few choices, where they differ in case,
-    blanks and the signs between words only, and one alone can be meant; the ends of an edge or a
-    flow are known by the names that tables have for them. The document keeps what was taken for
-    what. A second spelling of a key is a finding (`duplicate-key`). Tables, arrays with one unit
-    and graphs become the lists and mappings of their fields; see `shapes`.
+    The document records what was renamed or left out, for `spelling_note`. Errors, such as two
+    spellings of the same key, are added to its findings and not raised.
     """
     speller = _Speller(document)
     data = speller.value(document.data, form_of(model), ())
     if data is document.data:
         return document
+
     unused = (*document.unused, *speller.reading.unused)
     document = replace(document, unused=unused, synonyms={**document.synonyms, **speller.synonyms})
-    spellings = (*speller.read, *speller.reading.renamed)
+    spellings = (*speller.spellings, *speller.reading.renamed)
     return document.changed(data, findings=tuple(speller.findings), spellings=spellings)
 
 
 def respelled_path(path: Path, model: type[BaseModel], data: Any) -> Path:
-    """Return a path into a graph in the field names of `model`: `links[0].capacity` in any."""
+    """Return the path of an override with documented synonyms replaced by the fields of `model`.
+
+    For example, `edges[0].capacity` becomes `links[0].rate` in a problem that has these fields.
+    `data` is the instance to which the path applies.
+    """
     form = form_of(model)
-    found: list[str | int] = []
-    for step in path:
+    steps: list[str | int] = []
+    for written_step in path:
         form = form.fitted(data)
-        is_entry = isinstance(step, int | Selector)
-        if is_entry and form.is_demands:
-            found.append("pairs")
-            form, data = form.at("pairs"), inside(data, "pairs")
-        key = None if is_entry else form.field_for(str(step))
-        is_synonym = key is not None and key.is_standard and key.unit is None
-        found.append(key.name if key and is_synonym else step)
-        form = form.entry if isinstance(data, list) else form.at(found[-1])
-        data = inside(data, found[-1])
-    return tuple(found)
+        step = written_step
+        if not isinstance(written_step, int | Selector):
+            key = form.field_for(str(written_step))
+            if key is not None and key.is_standard and key.unit is None:
+                step = key.name
+        elif form.is_demands:
+            # `demands[0]` is short for `demands.pairs[0]`.
+            steps.append("pairs")
+            form = form.at("pairs")
+            data = inside(data, "pairs")
+
+        steps.append(step)
+        form = form.entry if isinstance(data, list) else form.at(step)
+        data = inside(data, step)
+    return tuple(steps)
 
 
 def respelled_head(document: Document) -> Document:
-    """Return the document with the problem, and the keys that all have, in our spelling."""
+    """Respell the keys that all instances have, and the name of the problem."""
     document = respelled(document, Instance)
     name = document.data.get("problem") if isinstance(document.data, dict) else None
     if not isinstance(name, str) or name in names():
         return document
+
     meant = same_word(name, names())
     if meant is None:
         return document
@@ -69,109 +88,144 @@ def respelled_head(document: Document) -> Document:
 
 def spelling_note(document: Document) -> tuple[str, ...]:
     """Return the sentences that say which words were read as which, and what was not used."""
-    read = [f"{quote(written)} as {quote(meant)}" for written, meant in document.spellings]
-    if len(read) > _MOST:
-        read[_MOST:] = [f"{len(read) - _MOST} more in the same way"]
-    complete = [each for each in document.unused if each.endswith(".")]
-    unused = [each for each in document.unused if not each.endswith(".")]
-    if len(unused) > _MOST:
-        unused[_MOST:] = [f"{len(unused) - _MOST} more"]
-    notes = {"Read": read, "Not used:": unused}
-    return (*(f"{start} {', '.join(parts)}." for start, parts in notes.items() if parts), *complete)
+    notes = []
+    renamed = [f"{quote(written)} as {quote(meant)}" for written, meant in document.spellings]
+    if renamed:
+        notes.append(f"Read {_shortened(renamed, 'more in the same way')}.")
+
+    # An entry of `unused` is either a phrase such as "column `x`", or a sentence of its own.
+    phrases = [entry for entry in document.unused if not entry.endswith(".")]
+    sentences = [entry for entry in document.unused if entry.endswith(".")]
+    if phrases:
+        notes.append(f"Not used: {_shortened(phrases, 'more')}.")
+    return (*notes, *sentences)
+
+
+def _shortened(phrases: list[str], more: str) -> str:
+    """Join the first phrases, and end with the number of the others and the words `more`."""
+    listed = phrases[:_MAX_LISTED]
+    if len(phrases) > _MAX_LISTED:
+        listed.append(f"{len(phrases) - _MAX_LISTED} {more}")
+    return ", ".join(listed)
 
 
 class _Speller:
-    """Walks through data along the types of an instance; what is right already is not copied."""
+    """One walk through a document, and what it has found."""
 
     def __init__(self, document: Document) -> None:
-        self.read: dict[tuple[str, str], None] = {}
+        self.spellings: dict[tuple[str, str], None] = {}
+        """The ordered set of the pairs (as written, as read) that get a note."""
         self.synonyms: dict[Path, str] = {}
+        """The user's key for a field of a list's entries: `capacity` for `topology.links.rate`."""
         self.findings: list[Finding] = []
         self.reading = Reading()
         self._document = document
 
     def value(self, data: Any, form: Form, path: Path) -> Any:
-        """Return what stands at `path` in our spelling."""
-        if not form.matters:
+        """Return the value at `path` in the standard spelling; `None` if it cannot be converted."""
+        if not form.is_respellable:
             return data
         if isinstance(data, str):
             return self._choice(data, form)
+
         try:
             data = self._reshaped(data, form, path)
         except ShapeError as error:
             finding = self._document.finding("wrong-type", path, error.message, error.fix)
             self.findings.append(finding)
             return None
+
         if isinstance(data, dict):
             return self._mapping(data, form, path)
-        if isinstance(data, list) and any(entry.matters for entry in form.entries):
-            last = len(form.entries) - 1
-            found = [
-                self.value(item, form.entries[min(at, last)], (*path, at))
-                for at, item in enumerate(data)
-            ]
-            if any(new is not old for new, old in zip(found, data, strict=True)):
-                return found
+        if isinstance(data, list) and any(entry.is_respellable for entry in form.entries):
+            return self._list(data, form, path)
         return data
 
     def _reshaped(self, data: Any, form: Form, path: Path) -> Any:
-        # Most files are in our spelling, and only their head comes here: they skip this import.
+        """Return a table, an array or a graph as plain lists and mappings; raises `ShapeError`."""
+        # Every file is respelled against the base class `Instance`, which has nothing to reshape.
+        # Most need no other respelling, and so never pay for the import below.
         if form is form_of(Instance) or not isinstance(data, list | dict):
             return data
         from planner.loading.validation.shapes import reshaped
 
+        # The reader of topologies needs standard keys, except in a networkx graph (`directed`).
         if form.graph is not None and isinstance(data, dict) and "directed" not in data:
             data = self._keys(data, form, path)
         return reshaped(data, form, self.reading)
 
     def _choice(self, word: str, form: Form) -> str:
-        if word in form.options or (meant := same_word(word, form.options)) is None:
+        """Return the option of `form` that a word spells, or else the word."""
+        if word in form.options:
             return word
-        self.read[word, meant] = None
-        return meant
+        option = same_word(word, form.options)
+        if option is None:
+            return word
+        self.spellings[word, option] = None
+        return option
+
+    def _list(self, data: list[Any], form: Form, path: Path) -> list[Any]:
+        # A tuple type has a form per position. The last form holds for all further entries.
+        last = len(form.entries) - 1
+        entries = [
+            self.value(entry, form.entries[min(position, last)], (*path, position))
+            for position, entry in enumerate(data)
+        ]
+        is_changed = any(new is not old for new, old in zip(entries, data, strict=True))
+        return entries if is_changed else data
 
     def _mapping(self, data: dict[str, Any], form: Form, path: Path) -> dict[str, Any]:
-        if not form.is_free and not data.keys() <= form.fitted(data).fields.keys():
+        """Return a mapping with its keys, then its choices, and then its other values respelled."""
+        if not form.takes_any_key and not data.keys() <= form.fitted(data).fields.keys():
             data = self._keys(data, form, path)
-        # The words that tell kinds apart come before what only one of the kinds has.
-        words = {
+
+        # A choice such as `kind` selects the member of a union, and so the types of the rest.
+        choices = {
             key: self._choice(data[key], form.at(key))
             for key in data
-            if key in form.deep and isinstance(data[key], str)
+            if key in form.respellable_fields and isinstance(data[key], str)
         }
-        if any(data[key] is not word for key, word in words.items()):
-            data = {**data, **words}
+        if any(data[key] is not choice for key, choice in choices.items()):
+            data = {**data, **choices}
         form = form.fitted(data)
-        steps = [key for key in data if form.is_free or key in form.deep]
-        # Demands refer to the topology's nodes, and activities to the resources.
-        steps.sort(key=lambda key: key not in ("topology", "resources"))
-        found = {}
-        for key in steps:
-            found[key] = self.value(data[key], form.at(key), (*path, key))
-            if key == "resources" and isinstance(found[key], list):
-                records = (each for each in found[key] if isinstance(each, dict))
-                self.reading.resources = [str(each.get("name")) for each in records]
-        changed = {key: value for key, value in found.items() if value is not data[key]}
+
+        # The topology and the resources go first, as other tables may be labelled by their names.
+        keys = [key for key in data if form.takes_any_key or key in form.respellable_fields]
+        keys.sort(key=lambda key: key not in ("topology", "resources"))
+        changed = {}
+        for key in keys:
+            value = self.value(data[key], form.at(key), (*path, key))
+            if key == "resources" and isinstance(value, list):
+                resources = (entry for entry in value if isinstance(entry, dict))
+                self.reading.resources = [str(resource.get("name")) for resource in resources]
+            if value is not data[key]:
+                changed[key] = value
         return {**data, **changed} if changed else data
 
     def _keys(self, data: dict[str, Any], form: Form, path: Path) -> dict[str, Any]:
-        """Return a mapping with the keys in our spelling, the first of several."""
-        found: dict[str, Any] = {}
+        """Return a mapping with its keys respelled; a second key for the same field is an error."""
+        is_list_entry = bool(path) and isinstance(path[-1], int)
         fitted = form.fitted(data)
+
+        renamed: dict[str, Any] = {}
         for key, value in data.items():
-            meant = fitted.field_for(key) or form.field_for(key)
-            if meant is None or meant.name == key:
-                found[key] = value
-            elif meant.name in data or meant.name in found:
-                message = f"{quote(key)} and {quote(meant.name)} are the same key"
-                fix = "Keep one of the two."
-                self.findings.append(
-                    self._document.finding("duplicate-key", (*path, key), message, fix, at_key=True)
-                )
-            else:
-                if not meant.is_standard:
-                    self.read[key, meant.name] = None
-                if path and isinstance(path[-1], int) and not meant.unit:
-                    self.synonyms[*path[:-1], meant.name] = key
-                found[meant.name] = with_unit(value, meant.unit) if meant.unit else value
-        return found if found.keys() != data.keys() else data
+            field = fitted.field_for(key) or form.field_for(key)
+            if field is None or field.name == key:
+                renamed[key] = value
+                continue
+            if field.name in data or field.name in renamed:
+                self._report_duplicate(key, field.name, path)
+                continue
+
+            renamed[field.name] = with_unit(value, field.unit) if field.unit else value
+            if not field.is_standard:
+                self.spellings[key, field.name] = None
+            if is_list_entry and not field.unit:
+                self.synonyms[*path[:-1], field.name] = key
+        return renamed if renamed.keys() != data.keys() else data
+
+    def _report_duplicate(self, key: str, field: str, path: Path) -> None:
+        message = f"{quote(key)} and {quote(field)} are the same key"
+        fix = "Keep one of the two."
+        finding = self._document.finding("duplicate-key", (*path, key), message, fix, at_key=True)
+        self.findings.append(finding)

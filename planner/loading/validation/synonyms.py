@@ -1,7 +1,10 @@
-"""Which field an unknown key means: by a typing error, or by another tool's name for it.
+"""Suggestions for an unknown key: the field that it misspells, or that other tools call so.
 
-String similarity is no evidence, since `microbatches` resembles `micro_batch_size`. These names
-are only suggested, never accepted in a file.
+A key matches a field if the table `SYNONYMS` lists it, or if it is one typing error away. General
+string similarity is not used, since `microbatches` resembles `micro_batch_size` but means something
+else. The matches are only suggested in error messages, and never accepted in a file.
+
+Names are compared after `fold`, which removes case, spaces and punctuation.
 """
 
 import re
@@ -78,7 +81,8 @@ SYNONYMS = {
     "swap_success": "swap_probability swap_success_probability",
     "slot": "slot_duration slot_length time_slot",
 }
-"""Other names of a field, by the end of its path; a leading dot marks the top of the file."""
+"""Other names of a field, separated by spaces. The key `layers` applies to that field anywhere,
+`model.base` only inside `model`, and `.cluster` only at the top of the file."""
 
 _TRANSLATIONS = {
     ("pools", _GPUS): (
@@ -121,7 +125,8 @@ _TRANSLATIONS = {
         "its concurrent exchanges."
     ),
 }
-"""How to state quantities that have no field or several, by a field of the context and names."""
+"""Advice for quantities that have no single field. The key (field, names) means that the advice
+applies to an unknown key among `names`, in a place whose context has `field`."""
 
 _UNITS = {"gbps": "Gbit/s", "mbps": "Mbit/s"} | {
     unit.lower(): unit for unit in ("GB", "GiB", "MB", "MiB", "km", "Hz", "s", "ms", "us")
@@ -129,21 +134,24 @@ _UNITS = {"gbps": "Gbit/s", "mbps": "Mbit/s"} | {
 _FALSE_FRIENDS = ({"gpu", "gpus"}, {"mode", "model"}, {"mode", "node"}, {"expert", "experts"})
 """Different quantities whose names differ by one letter."""
 _COUNT_OR_UNIT = re.compile(f"^(num|n|number_of)_|_(count|{'|'.join(_UNITS)})$", re.I)
+"""The affix in keys such as `num_layers`, `gpu_count` and `bandwidth_gbps`."""
 _SHORTEST_TYPO = 4
 """Letters from which a word is still recognisable with one of them wrong."""
 
 
 def is_synonym(key: str, path: tuple[str | int, ...]) -> bool:
     """Return whether `key` is a name of the field at `path`, such as `num_layers` of `layers`."""
+    # The top of the file counts as a section with an empty name. Positions in lists are ignored.
     steps = ["", *(step for step in path if isinstance(step, str))]
-    names = [steps[-1]]
-    for end in (steps[-1], ".".join(steps[-2:])):
-        names += SYNONYMS.get(end, "").split()
+    field = steps[-1]
+    field_in_section = ".".join(steps[-2:])
+
+    names = [field, *SYNONYMS.get(field, "").split(), *SYNONYMS.get(field_in_section, "").split()]
     return _is_one_of(key, names)
 
 
 def translation(key: str, context: Container[str]) -> str:
-    """Return how to state what `key` means where the fields in `context` exist, or ""."""
+    """Return advice on an unknown key, given the names of the fields around it; "" if none."""
     for (field, names), advice in _TRANSLATIONS.items():
         if field in context and _is_one_of(key, names.split()):
             return advice
@@ -156,6 +164,7 @@ def unit_in(key: str) -> str | None:
 
 
 def _is_one_of(key: str, names: Iterable[str]) -> bool:
+    """Return whether a key is one of some names, as it is or without a count or unit affix."""
     bare = _COUNT_OR_UNIT.sub("", key)
     if fold(bare) == "gpu" and bare != key:
         bare = "gpus"  # `gpu_count` is a number, and `gpu` a type.
@@ -169,14 +178,22 @@ def is_typo(key: str, field: str) -> bool:
         return True
     if len(long) < _SHORTEST_TYPO or {short, long} in _FALSE_FRIENDS:
         return False
-    first = next((at for at, letter in enumerate(short) if letter != long[at]), len(short))
-    short, long = short[first:], long[first:]
-    is_swap = short[:2] == long[1::-1] and short[2:] == long[2:]
-    return is_swap or long[1:] in (short, short[1:])
+
+    # Skip the common prefix. The one error must then be at the start of what remains.
+    start = 0
+    while start < len(short) and short[start] == long[start]:
+        start += 1
+    short_rest = short[start:]
+    long_rest = long[start:]
+
+    is_insertion = long_rest[1:] == short_rest
+    is_substitution = long_rest[1:] == short_rest[1:]
+    is_swap = long_rest[:2][::-1] == short_rest[:2] and long_rest[2:] == short_rest[2:]
+    return is_insertion or is_substitution or is_swap
 
 
 def meant_field(path: tuple[str | int, ...], fields: Iterable[str]) -> str | None:
-    """Return the one of the fields beside it that the unknown key at `path` means, or `None`."""
+    """Return which of `fields` the unknown key at `path` means, or `None`; synonyms come first."""
     key = str(path[-1])
     others = [name for name in fields if name != key]
     meant = [name for name in others if is_synonym(key, (*path[:-1], name))]

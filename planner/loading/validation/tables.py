@@ -1,13 +1,20 @@
-"""Reads tables and arrays as the list, mapping or matrix that a field expects.
+"""Conversion of tables and arrays into the list, mapping or matrix that a field expects.
 
-A table is a DataFrame in pandas' "split" layout: `index`, `columns` and `data`; one from a CSV file
-also has the `lines` of its rows. An array with one unit is `{values: [...], unit: GB}`.
+A *table* is a DataFrame in pandas' "split" layout. One from a CSV file also has the `lines` of its
+rows. An *array with one unit* wraps a list, a mapping or a table.
+
+    {"index": [0, 1], "columns": ["name", "size [MB]"], "data": [["a", 4], ["b", 8]]}
+    {"values": [4, 8], "unit": "MB"}
+
+Each reader gets the `Form` of its field, which tells what keys the field's type has, and a
+`Reading`, in which it records what it leaves out or renames. Readers raise `ShapeError`.
 """
 
 import re
 from typing import Any
 
-from planner.loading.validation import precedences
+from planner.loading.validation.precedences import add_precedences, predecessor_column
+from planner.loading.validation.schema import ANY_KEY
 from planner.loading.validation.forms import UNIT_IN_BRACKETS, Form, Reading, ShapeError, with_unit
 from planner.loading.words import choices, in_lines, same_word
 from planner.models.base.quantities import RATE, SIZE, dimension_of
@@ -17,6 +24,7 @@ _NUMBERED = re.compile(r"(?i)^(e|expert|layer)[ _-]?(?=\d+$)")
 """The word in labels such as `expert_3`."""
 _TABLE_KEYS = {"index", "columns", "data"}
 _NAME_COLUMNS = ("name", "node", "layer")
+"""Columns that can hold the name of a row, in order of preference."""
 _LIST_OF_FILE = {"flow_table": ("flows",), "edge_table": ("edges",), "table": ("pairs", "ranges")}
 """Fields that name a data file, and the fields that hold the same rows inline."""
 
@@ -42,7 +50,7 @@ def has_unit(data: Any) -> bool:
     )
 
 
-def _values(array: dict[str, Any]) -> Any:
+def _values_with_unit(array: dict[str, Any]) -> Any:
     """Return the values of an array with one unit, each with that unit."""
     values, unit = array["values"], array["unit"]
     if is_table(values):
@@ -56,20 +64,23 @@ def read_array(data: dict[str, Any], form: Form) -> Any:
     if is_table(values) and form.entry.fields:
         fix = f"Put the unit in the column's name, as in `size [{data['unit']}]`."
         raise ShapeError("one unit cannot apply to all columns of this table", fix)
-    return _values(data)
+    return _values_with_unit(data)
 
 
 def read_table(table: dict[str, Any], form: Form, reading: Reading) -> Any:
-    """Return a table as a list of records, a mapping of records, or a matrix."""
-    if form.entry.fields:
+    """Return a table as a list of records, a matrix or a mapping of records, as `form` expects."""
+    if form.entry.fields:  # The field is a list of records.
         return _records(table, form.entry, reading)
-    if form.entries:
+    if form.entries:  # It is any other list.
         return _matrix(table, reading)
-    if form.is_free and form.at("").fields:
+
+    if form.takes_any_key and form.at(ANY_KEY).fields:  # It maps names to records.
         names = list(map(str, table["index"]))
         if len(set(names)) < len(names):
             raise ShapeError("the table's index repeats a name", "Give one row per name.")
-        return dict(zip(names, _records(table, form.at(""), reading, has_index=False), strict=True))
+        records = _records(table, form.at(ANY_KEY), reading, reads_index=False)
+        return dict(zip(names, records, strict=True))
+
     if "file" in form.fields:
         fix = 'Save it with `to_csv("table.csv", index=False)` and give `{"file": "table.csv"}`.'
         raise ShapeError("this field needs a data file, not an in-memory table", fix)
@@ -79,9 +90,13 @@ def read_table(table: dict[str, Any], form: Form, reading: Reading) -> Any:
 def read_nodes(table: dict[str, Any], form: Form, reading: Reading) -> list[dict[str, Any]]:
     """Return a table of nodes, named by a column or else by the index, as mappings."""
     columns = _headings(table)
-    key = next((each for each in _NAME_COLUMNS if each in columns), None)
-    names = [row[columns.index(key)] for row in table["data"]] if key else table["index"]
-    used = reading.used_keys([each for each in columns if each != key], form, "column")
+    name_column = next((column for column in _NAME_COLUMNS if column in columns), None)
+    names = table["index"]
+    if name_column:
+        names = [row[columns.index(name_column)] for row in table["data"]]
+
+    attributes = [column for column in columns if column != name_column]
+    used = reading.used_keys(attributes, form, "column")
     return [
         {"name": name, **_record(columns, row, used)}
         for name, row in zip(names, table["data"], strict=True)
@@ -89,7 +104,7 @@ def read_nodes(table: dict[str, Any], form: Form, reading: Reading) -> list[dict
 
 
 def inline_tables(data: dict[str, Any], form: Form) -> dict[str, Any]:
-    """Return a record with each table that stands for a data file in the field for inline rows."""
+    """Move a table that was given in place of a data file, as from `flow_table` to `flows`."""
     for file_field, list_fields in _LIST_OF_FILE.items():
         inline = next((name for name in list_fields if name in form.fields), None)
         if inline is not None and inline not in data and is_table(data.get(file_field)):
@@ -98,34 +113,40 @@ def inline_tables(data: dict[str, Any], form: Form) -> dict[str, Any]:
 
 
 def read_demands(data: Any, form: Form, reading: Reading) -> Any:
-    """Return demands that are given as a bare list, table, graph or matrix as `pairs` or `matrix`.
+    """Return traffic demands as `{pairs: ...}` or `{matrix: ...}`; other mappings stay as they are.
 
-    A matrix with labelled rows and columns becomes pairs, so that its order does not matter.
+    The user may leave out these keys, and give just a list, a table, a graph or a matrix. A matrix
+    becomes pairs if it has labels, so that its order does not matter, or if it holds rates.
     """
-    given = data["matrix"] if isinstance(data, dict) and data.keys() == {"matrix"} else data
-    values = _values(given) if has_unit(given) else given
-    if is_table(values) and not _lists_pairs(values, form.at("pairs").entry):
-        # The default labels 0, 1, ... are names too where the nodes have these in another order.
-        labels = list(map(str, values["index"]))
-        is_reordered = labels != reading.nodes and set(labels) == set(reading.nodes)
-        if is_reordered or _has_labels(values):
-            return {"pairs": _pairs(values, reading)}
-        data, values = {"matrix": given}, values["data"]
+    has_matrix_key = isinstance(data, dict) and data.keys() == {"matrix"}
+    given = data["matrix"] if has_matrix_key else data
+    values = _values_with_unit(given) if has_unit(given) else given
+
+    is_matrix_table = is_table(values) and not _lists_pairs(values, form.at("pairs").entry)
+    if is_matrix_table and _labels_name_nodes(values, reading.nodes):
+        return {"pairs": _pairs(values, reading)}
+
+    # The field `matrix` holds sizes. An unlabelled matrix of rates gets the nodes as its labels.
+    rows = values["data"] if is_matrix_table else values
     has_rates = has_unit(given) and dimension_of(f"1 {given['unit']}") is RATE
-    if has_rates and _is_matrix(values) and len(values) == len(reading.nodes):
-        table = {"index": reading.nodes, "columns": reading.nodes, "data": values}
+    if has_rates and _is_matrix(rows) and len(rows) == len(reading.nodes):
+        table = {"index": reading.nodes, "columns": reading.nodes, "data": rows}
         reading.unused[f"Rates follow the order of the nodes: {choices(reading.nodes, 3)}."] = None
         return {"pairs": _pairs(table, reading)}
-    if given is not data:
+
+    # In the remaining cases the value stays as it is, and at most needs its key.
+    if is_matrix_table:
+        return {"matrix": given}
+    if has_matrix_key:
         return data
     if isinstance(values, list):
-        return {"matrix" if _is_matrix(values) else "pairs": given}
-    is_graph = isinstance(values, dict) and "directed" in values
-    return {"pairs": given} if is_table(values) or is_graph else data
+        return {"matrix": given} if _is_matrix(values) else {"pairs": given}
+    is_networkx_graph = isinstance(values, dict) and "directed" in values
+    return {"pairs": given} if is_table(values) or is_networkx_graph else data
 
 
 def _is_matrix(rows: Any) -> bool:
-    """Return whether rows form a square matrix; a pair would end in a mapping."""
+    """Return whether rows form a square matrix, which three pairs `[a, b, {...}]` do not."""
     return bool(rows) and all(
         isinstance(row, list) and len(row) == len(rows) and not isinstance(row[-1], dict)
         for row in rows
@@ -133,28 +154,43 @@ def _is_matrix(rows: Any) -> bool:
 
 
 def _lists_pairs(table: dict[str, Any], pair: Form) -> bool:
-    """Return whether a table lists pairs; a matrix may have the nodes `a` and `b` as columns."""
+    """Return whether a table has one row per pair of nodes, rather than being a matrix."""
     columns = [str(name) for name in (*table["columns"], *table.get("index_names", []))]
     fields = {field.name for field in map(pair.field_for, columns) if field}
+    if not fields >= set(pair.ends):
+        return False
+
+    # The columns of a matrix may also look like ends, if its nodes are called `a` and `b`. But then
+    # its rows have names too, and no column is an amount such as `size`.
     has_amount = bool(fields - {*pair.ends, "name"})
     has_named_rows = any(isinstance(label, str) for label in table["index"])
-    return fields >= set(pair.ends) and (has_amount or not has_named_rows)
+    return has_amount or not has_named_rows
 
 
-def _has_labels(table: dict[str, Any]) -> bool:
-    return any(table[axis] != list(range(len(table[axis]))) for axis in ("index", "columns"))
+def _labels_name_nodes(table: dict[str, Any], nodes: list[str]) -> bool:
+    """Return whether the labels of a matrix are names of nodes, rather than positions."""
+    if any(table[axis] != list(range(len(table[axis]))) for axis in ("index", "columns")):
+        return True
+
+    # pandas' default labels 0, 1, ... are names too if the nodes have these in another order.
+    labels = list(map(str, table["index"]))
+    return labels != nodes and set(labels) == set(nodes)
 
 
 def _pairs(table: dict[str, Any], reading: Reading) -> list[dict[str, Any]]:
-    """Return the cells of a labelled matrix that hold a demand; the diagonal holds none."""
+    """Return a demand for each cell of a labelled matrix that is off the diagonal and not zero."""
     pairs = []
     targets = list(map(node_name, table["columns"]))
     for source, row in zip(map(node_name, table["index"]), table["data"], strict=True):
         for target, cell in zip(targets, row, strict=True):
-            if cell is None and source != target:
+            if source == target:
+                continue
+            if cell is None:
                 reading.unused[f"the empty cells of row `{source}` (read as no demand)"] = None
-            is_zero = cell is None or str(cell).partition(" ")[0] in ("0", "0.0")
-            if source != target and not is_zero:
+                continue
+
+            number, _, _unit = str(cell).partition(" ")
+            if number not in ("0", "0.0"):
                 dimension = dimension_of(cell) if isinstance(cell, str) else SIZE
                 field = "rate" if dimension is RATE else "size"
                 pairs.append({"from": source, "to": target, field: cell})
@@ -162,64 +198,97 @@ def _pairs(table: dict[str, Any], reading: Reading) -> list[dict[str, Any]]:
 
 
 def _matrix(table: dict[str, Any], reading: Reading) -> list[Any]:
-    """Return the rows. The labels 0, 1, ... in any order are positions; other labels are not read.
+    """Return a table as a list of rows.
 
-    Where both axes have the same labels, the columns follow the order of the rows.
+    An axis whose labels are 0, 1, ... in any order is sorted by them. Other labels are ignored,
+    except that columns with the same labels as the rows are put into the order of the rows.
     """
-    index, columns = (list(map(str, table[axis])) for axis in ("index", "columns"))
-    row_order, column_order = _order_by_number(index), _order_by_number(columns)
+    row_labels = list(map(str, table["index"]))
+    column_labels = list(map(str, table["columns"]))
+    row_order = _order_by_number(row_labels)
+    column_order = _order_by_number(column_labels)
     if row_order is None or column_order is None:
-        labels = choices(index if row_order is None else columns, 3)
-        reading.unused[f"the labels of a matrix ({labels}); its order counts"] = None
-    if column_order is None and len(set(index)) == len(index) and sorted(index) == sorted(columns):
-        position = {label: at for at, label in enumerate(columns)}
-        column_order = [position[label] for label in index]
-    rows = [table["data"][at] for at in row_order or range(len(index))]
-    return [[row[at] for at in column_order] for row in rows] if column_order else rows
+        ignored = choices(row_labels if row_order is None else column_labels, 3)
+        reading.unused[f"the labels of a matrix ({ignored}); its order counts"] = None
+
+    has_distinct_rows = len(set(row_labels)) == len(row_labels)
+    if column_order is None and has_distinct_rows and sorted(row_labels) == sorted(column_labels):
+        column_of = {label: column for column, label in enumerate(column_labels)}
+        column_order = [column_of[label] for label in row_labels]
+
+    rows = list(table["data"])
+    if row_order:
+        rows = [rows[position] for position in row_order]
+    if column_order:
+        rows = [[row[column] for column in column_order] for row in rows]
+    return rows
 
 
 def _order_by_number(labels: list[str]) -> list[int] | None:
-    """Return where the labels 0, 1, ... stand; `None` unless these are all the labels."""
-    position = {_NUMBERED.sub("", label): at for at, label in enumerate(labels)}
+    """Return the positions of the labels 0, 1, ...; `None` unless these are all the labels.
+
+    For example, `["expert_1", "expert_2", "expert_0"]` gives `[2, 0, 1]`.
+    """
+    position_of = {_NUMBERED.sub("", label): position for position, label in enumerate(labels)}
     numbers = [str(number) for number in range(len(labels))]
-    return [position[number] for number in numbers] if position.keys() == set(numbers) else None
+    if position_of.keys() != set(numbers):
+        return None
+    return [position_of[number] for number in numbers]
 
 
 def _headings(table: dict[str, Any]) -> list[str]:
     """Return the names of the columns; the two levels `demand` and `crew` are `demand.crew`."""
-    levels = (name if isinstance(name, list) else [name] for name in table["columns"])
-    return [".".join(str(level) for level in each if level != "") for each in levels]
+    return [
+        ".".join(str(level) for level in _levels(column) if level != "")
+        for column in table["columns"]
+    ]
+
+
+def _levels(label: Any) -> list[Any]:
+    """Return a row or column label as a list, as those of a pandas `MultiIndex` already are."""
+    return label if isinstance(label, list) else [label]
+
+
+def _outer_key(column: str) -> str:
+    """Return `demand` for the column `demand.crew`, and any undotted name as it is."""
+    return column.partition(".")[0]
 
 
 def _records(
-    table: dict[str, Any], form: Form, reading: Reading, *, has_index: bool = True
+    table: dict[str, Any], form: Form, reading: Reading, *, reads_index: bool = True
 ) -> list[dict[str, Any]]:
     """Return a mapping per row, with the columns that are fields of `form`."""
     columns = _headings(table)
     rows = table["data"]
-    index_names = _index_names(table, columns, form) if has_index else []
-    if index_names:
-        labels = [each if isinstance(each, list) else [each] for each in table["index"]]
-        rows = [[*label, *row] for label, row in zip(labels, rows, strict=True)]
-        columns = [*index_names, *columns]
+
+    # An index that holds data, such as the rows' names, becomes the leading columns.
+    index_columns = _index_columns(table, columns, form) if reads_index else []
+    if index_columns:
+        rows = [[*_levels(label), *row] for label, row in zip(table["index"], rows, strict=True)]
+        columns = [*index_columns, *columns]
     columns = [_demand_column(name, columns, form, reading) for name in columns]
+
     if len(set(columns)) < len(columns) or any(len(row) != len(columns) for row in rows):
         raise ShapeError("the table's columns have no distinct names", "Name each column once.")
-    if rows and not any(form.field_for(name.partition(".")[0]) for name in columns):
+    if rows and not any(form.field_for(_outer_key(name)) for name in columns):
         fix = f"Name the columns after the fields {choices(form.fields)}."
         raise ShapeError(f"none of the columns {choices(columns, 6)} is a field here", fix)
-    before = precedences.column_of(columns, form)
-    keys = [name.partition(".")[0] for name in columns if name != before]
+
+    # A column such as `depends_on` is no field, and is added to the records last.
+    precedence_column = predecessor_column(columns, form)
+    keys = [_outer_key(name) for name in columns if name != precedence_column]
     used = reading.used_keys(keys, form, "column")
     records = [_record(columns, row, used) for row in rows]
-    for at, name in enumerate(columns):
-        empty = [number for number, row in enumerate(rows) if row[at] is None]
-        if empty and name.partition(".")[0] in used:
-            where = _rows_named(table, empty)
+
+    for position, name in enumerate(columns):
+        empty_rows = [number for number, row in enumerate(rows) if row[position] is None]
+        if empty_rows and _outer_key(name) in used:
+            where = _rows_named(table, empty_rows)
             reading.unused[f"Empty cells of `{name}` in {where} take the default."] = None
-    if before is not None:
-        cells = [row[columns.index(before)] for row in rows]
-        precedences.add(records, before, cells, form, reading)
+
+    if precedence_column is not None:
+        cells = [row[columns.index(precedence_column)] for row in rows]
+        add_precedences(records, precedence_column, cells, form, reading)
     return records
 
 
@@ -232,9 +301,13 @@ def _rows_named(table: dict[str, Any], rows: list[int]) -> str:
 
 
 def _demand_column(name: str, columns: list[str], form: Form, reading: Reading) -> str:
-    """Return `demand.crew` for a column that is named after the resource `crew`, else `name`."""
+    """Return `demand.crew` for a column that is named after the resource `crew`, else `name`.
+
+    This is for the activities of a project, whose field `demand` maps resources to amounts.
+    """
     if "demand" not in form.fields or form.field_for(name):
         return name
+
     resource = name if name in reading.resources else same_word(name, reading.resources)
     if resource is None or f"demand.{resource}" in columns:
         return name
@@ -245,33 +318,41 @@ def _demand_column(name: str, columns: list[str], form: Form, reading: Reading) 
 def _record(columns: list[str], row: list[Any], used: set[str]) -> dict[str, Any]:
     """Return the cells of a row that are not empty; `demand.crew` is a key inside `demand`."""
     record: dict[str, Any] = {}
-    inner = []
+    nested_cells = []
     for name, cell in zip(columns, row, strict=True):
-        field, is_nested, key = name.partition(".")
+        field, dot, inner_key = name.partition(".")
         if cell is None or field not in used:
             continue
-        if not is_nested:
+        if not dot:
             record[name] = cell
-        elif in_brackets := UNIT_IN_BRACKETS.fullmatch(key):
-            inner.append((name, field, in_brackets[1], with_unit(cell, in_brackets[2])))
+        elif in_brackets := UNIT_IN_BRACKETS.fullmatch(inner_key):
+            bare_key, unit = in_brackets.groups()
+            nested_cells.append((name, field, bare_key, with_unit(cell, unit)))
         else:
-            inner.append((name, field, key, cell))
-    for name, field, key, cell in inner:
+            nested_cells.append((name, field, inner_key, cell))
+
+    # These come second, so that `demand.crew` adds to a mapping in a column `demand`.
+    for name, field, inner_key, cell in nested_cells:
         if isinstance(record.setdefault(field, {}), dict):
-            record[field] = {**record[field], key: cell}
+            record[field] = {**record[field], inner_key: cell}
         else:
             record[name] = cell  # Validation reports it as an unknown key.
     return record
 
 
-def _index_names(table: dict[str, Any], columns: list[str], form: Form) -> list[str]:
-    """Return the columns that the index stands for: its own names, or else the rows' `name`."""
-    names = table.get("index_names", [None])
-    headings = [] if None in names else list(map(str, names))
+def _index_columns(table: dict[str, Any], columns: list[str], form: Form) -> list[str]:
+    """Return the names of the columns that the table's index adds; empty if it adds none."""
+    level_names = table.get("index_names", [None])
+    headings = [] if None in level_names else list(map(str, level_names))
     if headings and set(headings) <= set(columns):
-        return []
-    key = next((each for each in _NAME_COLUMNS if each in form.fields), None)
-    given = {field.name for field in map(form.field_for, [*headings, *columns]) if field}
+        return []  # The index only repeats columns.
+    if any(map(form.field_for, headings)):
+        return headings
+
+    # An index of texts gives the records their names, unless a column does.
+    name_field = next((field for field in _NAME_COLUMNS if field in form.fields), None)
+    column_fields = {field.name for field in map(form.field_for, columns) if field}
     is_text = all(isinstance(label, str) for label in table["index"])
-    is_field = any(map(form.field_for, headings))
-    return [key] if key and key not in given and is_text and not is_field else headings
+    if name_field and name_field not in column_fields and is_text:
+        return [name_field]
+    return headings

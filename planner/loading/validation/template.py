@@ -1,4 +1,12 @@
-"""A problem's fields as users write them: with `cluster`, `model` and `job`, as in its template."""
+"""A problem's template, used to suggest fields and sample values in error messages.
+
+The *template* is the example file that `planner new PROBLEM` writes. It often has the shared
+*descriptions* `cluster`, `model` and `job` in place of the problem's own sections, which the loader
+then *derives* from them. The instance's record type knows nothing of descriptions, so `Template`
+combines both to say which fields a user may write at a path, and which one an unknown key means.
+
+Throughout, `data` is the user's file, and `self.data` is the template.
+"""
 
 import functools
 import re
@@ -20,9 +28,23 @@ from planner.models.base.instance import Instance
 DERIVED_FROM = {"topology": "cluster", "clusters": "cluster", "links": "cluster", "training": "job"}
 """Sections of problems, and the description that a template has in their place."""
 
-_RELATIVE = {"name", "kind", "file", "size", "count", "rate", "seed", "source", "memory", "data"}
+_GENERIC_NAMES = {
+    "name",
+    "kind",
+    "file",
+    "size",
+    "count",
+    "rate",
+    "seed",
+    "source",
+    "memory",
+    "data",
+}
 """Fields whose meaning depends on their section, so that they are not suggested from another."""
 _BETWEEN_POOLS = re.compile("wan|(cross|inter)_?(pool|cluster|site|dc|region)")
+"""Names that users give to a section on the network between pools."""
+_TEMPLATE_FABRIC = "eth"
+"""The name of the one fabric in a template's cluster."""
 
 _FLOWS_ON_GRAPH = """problem: flow_splitting
 topology:
@@ -41,56 +63,83 @@ topology: {kind: family, family: torus, size: [4, 4]}  # or `family: cycle, size
 """
 
 
-def _other_form(problem: Problem, data: Any) -> str:
-    """Return the outline for a file whose network has another form than the template's, or ""."""
+def _alternative_template(problem: Problem, data: Any) -> str:
+    """Return a template that suits a file's network better than the problem's usual one, or ""."""
+    # The file may be far from valid, so its network is looked for under several names.
     networks = [at(data, (key,)) for key in ("topology", "network", "graph", "wan")]
-    keys = {key for each in (data, *networks) if isinstance(each, dict) for key in each}
-    lists_links = bool(keys & {"links", "edges", "edge_table"})
+    keys = {key for mapping in (data, *networks) if isinstance(mapping, dict) for key in mapping}
     if keys & {"cluster", "leaves", "spines"}:
         return ""
+
+    lists_links = bool(keys & {"links", "edges", "edge_table"})
     if problem.name == "flow_splitting" and lists_links:
         return _FLOWS_ON_GRAPH
-    is_named = any(isinstance(each, str) for each in networks) or keys & {"family", "type", "kind"}
-    is_graph = lists_links or at(data, ("topology", "kind")) == "graph"
-    return _GOSSIP_ON_FAMILY if problem.name == "gossip_rates" and is_named and not is_graph else ""
+
+    # A family of graphs is given by name, as in `topology: ring` or `topology: {type: torus}`.
+    has_bare_name = any(isinstance(network, str) for network in networks)
+    names_family = has_bare_name or bool(keys & {"family", "type", "kind"})
+    is_explicit_graph = lists_links or at(data, ("topology", "kind")) == "graph"
+    if problem.name == "gossip_rates" and names_family and not is_explicit_graph:
+        return _GOSSIP_ON_FAMILY
+    return ""
 
 
 class Template:
-    """The template of a problem that is nearest to a file, and the fields that it may have."""
+    """The template of a problem that best suits the file `written`.
+
+    Attributes
+    ----------
+    data
+        The parsed template.
+    descriptions
+        Which of `cluster`, `model` and `job` the template has.
+    derived
+        The sections that the template leaves out because they follow from its descriptions.
+    """
 
     def __init__(self, problem: Problem, written: Any = None) -> None:
         self.problem = problem
-        self._other_form = _other_form(problem, written)
+        self._alternative = _alternative_template(problem, written)
         try:
-            self._text = self._other_form or problem.template()
+            self._text = self._alternative or problem.template()
         except (OSError, TypeError, AttributeError):  # A plug-in may have no template or package.
             self._text = f"problem: {problem.name}"
+
         self.data = _parsed(self._text)
         self.descriptions = [key for key in self.data if is_shared(key, self.data[key], problem)]
         self.derived = {key for key, source in DERIVED_FROM.items() if source in self.descriptions}
         self.derived -= self.data.keys()
 
     def outline(self) -> str:
-        """Return the advice to follow the template, with its lines but for title and name."""
+        """Return the advice to follow the template, followed by its essential lines."""
         name = self.problem.name
-        source = "" if self._other_form else f", which `planner new {name}` writes"
-        head = f"`planner examples {name}` has other forms. Follow this outline{source}:"
-        lines = filter(None, self._text.splitlines())
-        return "\n  ".join([head, *(x for x in lines if not re.match("#|name:|schema_", x))])
+        advice = f"`planner examples {name}` has other forms. Follow this outline"
+        if not self._alternative:
+            advice += f", which `planner new {name}` writes"
+
+        lines = [
+            line
+            for line in self._text.splitlines()
+            if line and not line.startswith(("#", "name:", "schema_"))
+        ]
+        return "\n  ".join([f"{advice}:", *lines])
 
     def value_at(self, path: Path) -> Any:
-        """Return what the template has at a path, whichever entry or fabric that selects."""
+        """Return the template's counterpart to the value at `path` of a file, or `None`."""
+        # The template's first entry stands for all entries of a list, and its fabric for all.
         steps = [0 if isinstance(step, int) else step for step in path]
-        if steps[:2] == ["cluster", "fabrics"] and steps[2:]:
-            steps[2] = "eth"
+        if _is_in_fabric(path):
+            steps = ["cluster", "fabrics", _TEMPLATE_FABRIC, *steps[3:]]
         value = at(self.data, tuple(steps))
-        if value is None and steps[:1] == ["cluster"] and steps[1:]:
-            # This template describes its cluster in full, where others name one.
+
+        # Most templates only name a cluster, but that of `flow_splitting` describes one in full.
+        is_in_cluster = len(path) > 1 and path[0] == "cluster"
+        if value is None and is_in_cluster:
             return at(Template(get("flow_splitting")).data, tuple(steps))
         return value
 
     def has_own(self, path: Path) -> bool:
-        """Return whether the template writes this field outside its descriptions."""
+        """Return whether the template has descriptions, and gives this field in addition."""
         is_own = bool(self.descriptions and path) and path[0] not in self.descriptions
         return is_own and self.value_at(path) is not None
 
@@ -104,80 +153,139 @@ class Template:
     def kinds(self, path: Path, data: Any) -> tuple[Kind, ...]:
         """Return the types that the value at `path` of a file may have."""
         model: type[BaseModel] = self.problem.model.instance
-        if path[:2] == ("cluster", "fabrics") and path[2:]:
+        if _is_in_fabric(path):
+            # A fabric has the fields of `topology` in `flow_splitting`, and is looked up as one.
             model = get("flow_splitting").model.instance
-            data = {"topology": at(data, path[:3])}
-            path = ("topology", *path[3:])
+            fabric_path, path_in_fabric = path[:3], path[3:]
+            data = {"topology": at(data, fabric_path)}
+            path = ("topology", *path_in_fabric)
         elif path and is_shared(str(path[0]), data.get(path[0]), self.problem):
             model = Descriptions
-        if not exists(data, (*path, "kind")) and (kind := implied_kind(model, path, data)):
-            data = put(data, (*path, "kind"), kind)
+
+        # A missing tag would leave all members of a union, so it is inferred from the other keys.
+        tag_path = (*path, "kind")
+        if not exists(data, tag_path):
+            tag = implied_kind(model, path, data)
+            if tag:
+                data = put(data, tag_path, tag)
         return kinds_at(model, path, data)
 
     def fields(self, path: Path, data: Any) -> list[str]:
         """Return the fields to suggest for the mapping at `path`, those of the template first."""
         names = offered_names(self.kinds(path, data))
-        if not path and self.problem.expand is not None:
+        is_top = not path
+        if is_top and self.problem.expand is not None:  # The problem takes descriptions.
             names += ["cluster", *self.descriptions]
         elif path == ("model",) and "model" in self.descriptions:
             names.append("base")
-        shown = self.value_at(path)
-        first = [name for name in shown if name in names] if isinstance(shown, dict) else []
-        ordered = dict.fromkeys(first + names)
-        return sorted(ordered, key=lambda name: not path and name in Instance.model_fields)
+
+        in_template = self.value_at(path)
+        if isinstance(in_template, dict):
+            names = [name for name in in_template if name in names] + names
+        names = list(dict.fromkeys(names))
+
+        if is_top:
+            # The fields that every problem has, such as `name`, come last.
+            names.sort(key=lambda name: name in Instance.model_fields)
+        return names
 
     def meant(self, path: Path, data: Any) -> Path | None:
-        """Return the path of the field that an unknown key means, or `None`."""
+        """Return the path of the field that the unknown key at `path` means, or `None`."""
+        sibling = meant_field(path, self._vacant_siblings(path, data))
+        if sibling:
+            return (*path[:-1], sibling)
+        return self._meant_elsewhere(path, data)
+
+    def _vacant_siblings(self, path: Path, data: Any) -> list[str]:
+        """Return the fields beside the unknown key at `path` that the user has not given."""
         parent = path[:-1]
         key = str(path[-1])
-        unused = [name for name in self.fields(parent, data) if not exists(data, (*parent, name))]
+        vacant = [name for name in self.fields(parent, data) if not exists(data, (*parent, name))]
         if not parent:
-            unused = [name for name in unused if name not in self.derived or is_typo(key, name)]
-            unused += ["schema_version", "name"]  # The loader has filled these in.
+            # The user should write a description, so a derived section is offered only for a typo.
+            vacant = [name for name in vacant if name not in self.derived or is_typo(key, name)]
+            vacant += ["schema_version", "name"]  # The loader may have filled these in.
         elif at(data, (*parent, "kind")) == "graph":
-            unused.append("kind")  # It has inferred this from the links.
-        if beside := meant_field(path, unused):
-            return (*parent, beside)
-        if key in _RELATIVE:
-            return None
-        if parent and _BETWEEN_POOLS.match(str(parent[-1])) and is_synonym(key, ("bandwidth",)):
-            key = "trunk" if "job" in self.descriptions else key
-        is_entry = any(isinstance(step, int) for step in path)
-        found = [
-            other
-            for other in self._paths((), data)
-            if other[:-1] != parent and other[-1] not in _RELATIVE and is_synonym(key, other)
-            # A key of a list's entry describes that entry, unless all share the hardware.
-            if not is_entry or other[0] == "hardware"
-        ]
-        if isinstance(at(data, path), dict):
-            found = [other for other in found if other[-1] == key or self.fields(other, data)]
-        in_template = [other for other in found if exists(self.data, other)]
-        shortest = [other for other in found if len(other) == min(map(len, found))]
-        candidates = in_template or shortest
-        return candidates[0] if len(candidates) == 1 else None
+            vacant.append("kind")  # The loader may have inferred this from the links.
+        return vacant
 
-    def _paths(self, parent: Path, data: Any) -> Iterator[Path]:
-        """Yield the fields below `parent` that a misplaced key may mean."""
+    def _meant_elsewhere(self, path: Path, data: Any) -> Path | None:
+        """Return the field of another section that an unknown key means; `None` if ambiguous."""
+        parent = path[:-1]
+        key = str(path[-1])
+        if key in _GENERIC_NAMES:
+            return None
+
+        # In a training job, a bandwidth under `wan` or the like is the `trunk` between two pools.
+        is_between_pools = bool(parent) and _BETWEEN_POOLS.match(str(parent[-1]))
+        if is_between_pools and is_synonym(key, ("bandwidth",)) and "job" in self.descriptions:
+            key = "trunk"
+
+        matches = [
+            field
+            for field in self._reachable_fields((), data)
+            if field[:-1] != parent and field[-1] not in _GENERIC_NAMES and is_synonym(key, field)
+        ]
+        # A key in a list's entry is about that entry. It can only move to `hardware`, which applies
+        # to all entries.
+        if any(isinstance(step, int) for step in path):
+            matches = [field for field in matches if field[0] == "hardware"]
+        # A mapping can only move to a field of the same name, or to one that holds a record.
+        if isinstance(at(data, path), dict):
+            matches = [field for field in matches if field[-1] == key or self.fields(field, data)]
+        if not matches:
+            return None
+
+        # Prefer the fields that the template shows, or else the least nested ones.
+        min_depth = min(map(len, matches))
+        in_template = [field for field in matches if exists(self.data, field)]
+        best = in_template or [field for field in matches if len(field) == min_depth]
+        return best[0] if len(best) == 1 else None
+
+    def _reachable_fields(self, parent: Path, data: Any) -> Iterator[Path]:
+        """Yield the paths of all fields below `parent` to which a misplaced key may move."""
         names = self.fields(parent, data)
         if parent in (("cluster", "pools"), ("cluster", "links")):
-            yield from self._paths((*parent, 0), data)
+            yield from self._reachable_fields((*parent, 0), data)  # Only the first entry.
         elif parent == ("cluster", "fabrics"):
-            names = list(at(self.data, parent) or ())
+            names = list(at(self.data, parent) or ())  # Only the template's fabric.
+
         for name in names:
+            if not parent and self._is_discouraged(name, data):
+                continue
             path = (*parent, name)
-            is_derived = not parent and name in self.derived
-            if is_derived and (name not in data or DERIVED_FROM[name] == "job"):
-                continue
-            is_new = not exists(self.data, path) and not exists(data, path)
-            if is_new and path == ("cluster",):
-                continue
             yield path
+            if self._can_enter(path, data):
+                yield from self._reachable_fields(path, data)
+
+    def _is_discouraged(self, section: str, data: Any) -> bool:
+        """Return whether no key should be moved to a top-level section."""
+        if section in self.derived:
+            # Settings belong in the description. A section that replaces `cluster` is accepted if
+            # the file already has it, but one that replaces `job` never is.
+            return section not in data or DERIVED_FROM[section] == "job"
+        return section == "cluster" and self._is_new((section,), data)
+
+    def _can_enter(self, path: Path, data: Any) -> bool:
+        """Return whether a key may be moved into the section at `path`."""
+        # One key cannot start a new section that has required fields.
+        if self._is_new(path, data):
             fields = (field for kind in self.kinds(path, data) for field in kind.fields.values())
-            if is_new and any(field.is_required() for field in fields):
-                continue  # Such a section is another form of the question, not a set of options.
-            if not parent or parent == ("cluster",) or isinstance(at(self.data, path), dict):
-                yield from self._paths(path, data)
+            if any(field.is_required() for field in fields):
+                return False
+
+        # Below the sections of the file and of its cluster, only the template's mappings count.
+        is_section = path[:-1] in ((), ("cluster",))
+        return is_section or isinstance(at(self.data, path), dict)
+
+    def _is_new(self, path: Path, data: Any) -> bool:
+        """Return whether neither the template nor the file has anything at `path`."""
+        return not exists(self.data, path) and not exists(data, path)
+
+
+def _is_in_fabric(path: Path) -> bool:
+    """Return whether a path is `cluster.fabrics.NAME`, or leads further into that fabric."""
+    return len(path) > 2 and path[:2] == ("cluster", "fabrics")
 
 
 @functools.cache
@@ -195,6 +303,6 @@ def _flow_style(value: Any) -> str:
         return "{" + ", ".join(_pair(key, inner) for key, inner in value.items()) + "}"
     if not isinstance(value, list):
         return str(value).lower() if isinstance(value, bool) else str(value)
-    if value[1:] and isinstance(value[0], dict):
+    if len(value) > 1 and isinstance(value[0], dict):
         return f"[{_flow_style(value[0])}, ...]"
     return "[" + ", ".join(map(_flow_style, value)) + "]"

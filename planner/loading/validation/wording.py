@@ -1,4 +1,9 @@
-"""Words each validation error for the user: a stable code, what is wrong, how to fix it."""
+"""Translation of pydantic's errors into issues: a stable code, a message and a suggested fix.
+
+`word` selects a handler by pydantic's error type, through the tables `_EXPECTED`, `_BOUNDS` and
+`_HANDLERS`. A handler gets the failure, the record type `model` and the whole `data`, from which it
+looks up the offending value and the types (`Kind`) that are allowed in its place.
+"""
 
 import dataclasses
 import re
@@ -63,6 +68,7 @@ _EXPECTED = {
     **dict.fromkeys(("model_type", "model_attributes_type", "dict_type"), "a mapping"),
     **dict.fromkeys(("none_required",), "nothing (null)"),
 }
+"""What was expected, for each of pydantic's errors about a wrong type."""
 _SCALARS = {int: "an integer", float: "a number", str: "text", bool: "true or false"}
 _BOUNDS = {
     "greater_than": ("gt", "{value} is not above {bound}", "Give a value above {bound}."),
@@ -75,8 +81,10 @@ _BOUNDS = {
     "string_too_short": ("min_length", "{value} is too short", "Give at least {bound} characters."),
     "string_too_long": ("max_length", "{value} is too long", "Give at most {bound} characters."),
 }
+"""For each error about a bound: its key in the error's context, the message and the fix."""
+_UPPER_BOUND_KEYS = ("lt", "le")
 _UNQUOTED = {"an integer": r"-?\d+", "a number": r"-?\d+(\.\d+)?"}
-"""Texts that only have to lose their quotes."""
+"""Patterns of texts that would have the expected type without their quotes."""
 _NUMBER_WITH_UNIT = re.compile(r"[\d.]+ ?[/%a-zA-Z]+")
 _NAME_PATTERN = r"^[^\s,;]+$"
 
@@ -84,48 +92,61 @@ _NAME_PATTERN = r"^[^\s,;]+$"
 def word(failure: FieldFailure, model: type[BaseModel], data: object) -> Issue:
     """Return what to tell the user about an error of an instance of `model`."""
     issue = _issue(failure, model, data)
+
     value = at(data, failure.path)
     is_mismatch = issue.code in ("wrong-type", "quantity-dimension")
     has_unit = isinstance(value, str) and _NUMBER_WITH_UNIT.fullmatch(value)
-    if is_mismatch and has_unit and (meaning := description_at(model, failure.path, data)):
-        # The user means another quantity, and dropping the unit would change the question.
-        meaning = " ".join(meaning.split()).rstrip(".")
-        return dataclasses.replace(issue, message=f"{issue.message}. The field means: {meaning}")
-    return issue
+    if not (is_mismatch and has_unit):
+        return issue
+
+    # A value with an unsuitable unit shows that the user takes the field for another quantity.
+    description = description_at(model, failure.path, data)
+    if not description:
+        return issue
+    meaning = " ".join(description.split()).rstrip(".")
+    return dataclasses.replace(issue, message=f"{issue.message}. The field means: {meaning}")
 
 
 def _issue(failure: FieldFailure, model: type[BaseModel], data: object) -> Issue:
-    if "fix" in failure.context:
+    if "fix" in failure.context:  # Our own validators word their errors themselves.
         message, fix = str(failure.context["message"]), str(failure.context["fix"])
         return Issue(code=failure.type, loc=failure.path, message=message, fix=fix)
     if failure.type in _EXPECTED:
         return _wrong_type(failure, model, data)
     if failure.type in _BOUNDS:
         return _out_of_range(failure, data)
-    return _WORDS.get(failure.type, _invalid)(failure, model, data)
+    return _HANDLERS.get(failure.type, _invalid)(failure, model, data)
 
 
 def missing_key(path: Path, data: object, what: str = "") -> Issue:
-    """Return the issue of a key that has to be there; `what` describes it."""
+    """Return the issue of a required key that is absent; `what` describes its value."""
     key = str(path[-1])
-    around = at(data, path[:-1])
-    written = around if isinstance(around, dict) else ()
-    meant = next((other for other in written if meant_field((other,), [key])), None)
-    fix = (
-        f"Is `{meant}` a misspelling of it?"
-        if meant
-        else f"Add `{key}`{what and ': '}{what or '.'}"
-    )
+    parent = at(data, path[:-1])
+    siblings = parent if isinstance(parent, dict) else ()
+    misspelling = next((other for other in siblings if meant_field((other,), [key])), None)
+
+    if misspelling:
+        fix = f"Is `{misspelling}` a misspelling of it?"
+    elif what:
+        fix = f"Add `{key}`: {what}"
+    else:
+        fix = f"Add `{key}`."
     return Issue(code="missing-key", loc=path, message=f"`{key}` is missing", fix=fix)
 
 
 def wrong_type(path: Path, value: object, expected: str, sample: str = "") -> Issue:
-    """Return the issue of a value of another type than `expected`, such as `sample`."""
-    fix = f"Write {expected}, as in `{sample}`." if sample else f"Write {expected}."
-    if expected == "text" and value is not None and not isinstance(value, list | dict):
+    """Return the issue of a value that is not of the type `expected`; `sample` is a valid one."""
+    is_scalar = value is not None and not isinstance(value, list | dict)
+    number_pattern = _UNQUOTED.get(expected, "$")
+    if expected == "text" and is_scalar:
         fix = "Put the value in quotes."
-    elif isinstance(value, str) and re.fullmatch(_UNQUOTED.get(expected, "$"), value):
+    elif isinstance(value, str) and re.fullmatch(number_pattern, value):
         fix = "Write the number without quotes."
+    elif sample:
+        fix = f"Write {expected}, as in `{sample}`."
+    else:
+        fix = f"Write {expected}."
+
     message = f"{expected} is expected here, not {show(value)}"
     return Issue(code="wrong-type", loc=path, message=message, fix=fix)
 
@@ -133,20 +154,30 @@ def wrong_type(path: Path, value: object, expected: str, sample: str = "") -> Is
 def not_one_of(path: Path, value: object, options: list[str]) -> Issue:
     """Return the issue of a value outside a short list of options."""
     if isinstance(value, str) and value in options and value.isdecimal():
+        # The options are integers, listed here as text, and the user has put one in quotes.
         return wrong_type(path, value, "an integer")
+
     meant = nearest(value, options) if isinstance(value, str) else None
     fix = f"Did you mean `{meant}`?" if meant else "Choose one of them."
     message = f"{quote(value)} is not one of {choices(options)}"
     return Issue(code="not-one-of", loc=path, message=message, fix=fix)
 
 
+def _offending_value(failure: FieldFailure, data: object) -> Any:
+    """Return the key or the value that a failure is about."""
+    return failure.path[-1] if failure.at_key else at(data, failure.path)
+
+
 def _wrong_type(failure: FieldFailure, model: type[BaseModel], data: object) -> Issue:
-    value = failure.path[-1] if failure.at_key else at(data, failure.path)
+    # pydantic names one type. If the field is a union, the message lists the other members too.
     kinds = () if failure.at_key else kinds_at(model, failure.path, data)
-    expected = dict.fromkeys([_EXPECTED[failure.type], *filter(None, map(_phrase, kinds))])
+    phrases = [_EXPECTED[failure.type], *filter(None, map(_phrase, kinds))]
+    expected = " or ".join(dict.fromkeys(phrases))
+
     # A number or a text needs no example.
-    shapes = [kind for kind in kinds if _phrase(kind) in ("a mapping", "a list")]
-    return wrong_type(failure.path, value, " or ".join(expected), example(shapes) if shapes else "")
+    containers = [kind for kind in kinds if _phrase(kind) in ("a mapping", "a list")]
+    sample = example(containers) if containers else ""
+    return wrong_type(failure.path, _offending_value(failure, data), expected, sample)
 
 
 def _phrase(kind: Kind) -> str | None:
@@ -160,8 +191,8 @@ def _phrase(kind: Kind) -> str | None:
 
 def _out_of_range(failure: FieldFailure, data: object) -> Issue:
     key, message, fix = _BOUNDS[failure.type]
-    value = failure.path[-1] if failure.at_key else at(data, failure.path)
-    bound = _bound(failure.context.get(key, ""), value, upper=key.startswith("l"))
+    value = _offending_value(failure, data)
+    bound = _bound(failure.context.get(key, ""), value, upper=key in _UPPER_BOUND_KEYS)
     return Issue(
         code="out-of-range",
         loc=failure.path,
@@ -171,7 +202,7 @@ def _out_of_range(failure: FieldFailure, data: object) -> Issue:
 
 
 def _bound(bound: Any, value: object, *, upper: bool) -> Any:
-    """Return a bound as the user would write it: that of a quantity in a natural unit."""
+    """Return a bound as the user would write it: with a unit if `value` has one, unless it is 0."""
     dimension = dimension_of(value) if bound and isinstance(value, str) else None
     if dimension is not None:
         return limit(bound, dimension, upper=upper)
@@ -182,12 +213,14 @@ def _unknown_key(failure: FieldFailure, model: type[BaseModel], data: object) ->
     key = str(failure.path[-1])
     parent = failure.path[:-1]
     fields = offered_names(kinds_at(model, parent, data))
-    unused = [name for name in fields if not has(at(data, parent), name)]
-    # The loader has filled these in if they were missing.
-    implied = [] if parent else [name for name in ("schema_version", "name") if name in fields]
-    meant = misplaced_field(model, failure.path, data) or meant_field(
-        failure.path, unused + implied
-    )
+
+    # The key can only mean a field that the user has not given. The loader fills in two fields at
+    # the top of the file, so these remain candidates although the data has them.
+    candidates = [name for name in fields if not has(at(data, parent), name)]
+    if not parent:
+        candidates += [name for name in ("schema_version", "name") if name in fields]
+
+    meant = misplaced_field(model, failure.path, data) or meant_field(failure.path, candidates)
     return Issue(
         code="unknown-key",
         loc=failure.path,
@@ -197,14 +230,24 @@ def _unknown_key(failure: FieldFailure, model: type[BaseModel], data: object) ->
 
 
 def misplaced_field(model: type[BaseModel], path: Path, data: object) -> str:
-    """Return the path of the field that an unknown key names in another section, or ""."""
-    key, beside = str(path[-1]), field_names(kinds_at(model, path[:-1], data))
-    # Deeper keys describe their own entry, and `node` beside the field `nodes` is a typo.
-    if len(path) != 2 or any(key in name or key == f"{name}s" for name in beside):
+    """Return the field of another top-level section that has the name of an unknown key, or "".
+
+    For example, `job.tensor` gives `search.tensor`.
+    """
+    key = str(path[-1])
+    if len(path) != 2:
+        return ""  # Only a key directly inside a section can be in the wrong section.
+
+    # A key that resembles a field of its own section, as `node` does `nodes`, is rather a typo.
+    siblings = field_names(kinds_at(model, path[:-1], data))
+    if any(key in name or key == f"{name}s" for name in siblings):
         return ""
-    sections = sorted(Kind(model).fields, key=lambda name: not has(data, name))  # Given ones first.
-    owners = (name for name in sections if key in offered_names(kinds_at(model, (name,), data)))
-    return next((f"{name}.{key}" for name in owners), "")
+
+    given_first = sorted(Kind(model).fields, key=lambda section: not has(data, section))
+    for section in given_first:
+        if key in offered_names(kinds_at(model, (section,), data)):
+            return f"{section}.{key}"
+    return ""
 
 
 def _missing(failure: FieldFailure, model: type[BaseModel], data: object) -> Issue:
@@ -216,37 +259,49 @@ def _missing(failure: FieldFailure, model: type[BaseModel], data: object) -> Iss
 def _not_one_of(failure: FieldFailure, model: type[BaseModel], data: object) -> Issue:
     options = _literals(model, failure.path, data)
     if not options:
-        options = re.findall(r"'([^']*)'", str(failure.context.get("expected", "")))
+        options = _quoted_words(failure, "expected")
     return not_one_of(failure.path, at(data, failure.path), options)
 
 
 def _unknown_tag(failure: FieldFailure, model: type[BaseModel], data: object) -> Issue:
-    key = str(failure.context.get("discriminator", "")).strip("'")
-    options = re.findall(r"'([^']*)'", str(failure.context.get("expected_tags", "")))
-    if has(at(data, failure.path), key):
-        path = (*failure.path, key)
-        issue = not_one_of(path, at(data, path), options)
-        for kind in kinds_at(model, failure.path, data):
-            # `kind: ring` may mean one of the choices under `kind: family`.
-            for name in kind.fields.keys() & options:
-                if inner := _literals(model, (*failure.path, name), data):
-                    fix = (
-                        f"{issue.fix} In `{example([kind])}`, `{name}` is one of {choices(inner)}."
-                    )
-                    issue = dataclasses.replace(issue, fix=fix)
-        return issue
-    return not_one_of(failure.path, at(data, failure.path), options)
+    """Word an invalid tag of a union, such as `kind: ring` in a topology."""
+    tag_key = _tag_key(failure)
+    tags = _quoted_words(failure, "expected_tags")
+    if not has(at(data, failure.path), tag_key):
+        return not_one_of(failure.path, at(data, failure.path), tags)
+
+    path = (*failure.path, tag_key)
+    issue = not_one_of(path, at(data, path), tags)
+
+    # A member may have further choices in a field that is named like a tag, as in
+    # `{kind: family, family: torus}`. The user may mean one of those, so the fix lists them.
+    for kind in kinds_at(model, failure.path, data):
+        for name in kind.fields.keys() & tags:
+            if options := _literals(model, (*failure.path, name), data):
+                fix = f"{issue.fix} In `{example([kind])}`, `{name}` is one of {choices(options)}."
+                issue = dataclasses.replace(issue, fix=fix)
+    return issue
+
+
+def _tag_key(failure: FieldFailure) -> str:
+    """Return the key whose value selects the member of a union, usually `kind`."""
+    return str(failure.context.get("discriminator", "")).strip("'")
+
+
+def _quoted_words(failure: FieldFailure, context_key: str) -> list[str]:
+    """Return the options that pydantic lists in a text such as `'a', 'b' or 'c'`."""
+    return re.findall(r"'([^']*)'", str(failure.context.get(context_key, "")))
 
 
 def _missing_tag(failure: FieldFailure, model: type[BaseModel], data: object) -> Issue:
-    key = str(failure.context.get("discriminator", "")).strip("'")
+    key = _tag_key(failure)
     options = _literals(model, (*failure.path, key), data)
     what = f"one of {choices(options)}." if options else ""
     return missing_key((*failure.path, key), data, what)
 
 
 def _pattern(failure: FieldFailure, model: type[BaseModel], data: object) -> Issue:
-    value = failure.path[-1] if failure.at_key else at(data, failure.path)
+    value = _offending_value(failure, data)
     pattern = str(failure.context.get("pattern", ""))
     if pattern == _NAME_PATTERN:
         message = f"the name {quote(value)} contains a space, a comma or a semicolon"
@@ -286,7 +341,7 @@ def _literals(model: type[BaseModel], path: Path, data: object) -> list[str]:
 
 
 _Wording = Callable[[FieldFailure, type[BaseModel], object], Issue]
-_WORDS: dict[str, _Wording] = {
+_HANDLERS: dict[str, _Wording] = {
     "extra_forbidden": _unknown_key,
     "missing": _missing,
     "literal_error": _not_one_of,
