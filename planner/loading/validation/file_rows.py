@@ -81,7 +81,7 @@ class _FileInliner:
     def visit(self, data: Any, form: Form, path: Path, field: Path) -> None:
         """Inline the files in a value, whose type `form` describes."""
         if isinstance(data, list):
-            # Only entries with a list or a mapping in some field can name a file.
+            # Entries whose fields are all plain numbers or texts cannot name a file.
             if form.entry.respellable_fields:
                 for position, entry in enumerate(data):
                     self.visit(entry, form.entry, (*path, position), (*field, position))

@@ -173,7 +173,8 @@ def _misnamed_sections(
     data: Any, unknown_keys: Sequence[Path], template: Template
 ) -> Iterator[_SectionMove]:
     """Yield the sections whose name is valid or plausible, but not for their content."""
-    # Unknown keys under `clusters` or `training`, in a file with many, mean a guessed name.
+    # If a file has many unknown keys and some are under `clusters` or `training`, the user has
+    # probably made up that section without knowing that the problem has one of the same name.
     has_many_unknown = len({path[-1] for path in unknown_keys}) >= _MANY_WRONG_KEYS
     for section, target in _GUESSED_SECTIONS.items():
         has_unknown = any(path[0] == section for path in unknown_keys)
@@ -319,8 +320,8 @@ def _model_lacks_layers(data: Any, template: Template) -> bool:
 
 def _advice_on_quantity(path: Path, data: Any, template: Template) -> str:
     """Return how to state a known quantity that has no field of its own, or ""."""
-    # The advice is selected by the fields around the key. That on `pools` applies to a key of a
-    # pool, and to a top-level key if the template has a cluster.
+    # The advice depends on the fields around the key. Advice about `pools` also applies to a key
+    # inside a pool, and to a top-level key if the template has a cluster.
     context = [*template.data, *template.fields(path[:-1], data)]
     if _is_key_of_pool(path) or (len(path) == 1 and "cluster" in template.data):
         context.append("pools")

@@ -13,9 +13,9 @@ Each reader gets the `Form` of its field, which tells what keys the field's type
 import re
 from typing import Any
 
+from planner.loading.validation.forms import UNIT_IN_BRACKETS, Form, Reading, ShapeError, with_unit
 from planner.loading.validation.precedences import add_precedences, predecessor_column
 from planner.loading.validation.schema import ANY_KEY
-from planner.loading.validation.forms import UNIT_IN_BRACKETS, Form, Reading, ShapeError, with_unit
 from planner.loading.words import choices, in_lines, same_word
 from planner.models.base.quantities import RATE, SIZE, dimension_of
 from planner.models.base.record import node_name
@@ -116,7 +116,7 @@ def read_demands(data: Any, form: Form, reading: Reading) -> Any:
     """Return traffic demands as `{pairs: ...}` or `{matrix: ...}`; other mappings stay as they are.
 
     The user may leave out these keys, and give just a list, a table, a graph or a matrix. A matrix
-    becomes pairs if it has labels, so that its order does not matter, or if it holds rates.
+    becomes pairs if it has labels, so that its order does not matter, or a rate as its unit.
     """
     has_matrix_key = isinstance(data, dict) and data.keys() == {"matrix"}
     given = data["matrix"] if has_matrix_key else data
@@ -126,7 +126,7 @@ def read_demands(data: Any, form: Form, reading: Reading) -> Any:
     if is_matrix_table and _labels_name_nodes(values, reading.nodes):
         return {"pairs": _pairs(values, reading)}
 
-    # The field `matrix` holds sizes. An unlabelled matrix of rates gets the nodes as its labels.
+    # A matrix without labels whose unit is a rate gets the topology's nodes as its labels.
     rows = values["data"] if is_matrix_table else values
     has_rates = has_unit(given) and dimension_of(f"1 {given['unit']}") is RATE
     if has_rates and _is_matrix(rows) and len(rows) == len(reading.nodes):

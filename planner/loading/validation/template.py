@@ -126,7 +126,7 @@ class Template:
 
     def value_at(self, path: Path) -> Any:
         """Return the template's counterpart to the value at `path` of a file, or `None`."""
-        # The template's first entry stands for all entries of a list, and its fabric for all.
+        # The template's first entry stands for any entry of a list, and its fabric for any fabric.
         steps = [0 if isinstance(step, int) else step for step in path]
         if _is_in_fabric(path):
             steps = ["cluster", "fabrics", _TEMPLATE_FABRIC, *steps[3:]]
@@ -261,9 +261,11 @@ class Template:
     def _is_discouraged(self, section: str, data: Any) -> bool:
         """Return whether no key should be moved to a top-level section."""
         if section in self.derived:
-            # Settings belong in the description. A section that replaces `cluster` is accepted if
-            # the file already has it, but one that replaces `job` never is.
-            return section not in data or DERIVED_FROM[section] == "job"
+            # Training settings belong in `job`. A section such as `topology`, which is derived from
+            # `cluster`, is a valid target only if the user has chosen to write it.
+            return DERIVED_FROM[section] == "job" or section not in data
+
+        # Nor is a `cluster` suggested where neither the template nor the file has one.
         return section == "cluster" and self._is_new((section,), data)
 
     def _can_enter(self, path: Path, data: Any) -> bool:
@@ -274,7 +276,8 @@ class Template:
             if any(field.is_required() for field in fields):
                 return False
 
-        # Below the sections of the file and of its cluster, only the template's mappings count.
+        # Sections of the file and of its cluster are always searched. Deeper mappings are searched
+        # only if the template has them.
         is_section = path[:-1] in ((), ("cluster",))
         return is_section or isinstance(at(self.data, path), dict)
 
