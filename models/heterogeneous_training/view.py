@@ -5,8 +5,7 @@ and searches all read the instance through it. Clusters are referred to by their
 
 An instance has either `profiles` of measured layers, or a `model` whose costs are predicted, by
 version 1 or 2 of the formulas (`cost_model`). A *configuration* fixes the parallelism degrees and
-the number of stages, and a `Place` is the GPUs of one stage. "Trainer" is that of Hugging Face,
-which has only data parallelism.
+the number of stages, and a `Place` is the GPUs of one stage.
 """
 
 import functools
@@ -17,12 +16,13 @@ from typing import Any, NamedTuple, TypeVar
 
 from planner.models.base.arrays import IntArray
 from planner.models.costs.compute import Device
-from planner.models.costs.layout import LOSS_CHUNKS, Layout, Sharding, Values
+from planner.models.costs.layout import Layout, Sharding
 from planner.models.costs.memory import state_bytes
 from planner.models.costs.pricing import allocatable_bytes
 from planner.models.costs.samples import mean_length
 from planner.models.heterogeneous_training.costs.base_view import BaseView
 from planner.models.heterogeneous_training.costs.corrections import Corrections, at_speeds
+from planner.models.heterogeneous_training.costs.interconnect.rings import tensor_ring
 from planner.models.heterogeneous_training.costs.layers import (
     LayerCosts,
     measured_costs,
@@ -31,22 +31,21 @@ from planner.models.heterogeneous_training.costs.layers import (
 from planner.models.heterogeneous_training.costs.network import Send
 from planner.models.heterogeneous_training.costs.part_costs import PartCostModel
 from planner.models.heterogeneous_training.costs.places import Place
+from planner.models.heterogeneous_training.costs.search_defaults import (
+    default_datas,
+    default_micro_batches,
+    default_pipelines,
+    default_recomputes,
+    default_tensors,
+)
+from planner.models.heterogeneous_training.costs.search_ranges import Ranges
 from planner.models.heterogeneous_training.costs.shared_nics import SharedNics
 from planner.models.heterogeneous_training.costs.shared_rings import SharedRings
 from planner.models.heterogeneous_training.input.fields import RECOMPUTE, Fields, Recompute
 from planner.models.heterogeneous_training.input.former import FEW_CLUSTERS
-from planner.models.heterogeneous_training.input.frameworks import offered_shardings
 from planner.models.heterogeneous_training.input.pipeline_plan import Host, PipelinePlan, Stage
 
 IntOrArray = TypeVar("IntOrArray", int, IntArray)
-_DEFAULT_DEGREES = (1, 2, 4, 8)
-"""The TP degrees and micro-batch sizes that are tried by default."""
-_MAX_STAGES = 64
-"""The deepest pipeline that is tried by default."""
-TRAINER_TOKENS = 65_536
-"""Tokens up to which Trainer is offered micro-batches of more than 8 samples."""
-CONTEXT_TOKENS = 1_024
-"""Minimum tokens of a sample per context-parallel rank, unless `search.context` is given."""
 _ROUNDING = 1e-12
 """Relative tolerance of a memory limit."""
 _SAILOR_RESERVE, _SAILOR_RESERVE_WITH_TP = 2e9, 3e9
@@ -116,12 +115,12 @@ class View(BaseView):
 
         # The search space: the values that `search` lists, or else the defaults.
         search = self.search
-        self.tensors = sorted(set(search.tensor or self._default_tensors()))
-        self.micro_batches = sorted(set(search.micro_batch or self._default_micro_batches()))
-        self.pipelines = sorted(set(search.pipeline or self._default_pipelines()))
+        self.tensors = sorted(set(search.tensor or default_tensors(self)))
+        self.micro_batches = sorted(set(search.micro_batch or default_micro_batches(self)))
+        self.pipelines = sorted(set(search.pipeline or default_pipelines(self)))
         self.interleaves = sorted(set(search.interleave))
-        self.datas = sorted(set(search.data or self._default_datas()))
-        recomputes = search.recompute or self._default_recomputes()
+        self.datas = sorted(set(search.data or default_datas(self)))
+        recomputes = search.recompute or default_recomputes(self)
         self.recomputes = [each for each in RECOMPUTE if each in recomputes]
 
         is_sharded_by_default = self.model is not None
@@ -140,42 +139,7 @@ class View(BaseView):
         self.best_alone: dict[frozenset[int], tuple[PipelinePlan, float]] = {}
         """The best plan found on some of the clusters alone, and its seconds."""
 
-    def _default_tensors(self) -> Sequence[int]:
-        if self.given.profiles:
-            return [profile.tensor for profile in self.given.profiles]
-        return [1] if self.training.uses_trainer else _DEFAULT_DEGREES
-
-    def _default_pipelines(self) -> Sequence[int]:
-        return [1] if self.training.uses_trainer else range(1, _MAX_STAGES + 1)
-
-    def _default_datas(self) -> Sequence[int]:
-        """Return the data-parallel degrees that divide the batch, or all if it may be padded."""
-        batch = self.training.global_batch
-        degrees = range(1, min(batch, max(self.gpus, 1)) + 1)
-        if self.training.pad:
-            return degrees
-        return [degree for degree in degrees if batch % degree == 0]
-
-    def _default_recomputes(self) -> Sequence[Recompute]:
-        if not self.model:
-            return ("none",)
-        return RECOMPUTE if self._may_recompute_parts else ("none", "full")
-
-    def _default_micro_batches(self) -> list[int]:
-        sizes = [profile.micro_batch for profile in self.given.profiles] or [*_DEFAULT_DEGREES]
-        if not self.model:
-            return sizes
-        batch = self.training.global_batch
-
-        # Short samples need larger micro-batches to keep a GPU busy.
-        if self.training.uses_trainer:
-            length = mean_length(self.training, self.model.sequence)
-            largest = max(TRAINER_TOKENS // length, *sizes)
-            sizes += [size for size in range(1, largest + 1) if batch % size == 0]
-        if tokens := self.search.micro_batch_tokens:
-            largest = min(tokens // self.model.sequence, batch)
-            sizes += [2**power for power in range(largest.bit_length())]
-        return sizes
+    # The job
 
     @property
     def sample_tokens(self) -> int:
@@ -212,12 +176,7 @@ class View(BaseView):
         training = self.training.model_copy(update=margins)
         return self.with_fields(measurements=(), training=training)
 
-    def hosts(self, place: Place, context: int = 1) -> tuple[Host, ...]:
-        """Return the GPUs of a stage as a plan names them; `context` ranks form one replica."""
-        return tuple(
-            Host(cluster=self.clusters[index].name, first_gpu=first, replicas=replicas // context)
-            for index, first, replicas in place.parts
-        )
+    # Memory
 
     def memory_limits(self, index: int) -> dict[str, float]:
         """Return each limit on the bytes of a cluster's GPUs, by the input field that sets it."""
@@ -233,6 +192,13 @@ class View(BaseView):
         # Measured runs that ran out of memory give a limit too; it is infinite without any.
         return limits | {"measurements": capacity * self.corrections.common_share}
 
+    def memory_limit(self, index: int, tensor: int) -> float:
+        """Return the bytes that a stage may use on a GPU, with a tolerance for rounding."""
+        limit = self.memory[index] * (1 + _ROUNDING)
+        if self.sailor_fits:
+            limit -= _SAILOR_RESERVE if tensor == 1 else _SAILOR_RESERVE_WITH_TP
+        return limit
+
     def binding_memory_limit(self, place: Place, limit: float) -> str:
         """Return the field that limits the memory of a stage to `limit` bytes."""
         tightest_cluster = min((part.cluster for part in place.parts), key=self.memory.__getitem__)
@@ -243,23 +209,76 @@ class View(BaseView):
         bytes_by_field = self.memory_limits(tightest_cluster)
         return min(bytes_by_field, key=bytes_by_field.__getitem__)
 
-    @property
-    def _may_recompute_parts(self) -> bool:
-        """Whether selective recomputation saves memory."""
-        training = self.training
-        if training.recompute_modules or training.framework == "torchtitan":
-            return True  # The user or the framework selects the modules to recompute.
-        return not training.flash_attention  # FlashAttention stores no attention scores.
+    def state_bytes(self, data: int, sharded: bool) -> float:
+        """Return the bytes of weight, gradient and optimizer state per parameter of a GPU."""
+        key = data, sharded
+        if key not in self._state_bytes:
+            sharding: Sharding = "optimizer" if sharded else "none"
+            layout = Layout(recipe=self.training, data=data, sharding=sharding)
+            self._state_bytes[key] = state_bytes(layout)
+        return self._state_bytes[key]
+
+    # The costs of layers and transfers
 
     @functools.cached_property
     def prices(self) -> PartCostModel:
         """What the parts of the `model` cost."""
         return PartCostModel(self, self.sends)
 
+    def layer_costs(
+        self, index: int, tensor: int, micro_batch: int, recompute: Recompute
+    ) -> LayerCosts:
+        """Return the costs of each layer on a cluster; `cannot_run` must have no objection."""
+        key = index, tensor, micro_batch, recompute
+        if key not in self._costs:
+            cluster = self.clusters[index]
+            if self.model is None:
+                profile = self.profiles.get((cluster.name, tensor, micro_batch))
+                layers = measured_costs(
+                    profile or self.profiles[cluster.gpu.name, tensor, micro_batch], recompute
+                )
+            else:
+                ring = tensor_ring(self.network, index, tensor)
+                layout = Layout(
+                    recipe=self.training,
+                    tensor=tensor,
+                    micro_batch=micro_batch,
+                    recompute=recompute,
+                )
+                device = Device.of(cluster.gpu, self.constants[index])
+                layers = predicted_costs(self.model, layout, device, ring)
+            self._costs[key] = layers.at_speed(cluster.speed)
+        return self._costs[key]
+
+    def blocks_sends(self, interleave: int) -> bool:
+        """Return whether a stage waits for each of its sends and receives to end.
+
+        Plain 1F1B does so in today's frameworks.
+        """
+        if interleave != 1 or self.sailor_fits:
+            return False
+        if self.search.extra_warmup:
+            return False  # Extra warm-up passes hide transfers, so they imply non-blocking sends.
+        return self.costs.has_blocking_sends
+
     @functools.cached_property
-    def ranges(self) -> "Ranges":
-        """The search space of CP, EP and FSDP, which only a `model` has."""
-        return Ranges(self)
+    def shared_rings(self) -> SharedRings:
+        """The contention between the gradient rings of different stages."""
+        counts_nics = self.training.shared_ring_nics and self.model and self.given.cost_model == 2
+        return SharedRings(self.network, self.clusters, counts_nics=bool(counts_nics))
+
+    @functools.cached_property
+    def _shared_nics(self) -> SharedNics:
+        return SharedNics(self.network, self.clusters)
+
+    def sends(self, places: Sequence[Place], interleave: int) -> list[Send | None]:
+        """Return the boundary after each stage; with interleaving the last leads to the first."""
+        if self.training.shared_nics and self.model and self.given.cost_model == 2:
+            is_blocking = self.blocks_sends(interleave)
+            return self._shared_nics.sends(places, interleave, is_blocking=is_blocking)
+        return self.network.sends(places, interleave)
+
+    # The GPUs that a plan can have
 
     @functools.cached_property
     def usable(self) -> list[int]:
@@ -293,33 +312,19 @@ class View(BaseView):
             (sum(self.usable[index] for index in island) for island in self.islands), default=0
         )
 
-    def blocks_sends(self, interleave: int) -> bool:
-        """Return whether a stage waits for each of its sends and receives to end.
+    def hosts(self, place: Place, context: int = 1) -> tuple[Host, ...]:
+        """Return the GPUs of a stage as a plan names them; `context` ranks form one replica."""
+        return tuple(
+            Host(cluster=self.clusters[index].name, first_gpu=first, replicas=replicas // context)
+            for index, first, replicas in place.parts
+        )
 
-        Plain 1F1B does so in today's frameworks.
-        """
-        if interleave != 1 or self.sailor_fits:
-            return False
-        if self.search.extra_warmup:
-            return False  # Extra warm-up passes hide transfers, so they imply non-blocking sends.
-        return self.costs.has_blocking_sends
+    # Configurations, and which of them can run
 
     @functools.cached_property
-    def shared_rings(self) -> SharedRings:
-        """The contention between the gradient rings of different stages."""
-        counts_nics = self.training.shared_ring_nics and self.model and self.given.cost_model == 2
-        return SharedRings(self.network, self.clusters, counts_nics=bool(counts_nics))
-
-    @functools.cached_property
-    def _shared_nics(self) -> SharedNics:
-        return SharedNics(self.network, self.clusters)
-
-    def sends(self, places: Sequence[Place], interleave: int) -> list[Send | None]:
-        """Return the boundary after each stage; with interleaving the last leads to the first."""
-        if self.training.shared_nics and self.model and self.given.cost_model == 2:
-            is_blocking = self.blocks_sends(interleave)
-            return self._shared_nics.sends(places, interleave, is_blocking=is_blocking)
-        return self.network.sends(places, interleave)
+    def ranges(self) -> Ranges:
+        """The search space of CP, EP and FSDP, which only a `model` has."""
+        return Ranges(self, self.tensors, self.shardings)
 
     def _family_choices(self) -> list[list[Any]]:
         """Return the values of each field of a `Configuration`, apart from `stages`."""
@@ -399,145 +404,3 @@ class View(BaseView):
         if math.gcd(*widths) % tensor:
             return f"TP {tensor} does not divide the heads and widths of the model"
         return None
-
-    def layer_costs(
-        self, index: int, tensor: int, micro_batch: int, recompute: Recompute
-    ) -> LayerCosts:
-        """Return the costs of each layer on a cluster; `cannot_run` must have no objection."""
-        key = index, tensor, micro_batch, recompute
-        if key not in self._costs:
-            cluster = self.clusters[index]
-            if self.model is None:
-                profile = self.profiles.get((cluster.name, tensor, micro_batch))
-                layers = measured_costs(
-                    profile or self.profiles[cluster.gpu.name, tensor, micro_batch], recompute
-                )
-            else:
-                ring = self.network.tensor_ring(index, tensor)
-                layout = Layout(
-                    recipe=self.training,
-                    tensor=tensor,
-                    micro_batch=micro_batch,
-                    recompute=recompute,
-                )
-                device = Device.of(cluster.gpu, self.constants[index])
-                layers = predicted_costs(self.model, layout, device, ring)
-            self._costs[key] = layers.at_speed(cluster.speed)
-        return self._costs[key]
-
-    def state_bytes(self, data: int, sharded: bool) -> float:
-        """Return the bytes of weight, gradient and optimizer state per parameter of a GPU."""
-        key = data, sharded
-        if key not in self._state_bytes:
-            sharding: Sharding = "optimizer" if sharded else "none"
-            layout = Layout(recipe=self.training, data=data, sharding=sharding)
-            self._state_bytes[key] = state_bytes(layout)
-        return self._state_bytes[key]
-
-    def memory_limit(self, index: int, tensor: int) -> float:
-        """Return the bytes that a stage may use on a GPU, with a tolerance for rounding."""
-        limit = self.memory[index] * (1 + _ROUNDING)
-        if self.sailor_fits:
-            limit -= _SAILOR_RESERVE if tensor == 1 else _SAILOR_RESERVE_WITH_TP
-        return limit
-
-
-class Ranges:
-    """The search space of the degrees that only a `model` has.
-
-    These are `context`, `expert`, `expert_tensor`, `sharding` and `shard_group`. The `offers_`
-    methods take numbers or arrays, and say which values go together unless `search` lists them.
-    """
-
-    def __init__(self, view: View) -> None:
-        assert view.model is not None
-        search = view.search
-        self._search = search
-        powers_of_two = [2**power for power in range(view.gpus.bit_length())] or [1]
-
-        max_context = _max_default_context(view)
-        default_contexts = [degree for degree in powers_of_two if degree <= max_context]
-        self.contexts = sorted(set(search.context or default_contexts))
-        self.experts = sorted(set(search.expert or _default_experts(view)))
-        self.expert_tensors = sorted(set(search.expert_tensor or _default_expert_tensors(view)))
-        self.shardings = _shardings(view)
-
-        self.shard_groups = sorted(set(search.shard_group or powers_of_two))
-        """For hybrid sharding (HSDP), the numbers of replicas that may shard one copy."""
-        domains = (view.clusters[index].gpus_per_domain for index in view.alive)
-        self._smallest_domain = min(domains, default=1)
-        self._needs_even_shards = bool(view.training.even_shards)
-        self._min_tensor = view.tensors[0] if "tensor" in search.per_stage else None
-        """The smallest TP degree, if each stage chooses its own."""
-
-        # The pieces of the loss are searched only for the exported recipe of TorchTitan.
-        has_chunks = Layout(recipe=view.training).follows_torchtitan
-        chooses_chunks = has_chunks and view.training.loss_chunks is None
-        self.loss_chunks: list[int | None] = [1, LOSS_CHUNKS] if chooses_chunks else [None]
-        """The numbers of pieces in which the loss may be computed; `None` leaves it to the recipe.
-        More pieces save the memory of the logits, but gather the output layer more often."""
-
-    def offers_expert_tensor(self, expert_tensor: Values, tensor: Values) -> Values:
-        """Return whether an expert TP degree is allowed with a TP degree."""
-        if self._search.expert_tensor is not None:
-            return True
-        return (expert_tensor == 1) | (expert_tensor == tensor)
-
-    def offers_hybrid(self, shard_group: Values, tensor: Values) -> Values:
-        """Return whether an HSDP shard group is allowed; by default it fills an NVLink domain."""
-        if self._search.shard_group is not None:
-            return True
-
-        # Even shards must divide the model's widths, which a domain of 6 or 72 GPUs rarely does.
-        # Such a domain need not be filled.
-        is_domain_irregular = self._smallest_domain.bit_count() > 1  # Not a power of two.
-        if self._needs_even_shards and is_domain_irregular:
-            return True
-
-        group_gpus = shard_group * (self._min_tensor or tensor)
-        return (shard_group > 1) & (group_gpus >= self._smallest_domain)
-
-    def offers_full_sharding(self, replicas: Values) -> Values:
-        """Return whether FSDP may shard over all `replicas` of a stage."""
-        if self._search.shard_group is None:
-            return True
-        # This is `replicas in self.shard_groups`, in a form that also works for an array.
-        return sum(replicas == size for size in self.shard_groups) > 0
-
-
-def _max_default_context(view: View) -> int:
-    """Return the highest context-parallel degree that is tried by default."""
-    assert view.model is not None
-    if view.training.uses_trainer:
-        return 1
-    return max(view.model.sequence // CONTEXT_TOKENS, 1)
-
-
-def _default_experts(view: View) -> list[int]:
-    """Return the expert-parallel degrees that divide the number of experts."""
-    assert view.model is not None
-    if not view.transformer.moe_layers or view.training.uses_trainer:
-        return [1]
-
-    experts = view.model.experts or 1
-    degrees = range(1, min(experts, max(view.gpus, 1)) + 1)
-    return [degree for degree in degrees if experts % degree == 0]
-
-
-def _default_expert_tensors(view: View) -> list[int]:
-    """Return the default degrees of expert TP, which is either 1 or equal to TP."""
-    if not view.transformer.moe_layers:
-        return [1]
-    if "tensor" in view.search.per_stage:
-        return [1]  # All stages share one expert TP, so it cannot follow their different TPs.
-    return [1, *view.tensors]
-
-
-def _shardings(view: View) -> list[Sharding]:
-    """Return the shardings that `search` lists in either field, or else the framework's."""
-    search = view.search
-    if search.sharding is not None:
-        return list(dict.fromkeys(search.sharding))
-    if search.sharded_optimizer is not None:
-        return ["optimizer" if sharded else "none" for sharded in view.shardings]
-    return list(offered_shardings(view.training))

@@ -19,10 +19,13 @@ from planner.models.costs.compute import Device
 from planner.models.costs.layout import Layout, Values
 from planner.models.costs.parts import Links, ModelCosts, PartCosts, Ring
 from planner.models.costs.pricing import layer_kinds, model_costs
-from planner.models.heterogeneous_training.costs import network
 from planner.models.heterogeneous_training.costs.base_view import BaseView
 from planner.models.heterogeneous_training.costs.degrees import block_gpus
-from planner.models.heterogeneous_training.costs.network import ALONE, INSIDE, Sharing
+from planner.models.heterogeneous_training.costs.interconnect.rings import ALONE, Sharing
+from planner.models.heterogeneous_training.costs.interconnect.rings import Ring as GradientRing
+from planner.models.heterogeneous_training.costs.interconnect.topology import INSIDE
+from planner.models.heterogeneous_training.costs.interconnect.uplinks import group_uplink_time
+from planner.models.heterogeneous_training.costs.network import Send
 from planner.models.heterogeneous_training.costs.places import Part, Place, facing
 
 EMBEDDING, OUTPUT = -2, -1
@@ -44,7 +47,7 @@ class Rings(NamedTuple):
 
 NO_RINGS = Rings(Ring(), Ring(), Ring(), Ring())
 """Rings that take no time."""
-Sends = Callable[[Sequence[Place], int], list[network.Send | None]]
+Sends = Callable[[Sequence[Place], int], list[Send | None]]
 """The boundary after each stage, given their places and the interleaving; see `View.sends`."""
 
 
@@ -94,7 +97,7 @@ class PartCostModel:
             latency=latency,
             fsdp_latency_factor=fsdp_latency_factor,
             package=cluster.gpu.package,
-            uplinks=functools.partial(self.view.network.group_uplinks, cluster_index),
+            uplinks=functools.partial(group_uplink_time, self.view.network, cluster_index),
             # With 0, the formulas assume that domain boundaries split every group evenly.
             gpus=cluster.gpus if self.view.training.uneven_domains else 0,
             **rings._asdict(),
@@ -129,7 +132,7 @@ class PartCostModel:
         # No NICs join the domains, so no group may lie in two of them.
         return domain % block_gpus(layout) == 0
 
-    def gradient_ring(self, place: Place, sharing: Sharing = ALONE) -> network.Ring | None:
+    def gradient_ring(self, place: Place, sharing: Sharing = ALONE) -> GradientRing | None:
         """Return the fastest ring over the replicas of a stage, or `None` without a fabric."""
         rings = self.view.network.rings(place, sharing)
         return min(rings, key=lambda ring: (ring.per_byte, ring.latency), default=None)
@@ -229,7 +232,7 @@ class PartCostModel:
         seconds_per_byte = send.busy
         return self.exchanged_bytes * seconds_per_byte + 2 * send.latency
 
-    def _exchange_send(self, first: Place, last: Place) -> network.Send | None:
+    def _exchange_send(self, first: Place, last: Place) -> Send | None:
         """Return the cost of a send from the first stage to the last; `None` without a fabric."""
         if first.spread:
             # Stages that are placed round-robin may share nodes, whose NICs then carry both

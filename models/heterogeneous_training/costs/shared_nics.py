@@ -16,6 +16,7 @@ from typing import NamedTuple
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.heterogeneous_training.costs.interconnect.uplinks import uplink_loads
 from planner.models.heterogeneous_training.costs.network import Network, Send
 from planner.models.heterogeneous_training.costs.places import Place, facing, stage_pairs
 from planner.models.heterogeneous_training.input.machines import Cluster
@@ -121,6 +122,6 @@ class SharedNics:
                 _, tensor = gpus.shape
                 np.add.at(per_byte, ports, 1 / (tensor * nic_rate))
 
-        per_byte = np.concatenate([per_byte, *self._network.uplink_loads(sender, receiver)])
+        per_byte = np.concatenate([per_byte, *uplink_loads(self._network, sender, receiver)])
         used_ports = np.flatnonzero(per_byte)
         return _Load(used_ports, per_byte[used_ports])

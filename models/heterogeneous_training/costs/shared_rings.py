@@ -15,7 +15,8 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
-from planner.models.heterogeneous_training.costs.network import Network, Sharing
+from planner.models.heterogeneous_training.costs.interconnect.rings import Sharing, ring_fabrics
+from planner.models.heterogeneous_training.costs.network import Network
 from planner.models.heterogeneous_training.costs.places import Part, Place, facing
 from planner.models.heterogeneous_training.input.machines import Cluster
 
@@ -111,7 +112,7 @@ class SharedRings:
 
     def _rings_use_any(self, place: Place, fabrics: set[str]) -> bool:
         """Return whether the rings of a stage use any of these fabrics."""
-        return any(fabrics & self._network.ring_fabrics(place, part) for part in place.parts)
+        return any(fabrics & ring_fabrics(self._network, place, part) for part in place.parts)
 
     def _stages_sharing_exchange_ports(
         self, places: Sequence[Place], fabrics: set[str]
@@ -130,7 +131,7 @@ class SharedRings:
         """Return the ports of a stage's rings that other stages may use too."""
         ports = []
         for part in place.parts:
-            ports += self._partial_node_ports(place, part, self._network.ring_fabrics(place, part))
+            ports += self._partial_node_ports(place, part, ring_fabrics(self._network, place, part))
         return sorted(set(ports))
 
     def _partial_node_ports(self, place: Place, part: Part, fabrics: set[str]) -> list[Port]:

@@ -18,14 +18,14 @@ import math
 import numpy as np
 
 from planner.models.base.arrays import IntArray
-from planner.models.heterogeneous_training.costs.network import (
+from planner.models.heterogeneous_training.costs.interconnect.rings import (
     ALONE,
-    INSIDE,
-    Network,
     Ring,
-    Send,
     Sharing,
+    flat_ring,
 )
+from planner.models.heterogeneous_training.costs.interconnect.topology import INSIDE
+from planner.models.heterogeneous_training.costs.network import Network, Send
 from planner.models.heterogeneous_training.costs.places import Part, Place
 
 
@@ -72,8 +72,8 @@ class SpreadNetwork(Network):
             return super().gpus(place, part)
 
         cluster, first, replicas = place.parts[0]
-        nodes = self._node_counts[cluster]
-        node_gpus = self._gpus_per_node[cluster]
+        nodes = self.node_counts[cluster]
+        node_gpus = self.gpus_per_node[cluster]
         stage_gpus = spread_gpus(first, replicas * place.tensor, place.spread, nodes, node_gpus)
 
         offset = part.first - first
@@ -89,9 +89,9 @@ class SpreadNetwork(Network):
     def _spread_ring(self, place: Place) -> Ring | None:
         """Return the ring through the replicas of a spread stage; `None` without a fabric."""
         cluster, _, replicas = place.parts[0]
-        consecutive_ring = self._flat_ring(place.tensor, (Part(cluster, 0, replicas),))
+        consecutive_ring = flat_ring(self, place.tensor, (Part(cluster, 0, replicas),))
         gpus = self.gpus(place, place.parts[0])
-        if self._in_one_domain(cluster, int(gpus.min()), int(gpus.max()) + 1):
+        if self.in_one_domain(cluster, int(gpus.min()), int(gpus.max()) + 1):
             return consecutive_ring
 
         hop = self.hop((cluster,))  # The path between two nodes; `cards` has a node's NIC rate.
@@ -100,11 +100,11 @@ class SpreadNetwork(Network):
 
         # Each GPU has 1 / (GPUs per node) of its node's NIC rate, and a ring may use the shares of
         # all its members on that node. So the node with the fewest members sets the pace.
-        fewest_gpus = _fewest_gpus_on_a_node(len(gpus), place.spread, self._node_counts[cluster])
+        fewest_gpus = _fewest_gpus_on_a_node(len(gpus), place.spread, self.node_counts[cluster])
         members = fewest_gpus // place.tensor
         (nic_rate,) = hop.cards
-        per_byte = self._gpus_per_node[cluster] / (members * nic_rate)
-        if hop.fabric in self._uplinks:
+        per_byte = self.gpus_per_node[cluster] / (members * nic_rate)
+        if hop.fabric in self.uplinks:
             per_byte = max(per_byte, self._spread_ring_uplinks(place, hop.fabric))
 
         # Each of a ring's n members sends (n - 1) / n of the bytes. The ring is never priced below
@@ -116,15 +116,15 @@ class SpreadNetwork(Network):
         """Return the s/B that the uplinks take for the rings, if equal stages fill the cluster."""
         cluster, _, replicas = place.parts[0]
         stage_gpus = replicas * place.tensor
-        stage_count = max(self._gpu_counts[cluster] // stage_gpus, 1)
+        stage_count = max(self.gpu_counts[cluster] // stage_gpus, 1)
         stages = [
             place._replace(parts=(Part(cluster, index * stage_gpus, replicas),))
             for index in range(stage_count)
         ]
 
         # NCCL orders a ring by node, whatever the order of the ranks.
-        groups = np.sort([self._global_gpus(stage, stage.parts[0]) for stage in stages])
-        return self._uplinks[fabric].rings(groups.reshape(stage_count, replicas, place.tensor))
+        groups = np.sort([self.global_gpus(stage, stage.parts[0]) for stage in stages])
+        return self.uplinks[fabric].rings(groups.reshape(stage_count, replicas, place.tensor))
 
     def send(self, sender: Place, receiver: Place, crossings: int) -> Send | None:
         """Return the boundary between two stages, which may be spread over the same nodes."""
@@ -138,7 +138,7 @@ class SpreadNetwork(Network):
         if not place.spread:
             return super().sharing_replicas(place, cluster, fabric)
         replicas = sum(part.replicas for part in place.parts)
-        nodes = self._node_counts[cluster]
+        nodes = self.node_counts[cluster]
         senders = _most_gpus_on_a_node(replicas * place.tensor, place.spread, nodes)
         return self._nic_shares(senders, cluster, fabric) / place.tensor
 
@@ -148,7 +148,7 @@ class SpreadNetwork(Network):
         There may be more shares than senders, since a GPU cannot use the NICs of idle neighbours.
         On a node with 8 GPUs and 4 NICs, 2 senders get a quarter of the rate each, not a half.
         """
-        return max(senders, min(self.nics[cluster][fabric].count, self._gpus_per_node[cluster]))
+        return max(senders, min(self.nics[cluster][fabric].count, self.gpus_per_node[cluster]))
 
     def _send_within_spread(self, sender: Place, receiver: Place) -> Send | None:
         """Return the boundary between two stages of one spread cluster; `None` without a fabric."""
@@ -168,7 +168,7 @@ class SpreadNetwork(Network):
             return None
 
         # The node with the most GPUs that send through its NICs is the slowest.
-        senders_per_node = np.bincount(remote_gpus.ravel() // self._gpus_per_node[cluster])
+        senders_per_node = np.bincount(remote_gpus.ravel() // self.gpus_per_node[cluster])
         shares = self._nic_shares(int(senders_per_node.max()), cluster, hop.fabric)
         (nic_rate,) = hop.cards
         nic_per_byte = shares / (tensor * nic_rate)

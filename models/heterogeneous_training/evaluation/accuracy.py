@@ -25,7 +25,7 @@ from planner.models.descriptions.shipped import SHIPPED, lacks_bf16, validation_
 from planner.models.descriptions.transformer import Transformer
 from planner.models.heterogeneous_training.costs.corrections import system_of
 from planner.models.heterogeneous_training.costs.degrees import Degrees, Kind
-from planner.models.heterogeneous_training.costs.network import INSIDE
+from planner.models.heterogeneous_training.costs.interconnect.topology import INSIDE
 from planner.models.heterogeneous_training.costs.places import clusters_of
 from planner.models.heterogeneous_training.evaluation.imbalance import routing_warnings
 from planner.models.heterogeneous_training.evaluation.line_rate import line_rate_seconds

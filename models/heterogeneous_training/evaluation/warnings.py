@@ -18,7 +18,7 @@ from planner.models.descriptions.hardware import LINK_LIMITS
 from planner.models.descriptions.hf_modules import family_of
 from planner.models.descriptions.shipped import FITTED, SHIPPED
 from planner.models.heterogeneous_training.costs.corrections import SLOW_LINK
-from planner.models.heterogeneous_training.costs.network import INSIDE
+from planner.models.heterogeneous_training.costs.interconnect.topology import INSIDE
 from planner.models.heterogeneous_training.costs.places import clusters_of
 from planner.models.heterogeneous_training.evaluation.accuracy import accuracy_warnings
 from planner.models.heterogeneous_training.evaluation.metrics import unmasked_share

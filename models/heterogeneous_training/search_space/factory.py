@@ -19,20 +19,20 @@ import numpy as np
 from planner.models.base.arrays import FloatArray
 from planner.models.costs.parts import PartCosts
 from planner.models.heterogeneous_training.costs.degrees import Degrees
-from planner.models.heterogeneous_training.costs.network import ALONE, Sharing
+from planner.models.heterogeneous_training.costs.interconnect.rings import ALONE, Sharing
 from planner.models.heterogeneous_training.costs.part_costs import EMBEDDING, OUTPUT, Rings
 from planner.models.heterogeneous_training.costs.places import Place
 from planner.models.heterogeneous_training.search_space.checks import misplaced, unsupported
-from planner.models.heterogeneous_training.search_space.pipeline import (
+from planner.models.heterogeneous_training.search_space.pipeline import PlacedPipeline
+from planner.models.heterogeneous_training.search_space.placements import has_consecutive_ranks
+from planner.models.heterogeneous_training.search_space.stage_costs import (
     LAYER_KINDS,
     METRICS,
     OVERHEAD,
     RESIDENT,
     SYNC,
-    PlacedPipeline,
     StageCoefficients,
 )
-from planner.models.heterogeneous_training.search_space.placements import has_consecutive_ranks
 from planner.models.heterogeneous_training.view import View
 
 

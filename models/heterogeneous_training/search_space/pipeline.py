@@ -3,12 +3,13 @@
 A `PlacedPipeline` has its parallelism degrees and the GPUs of each stage; the module `factory`
 builds it. Only the *partition*, the number of layers on each stage, is then left to choose.
 A stage's costs are linear in its number of layers of each kind, so `stage_costs` evaluates a batch
-of partitions by one matrix product. `path_bounds` bounds their times by critical paths, and
-`simulate` runs the plain or interleaved 1F1B schedule (Narayanan et al. 2021).
+of partitions by one matrix product. `simulate` then runs the plain or interleaved 1F1B schedule.
 
 Units are seconds and bytes. A *chunk* is a virtual stage; with interleaving, each stage has
 several. The array axis `turn` lists the chunks of a stage, and the axis `plan` the partitions of a
-batch. A stage's *load* is its time per micro-batch.
+batch. The axis `part` has each kind of layer, and then `OVERHEAD`, `EMBEDDING` and `OUTPUT`. The
+axis `metric` has four times, from `FORWARD` to `UPDATE`, and the bytes `RESIDENT` and
+`ACTIVATIONS`.
 """
 
 import functools
@@ -17,65 +18,31 @@ from typing import NamedTuple
 
 import numpy as np
 
-from planner.models.base.arrays import BoolArray, FloatArray, IntArray
+from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.heterogeneous_training.costs.degrees import Degrees
 from planner.models.heterogeneous_training.costs.part_costs import EMBEDDING, OUTPUT
 from planner.models.heterogeneous_training.costs.places import Place
 from planner.models.heterogeneous_training.costs.recurrence import finish_times, usual_depth
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan, Stage
+from planner.models.heterogeneous_training.search_space.stage_costs import (
+    ACTIVATIONS,
+    BACKWARD,
+    FORWARD,
+    LAYER_KINDS,
+    OVERHEAD,
+    RESIDENT,
+    SYNC,
+    UPDATE,
+    StageCoefficients,
+    StageCosts,
+)
 from planner.models.heterogeneous_training.view import View
 
-METRICS = FORWARD, BACKWARD, SYNC, UPDATE, RESIDENT, ACTIVATIONS = range(6)
-"""The times of both passes, of gradient synchronisation and of the optimizer step, then the bytes
-of state and buffers, and the bytes per micro-batch in flight."""
 _PASSES = slice(FORWARD, BACKWARD + 1)
 _TIMES = slice(FORWARD, UPDATE + 1)
 
-OVERHEAD = EMBEDDING - 1
-"""A pseudo-part for the costs that every stage has once: workspace and synchronisation latency.
-Like `EMBEDDING` and `OUTPUT`, it is a negative index, from the end of the `part` axis."""
-LAYER_KINDS = slice(0, OVERHEAD)
-
 OUT_OF_MEMORY = 1e9
 """Penalty in seconds on the estimated time of a plan that does not fit into memory."""
-
-
-class StageCoefficients(NamedTuple):
-    """The costs of each part of the model on the GPUs of one stage.
-
-    The axes of the arrays are:
-
-    - `recomputation`: the choices in `Degrees.recomputes`.
-    - `cluster`: the clusters that the stage spans. It runs at the pace of the slowest.
-    - `part`: each `kind` of layer (such as dense and MoE), then `OVERHEAD`, `EMBEDDING`, `OUTPUT`.
-    - `metric`: the `METRICS`.
-    """
-
-    parts: FloatArray
-    """`[recomputation, cluster, part, metric]`."""
-    handoff: FloatArray
-    """Overhead of each pass of a chunk, as `[recomputation, cluster]`."""
-    sent: float
-    """Bytes to the next stage, per micro-batch."""
-    memory_limit: float
-
-
-class StageCosts(NamedTuple):
-    """The costs of many partitions on one placement, as `[stage, plan]` unless noted."""
-
-    forward: FloatArray
-    backward: FloatArray
-    """The time of a micro-batch's passes through each chunk, as `[turn, stage, plan]`."""
-    closing: FloatArray
-    """The time to *close* an iteration: gradient synchronisation and optimizer step."""
-    overflow: FloatArray
-    """Memory over the limit as a share of it; at most 0 where the stage fits."""
-    recompute: IntArray
-    """Index of the lightest recomputation that fits, which is also the fastest."""
-
-    def take(self, plans: IntArray | BoolArray) -> "StageCosts":
-        """Return the costs of the given plans."""
-        return StageCosts._make(values[..., plans] for values in self)
 
 
 def _with_equal_cluster_axes(stages: Sequence[StageCoefficients]) -> Sequence[StageCoefficients]:
@@ -92,11 +59,6 @@ def _with_equal_cluster_axes(stages: Sequence[StageCoefficients]) -> Sequence[St
         )
         for stage in stages
     ]
-
-
-def _sum_over_earlier_stages(times: FloatArray) -> FloatArray:
-    """Return the exclusive prefix sums of `[stage, plan]`: the times 1, 2, 3 give 0, 1, 3."""
-    return np.asarray(times.cumsum(axis=0) - times)
 
 
 class PlacedPipeline:
@@ -207,10 +169,10 @@ class PlacedPipeline:
         """Seconds per micro-batch that each stage waits for its two boundaries."""
         if not self.blocks_sends:
             return np.zeros(self.stages)
-        return self._transfers[1:] + self._transfers[:-1]
+        return self.transfers[1:] + self.transfers[:-1]
 
     @functools.cached_property
-    def _transfers(self) -> FloatArray:
+    def transfers(self) -> FloatArray:
         """Seconds of the transfer at each boundary, and 0 at both ends of the pipeline."""
         return np.concatenate([[0], (self.busy + self.delay)[: self.stages - 1], [0]])
 
@@ -293,106 +255,6 @@ class PlacedPipeline:
         passes[..., last, last, :] += part_passes[..., last, OUTPUT, None]
         return np.asarray(passes.max(axis=2))  # The slowest cluster.
 
-    def path_bounds(self, costs: StageCosts) -> FloatArray:
-        """Return critical-path bounds on the iteration time, as `[bottleneck stage, plan]`.
-
-        Each stage is taken in turn as the bottleneck of a path:
-
-        1. The first micro-batch travels to the stage.
-        2. The stage runs the passes of all micro-batches, and may have to idle between them.
-        3. The last micro-batch travels back to the first stage. The time is then `passes_end`.
-        4. Some stage finishes closing.
-        """
-        outbound = self._transfers[1:, None]
-        inbound_wait = self._transfers[:-1, None] if self.blocks_sends else 0.0
-        forward = costs.forward.sum(axis=0)
-        backward = costs.backward.sum(axis=0)
-        load = forward + backward + self.boundary_wait[:, None]
-
-        # Steps 1 and 3 pass through the first chunk and the outbound boundary of each earlier
-        # stage. `inbound_wait` is subtracted because the load includes it already.
-        there_and_back = costs.forward[0] + costs.backward[0] + 2 * outbound
-        upstream = _sum_over_earlier_stages(there_and_back) - inbound_wait
-        passes_end = upstream + self.batches * load
-
-        # The idle time of step 2 depends on the schedule.
-        if self.chunks == 1:
-            downstream = there_and_back.sum(axis=0) - upstream - load
-            passes_end, end_via_last_stage = self._plain_ends(
-                passes_end, downstream, forward, backward
-            )
-        else:
-            passes_end[:-1] = np.maximum(passes_end[:-1], self._end_by_loss(costs, upstream))
-            end_via_last_stage = np.zeros((1, 1))  # Such paths are not tracked.
-
-        if not self.blocks_sends:
-            # A boundary carries one transfer at a time, so it may be the bottleneck itself.
-            sending_time = self.batches * self.chunks * self.busy[: self.stages - 1, None]
-            passes_end[:-1] = np.maximum(passes_end[:-1], upstream[:-1] + sending_time)
-
-        # Step 4. A stage starts to close once the last micro-batch has left it, and so has a head
-        # start on `passes_end`.
-        head_start = _sum_over_earlier_stages(costs.backward[0] + outbound) - inbound_wait
-        closing_left = costs.closing - head_start
-
-        # A path can end at any stage that the last micro-batch passes on its way back: the
-        # bottleneck and those before it, or all stages if it comes from the last one.
-        ending_upstream = passes_end + np.maximum.accumulate(closing_left, axis=0)
-        ending_anywhere = end_via_last_stage + closing_left.max(axis=0)
-        return np.asarray(np.maximum(ending_upstream, ending_anywhere))
-
-    def _plain_ends(
-        self,
-        end_without_idling: FloatArray,
-        downstream: FloatArray,
-        forward: FloatArray,
-        backward: FloatArray,
-    ) -> tuple[FloatArray, FloatArray]:
-        """Return `passes_end` with the idle time of plain 1F1B, as `[bottleneck stage, plan]`.
-
-        The first result is over all paths. The second is over those on which the last micro-batch
-        visits the last stage. `downstream` is the time from a stage to the last one and back.
-        """
-        boundary_wait = self.boundary_wait[:, None]
-        warmup = self.depths[:, None] - 1  # The further micro-batches in flight.
-
-        # With blocking sends, one exchange normally carries an activation and a gradient. Those of
-        # the warm-up travel separately, and so wait once more.
-        busy_end = end_without_idling + warmup * boundary_wait
-
-        # While the first micro-batch is downstream, the stage has only `warmup` forward passes to
-        # run, and then idles. While the last one is, it has as many backward passes.
-        first_idle = np.maximum(downstream - warmup * (forward + boundary_wait), 0)
-        last_idle = downstream - warmup * (backward + boundary_wait)
-
-        # If all micro-batches are in flight at once, the idle times overlap, so only one counts.
-        idles_twice = self.batches > self.depths[:, None]
-        end_via_last_stage = busy_end + np.where(idles_twice, first_idle, 0) + last_idle
-        return np.maximum(busy_end + first_idle, end_via_last_stage), end_via_last_stage
-
-    def _end_by_loss(self, costs: StageCosts, upstream: FloatArray) -> FloatArray:
-        """Return a bound on `passes_end` with interleaving, for each stage but the last.
-
-        1. The model's last chunk computes the loss of each micro-batch. With p stages, it does so
-           for groups of p micro-batches in a row.
-        2. During a group, a stage that has k later stages can run its own last chunk, but only
-           2 k runs of its earlier chunks. That overlap occurs in every group but one.
-        3. The other runs of its earlier chunks are exposed: they add to the time of the losses.
-        """
-        batches = self.batches
-        chunk_work = costs.forward + costs.backward  # [turn, stage, plan]
-        loss_time = batches * chunk_work[-1, -1]
-
-        work = chunk_work[:, :-1]  # Without the last stage.
-        later_stages = np.arange(self.stages - 1, 0, -1)[:, None]
-        groups = batches // self.stages
-        overlapping_runs = 2 * later_stages * (groups - 1)
-        overlapped_time = overlapping_runs * work.max(axis=0)
-
-        earlier_chunks_time = batches * work[:-1].sum(axis=0)
-        exposed_time = earlier_chunks_time - overlapped_time
-        return np.asarray(upstream[:-1] + loss_time + exposed_time)
-
     def simulate(self, costs: StageCosts, tick: Callable[[], None] = lambda: None) -> FloatArray:
         """Return the iteration time of each plan; `tick` is called often, and may raise to stop."""
         plans = costs.closing.shape[1]
@@ -453,49 +315,6 @@ class PlacedPipeline:
             stages=tuple(stages),
             spread=tuple(self.view.clusters[index].name for index in sorted(self.spread_clusters)),
         )
-
-    def costs_by_layer_count(self, mix: FloatArray | None = None) -> tuple[FloatArray, FloatArray]:
-        """Return the load and the closing time of each stage, as `[stage, layer count]`.
-
-        The load is infinite where the layers do not fit into memory. `mix` gives the share of each
-        kind in an average layer. Without it, every chunk is taken to be the cheapest run of its
-        length, so that the times are lower bounds.
-        """
-        # A stage has the most layers if all others have their minimum.
-        max_layers = self.view.layers - self.min_layers.sum() + self.min_layers.max()
-
-        # The chunks of a stage differ by at most one layer. For example, 7 layers in 3 chunks have
-        # a `small_size` of 2, and one large chunk of 3.
-        small_size, large_count = np.divmod(np.arange(max_layers + 1), self.chunks)
-        large_size = np.where(large_count, small_size + 1, small_size)
-
-        # From here on, the last two axes are `[layer count, metric]`.
-        by_size = self._costs_by_chunk_size(small_size[-1] + 1, mix)
-        small = by_size[:, :, :, small_size]
-        large = by_size[:, :, :, large_size]
-
-        # Count all chunks as small, and add the difference for the large ones.
-        remainder = large_count[:, None] * (large - small)
-        totals = self.fixed[:, :, :, None] + self.chunks * small + remainder
-        memory = totals[..., RESIDENT] + self.depths[:, None] * large[..., ACTIVATIONS]
-
-        # Take the worst cluster (axis 1), and then the best recomputation (axis 0).
-        fits = memory.max(axis=1) <= self.memory_limit[:, None] * (1 + 1e-9)
-        work = (totals[..., FORWARD] + totals[..., BACKWARD]).max(axis=1)
-        closing = (totals[..., SYNC] + totals[..., UPDATE]).max(axis=1)
-        load = np.where(fits, work, np.inf).min(axis=0) + self.boundary_wait[:, None]
-        return load, closing.min(axis=0)
-
-    def _costs_by_chunk_size(self, max_size: int, mix: FloatArray | None) -> FloatArray:
-        """Return the costs of one chunk, as `[recomputation, cluster, stage, size, metric]`."""
-        layer_costs = self.part_costs[:, :, :, LAYER_KINDS]
-        sizes = np.minimum(np.arange(max_size + 1), self.view.layers)
-        if mix is not None:
-            average_layer = mix @ layer_costs
-            return np.asarray(sizes[:, None] * average_layer[:, :, :, None])
-
-        by_run = self.windows[sizes] @ layer_costs[:, :, :, None]  # [..., size, run, metric]
-        return np.asarray(by_run.min(axis=4))
 
 
 class Candidate(NamedTuple):

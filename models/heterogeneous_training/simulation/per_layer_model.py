@@ -14,8 +14,8 @@ from collections.abc import Iterator
 import numpy as np
 
 from planner.models.base.arrays import FloatArray
+from planner.models.heterogeneous_training.costs.gradient_sync import exposed_sync
 from planner.models.heterogeneous_training.costs.layers import worst_case
-from planner.models.heterogeneous_training.costs.network import exposed_sync
 from planner.models.heterogeneous_training.simulation import sailor
 from planner.models.heterogeneous_training.simulation.placed_plan import PlacedPlan, StageCosts
 

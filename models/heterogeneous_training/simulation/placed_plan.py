@@ -12,8 +12,8 @@ from typing import NamedTuple
 
 from planner.models.costs.parts import Memory, Moment
 from planner.models.heterogeneous_training.costs.degrees import Degrees
+from planner.models.heterogeneous_training.costs.interconnect.rings import Ring
 from planner.models.heterogeneous_training.costs.layers import LayerCosts
-from planner.models.heterogeneous_training.costs.network import Ring
 from planner.models.heterogeneous_training.costs.recurrence import usual_depth
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.plan import chunk_layers

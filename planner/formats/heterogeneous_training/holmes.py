@@ -18,7 +18,7 @@ from planner.formats.frameworks.megatron.forks import HOLMES
 from planner.formats.frameworks.megatron.layout import arguments
 from planner.formats.json_text import json_text
 from planner.formats.options import Options
-from planner.models.heterogeneous_training.costs.network import INSIDE
+from planner.models.heterogeneous_training.costs.interconnect.topology import INSIDE
 
 if TYPE_CHECKING:
     from planner.models.heterogeneous_training import Instance

@@ -27,7 +27,7 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
 
     Context and expert ranks are listed only if the plan has several.
     """
-    from planner.models.heterogeneous_training.costs.network import INSIDE
+    from planner.models.heterogeneous_training.costs.interconnect.topology import INSIDE
 
     launch = Launch(result, instance, "A rank table", options)
     view, costs, rows = launch.view, launch.costs, []

@@ -18,13 +18,12 @@ from planner.models.base.arrays import IntArray
 from planner.models.base.errors import StoppedError
 from planner.models.heterogeneous_training.costs.degrees import Degrees
 from planner.models.heterogeneous_training.search_space.families import Configurations
-from planner.models.heterogeneous_training.search_space.pipeline import (
+from planner.models.heterogeneous_training.search_space.pipeline import Candidate, PlacedPipeline
+from planner.models.heterogeneous_training.search_space.stage_costs import (
     BACKWARD,
     FORWARD,
     OVERHEAD,
     SYNC,
-    Candidate,
-    PlacedPipeline,
 )
 from planner.solvers.heterogeneous_training.search.layouts.best_first import (
     HEURISTIC_STAGES,

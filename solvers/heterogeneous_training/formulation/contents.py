@@ -12,10 +12,8 @@ from typing import Any, NamedTuple
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.heterogeneous_training.search_space.pipeline import (
-    PlacedPipeline,
-    StageCosts,
-)
+from planner.models.heterogeneous_training.search_space.pipeline import PlacedPipeline
+from planner.models.heterogeneous_training.search_space.stage_costs import StageCosts
 from planner.solvers.heterogeneous_training.formulation.durations import Duration, Durations
 
 

@@ -23,7 +23,7 @@ from planner.models.base.arrays import BoolArray, FloatArray, IntArray
 from planner.models.costs.layout import Layout
 from planner.models.costs.parts import ModelCosts, Ring
 from planner.models.heterogeneous_training.costs.degrees import block_gpus
-from planner.models.heterogeneous_training.costs.network import INSIDE
+from planner.models.heterogeneous_training.costs.interconnect.topology import INSIDE
 from planner.models.heterogeneous_training.costs.part_costs import EMBEDDING, OUTPUT, Rings
 from planner.models.heterogeneous_training.costs.places import Part as GpuRange
 from planner.models.heterogeneous_training.costs.places import Place

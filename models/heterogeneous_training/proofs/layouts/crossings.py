@@ -18,6 +18,7 @@ from typing import NamedTuple
 import numpy as np
 
 from planner.models.base.arrays import BoolArray, FloatArray, IntArray
+from planner.models.heterogeneous_training.costs.interconnect.uplinks import uplink_cuts
 from planner.models.heterogeneous_training.input.machines import Cluster
 from planner.models.heterogeneous_training.proofs.layouts.best_case import (
     BestCaseModel,
@@ -121,7 +122,7 @@ def least_crossings(
 
     # Oversubscribed uplinks may be slower than the NICs. Each tier of switches gives a bound.
     if len(clusters) == 1:
-        for gpus_per_switch, uplink_rate in view.network.uplink_cuts(best_case.clusters[0]):
+        for gpus_per_switch, uplink_rate in uplink_cuts(view.network, best_case.clusters[0]):
             switches = _fewest_groups(stages, stage_gpus, group_gpus=gpus_per_switch)
             uplink_time = _uplink_time(switches, chunks, sent, uplink_rate)
             busy = np.maximum(busy, uplink_time)

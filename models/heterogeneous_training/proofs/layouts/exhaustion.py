@@ -22,6 +22,7 @@ from planner.models.heterogeneous_training.costs.places import Place
 from planner.models.heterogeneous_training.proofs.effort import Effort
 from planner.models.heterogeneous_training.proofs.layouts.partitions import partitions_below
 from planner.models.heterogeneous_training.proofs.layouts.table import table_of
+from planner.models.heterogeneous_training.search_space.critical_paths import path_bounds
 from planner.models.heterogeneous_training.search_space.factory import PipelineFactory
 from planner.models.heterogeneous_training.search_space.pipeline import Candidate, PlacedPipeline
 from planner.models.heterogeneous_training.search_space.placements import Placements, PlacementState
@@ -134,7 +135,7 @@ def _fastest_partition(pipeline: PlacedPipeline, cutoff: float, effort: Effort) 
 
         costs = pipeline.stage_costs(layers)
         fits_memory = (costs.overflow <= 0).all(axis=0)
-        may_be_faster = pipeline.path_bounds(costs).max(axis=0) * _ROUNDING < cutoff
+        may_be_faster = path_bounds(pipeline, costs).max(axis=0) * _ROUNDING < cutoff
         survives = fits_memory & may_be_faster
         if not survives.any():
             continue

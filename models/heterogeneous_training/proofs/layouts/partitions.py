@@ -15,7 +15,9 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.errors import SpentError
-from planner.models.heterogeneous_training.search_space.pipeline import (
+from planner.models.heterogeneous_training.search_space.layer_counts import costs_by_layer_count
+from planner.models.heterogeneous_training.search_space.pipeline import PlacedPipeline
+from planner.models.heterogeneous_training.search_space.stage_costs import (
     ACTIVATIONS,
     BACKWARD,
     FORWARD,
@@ -23,7 +25,6 @@ from planner.models.heterogeneous_training.search_space.pipeline import (
     RESIDENT,
     SYNC,
     UPDATE,
-    PlacedPipeline,
 )
 
 MAX_PARTITIONS = 100_000
@@ -104,7 +105,7 @@ def _latest_ends(pipeline: PlacedPipeline, seconds: float) -> IntArray:
     # With interleaving, a stage has several chunks of layers, and which layers it gets depends on
     # all other stages. So only their number is limited, by the time of the cheapest layers.
     # Both tables are `[stage, layer count]`. The load is infinite where the layers do not fit.
-    load, closing = pipeline.costs_by_layer_count()
+    load, closing = costs_by_layer_count(pipeline)
     is_in_time = pipeline.batches * load + closing < seconds * _ROUNDING
     max_layers = is_in_time.sum(axis=1) - 1  # The layer counts start at 0.
 

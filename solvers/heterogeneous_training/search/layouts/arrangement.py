@@ -24,13 +24,13 @@ import numpy as np
 from planner.models.heterogeneous_training.costs.degrees import Degrees, block_gpus
 from planner.models.heterogeneous_training.costs.places import Part, Place, stage_pairs
 from planner.models.heterogeneous_training.search_space.factory import PipelineFactory
-from planner.models.heterogeneous_training.search_space.pipeline import (
+from planner.models.heterogeneous_training.search_space.placements import spreading_error
+from planner.models.heterogeneous_training.search_space.stage_costs import (
     BACKWARD,
     FORWARD,
     OVERHEAD,
     SYNC,
 )
-from planner.models.heterogeneous_training.search_space.placements import spreading_error
 from planner.models.heterogeneous_training.view import View
 from planner.solvers.heterogeneous_training.search.layouts import parameters
 

@@ -18,12 +18,14 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.heterogeneous_training.proofs.layouts.partitions import IntervalCosts
+from planner.models.heterogeneous_training.search_space.critical_paths import path_bounds
+from planner.models.heterogeneous_training.search_space.layer_counts import costs_by_layer_count
 from planner.models.heterogeneous_training.search_space.pipeline import (
     OUT_OF_MEMORY,
     Candidate,
     PlacedPipeline,
-    StageCosts,
 )
+from planner.models.heterogeneous_training.search_space.stage_costs import StageCosts
 from planner.solvers.heterogeneous_training.search.layouts import parameters
 
 _BACKWARD_SHARE = 2 / 3
@@ -36,7 +38,7 @@ _MIN_GAIN = 1e-12
 
 def scores(pipeline: PlacedPipeline, costs: StageCosts) -> FloatArray:
     """Return each plan's longest path, with a tie-break and a penalty for memory overflow."""
-    paths = pipeline.path_bounds(costs)  # [bottleneck stage, plan]
+    paths = path_bounds(pipeline, costs)  # [bottleneck stage, plan]
     longest = paths.max(axis=0)
 
     # If several stages have the longest path, relieving one of them leaves `longest` unchanged, and
@@ -63,7 +65,7 @@ def balanced_partition(pipeline: PlacedPipeline) -> Candidate | None:
     # synchronisation and update. Both are [stage, layer count], for layers with the model's mean
     # mix of kinds, such as dense and MoE.
     layers_by_kind = np.bincount(pipeline.view.prices.kinds)
-    load, closing = pipeline.costs_by_layer_count(layers_by_kind / layers_by_kind.sum())
+    load, closing = costs_by_layer_count(pipeline, layers_by_kind / layers_by_kind.sum())
 
     # Every stage starts with its minimum of layers, and only the spare ones are allocated.
     spare_layers = pipeline.view.layers - int(pipeline.min_layers.sum())
@@ -204,7 +206,7 @@ def _most_urgent_donors(pipeline: PlacedPipeline, layers: IntArray, donors: IntA
 
     # All but one are the stages that overflow memory, or have the longest paths.
     penalty = OUT_OF_MEMORY * np.maximum(costs.overflow[:, 0], 0)
-    urgency = pipeline.path_bounds(costs)[:, 0] + penalty
+    urgency = path_bounds(pipeline, costs)[:, 0] + penalty
     slowest = donors[np.argsort(-urgency[donors])[: max_donors - 1]]
 
     # The last is the stage whose closing time most outlasts the backward passes up to it.

@@ -17,6 +17,7 @@ from planner.models.costs import groups
 from planner.models.costs.compute import Device
 from planner.models.costs.setting import Setting
 from planner.models.costs.widths import widths_of
+from planner.models.heterogeneous_training.costs.interconnect.uplinks import group_uplink_time
 from planner.models.heterogeneous_training.costs.part_costs import NO_RINGS
 from planner.models.heterogeneous_training.costs.places import Part, Place
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
@@ -216,9 +217,9 @@ def test_pools_share_the_leaves_of_their_fabric():
 
 def test_an_nvlink_domain_uses_all_its_leaves_and_none_inside():
     network = thin({"nodes": 8, "nodes_per_domain": 4}, leaves=4).view.network
-    assert network.group_uplinks(0, "ring", 16, 1) == pytest.approx(1 / (2 * UPLINK))
-    assert network.group_uplinks(0, "all_to_all", 16, 1) == pytest.approx(4 / 2 / UPLINK)
-    assert network.group_uplinks(0, "all_to_all", 8, 1) == 0
+    assert group_uplink_time(network, 0, "ring", 16, 1) == pytest.approx(1 / (2 * UPLINK))
+    assert group_uplink_time(network, 0, "all_to_all", 16, 1) == pytest.approx(4 / 2 / UPLINK)
+    assert group_uplink_time(network, 0, "all_to_all", 8, 1) == 0
     [send] = network.sends([stage(0, 4), stage(4, 4)], 1)
     assert send.busy == pytest.approx(1 / 450e9)
 
@@ -226,7 +227,9 @@ def test_an_nvlink_domain_uses_all_its_leaves_and_none_inside():
 @pytest.mark.parametrize(("forward", "share"), [(True, 0), (False, 3 / 8)])
 def test_an_all_to_all_changes_rails_at_the_spines_without_pxn(forward, share):
     network = thin(leaves=4, rails={"count": 2, "forward": forward}).view.network
-    assert network.group_uplinks(0, "all_to_all", 8, 1) == pytest.approx(8 * share / (2 * UPLINK))
+    assert group_uplink_time(network, 0, "all_to_all", 8, 1) == pytest.approx(
+        8 * share / (2 * UPLINK)
+    )
 
 
 def test_a_miscabled_server_stays_with_its_rails():

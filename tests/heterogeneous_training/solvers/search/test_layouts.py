@@ -18,6 +18,7 @@ from planner.models.heterogeneous_training.proofs.effort import Effort
 from planner.models.heterogeneous_training.proofs.layouts.exhaustion import fastest_plan
 from planner.models.heterogeneous_training.proofs.layouts.period import is_open
 from planner.models.heterogeneous_training.proofs.layouts.table import table_of
+from planner.models.heterogeneous_training.search_space.critical_paths import path_bounds
 from planner.models.heterogeneous_training.search_space.factory import PipelineFactory
 from planner.models.heterogeneous_training.search_space.placements import SCOPE
 from planner.models.heterogeneous_training.variants.enumeration import optimum, plans_of
@@ -160,7 +161,7 @@ def test_no_free_placement_beats_the_period_bound(seed):
                 layers = partitions(pipeline)
                 costs = pipeline.stage_costs(layers)
                 times = pipeline.simulate(costs)
-                assert (pipeline.path_bounds(costs) <= times * (1 + 1e-12)).all()
+                assert (path_bounds(pipeline, costs) <= times * (1 + 1e-12)).all()
                 times[(costs.overflow > 0).any(axis=0)] = np.inf
                 if times.min() < (best[0] if best else np.inf):
                     best = times.min(), pipeline.plan(layers[times.argmin()])

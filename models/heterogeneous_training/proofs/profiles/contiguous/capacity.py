@@ -13,7 +13,7 @@ several stages together are therefore bounded by dual solutions of that problem.
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.heterogeneous_training.costs.network import exposed_sync
+from planner.models.heterogeneous_training.costs.gradient_sync import exposed_sync
 from planner.models.heterogeneous_training.costs.places import Part, Place
 from planner.models.heterogeneous_training.proofs.profiles.work_bound import (
     layer_seconds,

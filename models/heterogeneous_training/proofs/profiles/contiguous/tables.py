@@ -19,8 +19,9 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.errors import SpentError
+from planner.models.heterogeneous_training.costs.gradient_sync import exposed_sync
+from planner.models.heterogeneous_training.costs.interconnect.rings import Sharing
 from planner.models.heterogeneous_training.costs.layers import LayerCosts
-from planner.models.heterogeneous_training.costs.network import Sharing, exposed_sync
 from planner.models.heterogeneous_training.costs.recurrence import usual_depth
 from planner.models.heterogeneous_training.proofs.profiles.contiguous.capacity import (
     LeastLayerCosts,

@@ -17,7 +17,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.heterogeneous_training.costs.network import exposed_sync
+from planner.models.heterogeneous_training.costs.gradient_sync import exposed_sync
 from planner.models.heterogeneous_training.proofs.effort import Effort
 from planner.models.heterogeneous_training.proofs.profiles.pooled.pools import Pools
 from planner.models.heterogeneous_training.proofs.profiles.pooled.prefixes import (
