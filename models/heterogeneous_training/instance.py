@@ -28,7 +28,8 @@ from planner.models.heterogeneous_training.input.machines import has_few_old_gpu
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.search_space.families import count_families
 from planner.models.heterogeneous_training.search_space.placements import has_nic_bound_links
-from planner.models.heterogeneous_training.validation.issues import find_issues, issue
+from planner.models.heterogeneous_training.validation.errors import issue
+from planner.models.heterogeneous_training.validation.issues import find_issues
 from planner.models.heterogeneous_training.view import View
 
 _EVEN_LOAD = 1.0

@@ -21,13 +21,13 @@ from planner.models.costs.memory import state_bytes
 from planner.models.costs.pricing import allocatable_bytes
 from planner.models.costs.samples import mean_length
 from planner.models.heterogeneous_training.costs.base_view import BaseView
-from planner.models.heterogeneous_training.costs.corrections import Corrections, at_speeds
 from planner.models.heterogeneous_training.costs.interconnect.rings import tensor_ring
 from planner.models.heterogeneous_training.costs.layers import (
     LayerCosts,
     measured_costs,
     predicted_costs,
 )
+from planner.models.heterogeneous_training.costs.measured.corrections import Corrections, at_speeds
 from planner.models.heterogeneous_training.costs.network import Send
 from planner.models.heterogeneous_training.costs.part_costs import PartCostModel
 from planner.models.heterogeneous_training.costs.places import Place

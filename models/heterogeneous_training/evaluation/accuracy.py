@@ -23,9 +23,9 @@ from planner.models.costs.layout import FSDP
 from planner.models.costs.uncertainty import MEASURED_ERROR, SCALED_ERROR, TimeRange, slow_hardware
 from planner.models.descriptions.shipped import SHIPPED, lacks_bf16, validation_notes
 from planner.models.descriptions.transformer import Transformer
-from planner.models.heterogeneous_training.costs.corrections import system_of
 from planner.models.heterogeneous_training.costs.degrees import Degrees, Kind
 from planner.models.heterogeneous_training.costs.interconnect.topology import INSIDE
+from planner.models.heterogeneous_training.costs.measured.trials import system_of
 from planner.models.heterogeneous_training.costs.places import clusters_of
 from planner.models.heterogeneous_training.evaluation.imbalance import routing_warnings
 from planner.models.heterogeneous_training.evaluation.line_rate import line_rate_seconds

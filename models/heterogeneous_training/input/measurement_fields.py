@@ -1,7 +1,7 @@
 """Input schema of a trial run: its plan, its outcome, and what it was measured on.
 
 A user writes a `Measurement` for each real run. The *ratio* of a run is its measured over its
-predicted step time: 1.2 for a step of 12 s that was predicted at 10 s. `costs.corrections`
+predicted step time: 1.2 for a step of 12 s that was predicted at 10 s. `costs.measured`
 multiplies the predictions of similar plans by that ratio, and those of the others by the median
 ratio of the runs.
 

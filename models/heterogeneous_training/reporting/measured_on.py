@@ -10,16 +10,17 @@ from typing import Any, cast
 
 from planner.models.base.errors import Issue
 from planner.models.base.evaluation import Evaluation, Violation
-from planner.models.heterogeneous_training.costs.corrections import at_speeds, system_of
+from planner.models.heterogeneous_training.costs.measured.corrections import at_speeds
+from planner.models.heterogeneous_training.costs.measured.trials import system_of
 from planner.models.heterogeneous_training.evaluate import evaluate
 from planner.models.heterogeneous_training.evaluation.accuracy import conditions_of
-from planner.models.heterogeneous_training.evaluation.warnings import mfu_at_peak
+from planner.models.heterogeneous_training.evaluation.plausible_mfu import mfu_at_peak
 from planner.models.heterogeneous_training.input.fields import Training
 from planner.models.heterogeneous_training.input.measurement_fields import MeasuredOn
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.simulation.iteration import Iteration
-from planner.models.heterogeneous_training.validation.issues import issue
+from planner.models.heterogeneous_training.validation.errors import issue
 from planner.models.heterogeneous_training.view import View
 
 HIGHEST_RATIO = 100

@@ -2,7 +2,9 @@
 
 A plan is a *configuration* (parallelism degrees, sharding, micro-batch size), a *placement* (the
 GPUs of each pipeline stage) and a *partition* (the layers of each stage). `placements` enumerates
-the contiguous placements. Under cost model 2, `families` has all configurations as arrays, `checks`
-says which of them can run, and `pipeline` evaluates one placement under many partitions.
-`factory` builds such a pipeline.
+the contiguous placements. Under cost model 2, `families` has all configurations as arrays, built
+from the `combinations` of degrees, and `checks` says which of them can run.
+
+`pipeline` evaluates one placement under many partitions, in the arrays of `stage_costs`; `factory`
+builds such a pipeline. `critical_paths` and `layer_counts` bound its times without a simulation.
 """

@@ -1,1 +1,1 @@
-"""The checks across fields: `issues` is the entry point, and `options` covers fine-tuning."""
+"""The checks across fields: `issues` is the entry point, and calls one module for each subject."""

@@ -15,7 +15,7 @@ from planner.models.descriptions.cluster import Pool, cluster_fields_of
 from planner.models.descriptions.hardware import GPU_SPECIFICATION, catalog, look_up
 from planner.models.descriptions.tables import table
 from planner.models.descriptions.vendors import is_amd, mixes_vendors
-from planner.models.heterogeneous_training.validation.issues import MAX_GPUS
+from planner.models.heterogeneous_training.validation.clusters import MAX_GPUS
 
 INPUT_ERRORS = {
     "gpus-invalid": (

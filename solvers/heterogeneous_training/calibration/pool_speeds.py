@@ -19,13 +19,9 @@ from scipy.optimize import least_squares
 
 from planner.models.base.arrays import BoolArray, FloatArray
 from planner.models.costs.uncertainty import SLOWEST_UNTUNED
-from planner.models.heterogeneous_training.costs.corrections import (
-    LARGEST_NOISE,
-    NOISE,
-    SLOW_LINK,
-    at_speeds,
-)
 from planner.models.heterogeneous_training.costs.degrees import Degrees
+from planner.models.heterogeneous_training.costs.measured.corrections import SLOW_LINK, at_speeds
+from planner.models.heterogeneous_training.costs.measured.scaling import LARGEST_NOISE, NOISE
 from planner.models.heterogeneous_training.evaluate import evaluate
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining

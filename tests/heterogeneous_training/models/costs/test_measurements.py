@@ -20,7 +20,7 @@ from planner.api.training.trials import _in_one_pool
 from planner.cli.main import main
 from planner.models.heterogeneous_training import evaluate
 from planner.models.heterogeneous_training.array_form import LayerPartitions
-from planner.models.heterogeneous_training.costs.corrections import system_of
+from planner.models.heterogeneous_training.costs.measured.trials import system_of
 from planner.models.heterogeneous_training.input.machines import Calibration
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.proofs.certificate import (

@@ -1,0 +1,149 @@
+"""The factors by which measured runs scale the predicted times of plans that have not run.
+
+A *trial* is a real run of a plan, and its *ratio* is its measured over its predicted step time. It
+also says something about the plans of the same `Kind`, which have the same TP, PP, EP and use of
+FSDP. A *pool* is a cluster of the instance.
+"""
+
+import math
+from collections import defaultdict
+from collections.abc import Hashable
+from statistics import median
+
+from planner.models.heterogeneous_training.costs.base_view import BaseView
+from planner.models.heterogeneous_training.costs.degrees import Degrees, Kind
+from planner.models.heterogeneous_training.costs.measured.trials import (
+    Trial,
+    is_of_this_model,
+    kind_of_trial,
+    plan_key,
+)
+from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
+
+NOISE = 0.03
+"""The smallest relative spread that is assumed between the ratios of runs; a tuning value."""
+LARGEST_NOISE = 2 * NOISE
+"""A ratio that is further from the others shows an error of the prediction, and not noise."""
+
+
+class Scaling:
+    """The factors on predicted times, from the successful runs inside one pool or across pools.
+
+    A kind that has run gets the highest ratio of its plans, and any other kind the median ratio.
+    If the only two plans that ran are of one kind and had the ratios 1.1 and 1.3, that kind gets
+    the factor 1.3, and all others 1.2.
+
+    `is_fitted` says that the speeds of the pools were fitted to the runs.
+
+    Attributes
+    ----------
+    ran
+        The trials of each plan of this model, by `plan_key`.
+    sample
+        The trials on which `median` rests.
+    conditions
+        The digests of precision and hardware under which the trials in `ran` were made.
+    median
+        The factor for a kind that has not run; 1 without trials.
+    margin
+        The share by which an untried plan must be faster in order to replace a plan that ran.
+    least_factor
+        The smallest factor of any kind.
+    """
+
+    def __init__(self, view: BaseView, trials: list[Trial], *, is_fitted: bool = False) -> None:
+        self.view = view
+
+        self.ran: dict[Hashable, list[Trial]] = defaultdict(list)
+        self._kind_factors: dict[Kind, float] = {}
+        for kind, kind_trials in self._relevant_trials_by_kind(trials).items():
+            self._kind_factors[kind] = max(self._plan_ratios(kind_trials))
+            for trial in kind_trials:
+                self.ran[plan_key(view, trial.plan)].append(trial)
+
+        relevant = [trial for repeats in self.ran.values() for trial in repeats]
+        self.conditions = {trial.on.conditions for trial in relevant}
+
+        at_this_size = self._at_this_size(relevant)
+        if at_this_size:
+            self.sample = at_this_size
+            self.margin = self._margin(at_this_size)
+        else:
+            # Runs on another number of GPUs, or else of other models, give a median but no margin.
+            self.sample = relevant or trials
+            self.margin = 0.0
+        self.median = median(self._plan_ratios(self.sample) or [1.0])
+
+        if is_fitted and at_this_size:
+            self._remove_noise(at_this_size)
+        self.least_factor = min([self.median, *self._kind_factors.values()])
+
+    def _relevant_trials_by_kind(self, trials: list[Trial]) -> dict[Kind, list[Trial]]:
+        """Group this model's trials by kind, keeping those on as many GPUs if a kind has any."""
+        by_kind: dict[Kind, list[Trial]] = defaultdict(list)
+        for trial in trials:
+            if is_of_this_model(self.view, trial):
+                by_kind[kind_of_trial(self.view, trial)].append(trial)
+        return {kind: self._at_this_size(runs) or runs for kind, runs in by_kind.items()}
+
+    def _margin(self, trials: list[Trial]) -> float:
+        """Return the relative spread of the ratios, from `NOISE` up to the user's limit.
+
+        The more the ratios scatter, the less an untried plan's prediction can be trusted.
+        """
+        ratios = [trial.ratio for trial in trials]
+        spread = max(max(ratios) / min(ratios) - 1, NOISE)
+        return min(spread, self.view.search.untried_margin)
+
+    def _remove_noise(self, trials: list[Trial]) -> None:
+        """Give the median factor to the kinds that differ from it only by noise.
+
+        Otherwise noise would decide between these kinds. No factor is set below the kind's
+        break-even factor, so that no plan that ran is predicted to beat the best measured time.
+        """
+        for kind, break_even in self._break_even_factors(trials).items():
+            distance_from_median = abs(math.log(self._kind_factors[kind] / self.median))
+            if distance_from_median < LARGEST_NOISE:
+                self._kind_factors[kind] = max(break_even, self.median)
+
+    def _break_even_factors(self, trials: list[Trial]) -> dict[Kind, float]:
+        """Return each kind's least factor at which none of its trials beats the best measured time.
+
+        If the best plan took 10 s, a kind with trials predicted at 8 s and 9 s gets 10 / 8.
+        """
+        best_seconds = min(
+            median(repeat.seconds for repeat in self.trials_of(trial.plan)) for trial in trials
+        )
+
+        factors: dict[Kind, float] = defaultdict(float)
+        for trial in trials:
+            kind = kind_of_trial(self.view, trial)
+            # This is `best_seconds` over the predicted time, which is `seconds / ratio`.
+            factor = trial.ratio * best_seconds / trial.seconds
+            factors[kind] = max(factors[kind], factor)
+        return factors
+
+    def _at_this_size(self, trials: list[Trial]) -> list[Trial]:
+        """Return the trials that were made on an instance with as many GPUs as this one."""
+        return [trial for trial in trials if trial.on.gpus == self.view.gpus]
+
+    def _plan_ratios(self, trials: list[Trial]) -> list[float]:
+        """Return the median ratio of each set of runs with the same plan and predicted time."""
+        repeats = defaultdict(list)
+        for trial in trials:
+            repeats[plan_key(self.view, trial.plan), trial.on.predicted_time].append(trial.ratio)
+        return [median(ratios) for ratios in repeats.values()]
+
+    def trials_of(self, plan: PipelinePlan) -> list[Trial]:
+        """Return the successful trials of a plan."""
+        if not self.ran:
+            return []
+        return self.ran.get(plan_key(self.view, plan), [])
+
+    def has_run(self, degrees: Degrees) -> bool:
+        """Return whether a plan of a configuration's kind has run."""
+        return Kind.of(self.view.given, degrees) in self._kind_factors
+
+    def factor(self, degrees: Degrees) -> float:
+        """Return the factor on the predicted time of a configuration's untried plans."""
+        return self._kind_factors.get(Kind.of(self.view.given, degrees), self.median)

@@ -1,0 +1,103 @@
+"""Warnings on communication that the predicted time of a plan leaves out or assumes to be hidden.
+
+Each check estimates the time that would be added, and warns if it is a noticeable share of the
+iteration. The codes are documented in `warnings.WARNINGS`.
+"""
+
+from collections.abc import Iterator
+
+from planner.models.base.evaluation import PlanWarning
+from planner.models.base.quantities import DURATION
+from planner.models.base.readable import readable
+from planner.models.costs.passes import FITTED_PAIRED_SHARE
+from planner.models.heterogeneous_training.simulation.iteration import Iteration
+
+# Both thresholds are tuning values.
+NOTICEABLE_EXCHANGE = 0.01
+"""The share of an iteration above which an uncounted exchange of a tied embedding is reported."""
+NOTICEABLE_SLOWDOWN = 0.02
+"""The share of an iteration above which an optimistic assumption on overlap is reported."""
+
+
+def blocking_send_warnings(iteration: Iteration) -> Iterator[PlanWarning]:
+    """Warn if a plan of profiled layers is timed with overlapping sends, but blocking is slower."""
+    view = iteration.view
+    plan = iteration.plan
+    # With `sailor_fits`, Sailor's formula gives the time, and no schedule is simulated.
+    if view.model or view.sailor_fits or view.blocks_sends(interleave=1):
+        return
+    is_plain_pipeline = len(plan.stages) > 1 and not plan.stages[0].extra_warmup
+    if not is_plain_pipeline:
+        return
+
+    seconds = Iteration(view, plan, simulate=False).simulate_blocking()
+    if seconds > (1 + NOTICEABLE_SLOWDOWN) * iteration.time:
+        yield PlanWarning(
+            code="sends-may-block",
+            field="training.framework",
+            message="Sends between stages are assumed to overlap with compute. Megatron-LM's 1F1B "
+            f"blocks on each send and would take {readable(seconds, DURATION)}. Set "
+            "`training.framework: megatron` to plan for that.",
+        )
+
+
+def unpaired_pass_warnings(iteration: Iteration) -> Iterator[PlanWarning]:
+    """Warn if many expert exchanges have no pass of another micro-batch to hide behind.
+
+    Megatron-LM's `combined_1f1b` pairs a forward and a backward pass only in the steady state.
+    """
+    view = iteration.view
+    plan = iteration.plan
+    if not view.costs.prices_layouts or not iteration.layouts[0].overlaps_experts:
+        return
+    if len(plan.stages) == 1 and view.training.paired_passes:
+        return  # The cost model already counts the unpaired passes of a single stage.
+
+    # The first stage runs `depth` forward passes alone in its warm-up, and as many backward passes
+    # while it drains. The constants were fitted to runs in which at least `FITTED_PAIRED_SHARE` of
+    # the passes were paired, so they already cover the rest.
+    unpaired_share = iteration.depth(0) / (iteration.batches * plan.interleave)
+    if 1 - unpaired_share >= FITTED_PAIRED_SHARE or iteration.is_measured:
+        return
+
+    # The unpaired passes gain nothing from overlap, so their share of the predicted gain is lost.
+    job = view.uncorrected.training.model_copy(update={"overlap_experts": False})
+    time_without_overlap = Iteration(view.uncorrected.with_fields(training=job), plan).time
+    time_with_overlap = Iteration(view.uncorrected, plan).time
+    slowdown = unpaired_share * (time_without_overlap / time_with_overlap - 1)
+    if slowdown > NOTICEABLE_SLOWDOWN:
+        yield PlanWarning(
+            code="expert-overlap-overstated",
+            field="training.overlap_experts",
+            message=f"{100 * unpaired_share:.0f} % of the passes have no other micro-batch to "
+            f"overlap their expert exchanges with, so a step may take {100 * slowdown:.0f} % "
+            "longer than predicted. Use more micro-batches, or measure the plan.",
+        )
+
+
+def tied_embedding_warnings(iteration: Iteration) -> Iterator[PlanWarning]:
+    """Warn if the time leaves out a costly exchange of a tied embedding's gradient."""
+    view = iteration.view
+    model = view.model
+    if model is None or not model.tied:
+        return
+    needs_exchange = len(iteration.places) > 1 and not view.training.adapter
+    is_counted = iteration.exchange != 0
+    if not needs_exchange or is_counted:
+        return
+
+    send = view.network.send(iteration.places[0], iteration.places[-1], iteration.plan.data)
+    gradient_bytes = model.vocabulary * model.hidden * view.training.gradient_bytes
+    if send is None:
+        consequence = "but they share no fabric"
+    elif gradient_bytes * send.busy > NOTICEABLE_EXCHANGE * iteration.time:
+        consequence = f"which adds about {gradient_bytes * send.busy:.2g} s that are not counted"
+    else:
+        return
+
+    yield PlanWarning(
+        code="tied-embedding-uncounted",
+        field="model.tied",
+        message="The first and last stage exchange the gradient of the tied embedding, "
+        f"{consequence}. `model.tied: false` or `search.pipeline: 1` avoids this.",
+    )
