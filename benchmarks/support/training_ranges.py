@@ -13,6 +13,7 @@ from benchmarks.support.training_fit import Run
 from planner.models.base.arrays import FloatArray
 from planner.models.costs.uncertainty import COVERAGE
 from planner.models.heterogeneous_training.evaluation import accuracy
+from planner.models.heterogeneous_training.evaluation.accuracy_warnings import accuracy_warnings
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.simulation.iteration import Iteration
 from planner.results.messages import UNVALIDATED
@@ -52,7 +53,7 @@ def calibration_runs(runs: list[Run], log_errors: FloatArray) -> list[Miss]:
 
 def is_warned(miss: Miss) -> bool:
     """Return whether the run's result warns of a larger error."""
-    return any(each.code == UNVALIDATED for each in accuracy.accuracy_warnings(miss.iteration))
+    return any(each.code == UNVALIDATED for each in accuracy_warnings(miss.iteration))
 
 
 def log_ratio(miss: Miss) -> float:

@@ -22,7 +22,7 @@ from planner.models.costs.traffic import Sent
 from planner.models.heterogeneous_training.costs.interconnect.rings import Sharing
 from planner.models.heterogeneous_training.costs.interconnect.topology import INSIDE
 from planner.models.heterogeneous_training.simulation.iteration import Iteration
-from planner.models.heterogeneous_training.simulation.traffic import gpu_traffic
+from planner.models.heterogeneous_training.simulation.traffic.per_gpu import gpu_traffic
 from planner.models.heterogeneous_training.view import View
 
 

@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from planner.models.base.evaluation import Metric, PlanWarning
 from planner.models.descriptions.hf_modules import family_of
 from planner.models.heterogeneous_training.costs.measured.corrections import SLOW_LINK
-from planner.models.heterogeneous_training.evaluation.accuracy import accuracy_warnings
+from planner.models.heterogeneous_training.evaluation.accuracy_warnings import accuracy_warnings
 from planner.models.heterogeneous_training.evaluation.assumed_inputs import (
     assumed_link_warnings,
     missing_size_warnings,

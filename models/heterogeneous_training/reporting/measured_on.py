@@ -13,7 +13,7 @@ from planner.models.base.evaluation import Evaluation, Violation
 from planner.models.heterogeneous_training.costs.measured.corrections import at_speeds
 from planner.models.heterogeneous_training.costs.measured.trials import system_of
 from planner.models.heterogeneous_training.evaluate import evaluate
-from planner.models.heterogeneous_training.evaluation.accuracy import conditions_of
+from planner.models.heterogeneous_training.evaluation.conditions import conditions_of
 from planner.models.heterogeneous_training.evaluation.plausible_mfu import mfu_at_peak
 from planner.models.heterogeneous_training.input.fields import Training
 from planner.models.heterogeneous_training.input.measurement_fields import MeasuredOn

@@ -75,7 +75,7 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
 
 def command_of(launch: Launch, options: Options) -> Command:
     """Return what every rank runs; raises `CapabilityError` as `write` does."""
-    from planner.models.heterogeneous_training.evaluation.accuracy import trains_in_fp16
+    from planner.models.heterogeneous_training.evaluation.conditions import trains_in_fp16
 
     in_fp16 = launch.view.costs.prices_layouts and trains_in_fp16(launch.view, launch.costs)
     job = MegatronJob(

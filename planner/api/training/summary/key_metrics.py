@@ -15,7 +15,7 @@ from planner.api.training.summary.words import (
 from planner.models.base.quantities import DURATION
 from planner.models.base.readable import Aside, readable
 from planner.models.costs.pricing import reserved_bytes
-from planner.models.heterogeneous_training.evaluation.accuracy import trains_in_fp16
+from planner.models.heterogeneous_training.evaluation.conditions import trains_in_fp16
 from planner.models.heterogeneous_training.input.machines import Cluster
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining

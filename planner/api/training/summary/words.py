@@ -9,7 +9,7 @@ from planner.loading.changes.written import for_result
 from planner.loading.words import printable
 from planner.models.costs import adapters
 from planner.models.heterogeneous_training.evaluate import cluster_names
-from planner.models.heterogeneous_training.evaluation.accuracy import trains_in_fp16
+from planner.models.heterogeneous_training.evaluation.conditions import trains_in_fp16
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.simulation.iteration import Iteration

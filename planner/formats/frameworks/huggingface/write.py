@@ -25,7 +25,7 @@ class TrainerJob:
     """A data-parallel plan; raises `CapabilityError` unless Trainer runs it as it was priced."""
 
     def __init__(self, launch: Launch, options: Options) -> None:
-        from planner.models.heterogeneous_training.evaluation.accuracy import trains_in_fp16
+        from planner.models.heterogeneous_training.evaluation.conditions import trains_in_fp16
 
         self.layout = launch.costs.layouts[0]
         self.recipe = self.layout.recipe

@@ -39,7 +39,7 @@ def job_fields(
     result: "Result", instance: "Instance", options: Options, problem: str
 ) -> InstanceData:
     """Return an instance with the whole `cluster` inline; raises `CapabilityError`."""
-    from planner.models.heterogeneous_training.simulation.traffic import (
+    from planner.models.heterogeneous_training.simulation.traffic.workload import (
         tensor_rings,
         training_traffic,
     )

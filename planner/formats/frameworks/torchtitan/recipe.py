@@ -49,7 +49,9 @@ Decoder._parallelize = parallelize_and_tie
 
 def recipe_obstacles(job: TorchTitanJob, model: "Transformer", sequence: int) -> Iterator[Obstacle]:
     """Yield what the prediction rests on and the recipe cannot set."""
-    from planner.models.heterogeneous_training.input.frameworks import even_shard_rules
+    from planner.models.heterogeneous_training.input.framework_rules.torchtitan import (
+        even_shard_rules,
+    )
 
     layout = job.layout
     yield from job.obstacles()

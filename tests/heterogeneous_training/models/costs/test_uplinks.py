@@ -22,7 +22,8 @@ from planner.models.heterogeneous_training.costs.part_costs import NO_RINGS
 from planner.models.heterogeneous_training.costs.places import Part, Place
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.simulation.iteration import Iteration
-from planner.models.heterogeneous_training.simulation.traffic import gpu_traffic, training_traffic
+from planner.models.heterogeneous_training.simulation.traffic.per_gpu import gpu_traffic
+from planner.models.heterogeneous_training.simulation.traffic.workload import training_traffic
 from planner.models.heterogeneous_training.variants.enumeration import optimum
 from planner.models.heterogeneous_training.variants.samples import draw
 from planner.models.topologies.training_traffic import phases

@@ -11,7 +11,7 @@ import planner as pl
 from planner.models.base.errors import CapabilityError
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.simulation.iteration import Iteration
-from planner.models.heterogeneous_training.simulation.traffic import training_traffic
+from planner.models.heterogeneous_training.simulation.traffic.workload import training_traffic
 from planner.models.topologies.training_traffic import phases
 
 PORTS = 4

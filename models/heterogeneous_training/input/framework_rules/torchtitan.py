@@ -1,0 +1,72 @@
+"""The rules of TorchTitan on parallel layouts, as read in the source of version 0.4.0.
+
+TP, DP, CP and EP are the degrees of tensor, data, context and expert parallelism.
+The degrees may be numpy arrays, which is why conditions on them are joined by `&`.
+"""
+
+from collections.abc import Iterator
+
+from planner.models.costs.layout import Layout
+from planner.models.descriptions.transformer import Transformer
+from planner.models.heterogeneous_training.input.framework_rules.general import (
+    Rule,
+    feed_forward_widths,
+)
+
+
+def torchtitan_rules(model: Transformer, layout: Layout) -> Iterator[Rule]:
+    """Yield the rules of TorchTitan on pipelines, sharding, TP and experts."""
+    has_stages = layout.pipeline > 1
+    text = "TorchTitan cannot tie the embeddings of several stages"
+    yield Rule(model.tied and has_stages, "model.tied", text)
+    text = "TorchTitan does not support multi-token prediction layers with several stages"
+    yield Rule(bool(model.prediction_layers) and has_stages, "model.prediction_layers", text)
+
+    # Only the exported recipe gives "optimizer" a meaning in TorchTitan; see `offered_shardings`.
+    if layout.sharding == "optimizer" and not layout.follows_torchtitan:
+        text = "TorchTitan cannot shard the optimizer state alone"
+        yield Rule(layout.replicas > 1, "search.sharding", text)
+    text = "TorchTitan always shards over the CP ranks"
+    yield Rule((layout.sharding == "none") & (layout.context > 1), "search.sharding", text)
+
+    text = f"in TorchTitan, TP must divide the vocabulary ({model.vocabulary})"
+    yield Rule(model.vocabulary % layout.tensor != 0, "model.vocabulary", text)
+    if not model.key_value_rank:  # The model has no latent attention (MLA).
+        groups = model.effective_key_value_heads
+        text = f"in TorchTitan, TP must divide the key-value heads ({groups})"
+        yield Rule(groups % layout.tensor != 0, "search.tensor", text)
+
+    if model.moe_layers:
+        text = "TorchTitan has no tensor parallelism inside routed experts"
+        yield Rule(layout.expert_tensor > 1, "search.expert_tensor", text)
+        text = "in TorchTitan, EP must be at least TP"
+        yield Rule(layout.expert < layout.tensor, "search.expert", text)
+        if layout.sharding == "none":
+            text = "in TorchTitan, EP above TP needs FSDP"
+            yield Rule(layout.expert > layout.tensor, "search.sharding", text)
+
+
+def even_shard_rules(model: Transformer, layout: Layout) -> Iterator[Rule]:
+    """Yield the rules that the weights of TorchTitan 0.4 divide into equal shards.
+
+    FSDP pads only the first dimension of a weight. TorchTitan stacks the gate and up projections,
+    or the experts, along that dimension and shards along another, which must thus divide evenly.
+    """
+    if layout.sharding == "none":
+        return
+
+    field = "search.shard_group"
+    gpus = layout.shards * layout.tensor
+    for name, width in feed_forward_widths(model).items():
+        if width:
+            text = f"in TorchTitan, shard group x TP must divide {name} ({width})"
+            yield Rule(width % gpus != 0, field, text)
+
+    if model.experts and model.moe_layers:
+        for width in (model.effective_expert_feed_forward, model.hidden):
+            yield Rule(
+                (gpus > model.experts) & (width * layout.expert % gpus != 0),
+                field,
+                "in TorchTitan with more shards than experts, shard group x TP / EP must divide "
+                f"each dimension of an expert ({width})",
+            )
