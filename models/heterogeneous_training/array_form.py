@@ -10,7 +10,8 @@ from planner.models.base.array_form import ArrayForm, Scores
 from planner.models.base.arrays import IntArray
 from planner.models.base.errors import CapabilityError
 from planner.models.heterogeneous_training.costs.degrees import Degrees
-from planner.models.heterogeneous_training.evaluate import evaluate, has_short_stage
+from planner.models.heterogeneous_training.evaluate import evaluate
+from planner.models.heterogeneous_training.evaluation.structure import has_short_stage
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.plan import AnyPlan

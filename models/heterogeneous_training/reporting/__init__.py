@@ -1,1 +1,1 @@
-"""What is reported of a plan: `table`, `explain`, `hints`, `timeline` and `measured_on`."""
+"""Reports on a plan: `table`, `explain`, `sensitivity`, `hints`, `timeline` and `measured_on`."""

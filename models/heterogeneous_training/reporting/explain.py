@@ -1,11 +1,11 @@
-"""Bottleneck, sensitivity and robustness analysis of a training plan.
+"""The explanation of a training plan: its bottlenecks, and what faster links would save.
 
-The sensitivity to each bandwidth is a finite difference of the simulated iteration time. Robustness
-is a Monte Carlo estimate under uniform errors in all speeds and bandwidths.
+`explain` words them for the user, and `report` gives their numbers. `REASONS` documents each code,
+with its meaning and an example.
 """
 
-from collections.abc import Iterator, Mapping
-from typing import Any, NamedTuple
+from collections.abc import Iterator
+from typing import Any
 
 import numpy as np
 
@@ -19,8 +19,15 @@ from planner.models.heterogeneous_training.evaluate import cluster_names, evalua
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.plan import AnyPlan, GraphPlan
+from planner.models.heterogeneous_training.reporting.sensitivity import (
+    NOISE,
+    link_groups,
+    rated_links,
+    robustness,
+    scaled_view,
+    sensitivity,
+)
 from planner.models.heterogeneous_training.simulation.iteration import Iteration
-from planner.models.heterogeneous_training.view import View
 
 REASONS = {
     "slowest-stage": ("The slowest pipeline stage.", "19 layers on `ib`"),
@@ -35,159 +42,8 @@ REASONS = {
         "14.1 s to 16.3 s",
     ),
 }
-
-NOISE = 0.1
-"""The largest relative error of a speed or rate in the estimate of robustness."""
-DRAWS = 32
-"""Samples of that estimate; a tuning value."""
-MOVES_PER_STAGE = 4
-"""Limits the moves of layers with which a sample is rebalanced; a tuning value."""
 NOTABLE_SAVING = 0.001
 """Share of the step from which the saving of a faster link is reported."""
-
-
-class _Link(NamedTuple):
-    """The NICs of a cluster on one fabric, or the trunk between two clusters."""
-
-    description: str
-    rate: float
-    """Bytes per second."""
-
-
-def _links(instance: HeterogeneousTraining) -> dict[str, _Link]:
-    """Return all NICs and then all trunks, by the path of the field that gives their rate."""
-    links = {}
-    for index, cluster in enumerate(instance.clusters):
-        for nic_index, nic in enumerate(cluster.nics):
-            description = f"the NICs of {cluster.name} on the fabric {nic.fabric}"
-            path = f"clusters[{index}].nics[{nic_index}].bandwidth"
-            links[path] = _Link(description, nic.bandwidth)
-
-    for index, link in enumerate(instance.links):
-        if link.trunk:
-            description = f"the trunk between {link.a} and {link.b}"
-            links[f"links[{index}].trunk"] = _Link(description, link.trunk)
-    return links
-
-
-def _scaled_view(instance: HeterogeneousTraining, factors: Mapping[str, float]) -> View:
-    """Return the view of an instance whose values at some paths are multiplied."""
-
-    def scaled(record: Any, path: str, name: str, **others: Any) -> Any:
-        """Return a record with its field `name` scaled, and with `others` replaced."""
-        if (factor := factors.get(f"{path}.{name}")) is not None:
-            others[name] = getattr(record, name) * factor
-        return record.model_copy(update=others)
-
-    clusters = []
-    for index, cluster in enumerate(instance.clusters):
-        nics = [
-            scaled(nic, f"clusters[{index}].nics[{nic_index}]", "bandwidth")
-            for nic_index, nic in enumerate(cluster.nics)
-        ]
-        clusters.append(scaled(cluster, f"clusters[{index}]", "speed", nics=nics))
-    links = [scaled(link, f"links[{index}]", "trunk") for index, link in enumerate(instance.links)]
-    return instance.view.with_fields(clusters=clusters, links=links)
-
-
-def _link_groups(instance: HeterogeneousTraining) -> dict[str, list[str]]:
-    """Return the paths of the rates that are raised together, by a path or by a fabric's name.
-
-    Equal NICs at both ends of a link save nothing alone, so a fabric is also raised as a whole.
-    """
-    paths = list(_links(instance))
-    nics = (nic for cluster in instance.clusters for nic in cluster.nics)
-    fabrics: dict[str, list[str]] = {}
-    for path, nic in zip(paths, nics, strict=False):  # The trunks come last, and are left over.
-        fabrics.setdefault(f"all NICs on {nic.fabric}", []).append(path)
-
-    shared = {name: group for name, group in fabrics.items() if len(group) > 1}
-    return {path: [path] for path in paths} | shared
-
-
-def sensitivity(instance: HeterogeneousTraining, plan: PipelinePlan) -> dict[str, float]:
-    """Return the seconds saved per extra GB/s of each NIC and trunk, over a rise of 1 %."""
-    time = Iteration(instance.view, plan).time
-    links = _links(instance)
-
-    savings = {}
-    for name, paths in _link_groups(instance).items():
-        rise = 0.01 * min(links[path].rate for path in paths)
-        view = _scaled_view(instance, {path: 1 + rise / links[path].rate for path in paths})
-        savings[name] = (time - Iteration(view, plan).time) / rise * 1e9
-    return savings
-
-
-def _rebalanced_time(iteration: Iteration) -> float:
-    """Return the least time on the way, when layers are moved greedily off the slowest stage."""
-    best_time = iteration.time
-    for _ in range(MOVES_PER_STAGE * len(iteration.stages)):
-        moved = _with_layer_moved(iteration)
-        if moved is None:
-            break
-
-        iteration = Iteration(iteration.view, moved)
-        if all(stage.memory <= stage.memory_limit for stage in iteration.stages):
-            best_time = min(best_time, iteration.time)
-    return best_time
-
-
-def _with_layer_moved(iteration: Iteration) -> PipelinePlan | None:
-    """Return the plan with a layer of its slowest stage on another one; `None` if none gains."""
-    plan = iteration.plan
-    costs = iteration.stages
-    layers = [stage.layers for stage in plan.stages]
-    slowest = int(np.argmax([cost.work for cost in costs]))
-
-    # Time and memory are estimated as proportional to a stage's layers.
-    receivers = []
-    for index, cost in enumerate(costs):
-        if index != slowest:
-            growth = 1 + 1 / layers[index]
-            if cost.memory * growth <= cost.memory_limit:
-                receivers.append((cost.work * growth, index))
-
-    # The slowest stage must keep a layer for each of its `interleave` chunks.
-    if not receivers or layers[slowest] <= plan.interleave:
-        return None
-
-    new_work, receiver = min(receivers)
-    if new_work >= costs[slowest].work:
-        return None
-
-    layers[slowest] -= 1
-    layers[receiver] += 1
-    pairs = zip(plan.stages, layers, strict=True)
-    stages = [stage.model_copy(update={"layers": count}) for stage, count in pairs]
-    return plan.model_copy(update={"stages": stages})
-
-
-def robustness(instance: HeterogeneousTraining, plan: PipelinePlan) -> dict[str, float]:
-    """Return times under uniform noise on each speed, NIC and trunk, from a fixed seed.
-
-    Regret is the share by which the plan is slower than the same stages with rebalanced layers.
-    """
-    speeds = [f"clusters[{index}].speed" for index in range(len(instance.clusters))]
-    paths = [*_links(instance), *speeds]
-
-    times = []
-    regrets = []
-    for factors in np.random.default_rng(0).uniform(1 - NOISE, 1 + NOISE, (DRAWS, len(paths))):
-        view = _scaled_view(instance, dict(zip(paths, factors.tolist(), strict=True)))
-        iteration = Iteration(view, plan)
-        times.append(iteration.time)
-        regrets.append(iteration.time / _rebalanced_time(iteration) - 1 if iteration.time else 0.0)
-
-    low, high = np.percentile(times, [5, 95]).tolist()
-    return {
-        "noise": NOISE,
-        "draws": DRAWS,
-        "mean": sum(times) / DRAWS,
-        "p5": low,
-        "p95": high,
-        "mean_regret": sum(regrets) / DRAWS,
-        "worst_regret": max(regrets),
-    }
 
 
 def report(instance: HeterogeneousTraining, plan: AnyPlan) -> dict[str, Any]:
@@ -312,10 +168,10 @@ def _stage_name(iteration: Iteration, index: int) -> str:
 
 def _faster_links(instance: HeterogeneousTraining, iteration: Iteration) -> Iterator[Reason]:
     """Yield what each link would save at twice its rate, the largest saving first."""
-    links = _links(instance)
+    links = rated_links(instance)
     savings = {}
-    for name, paths in _link_groups(instance).items():
-        doubled = _scaled_view(instance, dict.fromkeys(paths, 2.0))
+    for name, paths in link_groups(instance).items():
+        doubled = scaled_view(instance, dict.fromkeys(paths, 2.0))
         savings[name] = iteration.time - Iteration(doubled, iteration.plan).time
 
     for name, saved in sorted(savings.items(), key=lambda item: -item[1]):

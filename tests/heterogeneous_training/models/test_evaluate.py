@@ -6,7 +6,7 @@ import planner as pl
 from planner.models.heterogeneous_training import evaluate
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.plan import GridPlan
-from planner.models.heterogeneous_training.reporting.explain import robustness, sensitivity
+from planner.models.heterogeneous_training.reporting.sensitivity import robustness, sensitivity
 from planner.models.heterogeneous_training.search_space.placements import SCOPE
 from planner.models.heterogeneous_training.variants import scenarios
 

@@ -1,0 +1,117 @@
+"""The constraints on a simulated pipeline plan: search space, GPUs, memory and connectivity.
+
+A stage's *place* is its GPUs, with one part for each cluster. A *fabric* is a network that joins
+nodes, such as InfiniBand. The codes are documented in `evaluate.VIOLATIONS`.
+"""
+
+import math
+from collections.abc import Iterator
+
+from planner.models.base.evaluation import Violation
+from planner.models.heterogeneous_training.evaluation.violations import (
+    search_violations,
+)
+from planner.models.heterogeneous_training.simulation.iteration import Iteration
+
+
+def violation(code: str, constraint: str, where: str) -> Violation:
+    """Return a violation without an amount; `constraint` is the field of the instance."""
+    return Violation(code=code, constraint=constraint, where=where)
+
+
+def search_space_violations(iteration: Iteration) -> Iterator[Violation]:
+    """Yield the choices of a plan that `search` does not allow."""
+    view = iteration.view
+    plan = iteration.plan
+    search = view.search
+
+    for name, used, allowed in (
+        ("tensor", {stage.tensor for stage in plan.stages}, view.tensors),
+        ("recompute", {stage.recompute for stage in plan.stages}, view.recomputes),
+        ("pipeline", {len(plan.stages)}, view.pipelines),
+        ("data", {plan.data}, view.datas),
+        ("micro_batch", {plan.micro_batch}, view.micro_batches),
+        ("interleave", {plan.interleave}, search.interleave),
+    ):
+        for value in sorted(map(str, used.difference(allowed))):
+            yield violation(
+                "outside-search", f"search.{name}", f"{value} is not allowed by `search`"
+            )
+        if len(used) > 1 and name not in search.per_stage:
+            yield violation("outside-search", "search.per_stage", f"stages differ in {name}")
+
+    yield from search_violations(iteration)
+
+    # The last stage may have no extra warm-up. It never rises along a pipeline, so the first stage
+    # has the most.
+    if plan.stages[-1].extra_warmup or plan.stages[0].extra_warmup > search.extra_warmup:
+        yield violation(
+            "outside-search", "search.extra_warmup", "a stage holds too many micro-batches"
+        )
+    yield from _placement_violations(iteration)
+
+
+def _placement_violations(iteration: Iteration) -> Iterator[Violation]:
+    """Yield the ways of placing stages on clusters that `search` does not allow."""
+    view = iteration.view
+    search = view.search
+    stage_clusters = [{part.cluster for part in place.parts} for place in iteration.places]
+
+    if not view.may_mix and max(map(len, stage_clusters)) > 1:
+        yield violation("outside-search", "search.mixed_stages", "a stage is in several clusters")
+    for index, place in enumerate(iteration.places):
+        # Only cost model 1 allows a stage several ranges of GPUs in one cluster.
+        if not view.costs.may_repeat_cluster and len(stage_clusters[index]) < len(place.parts):
+            where = (
+                f"stage {index} names a cluster twice; its GPUs there must be one entry of `hosts`"
+            )
+            yield violation("outside-search", "clusters", where)
+
+    if iteration.plan.spread and not search.spread_stages:
+        yield violation("outside-search", "search.spread_stages", "stages are spread over nodes")
+    if search.every_cluster and set(view.alive).difference(*stage_clusters):
+        yield violation("outside-search", "search.every_cluster", "a cluster is not used")
+
+
+def gpu_violations(iteration: Iteration) -> Iterator[Violation]:
+    """Yield the GPU ranges that overlap an earlier one or exceed their cluster."""
+    clusters = iteration.view.clusters
+    parts = [(part, place.tensor) for place in iteration.places for part in place.parts]
+    first_unused = [0] * len(clusters)
+
+    for part, tensor in sorted(parts):  # By cluster, and then by the first GPU.
+        cluster = clusters[part.cluster]
+        end = part.first + part.replicas * tensor
+        if part.first < first_unused[part.cluster] or end > cluster.gpus:
+            where = f"GPUs {part.first} to {end - 1} of {cluster.name}"
+            yield violation("gpus-unavailable", f"clusters[{part.cluster}].nodes", where)
+        first_unused[part.cluster] = max(first_unused[part.cluster], end)
+
+
+def memory_violations(iteration: Iteration) -> Iterator[Violation]:
+    """Yield each stage that needs more memory than it may use."""
+    for index, stage in enumerate(iteration.stages):
+        if stage.memory > stage.memory_limit:
+            yield Violation(
+                code="memory-over-limit",
+                constraint=iteration.binding_memory_limit(index),
+                where=f"stage {index}",
+                amount=stage.memory - stage.memory_limit,
+                unit="B",
+            )
+
+
+def fabric_violations(iteration: Iteration) -> list[Violation]:
+    """Return the GPUs that must communicate and cannot, which makes the time infinite."""
+    disconnected = []
+    for index, stage in enumerate(iteration.stages):
+        if math.isinf(stage.sync):
+            disconnected.append(f"replicas of stage {index}")
+
+    # There is a boundary after each chunk; those of later chunks join the same stages again.
+    for index, boundary in enumerate(iteration.boundaries[: len(iteration.plan.stages)]):
+        if math.isinf(boundary.busy):
+            disconnected.append(f"stage {index} and the next")
+
+    places = disconnected or ["two stages"]
+    return [violation("fabric-missing", "clusters", where) for where in places]
