@@ -26,7 +26,7 @@ from planner.models.heterogeneous_training.input.defaults import DEFAULTS
 from planner.models.heterogeneous_training.input.fields import Fields, Limits, Training
 from planner.models.heterogeneous_training.input.machines import has_few_old_gpus, needs_fp16
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
-from planner.models.heterogeneous_training.search_space.families import count_families
+from planner.models.heterogeneous_training.search_space.combinations import count_families
 from planner.models.heterogeneous_training.search_space.placements import has_nic_bound_links
 from planner.models.heterogeneous_training.validation.errors import issue
 from planner.models.heterogeneous_training.validation.issues import find_issues

@@ -10,7 +10,6 @@ There may be millions, so they are built as filtered Cartesian products, in thre
 configurations, and `degrees_of` converts these from table rows into `Degrees` objects.
 """
 
-import math
 from collections.abc import Iterator, Sequence
 from itertools import product
 from typing import NamedTuple, Self
@@ -21,10 +20,12 @@ from planner.models.base.arrays import BoolArray, FloatArray, IntArray
 from planner.models.costs.layout import FSDP, Layout, Recompute, Sharding, Values
 from planner.models.heterogeneous_training.costs.degrees import Degrees, with_loss_chunks
 from planner.models.heterogeneous_training.input.frameworks import broken_rules
+from planner.models.heterogeneous_training.search_space.combinations import (
+    cross_join,
+    degree_combinations,
+    select_rows,
+)
 from planner.models.heterogeneous_training.view import View
-
-_Table = dict[str, IntArray]
-"""Columns of equal length, keyed by the names of the fields of `Families`."""
 
 
 class Style(NamedTuple):
@@ -163,75 +164,18 @@ def is_runnable(view: View, layout: Layout) -> BoolArray:
     return ~is_broken
 
 
-def _select(table: _Table, rows: IntArray | BoolArray) -> _Table:
-    """Return the given rows of a table."""
-    return {name: column[rows] for name, column in table.items()}
-
-
-def _cross_join(table: _Table, **new_columns: Sequence[int]) -> _Table:
-    """Return the Cartesian product of a table's rows with the values of some new columns."""
-    # A table without columns counts as one row, which is neutral in the product.
-    row_count = len(next(iter(table.values()))) if table else 1
-    shape = (row_count, *map(len, new_columns.values()))
-
-    # For each combination, the row of the table and the index of its value in each new column.
-    old_rows, *value_indices = np.indices(shape).reshape(len(shape), -1)
-
-    joined = _select(table, old_rows)
-    for (name, values), indices in zip(new_columns.items(), value_indices, strict=True):
-        joined[name] = np.array(values)[indices]
-    return joined
-
-
-def _stage_shapes(view: View) -> _Table:
-    """Return the combinations of TP, CP and DP for which there are enough GPUs."""
-    tensors = view.tensors[:1] if "tensor" in view.search.per_stage else view.tensors
-    table = _cross_join({}, tensor=tensors, context=view.ranges.contexts, data=view.datas)
-
-    stage_gpus = table["tensor"] * table["context"] * table["data"]
-    max_stage_gpus = view.most_gpus if view.may_mix else max(view.usable)
-    return _select(table, stage_gpus <= max_stage_gpus)
-
-
-def count_families(view: View) -> int:
-    """Estimate the number of families without listing them."""
-    ranges = view.ranges
-    # By default the expert TP degree has at most two values per family: 1 and the TP degree.
-    expert_tensors = view.search.expert_tensor or ranges.expert_tensors[:2]
-    other_choices = len(view.micro_batches), len(ranges.experts), len(view.recomputes)
-    return len(_stage_shapes(view)["data"]) * len(expert_tensors) * math.prod(other_choices)
-
-
-def _degree_combinations(view: View) -> _Table:
-    """Return the degrees that suit the batch and the GPUs, without a shard group."""
-    ranges = view.ranges
-
-    table = _cross_join(_stage_shapes(view), micro_batch=view.micro_batches)
-    if not view.training.pad:
-        samples = table["data"] * table["micro_batch"]
-        table = _select(table, view.training.global_batch % samples == 0)
-
-    # One copy of the experts must fit into the GPUs of a stage.
-    table = _cross_join(table, expert=ranges.experts, expert_tensor=ranges.expert_tensors)
-    max_tensor = view.tensors[-1] if "tensor" in view.search.per_stage else table["tensor"]
-    expert_gpus = table["expert"] * table["expert_tensor"]
-    experts_fit = expert_gpus <= max_tensor * table["context"] * table["data"]
-    is_offered = ranges.offers_expert_tensor(table["expert_tensor"], table["tensor"])
-    return _select(table, experts_fit & is_offered)
-
-
 def candidates(view: View) -> Iterator[tuple[Style, Families]]:
     """Yield the families of each style, whether or not the framework can run them."""
     ranges = view.ranges
-    degrees = _degree_combinations(view)
+    degrees = degree_combinations(view)
     fully_sharded = degrees | {"shard_group": degrees["data"] * degrees["context"]}
 
     # The shard group of a hybrid style is a proper divisor of the replicas.
-    hybrid = _cross_join(degrees, shard_group=ranges.shard_groups)
+    hybrid = cross_join(degrees, shard_group=ranges.shard_groups)
     group = hybrid["shard_group"]
     replicas = hybrid["data"] * hybrid["context"]
     is_offered = ranges.offers_hybrid(group, hybrid["tensor"])
-    hybrid = _select(hybrid, is_offered & (group < replicas) & (replicas % group == 0))
+    hybrid = select_rows(hybrid, is_offered & (group < replicas) & (replicas % group == 0))
 
     for style_index, style in enumerate(styles(view)):
         columns = hybrid if style.is_hybrid else fully_sharded
