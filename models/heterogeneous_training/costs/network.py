@@ -27,11 +27,7 @@ from planner.models.heterogeneous_training.costs.interconnect.rings import (
 )
 from planner.models.heterogeneous_training.costs.interconnect.topology import INSIDE, Topology
 from planner.models.heterogeneous_training.costs.interconnect.uplinks import boundary_uplink_times
-from planner.models.heterogeneous_training.costs.places import (
-    Place,
-    facing,
-    stage_pairs,
-)
+from planner.models.heterogeneous_training.costs.places import Place, facing, stage_pairs
 from planner.models.heterogeneous_training.input.fields import Fields
 from planner.models.heterogeneous_training.input.machines import Calibration
 

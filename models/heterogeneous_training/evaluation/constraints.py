@@ -8,9 +8,7 @@ import math
 from collections.abc import Iterator
 
 from planner.models.base.evaluation import Violation
-from planner.models.heterogeneous_training.evaluation.violations import (
-    search_violations,
-)
+from planner.models.heterogeneous_training.evaluation.violations import search_violations
 from planner.models.heterogeneous_training.simulation.iteration import Iteration
 
 
@@ -40,6 +38,7 @@ def search_space_violations(iteration: Iteration) -> Iterator[Violation]:
         if len(used) > 1 and name not in search.per_stage:
             yield violation("outside-search", "search.per_stage", f"stages differ in {name}")
 
+    # Which further choices a plan has depends on the cost model.
     yield from search_violations(iteration)
 
     # The last stage may have no extra warm-up. It never rises along a pipeline, so the first stage

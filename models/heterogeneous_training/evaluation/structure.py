@@ -22,9 +22,7 @@ from planner.models.heterogeneous_training.evaluation.violations import (
     stage_errors,
 )
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
-from planner.models.heterogeneous_training.search_space.placements import (
-    spreading_error,
-)
+from planner.models.heterogeneous_training.search_space.placements import spreading_error
 from planner.models.heterogeneous_training.view import View
 
 

@@ -19,9 +19,7 @@ from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePl
 from planner.models.heterogeneous_training.simulation import sailor
 from planner.models.heterogeneous_training.simulation.layout_model import layout_stage
 from planner.models.heterogeneous_training.simulation.per_layer_model import per_layer_stage
-from planner.models.heterogeneous_training.simulation.placed_plan import (
-    PlacedPlan,
-)
+from planner.models.heterogeneous_training.simulation.placed_plan import PlacedPlan
 from planner.models.heterogeneous_training.simulation.schedules import (
     Boundary,
     blocking_time,

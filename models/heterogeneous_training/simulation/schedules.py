@@ -13,10 +13,7 @@ the last.
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from planner.models.heterogeneous_training.simulation.placed_plan import (
-    Pass,
-    StageCosts,
-)
+from planner.models.heterogeneous_training.simulation.placed_plan import Pass, StageCosts
 
 _PassId = tuple[int, int, bool]
 """The chunk and the micro-batch of a pass, and whether it is a forward pass."""

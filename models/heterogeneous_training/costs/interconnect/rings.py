@@ -15,10 +15,7 @@ from typing import NamedTuple
 from planner.models.costs.groups import smallest_piece
 from planner.models.heterogeneous_training.costs.interconnect.topology import INSIDE, Hop, Topology
 from planner.models.heterogeneous_training.costs.interconnect.uplinks import ring_uplink_time
-from planner.models.heterogeneous_training.costs.places import (
-    Part,
-    Place,
-)
+from planner.models.heterogeneous_training.costs.places import Part, Place
 
 
 class Ring(NamedTuple):

@@ -20,10 +20,7 @@ from planner.models.costs.groups import link_share
 from planner.models.costs.parts import Links
 from planner.models.costs.uplinks import Uplinks, WiredPool
 from planner.models.descriptions.hardware import LATENCY
-from planner.models.heterogeneous_training.costs.places import (
-    Part,
-    Place,
-)
+from planner.models.heterogeneous_training.costs.places import Part, Place
 from planner.models.heterogeneous_training.input.fields import Fields
 from planner.models.heterogeneous_training.input.machines import Calibration
 

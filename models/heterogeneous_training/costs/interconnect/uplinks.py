@@ -17,11 +17,7 @@ import numpy as np
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.costs.parts import Pattern
 from planner.models.heterogeneous_training.costs.interconnect.topology import Hop, Topology
-from planner.models.heterogeneous_training.costs.places import (
-    Part,
-    Place,
-    facing,
-)
+from planner.models.heterogeneous_training.costs.places import Part, Place, facing
 
 
 def group_uplink_time(

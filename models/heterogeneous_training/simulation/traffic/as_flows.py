@@ -14,10 +14,7 @@ from planner.models.heterogeneous_training.simulation.traffic.per_gpu import (
     NodeGpus,
     gpu_traffic_with_domains,
 )
-from planner.models.topologies.training_traffic import (
-    PositionFlow,
-    TrainingTraffic,
-)
+from planner.models.topologies.training_traffic import PositionFlow, TrainingTraffic
 
 _FlowSizes = defaultdict[tuple[int, int], float]
 """Bytes per iteration, keyed by the positions in rank order of the sending and receiving node."""

@@ -17,10 +17,7 @@ from planner.models.heterogeneous_training.simulation.traffic.per_gpu import (
     StageTraffic,
     gpu_traffic_with_domains,
 )
-from planner.models.topologies.training_traffic import (
-    Exchange,
-    TrainingTraffic,
-)
+from planner.models.topologies.training_traffic import Exchange, TrainingTraffic
 
 
 def traffic_by_degrees(

@@ -26,12 +26,7 @@ from planner.models.heterogeneous_training.simulation.traffic.per_gpu import (
     gpu_traffic_with_domains,
     stages_by_node,
 )
-from planner.models.topologies.training_traffic import (
-    Exchange,
-    Phase,
-    TrainingTraffic,
-    phases,
-)
+from planner.models.topologies.training_traffic import Exchange, Phase, TrainingTraffic, phases
 
 
 def training_traffic(
