@@ -74,7 +74,9 @@ def recipe_obstacles(job: TorchTitanJob, model: "Transformer", sequence: int) ->
 
 def _shard_obstacles(layout: "Layout", model: "Transformer") -> Iterator[Obstacle]:
     """Yield an obstacle for the first weight that FSDP cannot divide into equal shards."""
-    from planner.models.heterogeneous_training.input.frameworks import even_shard_rules
+    from planner.models.heterogeneous_training.input.framework_rules.torchtitan import (
+        even_shard_rules,
+    )
 
     broken_rule = next((rule for rule in even_shard_rules(model, layout) if rule.is_broken), None)
     if broken_rule is None:
