@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 from small_instances import small_file
 
+import planner as pl
 from planner.loading import load_instance
 from planner.models.base.errors import Finding, InputError
 
@@ -141,3 +142,9 @@ def test_a_truth_value_is_no_number() -> None:
     """It is not taken for 1."""
     (found,) = findings("gossip_rates", "budget.node=true")
     assert found.code == "wrong-type"
+
+
+def test_an_empty_text_in_place_of_a_list_is_not_taken_for_a_number():
+    topology = {"kind": "graph", "nodes": 2, "edges": ""}
+    with pytest.raises(pl.InputError, match="Write a list"):
+        pl.load({"problem": "gossip_rates", "topology": topology})

@@ -278,7 +278,7 @@ def _neighbours(
 
         predecessors.setdefault(target, {})[source] = edge.get("size")
         successors.setdefault(source, []).append(target)
-        for unused in edge.keys() - used_attributes:
+        for unused in sorted(edge.keys() - used_attributes, key=str):
             reading.unused[f"edge attribute `{unused}`"] = None
     return predecessors, successors
 

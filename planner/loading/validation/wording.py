@@ -137,10 +137,10 @@ def missing_key(path: Path, data: object, what: str = "") -> Issue:
 def wrong_type(path: Path, value: object, expected: str, sample: str = "") -> Issue:
     """Return the issue of a value that is not of the type `expected`; `sample` is a valid one."""
     is_scalar = value is not None and not isinstance(value, list | dict)
-    number_pattern = _UNQUOTED.get(expected, "$")  # `$` matches only the empty text.
+    number_pattern = _UNQUOTED.get(expected)
     if expected == "text" and is_scalar:
         fix = "Put the value in quotes."
-    elif isinstance(value, str) and re.fullmatch(number_pattern, value):
+    elif number_pattern and isinstance(value, str) and re.fullmatch(number_pattern, value):
         fix = "Write the number without quotes."
     elif sample:
         fix = f"Write {expected}, as in `{sample}`."
