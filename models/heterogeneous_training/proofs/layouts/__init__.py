@@ -1,7 +1,7 @@
 """Lower bounds and exhaustive search for a `model` under cost model 2.
 
-`table` is the entry point, and computes the work bound. `period` derives the tighter period bound,
-which needs the assignment problem of `relaxation`. `slots` builds that problem from the costs of
+`table` is the entry point. It applies the cheap `work_bound`, and then the tighter bound of
+`period`, which works on a `relaxation`. `slots` builds that relaxation from the costs of
 `best_case` and `crossings`. Both bounds are valid for every stage placement.
 
 `exhaustion` and `partitions` enumerate the plans that the bounds cannot rule out. `infeasibility`

@@ -19,10 +19,8 @@ import numpy as np
 
 from planner.models.base.arrays import BoolArray, FloatArray, IntArray
 from planner.models.heterogeneous_training.input.machines import Cluster
-from planner.models.heterogeneous_training.proofs.layouts.best_case import (
-    BestCaseModel,
-    BoundaryTimes,
-)
+from planner.models.heterogeneous_training.proofs.layouts.best_case.sends import BoundaryTimes
+from planner.models.heterogeneous_training.proofs.layouts.best_case.stage_costs import BestCaseModel
 from planner.models.heterogeneous_training.proofs.layouts.relaxation import Relaxation
 from planner.models.heterogeneous_training.search_space.families import Configurations
 

@@ -20,12 +20,12 @@ import numpy as np
 from planner.models.base.arrays import BoolArray, FloatArray
 from planner.models.heterogeneous_training.costs.degrees import Degrees
 from planner.models.heterogeneous_training.input.frameworks import broken_rules
-from planner.models.heterogeneous_training.proofs.layouts.period import fits_memory
-from planner.models.heterogeneous_training.proofs.layouts.slots import (
-    FINE,
+from planner.models.heterogeneous_training.proofs.layouts.period.sweep import fits_memory
+from planner.models.heterogeneous_training.proofs.layouts.slots.construction import build_relaxation
+from planner.models.heterogeneous_training.proofs.layouts.slots.cost_arrays import (
     ConfigurationCosts,
-    build_relaxation,
 )
+from planner.models.heterogeneous_training.proofs.layouts.slots.positions import FINE
 from planner.models.heterogeneous_training.proofs.layouts.table import FamilyTable
 from planner.models.heterogeneous_training.search_space.families import (
     Configurations,

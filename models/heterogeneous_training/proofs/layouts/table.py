@@ -18,26 +18,24 @@ from collections.abc import Callable, Hashable, Iterator
 
 import numpy as np
 
-from planner.models.base.arrays import BoolArray, FloatArray, IntArray
+from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.heterogeneous_training.costs.degrees import Degrees, block_gpus
-from planner.models.heterogeneous_training.proofs.layouts.best_case import (
-    NEVER,
-    PURE,
-    SHARING,
+from planner.models.heterogeneous_training.proofs.layouts.best_case.sends import BoundaryTimes
+from planner.models.heterogeneous_training.proofs.layouts.best_case.stage_costs import (
     BestCaseCosts,
     BestCaseModel,
-    BoundaryTimes,
 )
-from planner.models.heterogeneous_training.proofs.layouts.period import (
-    fits_memory,
-    is_open,
-)
+from planner.models.heterogeneous_training.proofs.layouts.period.bisection import bisect_bounds
+from planner.models.heterogeneous_training.proofs.layouts.period.sweep import fits_memory, is_open
 from planner.models.heterogeneous_training.proofs.layouts.relaxation import Relaxation
-from planner.models.heterogeneous_training.proofs.layouts.slots import (
-    COARSE,
-    FINE,
+from planner.models.heterogeneous_training.proofs.layouts.slots.construction import build_relaxation
+from planner.models.heterogeneous_training.proofs.layouts.slots.cost_arrays import (
     ConfigurationCosts,
-    build_relaxation,
+)
+from planner.models.heterogeneous_training.proofs.layouts.slots.positions import COARSE, FINE
+from planner.models.heterogeneous_training.proofs.layouts.work_bound import (
+    STAGE_CHOICES,
+    work_bounds,
 )
 from planner.models.heterogeneous_training.search_space.families import (
     Configurations,
@@ -61,21 +59,6 @@ _MAX_CACHED_BYTES = 32 * 2**20
 """The costs behind the work bounds are cached up to this size; the others are recomputed."""
 _ENTRIES_AT_ONCE = 25_000
 """Configurations times clusters times positions in a batch, so that the arrays stay small."""
-_FIRST_GROWTH = 1.2
-"""The factor by which the first round of a bisection tries to raise a bound."""
-_PROBES_AT_ONCE = 32
-"""Testing this many times in one call costs little more than testing one."""
-
-_ROUNDING = 1 - 1e-12
-"""Lowers a bound, so that rounding errors cannot make it invalid."""
-
-_STAGE_CHOICES = (0, 1, 2)
-"""The axes of `BestCaseCosts` over which a stage can choose.
-
-Its arrays are `[kind of stage, cluster, variant, part, family]`, some without the axis `part`. A
-`PURE` stage lies in one cluster, and the other kinds span several. A *variant* is a TP degree and a
-recomputation. The *parts* are the kinds of layer, the embedding and the output layer.
-"""
 
 
 class FamilyTable:
@@ -114,11 +97,12 @@ class FamilyTable:
 
         batches, bounds, shortfalls, works = [], [], [], []
         for style, batch, costs in self._priced_batches(tick):
-            bound, shortfall, work = self._work_bounds(style, batch, costs)
+            by_work = work_bounds(self.best_case, style, batch, costs)
+            self._lower_single_cluster_bounds(by_work.model_gpu_seconds)
             batches.append(batch)
-            bounds.append(bound)
-            shortfalls.append(shortfall)
-            works.append(work)
+            bounds.append(by_work.seconds)
+            shortfalls.append(by_work.shortfall)
+            works.append(by_work.work)
 
         # The empty first entries allow for an instance without any family.
         empty = Families(*np.zeros((len(Families._fields), 0), np.int64))
@@ -161,80 +145,11 @@ class FamilyTable:
         table.shortlists = {}
         return table
 
-    def _work_bounds(
-        self, style: Style, families: Families, costs: BestCaseCosts
-    ) -> tuple[FloatArray, ...]:
-        """Return the entries of `bounds`, `shortfall` and `work` for families of one style."""
+    def _lower_single_cluster_bounds(self, gpu_seconds: FloatArray) -> None:
+        """Update `single_cluster_bounds` from the GPU seconds that each cluster needs alone."""
         view = self.view
-
-        # The last kind of stage, `SHARING`, shares its NICs with another stage. That never makes
-        # its parts cheaper, so it is dropped.
-        costs = BestCaseCosts._make(values[:SHARING] for values in costs)
-        is_possible = costs.is_possible
-
-        # How often each part occurs: the layers of each kind, one embedding and one output layer.
-        part_counts = np.append(np.bincount(view.prices.kinds), [1, 1])[:, None]
-
-        # The time of each part in one iteration, and that times the GPUs of its stage.
-        micro_batches = view.batches(families.data, families.micro_batch)
-        seconds = micro_batches * costs.work + costs.closing
-        stage_gpus = np.array([layout.stage_gpus for layout in variants(view, style, families)])
-        gpu_seconds = seconds * stage_gpus[:, None]
-
-        # The GPUs must supply all these GPU seconds.
-        self._lower_single_cluster_bounds(gpu_seconds[PURE], is_possible[PURE], part_counts)
-        capacity_bound = self._capacity_bound(gpu_seconds, is_possible, part_counts)
-
-        # Some stage has at least the mean of the work.
-        allowed_stages = min(view.pipelines[-1], view.layers) if style.has_pipeline else 1
-        max_stages = np.minimum(view.most_gpus // families.stage_gpus, allowed_stages)
-        work = _cheapest_total(seconds, is_possible, part_counts) * _ROUNDING
-        bound = np.maximum(capacity_bound * _ROUNDING, work / max_stages)
-
-        # Some stage has at least the mean of the memory.
-        needed_bytes = _cheapest_total(costs.resident + costs.activations, is_possible, part_counts)
-        free_bytes = np.where(is_possible, costs.free_memory, -NEVER).max(axis=_STAGE_CHOICES)
-        shortfall = needed_bytes / max_stages - free_bytes
-
-        can_run = is_possible.any(axis=_STAGE_CHOICES)
-        return np.where(can_run, bound, np.inf), shortfall, work
-
-    def _capacity_bound(
-        self, gpu_seconds: FloatArray, is_possible: BoolArray, part_counts: IntArray
-    ) -> FloatArray:
-        """Return each family's total work over the total GPU capacity, by weak duality.
-
-        1. Give a GPU second in cluster c a value, its `dual`. Any value is valid; here it is 1 over
-           the GPU seconds that c needs for the whole model.
-        2. The parts `demand` at least the value of their GPU seconds, each where that is lowest.
-        3. In each second, the clusters `supply` the value of all their GPUs.
-        4. So an iteration takes at least `demand` / `supply` seconds.
-
-        Say that 8 GPUs need 80 GPU seconds for the model, and 8 others need twice that for every
-        part. Then the demand is 1, the supply is 8/80 + 8/160, and the bound is 6.7 seconds.
-        """
-        # Sum over the parts, and take each cluster's best kind of stage and variant.
-        model_gpu_seconds = np.where(is_possible, (part_counts * gpu_seconds).sum(axis=3), np.inf)
-        dual = 1 / model_gpu_seconds.min(axis=(0, 2))  # [cluster, family]
-        demand = _cheapest_total(gpu_seconds * dual[:, None, None], is_possible, part_counts)
-
-        # A plan lies within one island, a connected set of clusters, so the best island counts.
-        clusters = self.best_case.clusters
-        is_in_island = np.array([np.isin(clusters, list(island)) for island in self.view.islands])
-        island_gpus = np.where(is_in_island, self.best_case.gpus, 0)  # [island, cluster]
-        supply = (island_gpus @ dual).max(axis=0, initial=1 / NEVER)
-        return np.asarray(demand / supply)
-
-    def _lower_single_cluster_bounds(
-        self, gpu_seconds: FloatArray, is_possible: BoolArray, part_counts: IntArray
-    ) -> None:
-        """Update `single_cluster_bounds` from `gpu_seconds[cluster, variant, part, family]`."""
-        view = self.view
-        best_variant = np.where(is_possible[:, :, None], gpu_seconds, np.inf).min(axis=1)
-        best_family = (part_counts * best_variant).sum(axis=1).min(axis=1)
-
         bounds = self.single_cluster_bounds
-        for cluster, model_gpu_seconds in zip(self.best_case.clusters, best_family, strict=True):
+        for cluster, model_gpu_seconds in zip(self.best_case.clusters, gpu_seconds, strict=True):
             bound = view.corrections.least_factor * model_gpu_seconds / view.clusters[cluster].gpus
             bounds[cluster] = min(bounds[cluster], bound)
 
@@ -293,9 +208,11 @@ class FamilyTable:
             families = self.families.take(rows)
             style_costs = self._costs_of_style(style_index, style, families, rows)
 
-            sent = style_costs.sent.min(axis=_STAGE_CHOICES)  # The fewest bytes per send.
+            sent = style_costs.sent.min(axis=STAGE_CHOICES)  # The fewest bytes per send.
             costs.append(style_costs)
-            boundaries.append(self.best_case.boundary_times(families, sent, style.is_interleaved))
+            boundaries.append(
+                self.best_case.sends.boundary_times(families, sent, style.is_interleaved)
+            )
             blocks.append(block_gpus(variants(self.view, style, families)[0]))
 
         def in_requested_order(*arrays_by_style: FloatArray) -> FloatArray:
@@ -372,7 +289,7 @@ class FamilyTable:
             # The relaxation has predicted times, without the factors of measured runs.
             factors = self._factors(batch)
             low = batch.bound / factors
-            bounds = _bisect_bounds(relaxation, low, seconds / factors, precision, tick)
+            bounds = bisect_bounds(relaxation, low, seconds / factors, precision, tick)
             batches.append(batch._replace(bound=factors * bounds))
         return Configurations.concatenate(batches)
 
@@ -383,50 +300,6 @@ class FamilyTable:
             configs = self.prune(configs, seconds, tick, positions=COARSE)
             self._open_by_cutoff[seconds] = self.prune(configs, seconds, tick, positions=FINE)
         return self._open_by_cutoff[seconds]
-
-
-def _cheapest_total(
-    values: FloatArray, is_possible: BoolArray, part_counts: IntArray
-) -> FloatArray:
-    """Return each family's sum of `values` over the model, with every part on its best stage."""
-    minimum = np.where(is_possible[:, :, :, None], values, NEVER).min(axis=_STAGE_CHOICES)
-    return np.asarray((part_counts * minimum).sum(axis=0))
-
-
-def _bisect_bounds(
-    relaxation: Relaxation, low: FloatArray, cutoff: FloatArray, precision: float, tick: Tick
-) -> FloatArray:
-    """Return the period bound of each configuration, which lies between `low` and `cutoff`.
-
-    Each round tests geometrically spaced times above `low`. Their range starts small, and grows
-    from round to round until it reaches a time that is open (galloping search).
-    """
-    # The time `low` is a valid bound, and at `high` the configuration is open.
-    low = low.copy()
-    high = np.minimum(cutoff, NEVER)
-    growth = _FIRST_GROWTH
-
-    while True:
-        unsettled = np.flatnonzero(high > low * (1 + precision))
-        if len(unsettled) == 0:
-            return low
-
-        # The probes divide the range above `low` into equal ratios. If `growth` is 2, the range
-        # ends at 4 `low` at the latest. One probe is then at 2 `low`, and three are at 1.4, 2 and
-        # 2.8 times `low`.
-        probes = max(_PROBES_AT_ONCE // len(unsettled), 1)
-        range_ratio = np.minimum(high[unsettled] / low[unsettled], growth**2)
-        exponents = np.arange(1, probes + 1)[:, None] / (probes + 1)
-        times = low[unsettled] * range_ratio**exponents  # [probe, configuration]
-
-        repeated = relaxation.take(np.tile(unsettled, probes))
-        survives = is_open(repeated, times.ravel(), tick, precision).reshape(times.shape)
-
-        # The lowest open time becomes `high`. All probes below it were refuted, and the highest of
-        # them becomes `low`.
-        high[unsettled] = np.where(survives, times, high[unsettled]).min(axis=0)
-        low[unsettled] = np.where(times < high[unsettled], times, low[unsettled]).max(axis=0)
-        growth = min(growth**2, NEVER)
 
 
 def table_of(view: View, tick: Tick = lambda: None) -> FamilyTable:

@@ -18,7 +18,7 @@ from collections.abc import Iterator
 import numpy as np
 
 from planner.models.heterogeneous_training.proofs.certificate import PeriodCertificate
-from planner.models.heterogeneous_training.proofs.layouts.slots import FINE
+from planner.models.heterogeneous_training.proofs.layouts.slots.positions import FINE
 from planner.models.heterogeneous_training.proofs.layouts.table import table_of
 from planner.models.heterogeneous_training.search_space.families import Configurations
 from planner.solvers.heterogeneous_training.search.layouts import parameters

@@ -22,7 +22,7 @@ from planner.models.heterogeneous_training.proofs.certificate import (
 )
 from planner.models.heterogeneous_training.proofs.effort import Effort
 from planner.models.heterogeneous_training.proofs.layouts.exhaustion import fastest_plan
-from planner.models.heterogeneous_training.proofs.layouts.slots import COARSE, FINE
+from planner.models.heterogeneous_training.proofs.layouts.slots.positions import COARSE, FINE
 from planner.models.heterogeneous_training.search_space.families import Configurations
 from planner.solvers.heterogeneous_training.search.layouts import parameters
 from planner.solvers.heterogeneous_training.search.layouts.search import LayoutSearch

@@ -16,7 +16,7 @@ from planner.models.heterogeneous_training.proofs.certificate import (
 )
 from planner.models.heterogeneous_training.proofs.effort import Effort
 from planner.models.heterogeneous_training.proofs.layouts.exhaustion import fastest_plan
-from planner.models.heterogeneous_training.proofs.layouts.period import is_open
+from planner.models.heterogeneous_training.proofs.layouts.period.sweep import is_open
 from planner.models.heterogeneous_training.proofs.layouts.table import table_of
 from planner.models.heterogeneous_training.search_space.factory import PipelineFactory
 from planner.models.heterogeneous_training.search_space.placements import SCOPE

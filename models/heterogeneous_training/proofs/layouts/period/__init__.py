@@ -1,0 +1,1 @@
+"""The period bound: read `bisection`, `sweep`, `budgets`, `coverage` and `assignment` in turn."""

@@ -1,0 +1,134 @@
+"""Whether the stages of a pipeline can hold the model, given a limit on the layers of each.
+
+A stage's limit depends on its *slot* (GPUs for one stage), and the stages compete for the slots.
+Limits are in units of *weight*: a `LayerWeighting` gives each kind of layer a weight, so that
+unequal layers can be counted together.
+
+- `usable_limits` prepares the limits for the other two functions.
+- `covers_model` tests whether any assignment of stages to slots could hold the model's weight.
+- `round_trip_bound` bounds the time that one micro-batch then spends on all stages.
+
+Unless noted, arrays have the axes of a `Relaxation`:
+`[type of slot, cluster, variant, position, configuration]`.
+"""
+
+from collections.abc import Iterator
+from typing import Any
+
+import numpy as np
+
+from planner.models.base.arrays import BoolArray, FloatArray
+from planner.models.heterogeneous_training.proofs.layouts.period.assignment import (
+    UNUSABLE,
+    Assignment,
+    marginal_value,
+    max_profit,
+    merge_mixed,
+)
+from planner.models.heterogeneous_training.proofs.layouts.relaxation import (
+    EDGE,
+    INNER,
+    POSITION_AXIS,
+    SLACK,
+    VARIANT_AXIS,
+    LayerWeighting,
+    Relaxation,
+)
+
+
+def usable_limits(
+    relaxation: Relaxation, limits: Iterator[FloatArray], can_leave: BoolArray | np.bool_
+) -> Iterator[FloatArray]:
+    """Round down the weight that a stage can hold, and mark impossible stages as `UNUSABLE`.
+
+    `limits` and the result have one array for each weighting. `can_leave` says whether a pipeline
+    has the time to send out of each cluster, as `[cluster, configuration]`.
+    """
+    is_usable = None
+    for weighting, limit in zip(relaxation.weightings, limits, strict=True):
+        limit = np.minimum(limit + SLACK, weighting.model_weight)
+        limit = np.where(weighting.is_integral, np.floor(limit), limit)
+
+        # The first weighting counts layers, and decides for all which stages are possible.
+        if is_usable is None:
+            is_usable = limit >= relaxation.min_layers
+            has_edge_slots = len(limit) > EDGE
+            if has_edge_slots:
+                _forbid_clusters_without_exit(is_usable, relaxation.slots, can_leave)
+
+        yield np.where(is_usable, limit, UNUSABLE)
+
+
+def _forbid_clusters_without_exit(
+    is_usable: BoolArray, slots: FloatArray, can_leave: BoolArray | np.bool_
+) -> None:
+    """Clear `is_usable` for the pure stages of each cluster that a pipeline could not leave.
+
+    A cluster with edge slots cannot hold the whole pipeline. So if it has pure stages, one of them
+    is next to another cluster, and needs an edge slot that is usable.
+    """
+    # These arrays are `[cluster, configuration]`.
+    has_usable_edge = is_usable[EDGE].any(axis=(1, 2))
+    needs_no_edge = slots[EDGE] == 0
+    allows_pure_stages = (has_usable_edge | needs_no_edge) & can_leave
+
+    pure_slot_types = slice(INNER, EDGE + 1)
+    is_usable[pure_slot_types] &= allows_pure_stages[:, None, None]
+
+
+def covers_model(relaxation: Relaxation, limits: list[FloatArray]) -> BoolArray:
+    """Return for each configuration whether its stages may hold the model within `limits`.
+
+    `limits` is the result of `usable_limits`. The test must pass under every weighting.
+    """
+    # One call bounds all weightings, as if they were further configurations.
+    repeated: dict[str, Any] = {
+        name: np.concatenate([getattr(relaxation, name)] * len(limits), axis=-1)
+        for name in Assignment._fields
+    }
+    max_weight = max_profit(Assignment(**repeated), np.concatenate(limits, axis=-1))
+
+    model_weight = np.array([weighting.model_weight for weighting in relaxation.weightings])
+    is_enough = max_weight.reshape(model_weight.shape) >= model_weight * (1 - SLACK)
+    return np.asarray(np.all(is_enough, axis=0))
+
+
+def round_trip_bound(
+    relaxation: Relaxation, weighting: LayerWeighting, limit: FloatArray
+) -> FloatArray:
+    """Return a lower bound on the round trip R, if no stage holds more weight than `limit`.
+
+    1. A stage that holds the weight w adds `excess` w + `fixed_load` to `layers_work`.
+    2. The w add up to the model's weight W, so adding reward x (W - sum of w) changes nothing,
+       whatever the `reward` is.
+    3. Call (reward - excess) w - fixed_load the profit of a stage. Then
+       R = layers_work + reward W - total profit, and `max_profit` bounds the total profit.
+    """
+    reward = _marginal_excess(relaxation, weighting, limit)
+
+    # A stage takes all the weight that it can if that pays, and otherwise as little as it may.
+    min_weight = weighting.min_weight * relaxation.min_layers
+    weight = np.where(weighting.excess < reward, limit, min_weight)
+    profit = (reward - weighting.excess) * weight - relaxation.fixed_load
+    total_profit = max_profit(relaxation, np.where(limit > UNUSABLE, profit, UNUSABLE))
+    return np.asarray(relaxation.layers_work + reward * weighting.model_weight - total_profit)
+
+
+def _marginal_excess(
+    relaxation: Relaxation, weighting: LayerWeighting, limit: FloatArray
+) -> FloatArray:
+    """Return the excess of the last slot needed, if the fastest slots are filled first."""
+    # The weight that a slot can hold, and its excess work per unit of weight, at their best over
+    # positions and variants. Both become `[type of slot, cluster, configuration]`.
+    stage_capacity = np.maximum(limit.max(axis=POSITION_AXIS), 0)
+    slot_capacity = (stage_capacity / relaxation.slots_per_stage).max(axis=VARIANT_AXIS)
+    slot_capacity = merge_mixed(slot_capacity, np.max)
+    slot_excess = merge_mixed(weighting.excess.min(axis=(VARIANT_AXIS, POSITION_AXIS)), np.min)
+
+    excess, _ = marginal_value(
+        slot_excess,
+        sort_key=slot_excess,
+        amounts=slot_capacity * relaxation.slots,
+        needed=weighting.model_weight,
+    )
+    return excess

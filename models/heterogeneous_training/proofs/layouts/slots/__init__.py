@@ -1,0 +1,1 @@
+"""Builds the `Relaxation` of the period bound; `construction` calls the other modules."""

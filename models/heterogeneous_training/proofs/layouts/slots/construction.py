@@ -1,0 +1,175 @@
+"""Construction of the relaxation behind the period bound: pipeline stages assigned to GPU slots.
+
+The bound refutes an iteration time by showing that the stages cannot hold all layers in that time.
+The pipeline has m micro-batches, and v chunks (virtual stages) per stage.
+
+Each cluster is divided into *slots* with the GPUs of one stage. The stages are grouped into
+*positions*: the first stage, runs of middle stages, and the last stage. For each slot and position,
+`build_relaxation` computes the time of a stage without layers, its time per layer, and the layers
+that fit into memory. Each value is the best case over all placements.
+
+Unless noted, arrays are `[type of slot, cluster, variant, part or position, configuration]`, in
+seconds or bytes. A variant is a stage's choice of TP degree and recomputation. The parts are the
+kinds of layer, then the embedding, then the output layer.
+"""
+
+import numpy as np
+
+from planner.models.heterogeneous_training.costs.part_costs import EMBEDDING, OUTPUT
+from planner.models.heterogeneous_training.proofs.layouts.best_case.stage_costs import (
+    BestCaseCosts,
+    BestCaseModel,
+)
+from planner.models.heterogeneous_training.proofs.layouts.crossings import least_crossings
+from planner.models.heterogeneous_training.proofs.layouts.relaxation import EDGE, Relaxation
+from planner.models.heterogeneous_training.proofs.layouts.slots.cost_arrays import (
+    ConfigurationCosts,
+    max_over_slots,
+    min_over_slots,
+)
+from planner.models.heterogeneous_training.proofs.layouts.slots.delays import (
+    critical_path,
+    first_chunk_bound,
+    min_pass_shares,
+)
+from planner.models.heterogeneous_training.proofs.layouts.slots.memory import stage_memory
+from planner.models.heterogeneous_training.proofs.layouts.slots.positions import (
+    COARSE,
+    end_costs,
+    group_stages,
+    min_layers,
+)
+from planner.models.heterogeneous_training.proofs.layouts.slots.supply import (
+    cost_rows_of_slots,
+    count_slots,
+    round_trip_transfers,
+    transfers_by_slot,
+    variant_sizes,
+)
+from planner.models.heterogeneous_training.proofs.layouts.slots.weightings import layer_weightings
+from planner.models.heterogeneous_training.search_space.families import Configurations, Families
+
+
+def build_relaxation(
+    best_case: BestCaseModel,
+    families: Families,
+    configs: Configurations,
+    inputs: ConfigurationCosts,
+    middle_positions: int,
+) -> Relaxation:
+    """Return the relaxation of each configuration.
+
+    Parameters
+    ----------
+    best_case
+        The instance, with its clusters sorted by speed.
+    families
+        The table of parallelism degrees to which `configs.family` refers.
+    configs
+        The configurations.
+    inputs
+        The best-case costs of these configurations.
+    middle_positions
+        The most positions between the first and the last stage, such as `COARSE` or `FINE`.
+    """
+    view = best_case.view
+    degrees = families.take(configs.family)
+    stages = configs.stages
+    chunks = configs.interleave
+    batches = view.batches(degrees.data, degrees.micro_batch)
+    sizes_differ = "tensor" in view.search.per_stage  # Each stage chooses its own TP degree.
+
+    # The slots, the positions, and the costs of a stage in each type of slot.
+    cost_rows = cost_rows_of_slots(best_case)
+    slot_types = len(cost_rows)
+    slots = count_slots(best_case, inputs, degrees.stage_gpus, stages)
+    positions = group_stages(stages, middle_positions)
+    costs = BestCaseCosts._make(values[cost_rows] for values in inputs.costs)
+
+    # A stage waits for its transfers only if sends block. Their times are known only between
+    # stages of equal size.
+    blocks_sends = (chunks == 1) & view.blocks_sends(interleave=1) & (not sizes_differ)
+    slot_transfers = transfers_by_slot(inputs.boundaries, slots, positions)[:slot_types]
+    transfers = np.where(blocks_sends, slot_transfers[:, :, None], 0)  # Equal for all variants.
+
+    # A *handoff* is the fixed overhead of a pass. Each chunk makes two passes per micro-batch.
+    handoffs = 2 * chunks * costs.handoff[:, :, :, None]
+
+    # The *load* of a stage is its time per micro-batch: its *work* (the forward and the backward
+    # pass), handoffs and transfers. Once per iteration it also *closes*, by its gradient
+    # synchronisation and optimizer step. These are the two times of a stage without layers.
+    fixed_load = end_costs(costs.work, positions) + handoffs + transfers
+    fixed_closing = end_costs(costs.closing, positions) + costs.sync_latency[:, :, :, None]
+
+    # The times and the memory that layers add.
+    layer_counts = np.bincount(view.prices.kinds)[:, None]
+    min_work = min_over_slots(costs, costs.work)
+    memory = stage_memory(costs, positions, configs, batches)
+    weightings = layer_weightings(
+        costs, memory, min_work, layer_counts, batches, chunks, is_fine=middle_positions > COARSE
+    )
+
+    # The *round trip* is the sum of the loads of all stages. At best, every part of the model is on
+    # its fastest slot.
+    all_layers_work = (layer_counts * min_work[:EMBEDDING]).sum(axis=0)
+    embedding_and_output_work = min_work[EMBEDDING:].sum(axis=0)
+    all_handoffs = stages * min_over_slots(costs, handoffs)[0]
+    all_transfers = round_trip_transfers(best_case, inputs.boundaries, stages, blocks_sends)
+    min_round_trip = all_layers_work + embedding_and_output_work + (all_handoffs + all_transfers)
+
+    # The delays that the order of the passes imposes.
+    forward_share, backward_share = min_pass_shares(costs)
+    path = critical_path(batches, stages + view.search.extra_warmup, forward_share)
+    first_chunks = first_chunk_bound(costs, layer_counts, chunks)
+
+    # The link out of a cluster with edge slots carries m v transfers, one after the other.
+    crossing_time = np.where(slots[EDGE] > 0, batches * chunks * inputs.boundaries.outer_busy, 0)
+
+    relaxation = Relaxation(
+        stages=stages,
+        batches=batches,
+        chunks=chunks,
+        extra_warmup=np.full_like(stages, view.search.extra_warmup),
+        weightings=weightings,
+        slots=slots[:slot_types],
+        slots_per_stage=np.outer(variant_sizes(best_case, costs), np.ones(len(stages))),
+        stage_counts=positions.stage_counts,
+        min_downstream=positions.min_downstream,
+        max_downstream=positions.max_downstream,
+        min_layers=min_layers(positions, stages, chunks, view.layers),
+        fixed_load=fixed_load,
+        transfers=transfers,
+        fixed_closing=fixed_closing,
+        crossing_time=crossing_time,
+        sending_time=np.zeros(len(stages)),  # `crossings` may raise it below.
+        layers_work=all_layers_work,
+        min_round_trip=min_round_trip,
+        round_trips=path.round_trips,
+        periods=path.periods,
+        forward_share=forward_share,
+        backward_share=backward_share,
+        embedding_work=max_over_slots(costs, costs.work[:, :, :, EMBEDDING, None]),
+        output_work=min_work[OUTPUT],
+        lead_share=first_chunks.share,
+        lead_deficit=first_chunks.deficit,
+        empty_chunk=first_chunks.empty_chunk,
+    )
+    if not _can_bound_crossings(best_case, sizes_differ=sizes_differ):
+        return relaxation
+
+    # A pipeline that is too long for one NVLink domain must send over NICs somewhere. Add the time
+    # of these *crossings*, for the fewest bytes that a whole stage sends per micro-batch.
+    sent = costs.sent.min(axis=(0, 1, 2)) * degrees.data * degrees.context
+    crossings = least_crossings(best_case, inputs.boundaries, configs, degrees.stage_gpus, sent)
+    fastest_layer_work = min_work[:EMBEDDING].min(axis=0)
+    return crossings.added_to(relaxation, blocks_sends, fastest_layer_work)
+
+
+def _can_bound_crossings(best_case: BestCaseModel, *, sizes_differ: bool) -> bool:
+    """Return whether the bound on the transfers between NVLink domains is valid."""
+    # It assumes that a stage's sends share the NICs, and that all stages have the same size.
+    if not best_case.view.training.shared_nics or sizes_differ:
+        return False
+
+    # Stages whose replicas are spread over the nodes can all send over NVLink.
+    return not best_case.covers_spread
