@@ -22,10 +22,10 @@ from planner.models.heterogeneous_training.costs.degrees import Degrees
 from planner.models.heterogeneous_training.evaluate import evaluate
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
-from planner.models.heterogeneous_training.proofs.profiles.contiguous.stage_graph import (
-    StageGraph,
+from planner.models.heterogeneous_training.proofs.profiles.contiguous.graph_builder import (
     StageGraphBuilder,
 )
+from planner.models.heterogeneous_training.proofs.profiles.contiguous.stage_graph import StageGraph
 from planner.models.heterogeneous_training.proofs.profiles.work_bound import bounded_configurations
 from planner.models.heterogeneous_training.search_space.factory import PipelineFactory
 from planner.models.heterogeneous_training.search_space.placements import is_contiguous_placement

@@ -17,14 +17,12 @@ import numpy as np
 
 from planner.models.base.arrays import IntArray
 from planner.models.heterogeneous_training.costs.recurrence import usual_depth
+from planner.models.heterogeneous_training.proofs.profiles.contiguous.placement_graph import Edges
 from planner.models.heterogeneous_training.proofs.profiles.contiguous.stage_graph import (
     Boundaries,
     StageGraph,
 )
-from planner.models.heterogeneous_training.proofs.profiles.contiguous.tables import (
-    Candidates,
-    Edges,
-)
+from planner.models.heterogeneous_training.proofs.profiles.contiguous.tables import Candidates
 from planner.solvers.heterogeneous_training.formulation.durations import Duration, Durations
 
 

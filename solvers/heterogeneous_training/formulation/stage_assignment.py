@@ -31,10 +31,8 @@ from typing import Any, NamedTuple
 import pulp
 
 from planner.models.base.arrays import IntArray
-from planner.models.heterogeneous_training.proofs.profiles.contiguous.stage_graph import (
-    StageGraph,
-    label,
-)
+from planner.models.heterogeneous_training.proofs.profiles.contiguous.nodes import label
+from planner.models.heterogeneous_training.proofs.profiles.contiguous.stage_graph import StageGraph
 from planner.models.heterogeneous_training.proofs.profiles.contiguous.tables import Candidates
 from planner.solvers.heterogeneous_training.formulation.candidates import (
     candidate_durations,

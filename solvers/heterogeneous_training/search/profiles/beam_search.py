@@ -18,11 +18,11 @@ from typing import NamedTuple
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.heterogeneous_training.proofs.profiles.contiguous.path_bounds import ROUND_TRIP
-from planner.models.heterogeneous_training.proofs.profiles.contiguous.stage_graph import (
-    StageGraph,
-    label,
+from planner.models.heterogeneous_training.proofs.profiles.contiguous.nodes import label
+from planner.models.heterogeneous_training.proofs.profiles.contiguous.path_bounds.overlapping import (
+    ROUND_TRIP,
 )
+from planner.models.heterogeneous_training.proofs.profiles.contiguous.stage_graph import StageGraph
 
 # All of these are tuning values.
 _SUFFIXES_PER_NODE = 6

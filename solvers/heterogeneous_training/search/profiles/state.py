@@ -19,10 +19,10 @@ from planner.models.heterogeneous_training.evaluate import evaluate
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.proofs.certificate import WorkCertificate
-from planner.models.heterogeneous_training.proofs.profiles.contiguous.stage_graph import (
-    StageGraph,
+from planner.models.heterogeneous_training.proofs.profiles.contiguous.graph_builder import (
     StageGraphBuilder,
 )
+from planner.models.heterogeneous_training.proofs.profiles.contiguous.stage_graph import StageGraph
 from planner.models.heterogeneous_training.proofs.profiles.work_bound import (
     bounded_configurations,
     group_of,

@@ -18,7 +18,7 @@ from planner.models.heterogeneous_training.proofs.grids.exhaustion import faster
 from planner.models.heterogeneous_training.proofs.profiles.contiguous.branch_and_bound import (
     exhaust,
 )
-from planner.models.heterogeneous_training.proofs.profiles.contiguous.stage_graph import (
+from planner.models.heterogeneous_training.proofs.profiles.contiguous.graph_builder import (
     StageGraphBuilder,
 )
 from planner.models.heterogeneous_training.proofs.profiles.pooled.labelling import (
@@ -207,7 +207,8 @@ def test_a_proof_that_is_too_long_gives_way(shipped, monkeypatch):
 @pytest.mark.usefixtures("without_pools")
 def test_too_many_orders_leave_a_plan_and_a_bound(shipped, monkeypatch):
     monkeypatch.setattr(
-        "planner.models.heterogeneous_training.proofs.profiles.contiguous.tables.MAX_PLACES", 2
+        "planner.models.heterogeneous_training.proofs.profiles.contiguous.placement_graph.MAX_PLACES",
+        2,
     )
     monkeypatch.setattr(
         "planner.solvers.heterogeneous_training.search.profiles.contiguous_stages.FIND_STEPS", 2e8

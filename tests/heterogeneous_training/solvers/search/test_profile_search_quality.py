@@ -134,7 +134,7 @@ class Pinned(NamedTuple):
 MODELS = "planner.models.heterogeneous_training"
 SOLVERS = "planner.solvers.heterogeneous_training"
 NO_POOLS = {f"{MODELS}.proofs.profiles.pooled.pools._MAX_ENTRIES": 0}
-FEW_PLACEMENTS = {f"{MODELS}.proofs.profiles.contiguous.tables.MAX_PLACES": 4}
+FEW_PLACEMENTS = {f"{MODELS}.proofs.profiles.contiguous.placement_graph.MAX_PLACES": 4}
 LOW_EFFORT = {
     f"{SOLVERS}.search.profiles.contiguous_stages.FIND_STEPS": 2e8,
     f"{SOLVERS}.search.profiles.contiguous_stages.PROOF_STEPS": 1e7,

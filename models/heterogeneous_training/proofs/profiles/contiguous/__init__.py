@@ -1,5 +1,7 @@
 """Exact search over contiguous stage placements, for per-layer costs.
 
 Read `stage_graph` (the candidate stages of one configuration) and `branch_and_bound` first.
-`tables` gives the costs of candidates; `path_bounds` and `capacity` prune them.
+`graph_builder` builds that graph from `nodes`. It takes the costs of candidates from `tables`,
+which rests on `placement_graph` and `layer_sums`. It prunes them by `path_bounds`, and by
+`capacity`, which rests on `least_costs`.
 """

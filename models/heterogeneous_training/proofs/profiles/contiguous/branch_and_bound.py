@@ -22,10 +22,12 @@ from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.errors import SpentError
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.proofs.effort import Effort
+from planner.models.heterogeneous_training.proofs.profiles.contiguous.graph_builder import (
+    StageGraphBuilder,
+)
 from planner.models.heterogeneous_training.proofs.profiles.contiguous.stage_graph import (
     CANDIDATE,
     StageGraph,
-    StageGraphBuilder,
 )
 from planner.models.heterogeneous_training.proofs.profiles.pooled.labelling import (
     bounds_factory,

@@ -1,0 +1,106 @@
+"""Exact iteration times of many complete plans at once, by simulating the 1F1B schedule.
+
+With interleaving, the layers of a stage form several *chunks*, and each micro-batch passes through
+the stages once per chunk. A transfer occupies its link for `busy` seconds, and arrives after a
+further `delay`.
+"""
+
+from collections.abc import Callable
+from typing import NamedTuple
+
+import numpy as np
+
+from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.heterogeneous_training.costs.recurrence import finish_times, usual_depth
+from planner.models.heterogeneous_training.proofs.index_arrays import distinct_pairs
+from planner.models.heterogeneous_training.proofs.profiles.contiguous.placement_graph import Edges
+from planner.models.heterogeneous_training.proofs.profiles.contiguous.tables import (
+    Candidates,
+    StageCostTables,
+)
+
+
+class Suffixes(NamedTuple):
+    """The last stages of many plans as `[stage, plan]`, with the boundary after each."""
+
+    stages: Candidates
+    busy: FloatArray
+    """The seconds for which a transfer occupies the link."""
+    delay: FloatArray
+    """The further seconds until it arrives."""
+
+
+def send_times(
+    tables: StageCostTables, edges: Edges, end: IntArray
+) -> tuple[FloatArray, FloatArray]:
+    """Return `busy` and `delay` for sending the output of the layer before `end` on `edges`."""
+    size = tables.output(edges.source, end)
+    return size * edges.busy, edges.latency + size * edges.handling
+
+
+def simulate(tables: StageCostTables, plans: Suffixes, tick: Callable[[], None]) -> FloatArray:
+    """Return the iteration time of complete plans; `tick` may raise to stop."""
+    stages = plans.stages
+    stage_count = tables.config.stages
+    chunks = tables.config.interleave
+    if chunks == 1:
+        forward = stages.forward
+        backward = stages.work - stages.forward
+        busy = plans.busy[:-1]
+        delay = plans.delay[:-1]
+    else:
+        forward, backward = _chunk_passes(tables, stages)
+        busy, delay = _chunk_boundaries(tables, plans)
+
+    # Plans with the same warm-up have the same order of passes, and are simulated together.
+    usual_depths = usual_depth(np.arange(stage_count), stage_count, chunks)
+    pass_ends = np.empty_like(stages.work)
+    remaining = np.arange(stages.work.shape[1])
+    while len(remaining):
+        warmup = stages.extra_warmup[:, remaining[0]]
+        has_same_warmup = (stages.extra_warmup[:, remaining] == warmup[:, None]).all(axis=0)
+        group = remaining[has_same_warmup]
+        remaining = remaining[~has_same_warmup]
+
+        pass_ends[:, group] = finish_times(
+            forward[:, group],
+            backward[:, group],
+            busy[:, group],
+            delay[:, group],
+            tuple((usual_depths + warmup).tolist()),
+            tables.batches,
+            tick,
+            blocking=tables.view.blocks_sends(chunks),
+        )
+    return np.asarray((pass_ends + stages.sync + stages.update).max(axis=0))
+
+
+def _chunk_passes(tables: StageCostTables, stages: Candidates) -> tuple[FloatArray, FloatArray]:
+    """Return the forward and backward times of interleaved plans, as `[chunk, plan]`."""
+    # A stage divides its layers evenly among its chunks, with the larger chunks first.
+    chunks = tables.config.interleave
+    layers = stages.end - stages.start
+    sizes = np.vstack([(layers + chunks - 1 - turn) // chunks for turn in range(chunks)])
+    end = sizes.cumsum(axis=0)
+
+    recompute = np.tile(stages.recompute, (chunks, 1))
+    kind = np.tile(tables.placements.kind[stages.state], (chunks, 1))
+    forward, backward, *_ = tables.seconds(recompute, kind, end - sizes, end)
+    return forward, backward
+
+
+def _chunk_boundaries(tables: StageCostTables, plans: Suffixes) -> tuple[FloatArray, FloatArray]:
+    """Return `busy` and `delay` after each chunk but the last, as `[chunk, plan]`."""
+    stages = plans.stages
+    chunks = tables.config.interleave
+
+    # With interleaving, the last stage also sends to the first. A `state` identifies the GPUs
+    # of a stage, and each distinct pair of states is priced once.
+    pairs, pair_of_plan = distinct_pairs(stages.state[-1], stages.state[0])
+    rows = np.array([(*pair, *tables.placements.send(*pair)) for pair in pairs])
+    edges = Edges.from_rows(rows[pair_of_plan])
+    busy_back, delay_back = send_times(tables, edges, stages.end[-1])
+
+    busy = np.vstack([plans.busy[:-1], busy_back] * chunks)
+    delay = np.vstack([plans.delay[:-1], delay_back] * chunks)
+    return busy[:-1], delay[:-1]
