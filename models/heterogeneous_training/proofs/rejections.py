@@ -24,10 +24,8 @@ from planner.models.heterogeneous_training.proofs.layouts.infeasibility import (
     out_of_range,
 )
 from planner.models.heterogeneous_training.proofs.layouts.table import table_of
-from planner.models.heterogeneous_training.proofs.profiles.work_bound import (
-    memory_shortfalls,
-    work_bounds,
-)
+from planner.models.heterogeneous_training.proofs.profiles.memory_bound import memory_shortfalls
+from planner.models.heterogeneous_training.proofs.profiles.work_bound import work_bounds
 from planner.models.heterogeneous_training.view import Configuration, View
 
 REASONS = {

@@ -1,57 +1,36 @@
-"""Lower bounds on the iteration time from total work, pipeline bubble and memory.
+"""Lower bounds on the iteration time from total work and the pipeline bubble.
 
 They are for per-layer costs, and are valid for every placement:
 
 - `_bubble_bound`: a stage waits for the stages before it, and so loses a share of the iteration.
 - `_total_work_bound`: no GPU is busy for longer than the iteration.
-- `_WorkBounds.max_layers` and `memory_shortfalls`: the stages must hold all layers in memory.
 
 A *configuration* fixes the parallelism degrees and the number of stages; a *family* leaves that
-number open. Its `data` is the DP degree, so each stage has `data` replicas.
+number open. Its `data` is the DP degree, so each stage has `data` replicas. A *runner* is a pair of
+a cluster and a TP degree on which a replica can run.
 """
 
 import functools
 import math
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable
 from typing import NamedTuple
 
 import numpy as np
 
 from planner.models.base.arrays import FloatArray
+from planner.models.heterogeneous_training.proofs.profiles.families import (
+    Runners,
+    family_groups,
+    layer_seconds,
+    runners_of,
+    without_dp,
+)
+from planner.models.heterogeneous_training.proofs.profiles.memory_bound import MemoryBounds
 from planner.models.heterogeneous_training.view import Configuration, View
-
-Runners = tuple[tuple[int, int], ...]
-"""A *runner* is a pair of a cluster and a TP degree on which a replica of a stage can run."""
 
 _TINY_SECONDS = 1e-300
 _TINY_SPEED = 1e-300
-_TINY_BYTES = 1e-30
 """Lower limits on divisors, which avoid a division by zero."""
-_LAYER_COUNT_TOLERANCE = 1e-9
-"""Added before a number of layers is rounded down, so that rounding errors lose no layer."""
-
-
-def runners_of(view: View, config: Configuration) -> Runners:
-    """Return each cluster and TP degree on which a replica of a stage can run."""
-    # If a stage may mix clusters, one replica per cluster is enough.
-    min_replicas = 1 if view.may_mix else config.data
-
-    runners = []
-    for cluster in view.alive:
-        for tensor in config.tensors:
-            has_gpus = tensor * min_replicas <= view.clusters[cluster].gpus
-            if has_gpus and not view.cannot_run(cluster, tensor, config.micro_batch):
-                runners.append((cluster, tensor))
-    return tuple(runners)
-
-
-def layer_seconds(view: View, config: Configuration, runners: Runners) -> FloatArray:
-    """Return the time of both passes under the lightest recomputation, as `[runner, layer]`."""
-    times = []
-    for cluster, tensor in runners:
-        costs = view.layer_costs(cluster, tensor, config.micro_batch, config.recomputes[0])
-        times.append(costs.forward + costs.backward)
-    return np.array(times)
 
 
 class _Speeds(NamedTuple):
@@ -148,18 +127,12 @@ def _total_work_bound(speeds: _Speeds, capacities: _Capacities) -> float:
     return float(speeds.weighted_time / total_weight)
 
 
-def _without_dp(family: Configuration) -> Configuration:
-    """Return the cache key for values that do not depend on the DP degree."""
-    return family._replace(data=0)
-
-
 class _WorkBounds:
-    """The bounds of one instance, with caches that families of different DP degrees share."""
+    """The bounds of one instance, with a cache that families of different DP degrees share."""
 
     def __init__(self, view: View) -> None:
         self.view = view
         self._cached_speeds = functools.cache(self._speeds)
-        self._cached_layer_memory = functools.cache(self._layer_memory)
 
     def time_bounds(self, family: Configuration, runners: Runners) -> FloatArray:
         """Return the bound in seconds for 1, 2, ... stages, as far as GPUs and layers suffice."""
@@ -168,7 +141,7 @@ class _WorkBounds:
 
         view = self.view
         batches = view.batches(family.data, family.micro_batch)
-        speeds = self._cached_speeds(runners, _without_dp(family))
+        speeds = self._cached_speeds(runners, without_dp(family))
         capacities = _cluster_capacities(view, family.data, runners, speeds)
 
         stages_with_gpus = int(capacities.replicas.sum()) // family.data
@@ -178,24 +151,6 @@ class _WorkBounds:
         by_bubble = _bubble_bound(speeds, capacities, family, batches, max_stages)
         by_work = _total_work_bound(speeds, capacities)
         return np.asarray(batches * np.maximum(by_bubble, by_work))
-
-    def max_layers(self, family: Configuration, runners: Runners, stages: int) -> FloatArray:
-        """Return how many of the smallest layers 1, 2, ..., `stages` stages can hold in memory."""
-        view = self.view
-        parameters, activations, free_memory = self._cached_layer_memory(
-            runners, _without_dp(family)
-        )
-
-        # The k-th stage from the end holds k micro-batches in flight.
-        batches = view.batches(family.data, family.micro_batch)
-        in_flight = np.minimum(np.arange(1, stages + 1), batches)
-        state = parameters * view.state_bytes(family.data, family.sharded)
-        layer_bytes = np.maximum(state + in_flight * activations, _TINY_BYTES)
-
-        # Each stage takes the runner and the recomputation (axis 0) with which it holds most.
-        layers_by_option = np.floor(free_memory / layer_bytes + _LAYER_COUNT_TOLERANCE)
-        stage_layers = layers_by_option.max(axis=0, initial=0)
-        return np.where(stage_layers > 0, stage_layers.cumsum(), 0)  # Every stage needs a layer.
 
     def _speeds(self, runners: Runners, family: Configuration) -> _Speeds:
         seconds = layer_seconds(self.view, family, runners)  # [runner, layer]
@@ -217,57 +172,10 @@ class _WorkBounds:
             weighted_time=float(weighted_seconds.min(axis=0).sum()),
         )
 
-    def _layer_memory(self, runners: Runners, family: Configuration) -> FloatArray:
-        """Return the smallest layer's parameters, its activation bytes, and the free memory.
-
-        Each of the three is `[option, 1]`, where an option is a runner with a recomputation.
-        """
-        view = self.view
-
-        options = []
-        for cluster, tensor in runners:
-            for recompute in family.recomputes:
-                costs = view.layer_costs(cluster, tensor, family.micro_batch, recompute)
-
-                # The first and the last layer each include a tied embedding, which a stage with
-                # both holds only once. In a model without other layers, the smallest includes it.
-                parameters = costs.parameters.min()
-                if view.layers <= 2:
-                    parameters -= costs.tied
-
-                min_activations = costs.kept.min()
-                free_memory = view.memory_limit(cluster, tensor) - costs.workspace
-                options.append((parameters, min_activations, free_memory))
-        return np.array(options).T[..., None]
-
 
 def work_bounds(view: View, family: Configuration) -> FloatArray:
     """Return the bound in seconds for 1, 2, ... stages, as far as GPUs and layers suffice."""
     return _WorkBounds(view).time_bounds(family, runners_of(view, family))
-
-
-def group_of(view: View, family: Configuration) -> Configuration:
-    """Return the key of a *group*: families that are bounded together, and differ only in DP.
-
-    With equally many micro-batches, more replicas save neither work nor unsharded memory. So the
-    smallest DP degree bounds all of them. With a sharded optimizer, each family is its own group.
-    """
-    if family.sharded:
-        return family._replace(stages=0)
-
-    # In the key, the number of micro-batches replaces the DP degree. It is negated so that the key
-    # differs from every real family.
-    batches = view.batches(family.data, family.micro_batch)
-    return family._replace(data=-batches, stages=0)
-
-
-def family_groups(view: View) -> Iterator[tuple[Configuration, list[int]]]:
-    """Yield for each group its family with the smallest DP degree, and all its DP degrees."""
-    groups: dict[Configuration, list[Configuration]] = {}
-    for family in view.families():
-        if not view.indivisible(family.data, family.micro_batch, interleave=1, stages=1):
-            groups.setdefault(group_of(view, family), []).append(family)
-    return ((group[0], [family.data for family in group]) for group in groups.values())
 
 
 def least_work_bound(view: View) -> float:
@@ -288,7 +196,8 @@ def _with_bounds(
     view: View, families: Iterable[Configuration], tick: Callable[[], None]
 ) -> list[tuple[float, Configuration]]:
     """Return the configurations of some families that may have a plan, each with its bound."""
-    calculator = _WorkBounds(view)
+    by_work = _WorkBounds(view)
+    by_memory = MemoryBounds(view)
     bounded = []
 
     for family in families:
@@ -300,8 +209,8 @@ def _with_bounds(
             continue
 
         # Both lists have an entry for 1, 2, ... stages.
-        bounds = calculator.time_bounds(family, runners).tolist()
-        may_fit = (calculator.max_layers(family, runners, len(bounds)) >= view.layers).tolist()
+        bounds = by_work.time_bounds(family, runners).tolist()
+        may_fit = (by_memory.max_layers(family, runners, len(bounds)) >= view.layers).tolist()
 
         for stages in view.pipelines:
             if stages > len(bounds) or not may_fit[stages - 1]:
@@ -309,45 +218,3 @@ def _with_bounds(
             if not view.indivisible(family.data, family.micro_batch, family.interleave, stages):
                 bounded.append((bounds[stages - 1], family._replace(stages=stages)))
     return bounded
-
-
-def memory_shortfalls(view: View, family: Configuration, stages: int) -> FloatArray:
-    """Return for 1, 2, ..., `stages` stages a lower bound on the bytes that the fullest GPU lacks.
-
-    This is a min-max partition of the layers by dynamic programming, in which every stage may take
-    the runner and the recomputation that suit it best. A negative value proves nothing.
-    """
-    batches = view.batches(family.data, family.micro_batch)
-    state_bytes = view.state_bytes(family.data, family.sharded)
-    start, end = np.ogrid[: view.layers + 1, : view.layers + 1]
-
-    # For each option and each range of layers `[start, end]`: the bytes over the limit without
-    # activations, and the activations of one micro-batch.
-    options = []
-    for cluster, tensor in runners_of(view, family):
-        for recompute in family.recomputes:
-            costs = view.layer_costs(cluster, tensor, family.micro_batch, recompute)
-            resident_sums = np.cumsum([0, *(costs.parameters * state_bytes + costs.logits)])
-            activation_sums = np.cumsum([0, *costs.kept])
-
-            resident = resident_sums[end] - resident_sums[start] + costs.workspace
-            excess = resident - view.memory_limit(cluster, tensor)
-            excess[0, -1] -= costs.tied * state_bytes  # One stage holds a tied embedding once.
-            excess = np.where(end > start, excess, np.inf)
-            options.append((excess, activation_sums[end] - activation_sums[start]))
-
-    # `suffix_excess[layer]` is the smallest possible excess of the fullest stage, if the last
-    # `stage_count` stages hold the layers from this one on. Zero stages must hold no layers.
-    suffix_excess = np.full(view.layers + 1, np.inf)
-    suffix_excess[-1] = -np.inf
-
-    shortfalls = []
-    for stage_count in range(1, stages + 1):
-        in_flight = min(stage_count, batches)
-        by_option = [excess + in_flight * activations for excess, activations in options]
-        stage_excess = np.min(by_option, axis=0)  # [start, end]
-
-        # The new stage ends where the later ones start, at the best such layer.
-        suffix_excess = np.maximum(stage_excess, suffix_excess).min(axis=1)
-        shortfalls.append(suffix_excess[0])
-    return np.array(shortfalls)

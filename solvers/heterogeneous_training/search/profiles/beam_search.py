@@ -19,7 +19,7 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.heterogeneous_training.proofs.profiles.contiguous.nodes import label
-from planner.models.heterogeneous_training.proofs.profiles.contiguous.path_bounds.overlapping import (
+from planner.models.heterogeneous_training.proofs.profiles.contiguous.paths.overlapping import (
     ROUND_TRIP,
 )
 from planner.models.heterogeneous_training.proofs.profiles.contiguous.stage_graph import StageGraph

@@ -20,7 +20,7 @@ from planner.models.heterogeneous_training.proofs.profiles.contiguous.branch_and
     MAX_STEPS,
     exhaust,
 )
-from planner.models.heterogeneous_training.proofs.profiles.pooled.pools import sample_seconds
+from planner.models.heterogeneous_training.proofs.profiles.pooled.clustering import sample_seconds
 from planner.models.heterogeneous_training.view import Configuration, View
 from planner.solvers.heterogeneous_training.common.proof import TIE
 from planner.solvers.heterogeneous_training.search.profiles.pooled_stages import (

@@ -30,18 +30,15 @@ from planner.models.heterogeneous_training.proofs.certificate import (
 )
 from planner.models.heterogeneous_training.proofs.check import work_bound
 from planner.models.heterogeneous_training.proofs.effort import MAX_STEPS, Effort
+from planner.models.heterogeneous_training.proofs.profiles.families import family_groups, group_of
 from planner.models.heterogeneous_training.proofs.profiles.pooled.labelling import (
     PooledPipeline,
     bounds_factory,
     search_labels,
 )
-from planner.models.heterogeneous_training.proofs.profiles.pooled.pools import (
-    Pool,
-    Pools,
-    StageKind,
-)
+from planner.models.heterogeneous_training.proofs.profiles.pooled.pools import Pools
 from planner.models.heterogeneous_training.proofs.profiles.pooled.prefixes import PrefixBounds
-from planner.models.heterogeneous_training.proofs.profiles.work_bound import family_groups, group_of
+from planner.models.heterogeneous_training.proofs.profiles.pooled.stage_kinds import Pool, StageKind
 from planner.models.heterogeneous_training.simulation.iteration import Iteration
 from planner.models.heterogeneous_training.view import Configuration, View
 from planner.solvers.heterogeneous_training.common.proof import CHECK_STEPS, TIE

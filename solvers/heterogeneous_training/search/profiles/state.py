@@ -23,10 +23,8 @@ from planner.models.heterogeneous_training.proofs.profiles.contiguous.graph_buil
     StageGraphBuilder,
 )
 from planner.models.heterogeneous_training.proofs.profiles.contiguous.stage_graph import StageGraph
-from planner.models.heterogeneous_training.proofs.profiles.work_bound import (
-    bounded_configurations,
-    group_of,
-)
+from planner.models.heterogeneous_training.proofs.profiles.families import group_of
+from planner.models.heterogeneous_training.proofs.profiles.work_bound import bounded_configurations
 from planner.models.heterogeneous_training.search_space.placements import is_contiguous_placement
 from planner.models.heterogeneous_training.view import Configuration, View
 from planner.solvers.contract import Answer, Run

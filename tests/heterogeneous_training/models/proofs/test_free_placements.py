@@ -17,12 +17,12 @@ from planner.models.heterogeneous_training.proofs.certificate import (
 from planner.models.heterogeneous_training.proofs.check import work_bound
 from planner.models.heterogeneous_training.proofs.effort import Effort
 from planner.models.heterogeneous_training.proofs.grids.exhaustion import faster_grid
+from planner.models.heterogeneous_training.proofs.profiles.families import family_groups
 from planner.models.heterogeneous_training.proofs.profiles.pooled.labelling import (
     bounds_factory,
     search_labels,
 )
 from planner.models.heterogeneous_training.proofs.profiles.pooled.pools import Pools
-from planner.models.heterogeneous_training.proofs.profiles.work_bound import family_groups
 from planner.models.heterogeneous_training.simulation.iteration import Iteration
 
 

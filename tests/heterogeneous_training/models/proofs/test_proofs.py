@@ -21,16 +21,13 @@ from planner.models.heterogeneous_training.proofs.profiles.contiguous.branch_and
 from planner.models.heterogeneous_training.proofs.profiles.contiguous.graph_builder import (
     StageGraphBuilder,
 )
+from planner.models.heterogeneous_training.proofs.profiles.families import family_groups, group_of
 from planner.models.heterogeneous_training.proofs.profiles.pooled.labelling import (
     bounds_factory,
     search_labels,
 )
 from planner.models.heterogeneous_training.proofs.profiles.pooled.pools import Pools
-from planner.models.heterogeneous_training.proofs.profiles.work_bound import (
-    bounded_configurations,
-    family_groups,
-    group_of,
-)
+from planner.models.heterogeneous_training.proofs.profiles.work_bound import bounded_configurations
 from planner.models.heterogeneous_training.search_space.placements import SCOPE
 from planner.models.heterogeneous_training.variants.enumeration import optimum, plans_of
 from planner.models.heterogeneous_training.variants.samples import draw

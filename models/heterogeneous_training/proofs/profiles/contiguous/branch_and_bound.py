@@ -29,16 +29,13 @@ from planner.models.heterogeneous_training.proofs.profiles.contiguous.stage_grap
     CANDIDATE,
     StageGraph,
 )
+from planner.models.heterogeneous_training.proofs.profiles.families import family_groups, group_of
 from planner.models.heterogeneous_training.proofs.profiles.pooled.labelling import (
     bounds_factory,
     search_labels,
 )
 from planner.models.heterogeneous_training.proofs.profiles.pooled.pools import Pools
-from planner.models.heterogeneous_training.proofs.profiles.work_bound import (
-    bounded_configurations,
-    family_groups,
-    group_of,
-)
+from planner.models.heterogeneous_training.proofs.profiles.work_bound import bounded_configurations
 from planner.models.heterogeneous_training.view import Configuration, View
 
 # Tuning values.

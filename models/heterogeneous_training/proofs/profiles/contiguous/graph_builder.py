@@ -29,13 +29,13 @@ from planner.models.heterogeneous_training.proofs.profiles.contiguous.nodes impo
     minimum_by_label,
     state_and_layers,
 )
-from planner.models.heterogeneous_training.proofs.profiles.contiguous.path_bounds.blocking import (
+from planner.models.heterogeneous_training.proofs.profiles.contiguous.paths.blocking import (
     BlockingPaths,
 )
-from planner.models.heterogeneous_training.proofs.profiles.contiguous.path_bounds.closed_form import (
+from planner.models.heterogeneous_training.proofs.profiles.contiguous.paths.closed_form import (
     SailorPaths,
 )
-from planner.models.heterogeneous_training.proofs.profiles.contiguous.path_bounds.overlapping import (
+from planner.models.heterogeneous_training.proofs.profiles.contiguous.paths.overlapping import (
     ROUND_TRIP,
     OverlappingPaths,
 )

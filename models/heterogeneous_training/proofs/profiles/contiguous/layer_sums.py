@@ -14,7 +14,7 @@ from planner.models.heterogeneous_training.costs.layers import LayerCosts
 from planner.models.heterogeneous_training.proofs.profiles.contiguous.placement_graph import (
     PlacementGraph,
 )
-from planner.models.heterogeneous_training.proofs.profiles.work_bound import Runners
+from planner.models.heterogeneous_training.proofs.profiles.families import Runners
 from planner.models.heterogeneous_training.view import Configuration
 
 

@@ -9,10 +9,7 @@ import numpy as np
 from planner.models.base.arrays import FloatArray
 from planner.models.heterogeneous_training.costs.network import exposed_sync
 from planner.models.heterogeneous_training.costs.places import Part, Place
-from planner.models.heterogeneous_training.proofs.profiles.work_bound import (
-    layer_seconds,
-    runners_of,
-)
+from planner.models.heterogeneous_training.proofs.profiles.families import layer_seconds, runners_of
 from planner.models.heterogeneous_training.view import Configuration, View
 
 

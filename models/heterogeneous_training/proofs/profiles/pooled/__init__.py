@@ -1,8 +1,11 @@
 """The pooled relaxation: a lower bound for `profiles` that is valid for every placement.
 
 Similar clusters are merged into pools. A stage is then a pool, a TP degree and a range of layers,
-at the least cost of any replicas in that pool. Read `pools` first, then `labelling`, which
-enumerates such pipelines from the last stage, and `prefixes`, which bounds the layers that are
-still unassigned. The iteration time is bounded in `schedule_bounds` for 1F1B, and in
-`sailor_bounds` for a `sailor_network`.
+at the least cost of any replicas in that pool. Read in this order:
+
+1. `pools`, with its `clustering`, its `stage_kinds` and the `links` between them.
+2. `labelling` and `labels`, which enumerate such pipelines from the last stage.
+3. `prefixes`, which bounds the layers that are still unassigned, by paths through the `options`.
+4. `schedule_bounds` and `transfers`, which bound the iteration time under 1F1B. For a
+   `sailor_network`, `sailor_bounds` and `sailor_transfers` take their place.
 """

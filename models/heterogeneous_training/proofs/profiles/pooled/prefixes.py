@@ -14,18 +14,21 @@ The arguments of `effort.spend` are tuning values that estimate microseconds.
 """
 
 from abc import ABC, abstractmethod
-from typing import NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.heterogeneous_training.proofs.effort import Effort
-from planner.models.heterogeneous_training.proofs.profiles.pooled.pools import Pools, StageTables
+from planner.models.heterogeneous_training.proofs.profiles.pooled.options import (
+    SLACK,
+    Boxes,
+    StageOptions,
+    shortest_paths,
+)
+from planner.models.heterogeneous_training.proofs.profiles.pooled.pools import Pools
+from planner.models.heterogeneous_training.proofs.profiles.pooled.stage_kinds import StageTables
 from planner.models.heterogeneous_training.view import Configuration
-
-SLACK = 1 + 1e-9
-"""A factor that allows for rounding errors."""
 
 # Any values of the following give valid bounds; these are tuning values.
 _EXPONENTS = np.array([1.0, 0.0, 0.7, 1.3])
@@ -39,69 +42,6 @@ _BY_SPEED = 0
 """The index of the weight vector with the exponent 1, in which a GPU weighs its speed."""
 _PLAIN_LOAD = 0
 """The index of the multiplier 0, under which a stage costs only its load."""
-
-
-class StageOptions(NamedTuple):
-    """Possible stages, or *options*, with the layers from `start` to before `end`.
-
-    They are sorted by `end`. Times are lower bounds in seconds, whatever the neighbouring stages.
-    """
-
-    kind: IntArray
-    """An index into `Pools.kinds`: a pool of similar clusters, a TP degree and a recomputation."""
-    start: IntArray
-    end: IntArray
-    load: FloatArray
-    """The time per micro-batch."""
-    tail: FloatArray
-    """A further time that a subclass of `PrefixBounds` defines, such as that of gradient sync."""
-
-    def take(self, rows: IntArray | NDArray[np.bool_]) -> "StageOptions":
-        """Return the given options."""
-        return StageOptions._make(column[rows] for column in self)
-
-
-class Boxes(NamedTuple):
-    """Ranges of a plan's largest load (its *peak*) and largest tail, with one entry per box.
-
-    Maxima are not additive along a path, so the plans are divided into boxes such as "peak from 10
-    to 12 ms, and largest tail from 50 to 70 ms". A plan in this box has no option above 12 ms or
-    70 ms, and is charged at least 10 ms and 50 ms. Each box has its own shortest paths.
-    """
-
-    low_peak: FloatArray
-    high_peak: FloatArray
-    low_tail: FloatArray
-    high_tail: FloatArray
-
-    @classmethod
-    def grid(cls, peaks: FloatArray, tails: FloatArray) -> "Boxes":
-        """Return the cells of the grid with these ascending edges."""
-        row, column = np.divmod(np.arange((len(peaks) - 1) * (len(tails) - 1)), len(tails) - 1)
-        return cls(peaks[row], peaks[row + 1], tails[column], tails[column + 1])
-
-    def hull(self) -> "Boxes":
-        """Return the smallest single box that contains all boxes."""
-        peaks = np.array([self.low_peak.min(), self.high_peak.max()])
-        tails = np.array([self.low_tail.min(), self.high_tail.max()])
-        return Boxes.grid(peaks, tails)
-
-    def take(self, mask: NDArray[np.bool_]) -> "Boxes":
-        """Return the given boxes."""
-        return Boxes._make(limits[mask] for limits in self)
-
-
-def geometric_edges(low: float, high: float, cells: int) -> FloatArray:
-    """Return the edges of `cells` intervals from `low` to just above `high`.
-
-    They are spaced geometrically, but over a factor of at most 100, since `low` may be 0.
-    """
-    high = max(low, high) * SLACK
-    ratio = max(low / high, 0.01) if high else 1.0
-
-    # The exponents fall from 1 to 0, so the edges rise from `ratio` x `high` to `high`. The first
-    # edge is then replaced by `low`.
-    return np.append(low, high * ratio ** np.linspace(1, 0, cells + 1)[1:])
 
 
 class PrefixBounds(ABC):
@@ -259,25 +199,11 @@ class PrefixBounds(ABC):
         return np.asarray(through_all_layers / SLACK)
 
     def _shortest_paths(self, costs: FloatArray, penalty: FloatArray) -> FloatArray:
-        """Return the least cost of the layers before each layer, as `[layer, box, column]`.
-
-        Each column of `costs[option, column]` is a separate problem. `penalty[option, box]` is 0
-        where the box admits the option, and otherwise infinite.
-        """
-        options = self.options
+        """Return the `shortest_paths` through the options, as `[layer, box, column of costs]`."""
         layers = self.pools.view.layers
         box_count = penalty.shape[1]
         self.effort.spend(10 * layers + costs.size * box_count // 200)
-
-        paths = np.zeros((layers + 1, box_count, costs.shape[1]))
-
-        # The arcs into a node are consecutive, since the options are sorted by their end.
-        first_option = options.end.searchsorted(np.arange(layers + 2)).tolist()
-        for end in range(1, layers + 1):
-            arcs = slice(first_option[end], first_option[end + 1])
-            via_arcs = paths[options.start[arcs]] + penalty[arcs, :, None] + costs[arcs, None]
-            paths[end] = via_arcs.min(axis=0, initial=np.inf)
-        return paths
+        return shortest_paths(self.options, layers, costs, penalty)
 
     def narrow(self, cutoff: float) -> float:
         """Keep only the boxes and options of plans below `cutoff`; return a bound on these plans.

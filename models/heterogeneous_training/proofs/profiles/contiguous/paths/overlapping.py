@@ -17,12 +17,12 @@ from collections.abc import Callable
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.heterogeneous_training.proofs.profiles.contiguous.path_bounds.simulation import (
+from planner.models.heterogeneous_training.proofs.profiles.contiguous.paths.simulation import (
     Suffixes,
     send_times,
     simulate,
 )
-from planner.models.heterogeneous_training.proofs.profiles.contiguous.path_bounds.steady_state import (
+from planner.models.heterogeneous_training.proofs.profiles.contiguous.paths.steady_state import (
     FULL_TRIPS,
     count_short_trips,
     longest_head_chain,

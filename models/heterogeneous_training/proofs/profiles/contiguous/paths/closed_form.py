@@ -12,10 +12,10 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.heterogeneous_training.proofs.index_arrays import distinct_pairs
-from planner.models.heterogeneous_training.proofs.profiles.contiguous.path_bounds.overlapping import (
+from planner.models.heterogeneous_training.proofs.profiles.contiguous.paths.overlapping import (
     OverlappingPaths,
 )
-from planner.models.heterogeneous_training.proofs.profiles.contiguous.path_bounds.simulation import (
+from planner.models.heterogeneous_training.proofs.profiles.contiguous.paths.simulation import (
     Suffixes,
 )
 from planner.models.heterogeneous_training.proofs.profiles.contiguous.placement_graph import Edges

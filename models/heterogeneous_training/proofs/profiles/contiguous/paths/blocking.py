@@ -11,11 +11,11 @@ one micro-batch forward and back, and then closes the first stage.
 import numpy as np
 
 from planner.models.base.arrays import FloatArray
-from planner.models.heterogeneous_training.proofs.profiles.contiguous.path_bounds.overlapping import (
+from planner.models.heterogeneous_training.proofs.profiles.contiguous.paths.overlapping import (
     ROUND_TRIP,
     OverlappingPaths,
 )
-from planner.models.heterogeneous_training.proofs.profiles.contiguous.path_bounds.simulation import (
+from planner.models.heterogeneous_training.proofs.profiles.contiguous.paths.simulation import (
     Suffixes,
 )
 from planner.models.heterogeneous_training.proofs.profiles.contiguous.tables import Candidates
