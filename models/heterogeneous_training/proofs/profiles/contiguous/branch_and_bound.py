@@ -22,21 +22,20 @@ from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.errors import SpentError
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.proofs.effort import Effort
+from planner.models.heterogeneous_training.proofs.profiles.contiguous.graph_builder import (
+    StageGraphBuilder,
+)
 from planner.models.heterogeneous_training.proofs.profiles.contiguous.stage_graph import (
     CANDIDATE,
     StageGraph,
-    StageGraphBuilder,
 )
+from planner.models.heterogeneous_training.proofs.profiles.families import family_groups, group_of
 from planner.models.heterogeneous_training.proofs.profiles.pooled.labelling import (
     bounds_factory,
     search_labels,
 )
 from planner.models.heterogeneous_training.proofs.profiles.pooled.pools import Pools
-from planner.models.heterogeneous_training.proofs.profiles.work_bound import (
-    bounded_configurations,
-    family_groups,
-    group_of,
-)
+from planner.models.heterogeneous_training.proofs.profiles.work_bound import bounded_configurations
 from planner.models.heterogeneous_training.view import Configuration, View
 
 # Tuning values.
