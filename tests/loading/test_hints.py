@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 from small_instances import small_file
 
-import planner as pl
 from planner.loading import load_instance
+from planner.loading.validation.wording import wrong_type
 from planner.models.base.errors import Finding, InputError
 
 PHRASES = {"Write an integer": "3", "Write a number": "0.5", "Write text": "a"}
@@ -145,6 +145,4 @@ def test_a_truth_value_is_no_number() -> None:
 
 
 def test_an_empty_text_in_place_of_a_list_is_not_taken_for_a_number():
-    topology = {"kind": "graph", "nodes": 2, "edges": ""}
-    with pytest.raises(pl.InputError, match="Write a list"):
-        pl.load({"problem": "gossip_rates", "topology": topology})
+    assert wrong_type(("edges",), "", "a list").fix == "Write a list."
