@@ -13,13 +13,13 @@ import seeded_questions as questions
 
 import planner as pl
 from planner.results.performance import headline_parts
-from planner.solvers.entanglement_scheduling.reporting import headline
+from planner.solvers.entanglement_scheduling.reporting import rows
 
 
 @pytest.fixture(autouse=True)
 def without_causes(monkeypatch):
     """Leave out why demands are rejected, which takes far longer than the baselines."""
-    monkeypatch.setattr(headline, "EXPLAINED", 0)
+    monkeypatch.setattr(rows, "EXPLAINED", 0)
 
 
 def sharding(rng):

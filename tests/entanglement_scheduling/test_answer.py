@@ -6,7 +6,7 @@ import planner as pl
 from planner.api.answer import answer_of
 from planner.models.entanglement_scheduling.proofs.certificate import UtilisationCertificate
 from planner.models.entanglement_scheduling.reporting.explain import _binding_constraints, explain
-from planner.solvers.entanglement_scheduling.reporting.headline import _timetable_remark
+from planner.solvers.entanglement_scheduling.reporting.against_reservations import timetable_remark
 from planner.solvers.headline import Outcome
 
 STAR = {
@@ -51,7 +51,7 @@ def test_a_timetable_that_was_tried_is_quoted():
     outcome = Outcome(
         method="", objective="throughput", value=30, metrics={}, baselines={"timetable": 20}
     )
-    assert _timetable_remark(pl.load(STAR).view, outcome) == (
+    assert timetable_remark(pl.load(STAR).view, outcome) == (
         "The best timetable (time slots) that was found reaches 20 ebit/s; "
         "none can exceed what was requested, 60 ebit/s."
     )

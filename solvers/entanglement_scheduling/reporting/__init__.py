@@ -1,1 +1,4 @@
-"""The `headline` of an answer: the decision, and its comparison with the baselines."""
+"""The `headline` of an answer: the decision, and its comparison with the baselines.
+
+`serving` has what timetables and reservations share, with `rows` and `against_reservations`.
+"""

@@ -17,20 +17,20 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.base.arrays import FloatArray
 from planner.models.entanglement_scheduling.proofs.automaton import (
     Automaton,
     Flags,
-    build_automaton,
 )
 from planner.models.entanglement_scheduling.proofs.branching import Fixings
 from planner.models.entanglement_scheduling.proofs.sequences import WindowModel
 from planner.solvers.contract import Run
 from planner.solvers.entanglement_scheduling.common.utilisation_lp import solve_utilisation_lp
+from planner.solvers.entanglement_scheduling.search.bounds.sequences.longest_paths import (
+    LongestPaths,
+)
 
 # All constants are tuning values.
-MAX_GROUPS = 8
-"""Most groups of pools."""
 SOFTMAX_TEMPERATURE = 0.3
 """Temperature at which a start is shared among windows, as a fraction of the step size."""
 STEP_DECAY = 0.05
@@ -39,154 +39,6 @@ UNDAMPED_STARTS = 2
 """Starts that may fit into a window before the steps of its multiplier are shortened."""
 AVERAGING = 0.05
 """Weight of the latest step in the moving average of the admitted fractions."""
-
-
-def pool_groups(windows: WindowModel, run: Run) -> dict[tuple[int, ...], Automaton]:
-    """Return groups of pools whose automata are small enough, with these automata.
-
-    A group's collision automaton has a path for each sequence of starts that do not collide on its
-    pools. One group of all pools is preferred, then one of all communication qubits. Otherwise
-    groups are grown greedily around the busiest pools.
-    """
-    view, table = windows.view, windows.table
-    used = np.unique(table.pools).tolist()
-    # Communication qubits are named `<node>-C...`.
-    communication = [pool for pool in used if view.pools[pool].rpartition("-")[2].startswith("C")]
-    for pools in (used, communication):
-        if automaton := build_automaton(windows.shapes, windows.collide, pools, windows.max_edges):
-            return {tuple(pools): automaton}
-    return _grow_groups(windows, communication, run)
-
-
-def _grow_groups(
-    windows: WindowModel, pools: list[int], run: Run
-) -> dict[tuple[int, ...], Automaton]:
-    """Return groups of the given pools, each grown from the busiest pool that is in none yet."""
-    view, table = windows.view, windows.table
-
-    # (A, pools): the mean number of qubits that each alternative holds.
-    use = np.zeros((len(table.demand), len(view.pools)))
-    np.add.at(use, (table.owner, table.pools), table.share)
-    load = use.sum(axis=0)
-    max_edges = windows.max_edges // MAX_GROUPS
-
-    groups: dict[tuple[int, ...], Automaton] = {}
-    for seed in sorted(pools, key=lambda pool: -load[pool]):
-        if len(groups) == MAX_GROUPS or run.stopping() is not None:
-            break
-        if any(seed in group for group in groups):
-            continue
-
-        # A pool is near the seed if much of the seed's load comes from alternatives that use both.
-        # `shared_load` is that load, per pool. The seed itself sorts first.
-        shared_load = use[:, seed] @ (use > 0)
-        nearest = sorted(pools, key=lambda pool: (pool != seed, -shared_load[pool]))
-
-        # Add the nearest pools for as long as the automaton stays small enough.
-        largest = {}
-        for size in range(1, np.count_nonzero(shared_load[pools]) + 1):
-            grown = build_automaton(windows.shapes, windows.collide, nearest[:size], max_edges)
-            if grown is None or run.stopping() is not None:
-                break
-            largest = {tuple(nearest[:size]): grown}
-        groups |= largest
-    return groups
-
-
-class LongestPaths:
-    """The subproblem of one group: the longest path in its automaton, by dynamic programming.
-
-    The automaton merges protocols that behave alike into K *kinds*. Each of its edges makes a
-    *move*, which starts a set of kinds, and then waits for some slots.
-
-    Attributes
-    ----------
-    kind
-        (A,): the kind of each alternative; -1 if the automaton ignores it.
-    to_go
-        At the index `slot * states + state`: the most that a path can still earn from there on,
-        under the multipliers of the last `solve`. Entry 0 is thus the group's optimum.
-    """
-
-    def __init__(self, windows: WindowModel, automaton: Automaton) -> None:
-        self.windows = windows
-        self.automaton = automaton
-        self.states = len(automaton.states)
-        self.kind = automaton.kind[windows.shape]
-        self._alternatives_of_kind = [
-            np.flatnonzero(self.kind == kind) for kind in range(len(automaton.forbids))
-        ]
-
-        # The last edges may end after slot H, so `to_go` has zeros for one more protocol's length.
-        longest_protocol = windows.collide.shape[2] // 2  # That axis has the offsets -L to L.
-        self.to_go = np.zeros((windows.view.hyperperiod + longest_protocol + 1) * self.states)
-
-        # An edge that leaves in slot t arrives at the index `t * states + _arrival` of `to_go`.
-        self._arrival = automaton.slots * self.states + automaton.target
-        # The edges are sorted by source; those of state s begin at `_first_edge[s]`.
-        self._first_edge = np.searchsorted(automaton.source, np.arange(self.states + 1)).tolist()
-
-    def solve(
-        self, multipliers: FloatArray, allowed: Flags, temperature: float = 1.0
-    ) -> FloatArray:
-        """Fill `to_go`; return how often a longest path starts in each window, (W,).
-
-        `multipliers` (W,) are those of this group, and `allowed` (A, H) are the permitted starts.
-        """
-        window = self.windows.window  # (A, H)
-
-        # A start earns its window's multiplier. One that is not allowed gets a negative reward, so
-        # that no longest path makes it.
-        forbidden_reward = -1.0 - multipliers.max()
-        reward = np.where(allowed, multipliers[window], forbidden_reward)  # (A, H)
-
-        # A kind earns the best reward of its alternatives, and a move the sum over its kinds.
-        kinds_of_move = self.automaton.moves  # (moves, K): 1 for the kinds that a move starts.
-        kind_reward = np.stack(
-            [reward[alternatives].max(axis=0) for alternatives in self._alternatives_of_kind]
-        )  # (K, H)
-        move_reward = kind_reward.T @ kinds_of_move.T  # (H, moves)
-
-        # Find a longest path, and list the slot and the kind of each of its starts.
-        self._fill_to_go(move_reward)
-        slot, kind = np.nonzero(kinds_of_move[self._best_moves(move_reward)])
-
-        # Several alternatives of that kind may compete for a start. Share it by a softmax, since
-        # giving it all to the best would make the multipliers of equivalent demands oscillate.
-        competes = (self.kind[:, None] == kind) & allowed[:, slot]  # (A, starts)
-        below_best = reward[:, slot] - kind_reward[kind, slot]
-        weight = np.exp(np.where(competes, below_best, -np.inf) / temperature)
-        weight /= np.maximum(1.0, weight.sum(axis=0))  # The sum is below 1 only if none competes.
-
-        by_window = np.bincount(window[:, slot].ravel(), weight.ravel(), len(multipliers))
-        return by_window.astype(np.float64)
-
-    def _fill_to_go(self, move_reward: FloatArray) -> None:
-        """Compute, from the last slot back, each state's best edge reward plus value on arrival."""
-        to_go, states, arrival = self.to_go, self.states, self._arrival
-        source, move = self.automaton.source, self.automaton.move
-
-        to_go[:] = 0.0
-        for slot in range(len(move_reward) - 1, -1, -1):
-            from_now = to_go[slot * states :]
-            np.maximum.at(from_now, source, from_now[arrival] + move_reward[slot][move])
-
-    def _best_moves(self, move_reward: FloatArray) -> IntArray:
-        """Return the move of a longest path in each slot, (H,); move 0 starts nothing."""
-        automaton, to_go, states, arrival = self.automaton, self.to_go, self.states, self._arrival
-        move = automaton.move
-        slots = len(move_reward)
-
-        moves = np.zeros(slots, np.int64)
-        slot = state = 0
-        while slot < slots:
-            edges = slice(self._first_edge[state], self._first_edge[state + 1])
-            values = to_go[slot * states :][arrival[edges]] + move_reward[slot][move[edges]]
-            edge = edges.start + values.argmax()
-            moves[slot] = move[edge]
-            slot += automaton.slots.item(edge)
-            state = automaton.target.item(edge)
-        return moves
 
 
 @dataclass(frozen=True, slots=True)

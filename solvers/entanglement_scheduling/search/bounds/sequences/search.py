@@ -28,15 +28,13 @@ from planner.solvers.contract import Run
 from planner.solvers.engines.outcome import is_closed
 from planner.solvers.entanglement_scheduling.common.answers import schedule_value
 from planner.solvers.entanglement_scheduling.common.jobs import Starts
-from planner.solvers.entanglement_scheduling.search.bounds.sequences.beam import (
-    BeamSearch,
-    UsageStates,
-)
+from planner.solvers.entanglement_scheduling.search.bounds.sequences.beam import BeamSearch
+from planner.solvers.entanglement_scheduling.search.bounds.sequences.pool_groups import pool_groups
 from planner.solvers.entanglement_scheduling.search.bounds.sequences.relaxation import (
     DualNode,
     LagrangianRelaxation,
-    pool_groups,
 )
+from planner.solvers.entanglement_scheduling.search.bounds.sequences.usage_states import UsageStates
 
 # All constants are tuning values.
 MAX_LEAVES = 100

@@ -1,0 +1,88 @@
+"""The rows of details under a headline: demands, causes of rejection, margins and qubits.
+
+A demand asks for entangled pairs between two nodes, at some rate and fidelity. A *qubit budget* is
+a total of communication qubits that the plan may divide among the nodes. Throughout, `metrics` are
+those of the plan's evaluation.
+"""
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any
+
+import numpy as np
+
+from planner.models.base.readable import Aside
+from planner.models.entanglement_scheduling.plan import (
+    EntanglementPlan,
+    ReservationPlan,
+)
+from planner.models.entanglement_scheduling.reporting.causes import cause_of, in_mode_of, mean_use
+from planner.models.entanglement_scheduling.view import View
+from planner.solvers.headline import joined
+
+MAX_LISTED = 8
+"""Most demands that a row names."""
+EXPLAINED = 4
+"""Most rejected demands whose cause the answer gives."""
+
+Row = tuple[str, str]
+"""A label and its text; an empty label continues the row above."""
+ServingPlan = EntanglementPlan | ReservationPlan
+
+
+def listed(view: View, demands: Sequence[int]) -> str:
+    """Return the names of some demands as a phrase, with a count in place of a long tail."""
+    if len(demands) <= MAX_LISTED + 1:  # A name is hardly longer than "1 more".
+        return joined([view.described(demand) for demand in demands])
+    names = [view.described(demand) for demand in demands[:MAX_LISTED]]
+    return joined([*names, f"{len(demands) - MAX_LISTED:,} more"])
+
+
+def rejection_rows(view: View, plan: ServingPlan, rejected: Sequence[int]) -> list[Row]:
+    """Return rows that say why the first demands are rejected, and that name the others."""
+    use = mean_use(view, plan)
+    view = in_mode_of(view, plan)
+
+    by_cause: dict[str, list[int]] = {}
+    for demand in rejected[:EXPLAINED]:
+        by_cause.setdefault(cause_of(view, use, demand), []).append(demand)
+
+    texts = [f"{listed(view, demands)}: {cause}" for cause, demands in by_cause.items()]
+    if others := rejected[EXPLAINED:]:
+        texts.append(f"also {listed(view, others)}")
+    return [("rejected" if index == 0 else "", text) for index, text in enumerate(texts)]
+
+
+def margins(view: View, plan: EntanglementPlan, metrics: Mapping[str, Any]) -> str:
+    """Return the smallest surplus of an admitted demand in rate, and in delivered fidelity."""
+    rate_surplus = metrics["delivered_rate"] / view.rate[plan.demand] - 1
+    slowest = view.described(plan.demand[rate_surplus.argmin()])
+
+    requirements = (view.demands[demand].ends_and_fidelity for demand in plan.demand)
+    min_fidelities = [fidelity for _, _, fidelity in requirements]
+    fidelity_surplus = np.subtract(metrics["fidelity_decohered"], min_fidelities)
+    noisiest = view.described(plan.demand[fidelity_surplus.argmin()])
+    return (
+        f"The smallest surplus in rate is {100 * rate_surplus.min():z.2f} %, for {slowest}. "
+        f"The smallest in fidelity is {fidelity_surplus.min():z.4f}, for {noisiest}."
+    )
+
+
+def allocation_rows(metrics: Mapping[str, Any]) -> Iterator[Row]:
+    """Yield the communication qubits of each node, if a budget leaves them to the plan."""
+    if "allocation" in metrics:
+        yield "qubits", _by_node(metrics, "allocation")
+
+
+def unused_budget_rows(metrics: Mapping[str, Any]) -> Iterator[Row]:
+    """Yield rows that say where to put the qubits of a budget that the plan does not need."""
+    needed = metrics.get("qubits_needed", 0)
+    budget = sum(metrics.get("full_allocation", ()))
+    if needed < budget:
+        full = _by_node(metrics, "full_allocation")
+        yield "budget", f"The plan needs only {needed:,} of the {budget:,} qubits."
+        yield "", Aside(f"To use all, put {full}.")
+
+
+def _by_node(metrics: Mapping[str, Any], name: str) -> str:
+    counts = zip(metrics["routers"], metrics[name], strict=True)
+    return ", ".join(f"{count:,} at {node}" for node, count in counts)

@@ -1,0 +1,134 @@
+"""The parts of a headline that the two modes, timetables and standing reservations, share.
+
+`serving_headline` says which demands a plan serves. `with_comparison` adds the rejected demands and
+the baselines. Planning the baselines and finding why demands are rejected take time, so both are
+deferred to `Headline.refined`.
+
+A demand's rate counts delivered pairs if `view.counts_pairs`, and otherwise attempts, which may
+fail. Rigid tasks are given by their qubit usage alone, and have no fidelity.
+
+A bound may hold only for some plans, such as those that use the candidate protocols which the
+planner computed ("offered protocols"). `outcome.bound_scope` then names these plans.
+"""
+
+from collections.abc import Callable
+from dataclasses import replace
+
+from planner.models.base.readable import counted
+from planner.models.entanglement_scheduling.plan import (
+    ReservationPlan,
+)
+from planner.models.entanglement_scheduling.reporting.question import span
+from planner.models.entanglement_scheduling.view import View
+from planner.solvers.entanglement_scheduling.reporting.against_reservations import (
+    UNITS,
+    with_reservations,
+)
+from planner.solvers.entanglement_scheduling.reporting.rows import (
+    Row,
+    ServingPlan,
+    allocation_rows,
+    listed,
+    rejection_rows,
+    unused_budget_rows,
+)
+from planner.solvers.headline import HIGHER, LOWER, Baseline, Headline, Outcome
+
+MAX_COMPARED = 1_000
+"""Demands up to which baselines are planned for comparison."""
+
+MORE = ("more", "fewer")
+"""The words for a better and a worse count."""
+_GAINS = {
+    "throughput": (MORE, "pairs"),
+    "goodput": (MORE, "delivered pairs"),
+    "latency": (LOWER, "total latency"),
+    "demands": (MORE, "demands"),
+    "weight": (HIGHER, "total weight"),
+}
+"""By objective, the words for a better and a worse value, and for the quantity."""
+
+
+def serving_headline(view: View, plan: ServingPlan, outcome: Outcome, how: str) -> Headline:
+    """Return the parts that timetables and reservations share; `how` ends the decision."""
+    admitted = sorted(set(plan.demand.tolist()))
+    offered = len(view.demands)
+    noun = "task" if view.is_rigid else "demand"
+    if len(admitted) < offered:
+        served = f"{len(admitted):,} of the {counted(offered, noun)}"
+    elif offered == 1:
+        served = f"the {noun}"
+    elif offered == 2:
+        served = f"both {noun}s"
+    else:
+        served = f"all {offered:,} {noun}s"
+
+    comparative, quantity = _GAINS[outcome.objective]
+    if outcome.objective == "throughput" and not _counts_pairs(view, plan):
+        quantity = "repetitions" if view.is_rigid else "attempts"
+
+    overview = [("served", listed(view, admitted))]
+    if admitted and not view.is_rigid:
+        overview.append(("fidelity", f"{span(outcome.metrics['fidelity_decohered'])} at delivery"))
+    details: list[Row] = []
+    if admitted:
+        details = [*allocation_rows(outcome.metrics), *unused_budget_rows(outcome.metrics)]
+
+    return Headline(
+        decision=f"Serve {served} {how}" if admitted else f"The plan serves no {noun}",
+        comparative=comparative,
+        gain=f"{{difference}} {quantity} than {{baseline}}",
+        failures={"mandatory-missing": "rejects a mandatory demand"},
+        bound_note=_bound_note(view, plan, outcome),
+        overview=overview,
+        details=details,
+        exports=None if admitted else (),
+    )
+
+
+def _counts_pairs(view: View, plan: ServingPlan) -> bool:
+    """Return whether the plan's rates are of delivered pairs rather than attempts."""
+    return view.counts_pairs or isinstance(plan, ReservationPlan)
+
+
+def _bound_note(view: View, plan: ServingPlan, outcome: Outcome) -> str:
+    """Return the note beside the bound, which names its mode, since the other mode can beat it."""
+    # The objectives in `UNITS` add up the served demands' values, so serving all is optimal.
+    is_complete = outcome.metrics["admitted"] == len(view.demands)
+    if is_complete and _counts_pairs(view, plan) and outcome.objective in UNITS:
+        return "every demand served"
+
+    # Rigid tasks have only one mode. A scope other than "offered protocols" already implies the
+    # mode, since it speaks of reservations or of periods.
+    mode = "reservations" if isinstance(plan, ReservationPlan) else "a timetable"
+    scope_names_mode = outcome.bound_scope not in (None, "offered protocols")
+    if view.is_rigid or scope_names_mode:
+        return ""
+    return f"in {mode}" if outcome.bound_scope else f"for {mode}"
+
+
+def with_comparison(
+    view: View,
+    plan: ServingPlan,
+    parts: Headline,
+    outcome: Outcome,
+    other_mode: str,
+    edf_baseline: Callable[[], Baseline] | None = None,
+) -> Headline:
+    """Add the rejected demands, and a `refined` headline with their causes and the baselines.
+
+    `other_mode` names the mode that the plan does not use. `edf_baseline` plans EDF, if wanted.
+    """
+    rejected = sorted(set(range(len(view.demands))) - set(plan.demand))
+    name_rows = [("rejected", listed(view, rejected))] if rejected else []
+
+    def refined() -> Headline:
+        rejected_rows = name_rows if view.is_rigid else rejection_rows(view, plan, rejected)
+        baselines = [*parts.baselines, edf_baseline()] if edf_baseline else parts.baselines
+        compared = replace(parts, baselines=baselines, details=[*rejected_rows, *parts.details])
+        rules_out_reservations = view.instance._against_reservations()
+        if rules_out_reservations or len(view.demands) > MAX_COMPARED:
+            return compared
+        return with_reservations(view, compared, outcome, other_mode)
+
+    return replace(parts, details=[*name_rows, *parts.details], refined=refined)
