@@ -85,7 +85,7 @@ def test_generations_suit_the_route_and_the_memories():
 def test_only_a_solve_runs_trial_schedules(monkeypatch, limits):
     data = chain(FAST | {"communication_time": "4 ms"}, limits=limits)
     result = pl.solve(data)
-    monkeypatch.delattr(search, "_Trials")
+    monkeypatch.delattr(search, "Trials")
     instance = pl.load(data)
     assert instance.hardware.link_success == "auto"
     assert pl.load(instance.data()) == instance
@@ -98,7 +98,7 @@ def test_repeated_evaluations_share_their_trials(monkeypatch):
     instance = pl.load(chain())
     plan = {"kind": "schedule", "demand": [], "start": [], "protocol": []}
     first = pl.evaluate(instance, plan)
-    monkeypatch.delattr(search, "_Trials")
+    monkeypatch.delattr(search, "Trials")
     assert pl.evaluate(instance, plan).instance == first.instance
 
 

@@ -33,7 +33,7 @@ from planner.solvers.entanglement_scheduling.common.edf.plans import (
     scheduled_tasks,
 )
 from planner.solvers.entanglement_scheduling.common.edf.tasks import PeriodicTask
-from planner.solvers.entanglement_scheduling.common.utilisation_lp import (
+from planner.solvers.entanglement_scheduling.common.root_bounds import (
     NO_BOUND,
     CertifiedBound,
     root_bound,

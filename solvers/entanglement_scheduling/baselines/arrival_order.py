@@ -8,7 +8,7 @@ from planner.models.entanglement_scheduling.evaluation.scope import search_scope
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
 from planner.solvers.contract import Answer, Run
 from planner.solvers.entanglement_scheduling.common.answers import CPSAT, answer_for, widen_scope
-from planner.solvers.entanglement_scheduling.common.utilisation_lp import root_bound
+from planner.solvers.entanglement_scheduling.common.root_bounds import root_bound
 from planner.solvers.entanglement_scheduling.search.timetable.admission_control import (
     AdmissionControl,
 )

@@ -31,11 +31,11 @@ from planner.models.entanglement_scheduling.view import View
 from planner.solvers.contract import Answer, Run
 from planner.solvers.engines.outcome import CLOSED, is_closed
 from planner.solvers.entanglement_scheduling.common.jobs import Starts
-from planner.solvers.entanglement_scheduling.common.sizes import refuses_operations, refusing_budget
-from planner.solvers.entanglement_scheduling.common.utilisation_lp import (
+from planner.solvers.entanglement_scheduling.common.root_bounds import (
     CertifiedBound,
     any_protocol_bound,
 )
+from planner.solvers.entanglement_scheduling.common.sizes import refuses_operations, refusing_budget
 
 MAX_ENUMERATED_CHOICES = 200_000
 """Most combinations of demands and protocols for a certificate, which take a few seconds."""

@@ -12,158 +12,33 @@ of pool q. With x_ja as the fraction of demand j that alternative a serves:
 
 Two demands conflict if no schedule has both. Throughout, `table` lists the alternatives of all
 demands, one per column of the LP. Certificates call the duals of the pools `price`.
-
-`root_bound` returns the best of three bounds that need no branching:
-
-- the LP's own bound;
-- the knapsack bound, which admits demands integrally, but considers only one pool of a high dual;
-- the node-use bound, which charges each demand, at multiples of the duals, for the least qubit time
-  that any protocol needs. It is therefore not limited to the candidates.
-
-The objective `latency` is minimised, and does not use the LP. Its bound adds up, over the demands,
-either the shortest candidate or the least length of a protocol on any route (`chain_bound`).
 """
 
-from collections.abc import Iterator
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 from typing import Any
 
 import numpy as np
 
 from planner.models.base.arrays import FloatArray
-from planner.models.base.artefacts import Certificate
 from planner.models.entanglement_scheduling.compiled.network import COMMUNICATION_POOLS
 from planner.models.entanglement_scheduling.proofs.certificate import (
-    ChainCertificate,
-    ConflictCertificate,
-    KnapsackCertificate,
-    NodeUseCertificate,
     OverloadCertificate,
-    ShortestCertificate,
-    UnservedCertificate,
     UtilisationCertificate,
 )
-from planner.models.entanglement_scheduling.proofs.conflicts import find_conflicts
-from planner.models.entanglement_scheduling.proofs.knapsack import knapsack_bound
-from planner.models.entanglement_scheduling.proofs.node_use import chain_bound, node_use_bound
 from planner.models.entanglement_scheduling.proofs.utilisation import (
     Alternatives,
-    alternatives_of,
     dual_bound,
     overload,
-    shortest_bound,
 )
 from planner.models.entanglement_scheduling.view import View
 from planner.solvers.contract import Run
 from planner.solvers.engines.outcome import Outcome
 
-DUAL_SCALES = (0.0, 0.5, 1.0, 1.5, 2.0, 3.0)
-"""Multiples of the LP duals tried in the node-use bound, whose protocols may need less time."""
-KNAPSACK_POOLS = 4
-"""Number of pools, by decreasing dual value, whose knapsack bound is tried."""
 ZERO_TOLERANCE = 1e-9
 """LP values up to this count as zero."""
 
 Cliques = tuple[tuple[int, ...], ...]
-
-
-@dataclass(frozen=True, slots=True)
-class CertifiedBound:
-    """A bound or proof of infeasibility, with the cliques and LP solution found on the way."""
-
-    certificate: Certificate | None = None
-    bound: float | None = None
-    infeasible: bool = False
-    cliques: Cliques = ()
-    """Demands of which at most one can be admitted."""
-    fractional: dict[tuple[int, int], float] = field(default_factory=dict)
-    """(demand, alternative) -> its non-zero value in the LP solution."""
-
-
-NO_BOUND = CertifiedBound()
-
-
-def root_bound(view: View, run: Run) -> CertifiedBound:
-    """Return the best verifiable bound without branching, or a certificate of infeasibility."""
-    table = alternatives_of(view)
-
-    # The mandatory demands are infeasible if one has no protocol, two conflict, or all overload.
-    unserved = _unserved_certificate(view, table)
-    if unserved is not None:
-        return CertifiedBound(unserved, infeasible=True)
-
-    conflicts = find_conflicts(view)
-    mandatory = [demand.mandatory for demand in view.demands]
-    for first, second in conflicts:
-        if mandatory[first] and mandatory[second]:
-            return CertifiedBound(ConflictCertificate(first=first, second=second), infeasible=True)
-
-    cliques = clique_cover(conflicts)
-    if any(mandatory):
-        overloaded = _overload_certificate(view, table, run)
-        if overloaded is not None:
-            return CertifiedBound(overloaded, infeasible=True, cliques=cliques)
-
-    if view.instance.objective == "latency":
-        return _latency_bound(view, cliques)
-
-    utilisation, fractional = solve_utilisation_lp(view, table, cliques, run)
-    certificates = [*_stronger_certificates(view, utilisation), utilisation]
-    best = min(certificates, key=lambda certificate: certificate.value)
-    return CertifiedBound(best, best.value, cliques=cliques, fractional=fractional)
-
-
-def any_protocol_bound(view: View, run: Run) -> CertifiedBound:
-    """Return the best bound that holds for all plans, not only for candidate protocols.
-
-    Rigid tasks state their qubit usage directly, so they have no other protocols, and the LP bounds
-    all their plans. Without cliques the LP limits only mean use, so it also holds under preemption.
-    """
-    if view.instance.objective == "latency":
-        value = chain_bound(view)
-        certificate = None if value is None else ChainCertificate(value=value)
-        return CertifiedBound(certificate, value)
-
-    utilisation, _ = solve_utilisation_lp(view, alternatives_of(view), (), run)
-    certificates = [utilisation] if view.is_rigid else _node_use_certificates(view, utilisation)
-    best = min(certificates, key=lambda option: option.value, default=None)
-    return CertifiedBound(best, None if best is None else best.value)
-
-
-def clique_cover(pairs: list[tuple[int, int]]) -> Cliques:
-    """Return a greedy cover of a graph's edges by maximal cliques."""
-    adjacency: dict[int, set[int]] = {}
-    for first, second in pairs:
-        adjacency.setdefault(first, set()).add(second)
-        adjacency.setdefault(second, set()).add(first)
-
-    cliques: list[tuple[int, ...]] = []
-    covered: set[tuple[int, int]] = set()
-    for first, second in pairs:
-        if (first, second) in covered:
-            continue
-
-        # Grow the edge by the common neighbour that keeps the most common neighbours.
-        members = [first, second]
-        common = adjacency[first] & adjacency[second]
-        while common:
-            member = max(common, key=lambda vertex: (len(adjacency[vertex] & common), -vertex))
-            members.append(member)
-            common &= adjacency[member]
-
-        members.sort()
-        covered |= {(a, b) for a in members for b in members if a < b}
-        cliques.append(tuple(members))
-    return tuple(cliques)
-
-
-def _unserved_certificate(view: View, table: Alternatives) -> UnservedCertificate | None:
-    """Return a certificate that a mandatory demand has no usable alternative, if there is one."""
-    served = set(table.demand.tolist())
-    for index, demand in enumerate(view.demands):
-        if demand.mandatory and index not in served:
-            return UnservedCertificate(demand=index, period=demand.period)
-    return None
+"""Sets of demands, of each of which at most one can be admitted."""
 
 
 def solve_utilisation_lp(
@@ -278,31 +153,7 @@ def pool_matrix(view: View, table: Alternatives, cliques: Cliques) -> Any:
     return sparse.vstack([use, by_demand, membership.tocsr() @ by_demand], format="csc")
 
 
-def _stronger_certificates(view: View, utilisation: Any) -> Iterator[Any]:
-    """Yield the certificates that are preferable to the LP's certificate `utilisation`."""
-    # A node-use bound wins a tie, since it holds for all protocols.
-    for certificate in _node_use_certificates(view, utilisation):
-        if certificate.value <= utilisation.value:
-            yield certificate
-
-    by_dual_value = np.argsort(-utilisation.price * view.capacity, kind="stable")
-    for pool in by_dual_value[:KNAPSACK_POOLS].tolist():
-        if utilisation.price[pool] > 0:
-            value = knapsack_bound(view, pool)
-            if value is not None and value < utilisation.value:
-                yield KnapsackCertificate(value=value, pool=pool)
-
-
-def _node_use_certificates(view: View, utilisation: Any) -> Iterator[NodeUseCertificate]:
-    """Yield node-use bounds for multiples of the duals of the communication qubits."""
-    duals = utilisation.price[COMMUNICATION_POOLS]
-    for factor in DUAL_SCALES:
-        value = node_use_bound(view, factor * duals)
-        if value is not None:
-            yield NodeUseCertificate(value=value, price=factor * duals)
-
-
-def _overload_certificate(view: View, table: Alternatives, run: Run) -> OverloadCertificate | None:
+def overload_certificate(view: View, table: Alternatives, run: Run) -> OverloadCertificate | None:
     """Return a Farkas certificate that the mandatory demands exceed the pools, if they do.
 
     It consists of the duals of the LP that minimises the factor by which all pools must grow.
@@ -328,13 +179,3 @@ def _overload_certificate(view: View, table: Alternatives, run: Run) -> Overload
         return None
     duals = np.maximum(0.0, -outcome.duals[:pools])
     return OverloadCertificate(price=duals) if overload(view, duals) is not None else None
-
-
-def _latency_bound(view: View, cliques: Cliques) -> CertifiedBound:
-    """Return the better latency bound: from the shortest candidates, or from any route."""
-    shortest, chain = shortest_bound(view), chain_bound(view)
-    if shortest is None:
-        return CertifiedBound(cliques=cliques)
-    if chain is not None and chain >= shortest:
-        return CertifiedBound(ChainCertificate(value=chain), chain, cliques=cliques)
-    return CertifiedBound(ShortestCertificate(value=shortest), shortest, cliques=cliques)

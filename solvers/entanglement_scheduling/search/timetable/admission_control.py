@@ -13,7 +13,7 @@ from planner.models.entanglement_scheduling.view import View
 from planner.solvers.contract import Run, StopReason
 from planner.solvers.entanglement_scheduling.common.answers import answer_for
 from planner.solvers.entanglement_scheduling.common.jobs import Job, JobSet, Starts, jobs_of
-from planner.solvers.entanglement_scheduling.common.utilisation_lp import CertifiedBound
+from planner.solvers.entanglement_scheduling.common.root_bounds import CertifiedBound
 from planner.solvers.entanglement_scheduling.formulation.scarce_pools import independent_components
 from planner.solvers.entanglement_scheduling.formulation.timetable import build_model
 from planner.solvers.entanglement_scheduling.search.timetable.insertion import PartialSchedule

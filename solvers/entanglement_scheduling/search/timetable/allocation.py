@@ -27,8 +27,8 @@ from planner.solvers.entanglement_scheduling.common.answers import (
     starts_of,
 )
 from planner.solvers.entanglement_scheduling.common.jobs import Starts, jobs_of
-from planner.solvers.entanglement_scheduling.common.utilisation_lp import root_bound
-from planner.solvers.entanglement_scheduling.search.timetable import exact, large_neighbourhoods
+from planner.solvers.entanglement_scheduling.common.root_bounds import root_bound
+from planner.solvers.entanglement_scheduling.search.timetable import exact
 from planner.solvers.entanglement_scheduling.search.timetable.certification import (
     ComponentResult,
     final_answer,
@@ -36,6 +36,9 @@ from planner.solvers.entanglement_scheduling.search.timetable.certification impo
 )
 from planner.solvers.entanglement_scheduling.search.timetable.incumbent import ScheduleIncumbent
 from planner.solvers.entanglement_scheduling.search.timetable.insertion import warm_start
+from planner.solvers.entanglement_scheduling.search.timetable.large_neighbourhoods import (
+    method as lns_method,
+)
 from planner.solvers.entanglement_scheduling.search.timetable.proposal import Proposal, propose
 
 
@@ -193,4 +196,4 @@ def _solve(method: Method, instance: EntanglementScheduling, run: Run) -> Answer
 
 windows = partial(_solve, exact.windows)
 strict = partial(_solve, exact.strict)
-lns = partial(_solve, large_neighbourhoods.solve)
+lns = partial(_solve, lns_method.solve)

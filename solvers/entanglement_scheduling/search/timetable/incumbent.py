@@ -20,7 +20,7 @@ from planner.solvers.entanglement_scheduling.common.answers import (
     schedule_value,
 )
 from planner.solvers.entanglement_scheduling.common.jobs import JobSet, Starts
-from planner.solvers.entanglement_scheduling.common.utilisation_lp import CertifiedBound
+from planner.solvers.entanglement_scheduling.common.root_bounds import CertifiedBound
 from planner.solvers.entanglement_scheduling.search.bounds.sequences.search import lagrangian_search
 from planner.solvers.entanglement_scheduling.search.timetable.admission_control import (
     AdmissionControl,

@@ -20,7 +20,7 @@ from planner.models.entanglement_scheduling.view import View
 from planner.solvers.contract import Answer, Run
 from planner.solvers.entanglement_scheduling.common.answers import answer_for
 from planner.solvers.entanglement_scheduling.common.jobs import jobs_of
-from planner.solvers.entanglement_scheduling.common.utilisation_lp import NO_BOUND
+from planner.solvers.entanglement_scheduling.common.root_bounds import NO_BOUND
 from planner.solvers.entanglement_scheduling.search.timetable.insertion import (
     best_schedule,
     by_density,

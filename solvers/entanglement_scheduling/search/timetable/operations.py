@@ -28,7 +28,7 @@ from planner.models.entanglement_scheduling.protocols.validity import length_of
 from planner.models.entanglement_scheduling.view import View
 from planner.solvers.contract import Answer, Run
 from planner.solvers.entanglement_scheduling.common.answers import admits_mandatory
-from planner.solvers.entanglement_scheduling.common.utilisation_lp import (
+from planner.solvers.entanglement_scheduling.common.root_bounds import (
     CertifiedBound,
     any_protocol_bound,
 )

@@ -18,31 +18,22 @@ from typing import NamedTuple
 import numpy as np
 
 from planner.models.base.arrays import FloatArray
-from planner.models.entanglement_scheduling.compiled.network import COMMUNICATION_POOLS
 from planner.models.entanglement_scheduling.costs.values import demand_values
 from planner.models.entanglement_scheduling.protocols.fitted.options import Option
 from planner.models.entanglement_scheduling.protocols.time_limit import raise_if_stopped
 from planner.models.entanglement_scheduling.view import View
-from planner.solvers.entanglement_scheduling.search.timing.admission import (
-    MAX_ALTERNATING,
-    AdmissionSearch,
-    Placement,
-)
+from planner.solvers.entanglement_scheduling.search.timing.admission import AdmissionSearch
 from planner.solvers.entanglement_scheduling.search.timing.occupancy import (
     Hold,
     Occupancy,
     holds_of,
 )
+from planner.solvers.entanglement_scheduling.search.timing.packing import MAX_ALTERNATING, Placement
+from planner.solvers.entanglement_scheduling.search.timing.pool_duals import pool_duals
 
 # All constants, including those of the random choices in `Annealing`, are tuning values.
 MIN_ADMITTED = 20
 """Fewest admitted demands for annealing a mix of periods. With fewer, CP-SAT can replan most."""
-DUAL_STEPS = 40
-"""Subgradient steps on the multipliers."""
-FULL_LOAD = 0.9
-"""The utilisation at which these steps count a pool as full."""
-MIN_DUAL_SHARE = 0.02
-"""Share of the largest multiplier that is added for all communication qubits."""
 COST_SHARE = 0.5
 """Share of an option's dual cost that is deducted from its value: not all saved time is usable."""
 TEMPERATURE = 0.1
@@ -91,34 +82,11 @@ def suits_annealing(
     return all(j in admitted for j, demand in enumerate(view.demands) if demand.mandatory)
 
 
-def pool_duals(search: AdmissionSearch) -> FloatArray:
-    """Return the value of one qubit of each pool, by exponentiated subgradient steps."""
-    total_value = sum(search.value[j] for j in search.options)
-    duals = np.full(len(search.pool_size), total_value / search.pool_size.sum())
-
-    for step in range(1, DUAL_STEPS + 1):
-        # Each demand takes its cheapest option if that costs less than the demand is worth.
-        busy = np.zeros(len(duals))
-        for j, pools in search.pools.items():
-            cost = search.option_use[j] @ duals[pools]
-            cheapest = cost.argmin()
-            if cost[cheapest] < search.value[j] or search.view.demands[j].mandatory:
-                busy[pools] += search.option_use[j][cheapest]
-
-        # Overfull pools become more expensive, and the others cheaper.
-        excess = np.minimum(busy / search.pool_size - FULL_LOAD, 1)
-        duals *= np.exp(excess / math.sqrt(step))
-
-    # Every option uses communication qubits, so this surcharge keeps all costs positive.
-    duals[COMMUNICATION_POOLS] += MIN_DUAL_SHARE * duals.max()
-    return duals
-
-
 class Annealing:
     """Anneals the timetable of a finished search.
 
-    The search's cycle covers all periods on offer, `search.menu`. The cycle here covers only the
-    periods that the search has chosen, and so divides that of the search.
+    The search's cycle covers all periods on offer, its menu. The cycle here covers only the periods
+    that the search has chosen, and so divides that of the search.
 
     Attributes
     ----------
@@ -140,12 +108,12 @@ class Annealing:
         self.mandatory = {j for j in search.options if search.view.demands[j].mandatory}
         self.occupancy = Occupancy(search.view.network, math.lcm(*search.periods()))
 
-        self.duals = pool_duals(search)
+        self.duals = pool_duals(search.table)
         self.choices = {j: self._cheapest_choices(j) for j in search.options}
         self.draw_weight = {
-            j: (search.value[j] / choices[0].cost) ** DENSITY_EXPONENT
+            j: (search.table.value[j] / choices[0].cost) ** DENSITY_EXPONENT
             for j, choices in self.choices.items()
-            if search.value[j] > 0
+            if search.table.value[j] > 0
         }
         self.cost_profile = self._cost_profiles()
 
@@ -156,30 +124,30 @@ class Annealing:
             self._place(j, self._choice(j, placement.option), placement.starts & slots_of_cycle)
 
     def _cost_profiles(self) -> FloatArray:
-        search = self.search
-        profiles = np.zeros(search.placed_use.shape)
-        for j, pools in search.pools.items():
+        table = self.search.table
+        profiles = np.zeros((len(table.view.demands), len(self.duals)))
+        for j, pools in table.pools.items():
             cheapest = self.choices[j][0]
-            cost_by_pool = search.option_use[j][cheapest.position] * self.duals[pools]
+            cost_by_pool = table.option_use[j][cheapest.position] * self.duals[pools]
             profiles[j, pools] = cost_by_pool / np.linalg.norm(cost_by_pool)
         return profiles
 
     def _cheapest_choices(self, j: int) -> list[_Choice]:
-        search = self.search
-        cost = search.option_use[j] @ self.duals[search.pools[j]]
+        table = self.search.table
+        cost = table.option_use[j] @ self.duals[table.pools[j]]
         by_cost = np.argsort(cost, kind="stable").tolist()
-        usable = [k for k in by_cost if self.occupancy.cycle % search.options[j][k].period == 0]
+        usable = [k for k in by_cost if self.occupancy.cycle % table.options[j][k].period == 0]
         return [self._choice(j, position) for position in usable[:MAX_TRIED]]
 
     def _choice(self, j: int, position: int) -> _Choice:
-        search = self.search
-        option = search.options[j][position]
+        table = self.search.table
+        option = table.options[j][position]
         # The holds say when the option occupies which pool. With the scarcest pools first, an
         # insertion that fails does so early.
         holds = sorted(holds_of(option), key=lambda hold: -self.duals[hold.pool])
-        cost = float(search.option_use[j][position] @ self.duals[search.pools[j]])
-        profit = search.value[j] - COST_SHARE * cost
-        return _Choice(position, option, holds, search.is_strict(j, option), cost, profit)
+        cost = float(table.option_use[j][position] @ self.duals[table.pools[j]])
+        profit = table.value[j] - COST_SHARE * cost
+        return _Choice(position, option, holds, table.is_strict(j, option), cost, profit)
 
     def run(self, rounds: int) -> None:
         """Anneal, and store each better timetable in `search.placed` at once.
@@ -203,16 +171,17 @@ class Annealing:
                 self.placed, self.occupancy.levels = snapshot
                 continue
 
-            value = math.fsum(search.value[j] for j in self.placed)
+            value = math.fsum(search.table.value[j] for j in self.placed)
             if value > best_value:
                 best_value = value
                 self._store_timetable()
 
     def _store_timetable(self) -> None:
         """Give the search the current timetable, with its starts repeated over the longer cycle."""
-        search = self.search
-        search.placed = {
-            j: Placement(choice.position, search.occupancy.tiled(starts, self.occupancy.cycle))
+        packing = self.search.packing
+        tiled = packing.occupancy.tiled
+        packing.placed = {
+            j: Placement(choice.position, tiled(starts, self.occupancy.cycle))
             for j, (choice, starts) in self.placed.items()
         }
 
@@ -260,7 +229,7 @@ class Annealing:
         """Return the choices of each demand, sorted by their cost with a random surcharge."""
         # The surcharge on a period is the same for all demands, so their periods tend to agree.
         noise = COST_NOISE * self.rng.random()
-        factor = {period: 1 + noise * self.rng.random() for period in self.search.menu}
+        factor = {period: 1 + noise * self.rng.random() for period in self.search.table.menu}
         return {
             j: sorted(self.choices[j], key=lambda item: item.cost * factor[item.option.period])
             for j in demands

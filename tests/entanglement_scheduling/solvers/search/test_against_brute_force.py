@@ -18,7 +18,7 @@ from planner.models.entanglement_scheduling.proofs.sequences import (
     supports_sequence_bound,
 )
 from planner.models.entanglement_scheduling.proofs.utilisation import dual_bound, overload
-from planner.solvers.entanglement_scheduling.common.utilisation_lp import (
+from planner.solvers.entanglement_scheduling.common.root_bounds import (
     any_protocol_bound,
     root_bound,
 )

@@ -11,11 +11,14 @@ from planner.solvers.contract import Answer, Run
 from planner.solvers.entanglement_scheduling.baselines import arrival_order
 from planner.solvers.entanglement_scheduling.common.answers import answer_for, starts_of
 from planner.solvers.entanglement_scheduling.common.jobs import jobs_of
-from planner.solvers.entanglement_scheduling.common.utilisation_lp import root_bound
+from planner.solvers.entanglement_scheduling.common.root_bounds import root_bound
 from planner.solvers.entanglement_scheduling.formulation.scarce_pools import independent_components
-from planner.solvers.entanglement_scheduling.search.timetable import exact, large_neighbourhoods
+from planner.solvers.entanglement_scheduling.search.timetable import exact
 from planner.solvers.entanglement_scheduling.search.timetable.incumbent import ScheduleIncumbent
 from planner.solvers.entanglement_scheduling.search.timetable.insertion import greedy_schedule
+from planner.solvers.entanglement_scheduling.search.timetable.large_neighbourhoods import (
+    method as lns_method,
+)
 
 from .small_instances import demands, draw, judged, run_for, tasks
 
@@ -65,7 +68,7 @@ def test_strict_is_exact_at_zero_jitter(seed: int) -> None:
 
 @pytest.mark.parametrize(
     "solve",
-    [exact.strict, arrival_order.solve, large_neighbourhoods.solve],
+    [exact.strict, arrival_order.solve, lns_method.solve],
     ids=["strict", "arrival", "lns"],
 )
 @repeated("seed", range(40, 46), quick=2)
@@ -112,5 +115,5 @@ def test_local_search_starts_from_the_previous_plan() -> None:
     assert best.objective
     stopped = Run(previous=best.plan)
     stopped.stop()
-    found = judged(instance, large_neighbourhoods.solve(instance, stopped))
+    found = judged(instance, lns_method.solve(instance, stopped))
     assert found.objective.value == best.objective

@@ -8,11 +8,12 @@ from planner.models.entanglement_scheduling.evaluate import evaluate
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
 from planner.solvers.contract import Budget, Run
 from planner.solvers.entanglement_scheduling.common.jobs import jobs_of
-from planner.solvers.entanglement_scheduling.search.timetable import large_neighbourhoods
+from planner.solvers.entanglement_scheduling.common.root_bounds import root_bound
 from planner.solvers.entanglement_scheduling.search.timetable.initial_solution import (
     initial_solution,
 )
 from planner.solvers.entanglement_scheduling.search.timetable.insertion import by_period
+from planner.solvers.entanglement_scheduling.search.timetable.large_neighbourhoods import rounds
 
 
 @pytest.fixture
@@ -84,12 +85,10 @@ def test_what_repeats_often_is_inserted_first(instance):
 
 def test_demands_too_large_for_a_model_are_inserted_again(instance, monkeypatch):
     """A round whose model would be too large inserts in another order instead."""
-    monkeypatch.setattr(large_neighbourhoods, "MAX_ROUND_INTERVALS", 0)
-    monkeypatch.setattr(large_neighbourhoods, "build_model", None)
+    monkeypatch.setattr(rounds, "MAX_ROUND_INTERVALS", 0)
+    monkeypatch.setattr(rounds, "build_model", None)
     view, run = instance.view, Run()
-    search = large_neighbourhoods.NeighbourhoodSearch(
-        view, run, large_neighbourhoods.root_bound(view, run)
-    )
+    search = rounds.NeighbourhoodSearch(view, run, root_bound(view, run))
     assert search.destroy_and_repair(search.run)
     assert search.schedule.starts.keys() == {0, 1, 2}
     assert not search.destroy_and_repair(search.run)

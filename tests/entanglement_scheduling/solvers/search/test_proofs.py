@@ -6,7 +6,7 @@ from repeats import ALL, repeated
 from planner.models.entanglement_scheduling import check_certificate
 from planner.models.entanglement_scheduling.proofs.enumeration import enumerate_all
 from planner.solvers.contract import Run
-from planner.solvers.entanglement_scheduling.common.utilisation_lp import (
+from planner.solvers.entanglement_scheduling.common.root_bounds import (
     any_protocol_bound,
     clique_cover,
     root_bound,

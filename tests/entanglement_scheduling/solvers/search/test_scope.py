@@ -16,7 +16,7 @@ from planner.results.records import Baseline
 from planner.results.result import Result
 from planner.solvers.contract import Answer, Run
 from planner.solvers.entanglement_scheduling.common.answers import widen_scope
-from planner.solvers.entanglement_scheduling.common.utilisation_lp import CertifiedBound, root_bound
+from planner.solvers.entanglement_scheduling.common.root_bounds import CertifiedBound, root_bound
 from planner.solvers.entanglement_scheduling.search.timetable import exact, operations
 
 from .small_instances import demands, one_qubit, run_for

@@ -13,10 +13,10 @@ from planner.models.entanglement_scheduling.proofs.enumeration import enumerate_
 from planner.models.entanglement_scheduling.proofs.sequences import WindowModel
 from planner.solvers.contract import Run
 from planner.solvers.entanglement_scheduling.common.answers import answer_for
-from planner.solvers.entanglement_scheduling.common.utilisation_lp import NO_BOUND, root_bound
+from planner.solvers.entanglement_scheduling.common.root_bounds import NO_BOUND, root_bound
 from planner.solvers.entanglement_scheduling.search.bounds.sequences import search as searching
 from planner.solvers.entanglement_scheduling.search.bounds.sequences.search import lagrangian_search
-from planner.solvers.entanglement_scheduling.search.timetable import exact
+from planner.solvers.entanglement_scheduling.search.timetable import components, exact
 
 from .small_instances import QUBITS, demands, draw, judged, run_for, tasks
 
@@ -143,18 +143,18 @@ def test_beam_does_not_spoil_a_part_that_is_settled(monkeypatch):
         for qubit, own in (("a-C0", [(5, 2), (5, 1)]), ("a-S0", [(5, 60), (4, 40), (4, 40)]))
         for length, weight in own
     ]
-    search_part, first = exact._solve_component, {0: (0, (0,)), 2: (0, (0,))}
+    search_part, first = components._solve_component, {0: (0, (0,)), 2: (0, (0,))}
 
     def larger_is_slow(part, incumbent, run, **more):
         if len(part.jobs) == 3 and not incumbent.has_run_lagrangian:
-            return exact.ComponentResult(None, None, stopped_by="time")
+            return components.ComponentResult(None, None, stopped_by="time")
         return search_part(part, incumbent, run, **more)
 
     def beam(view, worth, bound, run, found):
         found({1: (0, (0,)), 3: (0, (0,)), 4: (0, (4,))})
 
     monkeypatch.setattr(exact, "greedy_schedule", lambda *parts: first)
-    monkeypatch.setattr(exact, "_solve_component", larger_is_slow)
+    monkeypatch.setattr(components, "_solve_component", larger_is_slow)
     monkeypatch.setattr(
         "planner.solvers.entanglement_scheduling.search.timetable.incumbent.lagrangian_search", beam
     )

@@ -16,11 +16,13 @@ from planner.solvers.entanglement_scheduling.baselines import tuned
 from planner.solvers.entanglement_scheduling.common import sizes
 from planner.solvers.entanglement_scheduling.common.answers import plan_of
 from planner.solvers.entanglement_scheduling.reporting import headline
-from planner.solvers.entanglement_scheduling.search.timetable import large_neighbourhoods, patience
+from planner.solvers.entanglement_scheduling.search.timetable import patience
 from planner.solvers.entanglement_scheduling.search.timetable.insertion import warm_start
-from planner.solvers.entanglement_scheduling.search.timing import annealing
-from planner.solvers.entanglement_scheduling.search.timing import fitted as timing
+from planner.solvers.entanglement_scheduling.search.timetable.large_neighbourhoods import rounds
+from planner.solvers.entanglement_scheduling.search.timing import annealing, trials
 from planner.solvers.entanglement_scheduling.search.timing.admission import AdmissionSearch
+from planner.solvers.entanglement_scheduling.search.timing.pool_duals import pool_duals
+from planner.solvers.entanglement_scheduling.search.timing.trials import Trials
 
 
 def overloaded(seed=0, qubits=1, mandatory=0, **fields):
@@ -47,8 +49,8 @@ def overloaded(seed=0, qubits=1, mandatory=0, **fields):
 @pytest.fixture
 def short_search(monkeypatch):
     """Skip the rounds on mixed periods, and choose `lns` with no time at the default effort."""
-    monkeypatch.setattr(timing, "MAX_ROUNDS", 0)
-    monkeypatch.setattr(timing, "ANNEALING_ROUNDS", 0)
+    monkeypatch.setattr(trials, "MAX_ROUNDS", 0)
+    monkeypatch.setattr(trials, "ANNEALING_ROUNDS", 0)
     monkeypatch.setattr(patience, "PATIENCE", 0)
     monkeypatch.setattr(sizes, "LNS_MIN_INTERVALS", 0)
 
@@ -75,7 +77,7 @@ def test_an_annealed_timetable_is_valid_and_better(seed, fields):
     assert search.score > before
     for j, own in search.placed.items():
         period = search.options[j][own.option].period
-        assert own.starts.bit_count() * period == search.occupancy.cycle
+        assert own.starts.bit_count() * period == search.packing.occupancy.cycle
     instance = search.view.instance._with_periods(search.periods())
     instance._warm_start = search.warm_start()
     evaluation = evaluate(instance, plan_of(instance.view, warm_start(instance.view)))
@@ -85,7 +87,7 @@ def test_an_annealed_timetable_is_valid_and_better(seed, fields):
 
 def test_only_the_full_repeaters_are_expensive():
     search = greedy(overloaded())
-    duals = dict(zip(search.view.pools, annealing.pool_duals(search), strict=True))
+    duals = dict(zip(search.view.pools, pool_duals(search.table), strict=True))
     assert max(duals, key=duals.get) == "y-C"
     assert duals["a-S"] < duals["a-C"] < 0.1 * duals["y-C"]
     assert annealing.suits_annealing(search.view, range(20))
@@ -96,10 +98,10 @@ def test_only_the_full_repeaters_are_expensive():
 def test_a_deadline_keeps_the_gain_so_far():
     search = greedy(overloaded())
     before = search.score
-    trials = timing._Trials(Menus(search.view.instance, ()))
+    kept = Trials(Menus(search.view.instance, ()))
     with stop_when(lambda: search.score > before), pytest.raises(StoppedError):
-        trials.anneal(search)
-    assert trials.best.score > before
+        kept.anneal(search)
+    assert kept.best.score > before
 
 
 @pytest.mark.exhaustive
@@ -107,7 +109,7 @@ def test_a_deadline_keeps_the_gain_so_far():
 @pytest.mark.parametrize("arguments", [{}, {"method": "lns"}, {"time_limit": 600}])
 def test_only_the_default_effort_runs_out_of_patience(monkeypatch, arguments):
     monkeypatch.setattr(
-        large_neighbourhoods.NeighbourhoodSearch,
+        rounds.NeighbourhoodSearch,
         "destroy_and_repair",
         lambda own, _: own.run.stop(),
     )
@@ -120,8 +122,8 @@ def test_only_the_default_effort_runs_out_of_patience(monkeypatch, arguments):
 @pytest.mark.exhaustive
 @pytest.mark.usefixtures("in_process", "short_search")
 def test_a_large_timetable_never_loses_to_earliest_deadline_first(monkeypatch):
-    monkeypatch.setattr(large_neighbourhoods, "greedy_schedule", lambda *_: {})
-    monkeypatch.setattr(large_neighbourhoods, "warm_start", lambda _: {})
+    monkeypatch.setattr(rounds, "greedy_schedule", lambda *_: {})
+    monkeypatch.setattr(rounds, "warm_start", lambda _: {})
     monkeypatch.setattr(tuned, "may_choose_periods", lambda _: False)
     result = pl.solve(overloaded())
     baseline = result.performance.baseline

@@ -13,6 +13,7 @@ from planner.solvers.entanglement_scheduling.search.reservations.greedy import i
 from planner.solvers.entanglement_scheduling.search.timing import fitted as timing
 from planner.solvers.entanglement_scheduling.search.timing import preparation
 from planner.solvers.entanglement_scheduling.search.timing.admission import AdmissionSearch
+from planner.solvers.entanglement_scheduling.search.timing.packing import Packing
 
 pytestmark = pytest.mark.usefixtures("in_process")
 BACKBONE = Path(__file__).parents[5] / "instances/entanglement_scheduling/backbone.yaml"
@@ -28,14 +29,14 @@ def interrupt(*_):
     [("auto", "auto"), ("auto", "timetable"), ("strict", "auto"), ("lns", "auto")],
 )
 def test_ctrl_c_keeps_the_timetable_of_the_first_demands(monkeypatch, method, mode):
-    monkeypatch.setattr(timing, "_rounds", interrupt)
+    monkeypatch.setattr(timing, "rounds_per_menu", interrupt)
     result = pl.solve(TEMPLATE, method, overrides={"mode": mode})
     assert (result.stopped_by, result.metrics["admitted"]) == ("interrupt", 4)
     assert pl.verify(result)
 
 
 def test_ctrl_c_still_stops_what_cannot_use_that_timetable(monkeypatch):
-    monkeypatch.setattr(timing, "_rounds", interrupt)
+    monkeypatch.setattr(timing, "rounds_per_menu", interrupt)
     with pytest.raises(KeyboardInterrupt):
         pl.solve(TEMPLATE, "rcpsp_np_edf")
 
@@ -45,7 +46,7 @@ def test_ctrl_c_within_a_round_restores_its_demands(monkeypatch):
     menus = Menus(instance._with_chosen("hardware", link_success="fitted"), range(7))
     search = AdmissionSearch(menus.view, {j: menus.options(j, 1) for j in menus.ranges})
     before = dict(search.placed)
-    monkeypatch.setattr(AdmissionSearch, "_insert", lambda *_, **__: interrupt())
+    monkeypatch.setattr(Packing, "insert", lambda *_, **__: interrupt())
     with pytest.raises(KeyboardInterrupt):
         search.improve(1)
     assert search.placed == before

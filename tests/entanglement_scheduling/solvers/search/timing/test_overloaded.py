@@ -19,7 +19,7 @@ from planner.solvers.entanglement_scheduling.common.jobs import jobs_of
 from planner.solvers.entanglement_scheduling.search.timetable import exact, patience
 from planner.solvers.entanglement_scheduling.search.timetable.insertion import warm_start
 from planner.solvers.entanglement_scheduling.search.timing import fitted as timing
-from planner.solvers.entanglement_scheduling.search.timing import preparation
+from planner.solvers.entanglement_scheduling.search.timing import preparation, trials
 from planner.solvers.entanglement_scheduling.search.timing.admission import AdmissionSearch
 from planner.solvers.entanglement_scheduling.search.timing.fitted import common_period_edf
 
@@ -86,7 +86,7 @@ def test_annealing_improves_a_small_timetable_with_a_common_period(monkeypatch):
         return sum(best.instance.workload.demands[j].rate for j in best.warm_start)
 
     annealed = throughput()
-    monkeypatch.setattr(timing, "ANNEALING_ROUNDS", 0)
+    monkeypatch.setattr(trials, "ANNEALING_ROUNDS", 0)
     assert annealed > throughput()
 
 
@@ -146,11 +146,11 @@ def test_a_menu_continues_from_the_scheduler_if_that_admits_more():
     menus = Menus(instance, range(18))
     search = AdmissionSearch(menus.view, {j: menus.options(j, 1) for j in menus.ranges})
     scheduled = search.edf_timetable()
-    search.restart_from({})
-    timing._screen(search, rounds=0)
+    search.packing.restart_from({})
+    trials._screen(search, rounds=0)
     assert search.placed
 
-    search.restart_from(scheduled)
+    search.packing.restart_from(scheduled)
     timetable = search.timetable()
     timetable.instance._warm_start = timetable.warm_start
     view = timetable.instance.view

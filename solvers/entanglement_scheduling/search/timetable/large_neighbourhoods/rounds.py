@@ -12,36 +12,28 @@ protocol and start slots. `proof` holds the results of the utilisation LP, which
 mean use of each pool: a certified bound, a fractional solution and cliques of conflicting demands.
 """
 
-from dataclasses import replace
 from enum import Enum, auto
 
 import numpy as np
 
 from planner.models.base.arrays import IntArray
-from planner.models.entanglement_scheduling.instance import EntanglementScheduling
 from planner.models.entanglement_scheduling.view import View
-from planner.solvers.contract import Answer, Run
+from planner.solvers.contract import Run
 from planner.solvers.entanglement_scheduling.common.answers import (
     admits_mandatory,
     answer_for,
     schedule_value,
     starts_of,
-    widen_scope,
 )
-from planner.solvers.entanglement_scheduling.common.edf.plans import edf_starts
 from planner.solvers.entanglement_scheduling.common.jobs import Job, JobSet, Starts, jobs_of
+from planner.solvers.entanglement_scheduling.common.root_bounds import CertifiedBound
 from planner.solvers.entanglement_scheduling.common.sizes import (
     INITIAL_NEIGHBOURHOOD,
-    LNS_MIN_DEMANDS,
-    refuses_windows,
 )
-from planner.solvers.entanglement_scheduling.common.utilisation_lp import CertifiedBound, root_bound
 from planner.solvers.entanglement_scheduling.formulation.scarce_pools import (
-    ScarcePool,
     scarce_pools,
 )
 from planner.solvers.entanglement_scheduling.formulation.timetable import FixedUsage, build_model
-from planner.solvers.entanglement_scheduling.search.timetable.exact import windows
 from planner.solvers.entanglement_scheduling.search.timetable.insertion import (
     PartialSchedule,
     best_schedule,
@@ -50,7 +42,7 @@ from planner.solvers.entanglement_scheduling.search.timetable.insertion import (
     greedy_schedule,
     warm_start,
 )
-from planner.solvers.entanglement_scheduling.search.timetable.patience import Patience, concluded
+from planner.solvers.entanglement_scheduling.search.timetable.large_neighbourhoods import selection
 
 # All of these are tuning values.
 ROUND_SECONDS = 10.0
@@ -59,8 +51,6 @@ MIN_NEIGHBOURHOOD, MAX_NEIGHBOURHOOD = 6, 60
 """Limits of the number of demands freed in a round."""
 GROWTH, SHRINKAGE = 4, 2
 """Change in that number after a round that is solved to optimality, and after any other."""
-MAX_STALLED_ROUNDS = 30
-"""Rounds without a better schedule after which a run without a time limit ends."""
 MAX_ROUND_INTERVALS = 100_000
 """Most intervals of one round's model."""
 
@@ -71,52 +61,6 @@ class _Change(Enum):
     WORSE = auto()
     EQUAL = auto()
     BETTER = auto()
-
-
-def solve(instance: EntanglementScheduling, run: Run, *, certify: bool = True) -> Answer:
-    """Return the best schedule of the search, with the bound of the utilisation LP."""
-    view = instance.view
-    proof = root_bound(view, run)
-    if proof.infeasible:
-        return Answer(infeasible=True, certificate=proof.certificate)
-
-    search = NeighbourhoodSearch(view, run, proof)
-    search.construct(edf_starts(instance, run))
-
-    # At the default effort, `patience` ends the search soon after its last improvement.
-    patience = Patience(instance, run)
-    stalled = 0
-    while patience.stopping() is None and not search.is_closed:
-        may_continue = run.budget.time_limit is not None or stalled < MAX_STALLED_ROUNDS
-        if search.exhausted or not search.pools or not may_continue:
-            break
-        stalled += 1
-        if search.destroy_and_repair(patience):
-            stalled = 0
-            patience.renew()
-    stopped_by = None if search.is_closed else patience.stopping()
-
-    # If one round has solved all jobs together, the schedule is optimal but has no certificate,
-    # which the exact method `windows` can then soon supply. From `LNS_MIN_DEMANDS` demands upwards,
-    # the planner may have chosen this search instead of `windows`, so that method is called here.
-    has_gap = not search.is_closed and run.stopping() is None
-    may_have_skipped = len(view.demands) >= LNS_MIN_DEMANDS and refuses_windows(instance) is None
-    if search.exhausted and has_gap and may_have_skipped:
-        answer = run.better(windows(instance, run, certify=certify), proof.bound)
-        return replace(answer, deterministic=False)
-
-    # The LP's bound may hold only for the candidate protocols; `widen_scope` tries to prove the
-    # schedule optimal among all protocols. At the default effort, `concluded` marks the answer as
-    # final, so that no other method follows.
-    answer = answer_for(
-        view,
-        search.schedule.starts,
-        widen_scope(view, search.schedule.starts, proof, run),
-        stopped_by=stopped_by,
-        deterministic=False,
-        backends=search.backends,
-    )
-    return concluded(instance, run, answer)
 
 
 class NeighbourhoodSearch:
@@ -134,8 +78,7 @@ class NeighbourhoodSearch:
         self.exhausted = False
         """Whether the last round has solved all jobs together to optimality."""
         self.backends: dict[str, str] = {}
-        self._rng = run.rng("lns")
-        self._round = 0
+        self._selection = selection.Selection(self.jobs, self.pools, run.rng("lns"))
 
     @property
     def is_closed(self) -> bool:
@@ -160,7 +103,7 @@ class NeighbourhoodSearch:
 
     def destroy_and_repair(self, clock: Run) -> bool:
         """Reoptimise one neighbourhood, accepting ties; return whether the schedule improved."""
-        order = self._next_neighbourhood()
+        order = self._selection.next_order(self.schedule.starts)
         freed = self._truncate(order)
         too_few_fit_model = len(freed) < min(MIN_NEIGHBOURHOOD, len(order))
         if too_few_fit_model:
@@ -265,19 +208,6 @@ class NeighbourhoodSearch:
             fraction[demand] = fraction.get(demand, 0.0) + value
         return sorted(order, key=lambda job: (not job.mandatory, -fraction.get(job.demand, 0.0)))
 
-    def _next_neighbourhood(self) -> list[int]:
-        """Return job indices by priority, alternating between the two kinds of neighbourhood."""
-        self._round += 1
-        rejected = [
-            index
-            for index, job in enumerate(self.jobs.jobs)
-            if job.demand not in self.schedule.starts
-        ]
-        if self._round % 2 == 1 and rejected:
-            return self._rejected_neighbourhood(rejected)
-        pool = self.pools[int(self._rng.integers(len(self.pools)))]
-        return self._pool_neighbourhood(pool)
-
     def _truncate(self, order: list[int]) -> list[Job]:
         """Return the leading jobs of an order, within the limits on jobs and intervals."""
         chosen: list[Job] = []
@@ -292,33 +222,6 @@ class NeighbourhoodSearch:
             chosen.append(job)
         return sorted(chosen, key=lambda job: job.demand)
 
-    def _pool_neighbourhood(self, pool: ScarcePool) -> list[int]:
-        """Return the users of a pool, then the jobs that share a pool with them, both shuffled."""
-        users = _users(pool)
-        neighbours: set[int] = set()
-        for other in self.pools:
-            other_users = _users(other)
-            if users & other_users:
-                neighbours |= other_users
-
-        order: list[int] = self._rng.permutation(sorted(users)).tolist()
-        order += self._rng.permutation(sorted(neighbours - users)).tolist()
-        return order
-
-    def _rejected_neighbourhood(self, rejected: list[int]) -> list[int]:
-        """Return a random rejected job, then the others by the number of pools shared with it."""
-        first = int(self._rng.choice(rejected))
-        shared_pools = np.zeros(len(self.jobs.jobs))
-        for pool in self.pools:
-            users = _users(pool)
-            if first in users:
-                shared_pools[sorted(users)] += 1
-
-        priority = shared_pools + self._rng.random(len(shared_pools))  # Ties are broken at random.
-        priority[first] = np.inf
-        order: list[int] = np.argsort(-priority, kind="stable").tolist()
-        return order
-
     def _fixed_usage(self, subproblem: JobSet) -> FixedUsage:
         """Return the reservations of the fixed jobs on the pools that a subproblem uses."""
         used = {pool for job in subproblem.jobs for pool in job.pools}
@@ -332,11 +235,6 @@ class NeighbourhoodSearch:
     def _report(self, phase: str) -> None:
         answer = answer_for(self.view, self.schedule.starts, self.proof)
         self.run.report(phase, answer=answer, bound=self.proof.bound)
-
-
-def _users(pool: ScarcePool) -> set[int]:
-    """Return the indices of the jobs that use a pool in some mode."""
-    return {index for index, _ in pool.held}
 
 
 def _constant_runs(level: IntArray) -> list[tuple[int, int, int]]:

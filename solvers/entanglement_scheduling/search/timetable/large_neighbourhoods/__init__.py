@@ -1,0 +1,1 @@
+"""Large neighbourhood search: the `method`, its `rounds`, and their `selection` of jobs."""
