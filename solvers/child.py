@@ -1,43 +1,32 @@
 """The parent's handle on a worker process: starts it, exchanges messages with it, and kills it.
 
-The worker (`worker.py`) runs solution methods, whose native code may hang or crash. Four pipes
-connect the two processes:
-
-- stdin carries requests to the worker, as length-prefixed pickles (`messages.py`);
-- stdout carries its progress reports and answers, in the same form;
-- stderr carries its log;
-- the *lifeline* carries no data. It closes when the parent dies, and Linux then kills the worker.
-
-One thread serves each of the first three pipes, so that the caller never blocks on a pipe.
+The worker (`worker.py`) runs solution methods, whose native code may hang or crash. Its requests,
+answers and log pass through `WorkerPipes`, on which the caller never blocks. One more pipe, the
+*lifeline*, carries no data. It closes when the parent dies, and Linux then kills the worker.
 """
 
 import contextlib
-import io
 import os
 import pickle
 import queue
-import select
 import shutil
 import signal
 import site
 import subprocess
 import sys
 import tempfile
-import threading
 import time
-from collections.abc import Callable
 from pathlib import Path
-from typing import IO, Any
+from typing import Any
 
 from planner.solvers import forked, resources
 from planner.solvers.engines.logs import LogTail
-from planner.solvers.messages import LOG_END, Last, Setting, Stop, pack, receive_bytes, receive_size
+from planner.solvers.messages import Last, Setting, Stop, pack
+from planner.solvers.pipes import WorkerPipes
 
 _POLL_SECONDS = 0.05
 _STALLED = 1.0
 """Seconds without a byte after which `end_after_message` gives up on a partly received message."""
-_JOIN_SECONDS = 2.0
-"""Longest wait for the end of the log, which a process that the worker left behind may prolong."""
 _MAX_IDLE_MEMORY_SHARE = 0.5
 """Share of the memory limit from which an idle worker is not reused; a tuning value."""
 
@@ -55,28 +44,19 @@ class Child:
 
     def __init__(self, threads: int | None = None) -> None:
         """Start the process; `threads` is its number of BLAS threads, or `None` for the default."""
-        self.tail = LogTail("worker")
-        """The last lines that the worker has logged during the current request."""
         self.is_over_limit = False
         """Whether the worker was killed for exceeding the memory limit."""
         self._is_reniced = False
         self._is_free = True
-        self._log_complete = threading.Event()
         self._threads = threads
 
         self._folder = ""
         with contextlib.suppress(OSError):  # Most requests need no folder, and work on a full disk.
             self._folder = tempfile.mkdtemp(prefix="planner-")
 
-        # Pickled messages to and from the worker. `None` marks the end of either queue.
-        self._outbox: queue.SimpleQueue[bytes | None] = queue.SimpleQueue()
-        self._inbox: queue.SimpleQueue[bytes | None] = queue.SimpleQueue()
         self._pending_message: bytes | None = None
-
-        # These counts tell `end_after_message` whether a message is partly received.
-        self._messages_begun = 0
-        self._messages_complete = 0
         self._awaited_messages: int | None = None
+        """How many messages must have arrived before `end_after_message` kills the worker."""
 
         # Single-threaded workers may have been forked in advance.
         self._process: subprocess.Popen[bytes] | forked.Forked
@@ -91,20 +71,15 @@ class Child:
         assert self._process.stdin is not None
         assert self._process.stdout is not None
         assert self._process.stderr is not None
-        self._commands: IO[bytes] = self._process.stdin
-        self._answers = _Pipe(self._process.stdout, self._has_exited)
-        self._errors = _Pipe(self._process.stderr, self._has_exited)
-
-        self._message_reader = _start_thread(self._read_messages)
-        self._log_reader = _start_thread(self._read_log)
-        self._command_writer = _start_thread(self._write_commands)
+        self._pipes = WorkerPipes(
+            self._process.stdin, self._process.stdout, self._process.stderr, self._has_exited
+        )
 
     def ask(self, request: bytes, elapsed: float = 0.0) -> None:
         """Send a packed request that began `elapsed` seconds ago; this never waits."""
         self._is_free = False
         self._awaited_messages = None
-        self.tail = LogTail("worker")
-        self._log_complete.clear()
+        self._pipes.restart_log()
 
         # The current folder may be deleted, or closed to this user, as after `sudo -u`.
         working_folder = self._folder or os.sep
@@ -117,8 +92,13 @@ class Child:
         setting = Setting(
             python_path, working_folder, self._environment(), began=time.monotonic() - elapsed
         )
-        self._outbox.put(pack(setting))
-        self._outbox.put(request)
+        self._pipes.outbox.put(pack(setting))
+        self._pipes.outbox.put(request)
+
+    @property
+    def tail(self) -> LogTail:
+        """The last lines that the worker has logged during the current request."""
+        return self._pipes.tail
 
     @property
     def has_ended(self) -> bool:
@@ -159,7 +139,7 @@ class Child:
         # before that, the next call returns it.
         if self._pending_message is None:
             try:
-                self._pending_message = self._inbox.get(timeout=timeout)
+                self._pending_message = self._pipes.inbox.get(timeout=timeout)
             except queue.Empty:
                 return None
             if self._pending_message is None:
@@ -173,7 +153,7 @@ class Child:
 
         # `Last` wraps the answer or failure. The log must be complete before the next request.
         if isinstance(message, Last):
-            self._is_free = message.takes_more and self._log_complete.wait(_JOIN_SECONDS)
+            self._is_free = message.takes_more and self._pipes.wait_for_log()
             message = message.message
 
         self._pending_message = None
@@ -181,7 +161,7 @@ class Child:
 
     def ask_to_stop(self) -> None:
         """Ask the running method to stop, which it notices only if it polls its run."""
-        self._outbox.put(pack(Stop()))
+        self._pipes.outbox.put(pack(Stop()))
 
     def end_after_message(self) -> None:
         """Kill the worker, unless it is sending a message; call this again until `has_ended`.
@@ -189,10 +169,10 @@ class Child:
         Only the message that was on its way at the first call is waited for.
         """
         if self._awaited_messages is None:
-            self._awaited_messages = self._messages_begun
+            self._awaited_messages = self._pipes.messages_begun
 
-        has_arrived = self._messages_complete >= self._awaited_messages
-        if has_arrived or self._answers.silence() > _STALLED:
+        has_arrived = self._pipes.messages_complete >= self._awaited_messages
+        if has_arrived or self._pipes.silence() > _STALLED:
             self.end()
 
     def end(self) -> int:
@@ -210,10 +190,7 @@ class Child:
         code = self._process.wait()
 
         os.close(self._lifeline)
-        self._outbox.put(None)
-        self._command_writer.join(_JOIN_SECONDS)
-        self._message_reader.join()
-        self._log_reader.join(_JOIN_SECONDS)
+        self._pipes.close()
         shutil.rmtree(self._folder, ignore_errors=True)
         return code
 
@@ -264,76 +241,3 @@ class Child:
         if self._threads:
             thread_limits = dict.fromkeys(resources.THREAD_VARIABLES, str(self._threads))
         return {**os.environ, **thread_limits, "PYTHONPATH": python_path, "TMPDIR": self._folder}
-
-    def _read_messages(self) -> None:
-        """Move the worker's messages into the inbox, still pickled, until its pipe ends."""
-        stream = io.BufferedReader(self._answers)
-        try:
-            while True:
-                size = receive_size(stream)
-                self._messages_begun += 1
-                self._inbox.put(receive_bytes(stream, size))
-                self._messages_complete += 1
-        except (EOFError, OSError):
-            pass
-        finally:
-            self._inbox.put(None)
-            stream.close()
-
-    def _write_commands(self) -> None:
-        """Send the messages of the outbox to the worker, until `end` closes the outbox."""
-        with contextlib.suppress(OSError), self._commands:
-            while (content := self._outbox.get()) is not None:
-                self._commands.write(content)
-                self._commands.flush()
-                del content  # A request can be large, so it is freed before the next wait.
-
-    def _read_log(self) -> None:
-        """Copy the worker's stderr into `tail`, and signal the end of each request's log."""
-        with io.BufferedReader(self._errors) as stream:
-            for line in stream:
-                self.tail.write_line(line.removesuffix(LOG_END).decode("utf-8", errors="replace"))
-                if line.endswith(LOG_END):
-                    self._log_complete.set()
-
-
-def _start_thread(target: Callable[[], None]) -> threading.Thread:
-    thread = threading.Thread(target=target, name=f"planner-{target.__name__}", daemon=True)
-    thread.start()
-    return thread
-
-
-class _Pipe(io.RawIOBase):
-    """The reading end of a pipe, which reports end of file once the writing process has exited.
-
-    A plain pipe would stay open as long as any process that the worker forked is alive.
-    """
-
-    def __init__(self, pipe: IO[bytes], has_exited: Callable[[], bool]) -> None:
-        self._pipe = pipe
-        self._has_exited = has_exited
-        self._read_at = time.monotonic()
-        self._poll = select.poll()
-        self._poll.register(pipe, select.POLLIN | select.POLLHUP)
-
-    def readable(self) -> bool:
-        return True
-
-    def readinto(self, buffer: Any) -> int:
-        while True:
-            # Check for the exit before polling, so that the process's last bytes are not missed.
-            has_exited = self._has_exited()
-            if self._poll.poll(1000 * _POLL_SECONDS):
-                self._read_at = time.monotonic()
-                return os.readv(self._pipe.fileno(), [buffer])
-            if has_exited:
-                return 0
-
-    def silence(self) -> float:
-        """Return the seconds since something could be read."""
-        return time.monotonic() - self._read_at
-
-    def close(self) -> None:
-        if not self.closed:
-            self._pipe.close()
-        super().close()

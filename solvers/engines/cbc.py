@@ -35,7 +35,7 @@ from planner.solvers.engines.versions import require
 _POLL_SECONDS = 0.02
 
 # The grace period is the time that CBC gets to write its solution after SIGINT. These tuning values
-# keep it shorter than that of the worker process around CBC; see `isolation._grace`.
+# keep it shorter than that of the worker process around CBC; see `supervision._grace`.
 _INTERRUPT_GRACE = 0.8
 """Seconds of grace after a user's interrupt."""
 _BASE_GRACE = 0.25

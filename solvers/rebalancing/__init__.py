@@ -1,7 +1,8 @@
 """Local search for the expected per-step peak load of an expert placement, on plain arrays.
 
 Read `forecast` (the load model), `replicas` (their counts), `chernoff` (the surrogate objective),
-`neighbourhood` and `search` (the descent), `groups`, and then `policy` (the entry point).
+`neighbourhood`, `scoring` and `search` (the descent), `groups`, `limited_search` (all phases under
+limits on moves), and then `policy` (the entry point), with its `arguments`.
 
 Serving engines import this package, so it may import numpy only. Their ranks must agree bit for
 bit: sorts are stable, operands of BLAS and `einsum` lie on a binary grid, and LAPACK is not used.

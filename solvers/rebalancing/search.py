@@ -20,7 +20,8 @@ from typing import NamedTuple
 import numpy as np
 
 from planner.solvers.rebalancing import BoolArray, FloatArray, IntArray
-from planner.solvers.rebalancing.neighbourhood import CHANGE, Neighbourhood, better
+from planner.solvers.rebalancing.neighbourhood import CHANGE, Neighbourhood
+from planner.solvers.rebalancing.scoring import best_replacements, best_swaps, better
 
 MIN_GAIN = 3e-3
 """Minimum gain of a change, relative to an average GPU's term of the bound."""
@@ -245,9 +246,9 @@ def _best_changes(
     for first in range(0, len(layers), sources_per_block):
         block = slice(first, first + sources_per_block)
         if partners.size:
-            changes[block] = state.swaps(layers[block], source[block], partners[block])
+            changes[block] = best_swaps(state, layers[block], source[block], partners[block])
         if replaces and has_redundant_slots:
-            replacements = state.replacements(layers[block], source[block])
+            replacements = best_replacements(state, layers[block], source[block])
             changes[block] = better(changes[block], replacements)
     return changes
 

@@ -15,7 +15,7 @@ from engine_models import Frozen
 from repeats import repeated
 
 from planner.models.base.errors import BackendError, CapabilityError, InputError
-from planner.solvers import child, isolation, warm
+from planner.solvers import child, pipes, supervision, warm
 from planner.solvers.contract import Answer, Budget, Progress, Run
 from planner.solvers.engines import cbc
 from planner.solvers.isolation import run_isolated
@@ -110,9 +110,9 @@ def test_native_code_that_never_returns_is_ended(tmp_path: Path) -> None:
 def test_grace_periods_keep_the_limit_and_the_time_for_verification(limit: float) -> None:
     """A limit holds within 10 % and a second; CBC is killed before its worker."""
     run = Frozen(limit)
-    assert cbc._grace(run) < isolation._grace(run, "time") < 0.1 * limit + 1.0
+    assert cbc._grace(run) < supervision._grace(run, "time") < 0.1 * limit + 1.0
     run.reserve = 10.0
-    assert isolation._grace(run, "time") < 1.0
+    assert supervision._grace(run, "time") < 1.0
 
 
 def test_a_limit_that_has_passed_starts_nothing() -> None:
@@ -152,10 +152,10 @@ def test_an_answer_arrives_however_long_it_takes_to_read(size: int) -> None:
 @pytest.mark.exhaustive
 def test_an_answer_on_its_way_is_waited_for(monkeypatch: pytest.MonkeyPatch) -> None:
     """The time to stop is over while the answer comes in, a piece at a time."""
-    read, end = child._Pipe.readinto, child.Child.end_after_message
+    read, end = pipes._Pipe.readinto, child.Child.end_after_message
     run, overdue, received = Run(), threading.Event(), []
 
-    def pause_midway(pipe: child._Pipe, buffer: memoryview) -> int:
+    def pause_midway(pipe: pipes._Pipe, buffer: memoryview) -> int:
         if sum(received) > 2**16:
             run.stop()
             overdue.wait()
@@ -166,10 +166,10 @@ def test_an_answer_on_its_way_is_waited_for(monkeypatch: pytest.MonkeyPatch) -> 
         end(worker)
         overdue.set()
 
-    monkeypatch.setattr(child._Pipe, "readinto", pause_midway)
+    monkeypatch.setattr(pipes._Pipe, "readinto", pause_midway)
     monkeypatch.setattr(child.Child, "end_after_message", end_after_message)
     monkeypatch.setattr(child, "_STALLED", 3600.0)
-    monkeypatch.setattr(isolation, "_grace", lambda run, reason: 0.0)
+    monkeypatch.setattr(supervision, "_grace", lambda run, reason: 0.0)
     answer = run_isolated("engine_entries:heavy", 200_000, run)
     assert overdue.is_set()
     assert (number(answer), answer.stopped_by) == (1, None)

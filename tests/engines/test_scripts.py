@@ -126,9 +126,9 @@ def test_a_second_ctrl_c_ends_it_at_once(tmp_path: Path) -> None:
     """With a grace of an hour, only the second one can have ended it."""
     mark, heard = tmp_path / "pid", tmp_path / "heard"
     body = (
-        "from planner.solvers import isolation\n"
+        "from planner.solvers import supervision\n"
         "from pathlib import Path\n"
-        f"isolation._grace = lambda run, reason: Path({str(heard)!r}).touch() or 3600.0\n"
+        f"supervision._grace = lambda run, reason: Path({str(heard)!r}).touch() or 3600.0\n"
         f'answer = run_isolated("engine_entries:deaf", {str(mark)!r}, Run())'
     )
     process = start(write(tmp_path, body))

@@ -16,6 +16,7 @@ from planner.solvers.rebalancing.history import weighted_steps
 from planner.solvers.rebalancing.neighbourhood import Constraints, Neighbourhood
 from planner.solvers.rebalancing.policy import preserve_slots
 from planner.solvers.rebalancing.replicas import apportion
+from planner.solvers.rebalancing.scoring import best_replacements, best_swaps
 
 
 def balance(steps, rows, gpus):
@@ -228,10 +229,10 @@ def test_the_best_changes_equal_brute_force_on_a_full_covariance(seed):
     layer, source = np.array([0]), exponents(slots).argmax(keepdims=True)
     pairs = itertools.product(3 * source + np.arange(3), range(9))
     best = max(gain([i, j], slots[[j, i]]) for i, j in pairs)
-    (swap,) = state.swaps(layer, source, (source[:, None] + np.array([1, 2])) % 3)
+    (swap,) = best_swaps(state, layer, source, (source[:, None] + np.array([1, 2])) % 3)
     assert max(swap["gain"], 0) == pytest.approx(best, abs=0.01)
     # GPU 1 holds no redundant replica, so the effects on the three GPUs add up exactly.
-    (replacement,) = state.replacements(layer, np.array([1]))
+    (replacement,) = best_replacements(state, layer, np.array([1]))
     best = max(gain(slot, expert) for slot in (0, 8) for expert in (3, 4, 5))
     assert max(replacement["gain"], 0) == pytest.approx(max(best, 0), abs=0.01)
 

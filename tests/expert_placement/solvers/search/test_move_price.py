@@ -8,7 +8,7 @@ from planner.models.expert_placement.input.fields import MOVE_PRICE
 from planner.results.performance import headline_parts
 from planner.solvers.contract import Run
 from planner.solvers.expert_placement.search.load.migration import plan_migration
-from planner.solvers.rebalancing import policy
+from planner.solvers.rebalancing import limited_search
 
 RUNNING = {
     "problem": "expert_placement",
@@ -20,7 +20,7 @@ RUNNING = {
 
 
 def test_the_price_is_that_of_the_balancer():
-    assert MOVE_PRICE == policy.MOVE_PRICE
+    assert MOVE_PRICE == limited_search.MOVE_PRICE
 
 
 @pytest.mark.parametrize(
