@@ -20,12 +20,7 @@ from planner.solvers.engines.appraisal import Claim, appraise
 from planner.solvers.engines.highs import solve_linear
 from planner.solvers.engines.linear import Linear, without_costs
 from planner.solvers.engines.logs import LogTail
-from planner.solvers.engines.outcome import (
-    Outcome,
-    Status,
-    gap_of_objective,
-    settle_unbounded,
-)
+from planner.solvers.engines.outcome import Outcome, Status, gap_of_objective, settle_unbounded
 from planner.solvers.engines.scaling import Scaling, scaling_for
 from planner.solvers.engines.statuses import verdict
 from planner.solvers.engines.usage import record

@@ -8,7 +8,8 @@ The *growth* of a change is the increase in the objective, and its *moves* are t
 GPUs have to fetch. The lowest growth per move wins: a growth of -0.3 with one move beats -0.4 with
 two. A forbidden change is given infinitely many moves, so that any improvement beats it.
 
-Each function works on n `layers` at once, with one `source` and one `CHANGE` for each.
+Each function works on n `layers` at once, with one `source` and one `CHANGE` for each. A change
+numbers a layer's slots GPU by GPU: with c = 4, slot 1 of GPU 2 is slot 9.
 """
 
 from typing import NamedTuple

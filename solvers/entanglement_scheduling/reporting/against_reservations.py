@@ -18,9 +18,7 @@ from planner.models.entanglement_scheduling.costs.reservations import candidates
 from planner.models.entanglement_scheduling.costs.values import demand_values
 from planner.models.entanglement_scheduling.evaluation.reservations import value_of
 from planner.models.entanglement_scheduling.input.defaults import SWAP_TIME
-from planner.models.entanglement_scheduling.plan import (
-    ReservationPlan,
-)
+from planner.models.entanglement_scheduling.plan import ReservationPlan
 from planner.models.entanglement_scheduling.view import View
 from planner.solvers.entanglement_scheduling.common.answers import admits_mandatory
 from planner.solvers.entanglement_scheduling.search.reservations.greedy import (

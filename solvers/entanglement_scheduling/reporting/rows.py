@@ -11,10 +11,7 @@ from typing import Any
 import numpy as np
 
 from planner.models.base.readable import Aside
-from planner.models.entanglement_scheduling.plan import (
-    EntanglementPlan,
-    ReservationPlan,
-)
+from planner.models.entanglement_scheduling.plan import EntanglementPlan, ReservationPlan
 from planner.models.entanglement_scheduling.reporting.causes import cause_of, in_mode_of, mean_use
 from planner.models.entanglement_scheduling.view import View
 from planner.solvers.headline import joined

@@ -15,9 +15,7 @@ from collections.abc import Callable
 from dataclasses import replace
 
 from planner.models.base.readable import counted
-from planner.models.entanglement_scheduling.plan import (
-    ReservationPlan,
-)
+from planner.models.entanglement_scheduling.plan import ReservationPlan
 from planner.models.entanglement_scheduling.reporting.question import span
 from planner.models.entanglement_scheduling.view import View
 from planner.solvers.entanglement_scheduling.reporting.against_reservations import (

@@ -19,17 +19,12 @@ from planner.solvers.contract import Run
 from planner.solvers.entanglement_scheduling.common.jobs import JobSet, Starts
 from planner.solvers.entanglement_scheduling.formulation.timetable import build_model
 from planner.solvers.entanglement_scheduling.formulation.timetable_variables import IntervalModel
-from planner.solvers.entanglement_scheduling.search.timetable.certification import (
-    ComponentResult,
-)
+from planner.solvers.entanglement_scheduling.search.timetable.certification import ComponentResult
 from planner.solvers.entanglement_scheduling.search.timetable.incumbent import (
     ScheduleIncumbent,
     is_better,
 )
-from planner.solvers.entanglement_scheduling.search.timetable.patience import (
-    Patience,
-    is_brief,
-)
+from planner.solvers.entanglement_scheduling.search.timetable.patience import Patience, is_brief
 
 # These are tuning values.
 STRICT_SHARE, STRICT_SECONDS = 0.25, 4.0

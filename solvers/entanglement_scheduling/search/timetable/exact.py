@@ -35,9 +35,7 @@ from planner.solvers.entanglement_scheduling.search.timetable.components import 
     is_quick_attempt,
     solve_components,
 )
-from planner.solvers.entanglement_scheduling.search.timetable.incumbent import (
-    ScheduleIncumbent,
-)
+from planner.solvers.entanglement_scheduling.search.timetable.incumbent import ScheduleIncumbent
 from planner.solvers.entanglement_scheduling.search.timetable.insertion import (
     best_schedule,
     by_density,
@@ -45,9 +43,7 @@ from planner.solvers.entanglement_scheduling.search.timetable.insertion import (
     strictly_periodic,
     warm_start,
 )
-from planner.solvers.entanglement_scheduling.search.timetable.patience import (
-    concluded,
-)
+from planner.solvers.entanglement_scheduling.search.timetable.patience import concluded
 
 # All time limits are tuning values.
 BRIEF_SHARE, BRIEF_SECONDS = 0.1, 3.0

@@ -15,10 +15,7 @@ from planner.models.entanglement_scheduling.instance import EntanglementScheduli
 from planner.models.entanglement_scheduling.view import View
 from planner.solvers.contract import Run
 from planner.solvers.engines.outcome import is_closed
-from planner.solvers.entanglement_scheduling.common.answers import (
-    answer_for,
-    schedule_value,
-)
+from planner.solvers.entanglement_scheduling.common.answers import answer_for, schedule_value
 from planner.solvers.entanglement_scheduling.common.jobs import JobSet, Starts
 from planner.solvers.entanglement_scheduling.common.root_bounds import CertifiedBound
 from planner.solvers.entanglement_scheduling.search.bounds.sequences.search import lagrangian_search

@@ -41,7 +41,6 @@ POSTPONED_COUNTS = (0, 0, 1, 2)
 MINOR_SHARE = 0.2
 """Share of the added demand's value below which a removed one is put back last."""
 
-
 # The choice of starts.
 ALTERNATING_SHARE = 0.7
 """Share of the rounds whose insertions alternate between a period's earliest and latest start."""

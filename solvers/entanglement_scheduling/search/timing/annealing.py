@@ -150,7 +150,7 @@ class Annealing:
         return _Choice(position, option, holds, table.is_strict(j, option), cost, profit)
 
     def run(self, rounds: int) -> None:
-        """Anneal, and store each better timetable in `search.placed` at once.
+        """Anneal, and store each better timetable in the search's `packing` at once.
 
         The search's own occupancy is not updated, so `search.improve` must not follow.
         """

@@ -19,7 +19,7 @@ from planner.models.entanglement_scheduling.view import View
 
 # All constants are tuning values.
 HARMONIC_SHARE = 0.3
-"""Share of the noisy costs that favour one period and its double, which leave the fewest gaps."""
+"""Probability that noisy costs favour one period and its double, which leave the fewest gaps."""
 LONG_PERIOD_BIAS = 0.03
 """Exponent by which costs fall with the period, since few repetitions are easier to run."""
 BASE_UTILISATION = 0.1

@@ -73,7 +73,7 @@ class Packing:
             self._reserve(j, placement)
 
     def insert(self, j: int, cost: FloatArray, *, alternates: bool) -> None:
-        """Place a demand with its cheapest option that fits, if there is one."""
+        """Place a demand with its cheapest option that fits, if any; `cost` is by option."""
         # Only options whose mean use fits into the pools, up to rounding, can have starts.
         pools = self.table.pools[j]
         available = self.table.view.capacity[pools] - self.busy[pools] + ROUNDING

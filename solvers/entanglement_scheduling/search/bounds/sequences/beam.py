@@ -17,9 +17,7 @@ from typing import Any
 
 import numpy as np
 
-from planner.models.entanglement_scheduling.proofs.automaton import (
-    set_bits,
-)
+from planner.models.entanglement_scheduling.proofs.automaton import set_bits
 from planner.solvers.contract import Run
 from planner.solvers.entanglement_scheduling.common.jobs import Starts
 from planner.solvers.entanglement_scheduling.search.bounds.sequences.beam_tables import BeamTables

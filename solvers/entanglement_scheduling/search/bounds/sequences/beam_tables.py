@@ -20,10 +20,7 @@ before its first start, then 6, and finally 10.
 import numpy as np
 
 from planner.models.base.arrays import FloatArray
-from planner.models.entanglement_scheduling.proofs.automaton import (
-    Flags,
-    bits_of,
-)
+from planner.models.entanglement_scheduling.proofs.automaton import Flags, bits_of
 from planner.solvers.entanglement_scheduling.search.bounds.sequences.relaxation import (
     DualNode,
     LagrangianRelaxation,

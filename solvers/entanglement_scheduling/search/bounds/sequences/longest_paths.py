@@ -11,10 +11,7 @@ In the shapes of arrays, there are A alternatives, W windows and H slots in all.
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.entanglement_scheduling.proofs.automaton import (
-    Automaton,
-    Flags,
-)
+from planner.models.entanglement_scheduling.proofs.automaton import Automaton, Flags
 from planner.models.entanglement_scheduling.proofs.sequences import WindowModel
 
 

@@ -8,10 +8,7 @@ therefore made as large as the limit `windows.max_edges` on the automata's edges
 
 import numpy as np
 
-from planner.models.entanglement_scheduling.proofs.automaton import (
-    Automaton,
-    build_automaton,
-)
+from planner.models.entanglement_scheduling.proofs.automaton import Automaton, build_automaton
 from planner.models.entanglement_scheduling.proofs.sequences import WindowModel
 from planner.solvers.contract import Run
 

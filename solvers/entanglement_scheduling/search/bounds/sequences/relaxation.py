@@ -18,10 +18,7 @@ from dataclasses import dataclass
 import numpy as np
 
 from planner.models.base.arrays import FloatArray
-from planner.models.entanglement_scheduling.proofs.automaton import (
-    Automaton,
-    Flags,
-)
+from planner.models.entanglement_scheduling.proofs.automaton import Automaton, Flags
 from planner.models.entanglement_scheduling.proofs.branching import Fixings
 from planner.models.entanglement_scheduling.proofs.sequences import WindowModel
 from planner.solvers.contract import Run

@@ -9,16 +9,10 @@ from dataclasses import replace
 
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
 from planner.solvers.contract import Answer, Run
-from planner.solvers.entanglement_scheduling.common.answers import (
-    answer_for,
-    widen_scope,
-)
+from planner.solvers.entanglement_scheduling.common.answers import answer_for, widen_scope
 from planner.solvers.entanglement_scheduling.common.edf.plans import edf_starts
 from planner.solvers.entanglement_scheduling.common.root_bounds import root_bound
-from planner.solvers.entanglement_scheduling.common.sizes import (
-    LNS_MIN_DEMANDS,
-    refuses_windows,
-)
+from planner.solvers.entanglement_scheduling.common.sizes import LNS_MIN_DEMANDS, refuses_windows
 from planner.solvers.entanglement_scheduling.search.timetable.exact import windows
 from planner.solvers.entanglement_scheduling.search.timetable.large_neighbourhoods.rounds import (
     NeighbourhoodSearch,

@@ -27,12 +27,8 @@ from planner.solvers.entanglement_scheduling.common.answers import (
 )
 from planner.solvers.entanglement_scheduling.common.jobs import Job, JobSet, Starts, jobs_of
 from planner.solvers.entanglement_scheduling.common.root_bounds import CertifiedBound
-from planner.solvers.entanglement_scheduling.common.sizes import (
-    INITIAL_NEIGHBOURHOOD,
-)
-from planner.solvers.entanglement_scheduling.formulation.scarce_pools import (
-    scarce_pools,
-)
+from planner.solvers.entanglement_scheduling.common.sizes import INITIAL_NEIGHBOURHOOD
+from planner.solvers.entanglement_scheduling.formulation.scarce_pools import scarce_pools
 from planner.solvers.entanglement_scheduling.formulation.timetable import FixedUsage, build_model
 from planner.solvers.entanglement_scheduling.search.timetable.insertion import (
     PartialSchedule,

@@ -8,9 +8,7 @@ neighbourhood: the jobs around a random rejected job, and those around a random 
 import numpy as np
 
 from planner.solvers.entanglement_scheduling.common.jobs import JobSet, Starts
-from planner.solvers.entanglement_scheduling.formulation.scarce_pools import (
-    ScarcePool,
-)
+from planner.solvers.entanglement_scheduling.formulation.scarce_pools import ScarcePool
 
 
 class Selection:
