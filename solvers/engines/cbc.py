@@ -20,12 +20,7 @@ from planner.solvers.engines.appraisal import Claim, appraise
 from planner.solvers.engines.highs import solve_linear
 from planner.solvers.engines.linear import Linear, without_costs
 from planner.solvers.engines.logs import LogTail
-from planner.solvers.engines.outcome import (
-    Outcome,
-    Status,
-    gap_of_objective,
-    settle_unbounded,
-)
+from planner.solvers.engines.outcome import Outcome, Status, gap_of_objective, settle_unbounded
 from planner.solvers.engines.scaling import Scaling, scaling_for
 from planner.solvers.engines.statuses import verdict
 from planner.solvers.engines.usage import record
@@ -35,7 +30,7 @@ from planner.solvers.engines.versions import require
 _POLL_SECONDS = 0.02
 
 # The grace period is the time that CBC gets to write its solution after SIGINT. These tuning values
-# keep it shorter than that of the worker process around CBC; see `isolation._grace`.
+# keep it shorter than that of the worker process around CBC; see `supervision._grace`.
 _INTERRUPT_GRACE = 0.8
 """Seconds of grace after a user's interrupt."""
 _BASE_GRACE = 0.25
