@@ -15,13 +15,9 @@ from typing import NamedTuple
 import numpy as np
 
 from planner.models.costs import groups
-from planner.models.costs.kernels import (
-    Kernels,
-    backward_seconds,
-    host_seconds,
-    layer_kernels,
-    product_seconds,
-)
+from planner.models.costs.kernels.host import host_seconds
+from planner.models.costs.kernels.layer import Kernels, backward_seconds, layer_kernels
+from planner.models.costs.kernels.rates import product_seconds
 from planner.models.costs.layout import Layout, Values, only_if
 from planner.models.costs.setting import Setting
 from planner.models.costs.widths import Widths

@@ -18,19 +18,18 @@ from collections.abc import Iterator, Sequence
 
 import numpy as np
 
-from planner.models.costs.activations import (
-    Kept,
-    backward_bytes,
-    kept_bytes,
-    logit_bytes,
-    whole_layer,
-)
+from planner.models.costs.activations.backward import backward_bytes
+from planner.models.costs.activations.layer import whole_layer
+from planner.models.costs.activations.recomputation import kept_bytes
+from planner.models.costs.activations.standard import Kept
 from planner.models.costs.deepspeed import Buffers, zero_buffers
 from planner.models.costs.layout import Values, only_if
+from planner.models.costs.loss import logit_bytes
 from planner.models.costs.parts import Memory, Moment
 from planner.models.costs.schedule import end_units
 from planner.models.costs.setting import Setting
-from planner.models.costs.state import COMPUTED_BYTES, MASTER_BYTES, State
+from planner.models.costs.state.unit import State
+from planner.models.costs.state.weights import COMPUTED_BYTES, MASTER_BYTES
 from planner.models.costs.tensors import ACTIVATION_BYTES
 from planner.models.costs.widths import Widths, widths_of
 from planner.models.descriptions.transformer import Transformer

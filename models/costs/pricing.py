@@ -17,18 +17,23 @@ import functools
 import numpy as np
 
 from planner.models.costs import groups
-from planner.models.costs.activations import kept_bytes, logit_bytes, whole_layer
+from planner.models.costs.activations.layer import whole_layer
+from planner.models.costs.activations.recomputation import kept_bytes
 from planner.models.costs.adapters import trained_copies
 from planner.models.costs.compute import Device
-from planner.models.costs.kernels import loss_seconds, muon_seconds, product_seconds
+from planner.models.costs.kernels.rates import product_seconds
 from planner.models.costs.layout import Layout, Values, only_if
+from planner.models.costs.loss import logit_bytes, loss_seconds
 from planner.models.costs.parts import Links, ModelCosts, PartCosts
 from planner.models.costs.passes import Passes, layer_passes
 from planner.models.costs.peak import StepMemory
 from planner.models.costs.samples import timed_length
 from planner.models.costs.schedule import accumulates_whole, end_units, is_in_chunked_loss
 from planner.models.costs.setting import Setting, constants_of
-from planner.models.costs.state import COMPUTED_BYTES, State, gradient_buckets, state_of
+from planner.models.costs.state.buckets import gradient_buckets
+from planner.models.costs.state.unit import State, state_of
+from planner.models.costs.state.update import muon_seconds
+from planner.models.costs.state.weights import COMPUTED_BYTES
 from planner.models.costs.tensors import ACTIVATION_BYTES
 from planner.models.costs.widths import Widths, widths_of
 from planner.models.descriptions.hardware import Calibration

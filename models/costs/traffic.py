@@ -20,7 +20,7 @@ from planner.models.costs.passes import sent_in_passes
 from planner.models.costs.pricing import output_parameters
 from planner.models.costs.schedule import Unit, end_units, scheduled
 from planner.models.costs.setting import Setting
-from planner.models.costs.state import Weights, routed_weights
+from planner.models.costs.state.weights import Weights, routed_weights
 from planner.models.costs.tensors import ACTIVATION_BYTES
 from planner.models.costs.widths import widths_of
 from planner.models.descriptions.transformer import Transformer

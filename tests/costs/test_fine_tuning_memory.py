@@ -7,13 +7,16 @@ import pytest
 from flat_layouts import layout_of
 from pytest import approx  # noqa: PT013
 
-from planner.models.costs.activations import backward_bytes, logit_bytes, whole_layer
+from planner.models.costs.activations.backward import backward_bytes
+from planner.models.costs.activations.layer import whole_layer
 from planner.models.costs.adapters import trainable_parameters
 from planner.models.costs.compute import Device
+from planner.models.costs.loss import logit_bytes
 from planner.models.costs.parts import Links, Memory, Ring
 from planner.models.costs.pricing import model_costs
 from planner.models.costs.setting import Setting
-from planner.models.costs.state import bytes_per_parameter, state_of
+from planner.models.costs.state.sharding import bytes_per_parameter
+from planner.models.costs.state.unit import state_of
 from planner.models.costs.traffic import stage_traffic
 from planner.models.costs.widths import widths_of
 from planner.models.descriptions.hardware import Calibration

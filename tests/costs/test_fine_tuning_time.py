@@ -9,7 +9,9 @@ from flat_layouts import layout_of
 from pytest import approx  # noqa: PT013
 
 from planner.models.costs.compute import Device
-from planner.models.costs.kernels import host_seconds, layer_kernels, loss_seconds
+from planner.models.costs.kernels.host import host_seconds
+from planner.models.costs.kernels.layer import layer_kernels
+from planner.models.costs.loss import loss_seconds
 from planner.models.costs.parts import Links
 from planner.models.costs.passes import layer_passes
 from planner.models.costs.pricing import model_costs

@@ -13,7 +13,7 @@ from planner.models.costs.layout import ZERO_STAGES
 from planner.models.costs.parts import Links, Ring
 from planner.models.costs.pricing import layer_kinds, model_costs, training_flop
 from planner.models.costs.setting import Setting
-from planner.models.costs.state import state_of
+from planner.models.costs.state.unit import state_of
 from planner.models.costs.tensors import shape_of
 from planner.models.costs.widths import widths_of
 from planner.models.descriptions.catalog import model_catalog

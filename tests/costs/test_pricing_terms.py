@@ -9,15 +9,19 @@ import pytest
 from flat_layouts import changed, layout_of
 from pytest import approx  # noqa: PT013
 
-from planner.models.costs import groups, kernels
-from planner.models.costs.activations import whole_layer
+from planner.models.costs import groups
+from planner.models.costs.activations.layer import whole_layer
 from planner.models.costs.compute import Device, mean_layer_flop
+from planner.models.costs.kernels.host import host_seconds
+from planner.models.costs.kernels.layer import layer_kernels
+from planner.models.costs.kernels.rates import precision_gain
 from planner.models.costs.memory import kv_bytes
 from planner.models.costs.parts import Links, Ring
 from planner.models.costs.passes import layer_passes
 from planner.models.costs.pricing import layer_kinds, model_costs, reserved_bytes, training_flop
 from planner.models.costs.setting import Setting
-from planner.models.costs.state import bytes_per_parameter, state_of
+from planner.models.costs.state.sharding import bytes_per_parameter
+from planner.models.costs.state.unit import state_of
 from planner.models.costs.traffic import stage_traffic
 from planner.models.costs.widths import widths_of
 from planner.models.descriptions.hardware import Calibration, Package
@@ -86,7 +90,7 @@ def priced(model=DENSE, links=LINKS, **changes):
 
 
 def test_kernels_of_a_dense_layer():
-    assert kernels.layer_kernels(setting(), layer())._asdict() == approx(
+    assert layer_kernels(setting(), layer())._asdict() == approx(
         {
             "products": 2 * 24 * 240 / 500 + 5 * 240 / 100,
             "core": 12 * (8 + 3 * 2) * (32 + 7 * 4) / (500 * 0.8),
@@ -99,7 +103,7 @@ def test_kernels_of_a_dense_layer():
 
 def test_kernels_of_latent_attention_and_experts():
     # One GPU has whole experts, which run at 750 / (1 + 2 / 8) = 600 FLOP/s.
-    assert kernels.layer_kernels(setting(), layer(MOE))._asdict() == approx(
+    assert layer_kernels(setting(), layer(MOE))._asdict() == approx(
         {
             "products": (2 * 24 * 206 + 2 * 12 * 160) / 500 + 5 * (206 + 160) / 100,
             "core": 12 * 14 * (2 * 4 * (3 + 3) + 28) / 400,
@@ -136,7 +140,7 @@ def test_kernels_of_latent_attention_and_experts():
     ],
 )
 def test_kernels_under_other_settings(model, changes, term, expected):
-    found = kernels.layer_kernels(setting(**changes), layer(model))
+    found = layer_kernels(setting(**changes), layer(model))
     assert getattr(found, term) == approx(expected)
 
 
@@ -153,8 +157,8 @@ def test_kernels_under_other_settings(model, changes, term, expected):
 )
 def test_megatron_launches_each_expert_of_a_gpu(changes, experts):
     slow = DEVICE._replace(fit=FIT.model_copy(update={"expert_time": 0.7}))
-    before = kernels.layer_kernels(setting(**changes), layer(MOE))
-    after = kernels.layer_kernels(setting(device=slow, **changes), layer(MOE))
+    before = layer_kernels(setting(**changes), layer(MOE))
+    after = layer_kernels(setting(device=slow, **changes), layer(MOE))
     assert after.routing - before.routing == approx(0.7 * experts)
 
 
@@ -162,7 +166,7 @@ def test_latent_experts_get_compressed_tokens():
     """An expert has 3 x 2 x 4 = 24 parameters, and the two projections 2 x 8 each."""
     model = Transformer(**MOE.model_dump() | {"expert_latent": 2})
     assert model.parameters - MOE.parameters == 2 * (32 + 8 * (24 - 96))
-    found = kernels.layer_kernels(setting(), layer(model))
+    found = layer_kernels(setting(), layer(model))
     assert found.products == approx((2 * 24 * 206 + 2 * 12 * 192) / 500 + 5 * (206 + 192) / 100)
     # Matrices of width 2 run at 750 / (1 + 2 / 2) = 375 FLOP/s.
     assert found.experts == approx(2 * 12 * 3 * 24 / (375 * 0.9) + 3 * 4 * 24 / 100)
@@ -188,14 +192,14 @@ def test_full_attention_with_heads_of_its_own():
 
 
 def test_a_precision_gains_nothing_without_its_peak():
-    assert kernels.precision_gain(setting(device=Device(1000, 100, FIT), precision="fp8")) == 1
+    assert precision_gain(setting(device=Device(1000, 100, FIT), precision="fp8")) == 1
 
 
 @pytest.mark.parametrize(("chunked", "seen"), [(None, 4 - 16 / 32), (True, 2)])
 def test_windows(chunked, seen):
     model = Transformer(**SMALL, window=4, chunked=chunked, full_attention_every=2)
     assert layer_kinds(model) == (0, 1)
-    cores = [kernels.layer_kernels(setting(), x).core for x in widths_of(model).kinds]
+    cores = [layer_kernels(setting(), x).core for x in widths_of(model).kinds]
     assert cores == approx([12 * (seen + 6) * 60 / 400, 25.2])
     products = 2 * (2 * 544 + 160)
     assert training_flop(model, 16, causal=True) == 3 * (products + 32 * (seen + 8))
@@ -209,12 +213,12 @@ def test_a_mamba_block_counts_its_matrices():
     total = 2 * 24 * 120 / 500 + 5 * 1.2 + 10.56 / 2 + 2 * 24 * 15 / 100 + 0.25
     assert layer_passes(setting(), block).forward == approx(total + ALL_REDUCE + 0.75)
     assert sum(whole_layer(setting(), block)) == 12 * (4 * 8 + 2 * 30)
-    assert kernels.host_seconds(setting(), block) == approx(1.5 + 0.7)
+    assert host_seconds(setting(), block) == approx(1.5 + 0.7)
 
 
 @pytest.mark.parametrize(("graphs", "share"), [("none", 1), ("partial", 0.45), ("full", 0)])
 def test_host(graphs, share):
-    found = kernels.host_seconds(setting(context=4, cuda_graphs=graphs), layer(MOE))
+    found = host_seconds(setting(context=4, cuda_graphs=graphs), layer(MOE))
     assert found == approx(share * (3 + 0.7 + 3 * 0.3 + 5))
 
 
@@ -623,5 +627,5 @@ def test_what_a_torchtitan_recipe_recomputes():
         return selective.backward - plain.backward
 
     assert redone(DENSE) == approx(10.56 / 2 + 14.4)
-    own = kernels.layer_kernels(setting(**TITAN), layer(MOE))
+    own = layer_kernels(setting(**TITAN), layer(MOE))
     assert redone(MOE) == approx(own.norms / 2 + own.inner + 2 / 3 * own.experts + own.expert_inner)

@@ -4,14 +4,16 @@ import pytest
 from flat_layouts import layout_of
 from pydantic import ValidationError
 
-from planner.models.costs.activations import backward_bytes, whole_layer
+from planner.models.costs.activations.backward import backward_bytes
+from planner.models.costs.activations.layer import whole_layer
 from planner.models.costs.adapters import trainable_parameters
 from planner.models.costs.compute import Device
-from planner.models.costs.kernels import Kernels, backward_seconds
+from planner.models.costs.kernels.layer import Kernels, backward_seconds
 from planner.models.costs.parts import Links, Ring
 from planner.models.costs.pricing import model_costs
 from planner.models.costs.setting import Setting
-from planner.models.costs.state import host_bytes, state_of
+from planner.models.costs.state.unit import state_of
+from planner.models.costs.state.update import host_bytes
 from planner.models.costs.widths import widths_of
 from planner.models.descriptions.hardware import Calibration
 from planner.models.descriptions.job import Adapter, Recipe

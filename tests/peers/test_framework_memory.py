@@ -8,7 +8,8 @@ from launch_plans import job, pipeline
 from megatron_command import megatron_command
 
 import planner as pl
-from planner.models.costs import deepspeed, state
+from planner.models.costs import deepspeed
+from planner.models.costs.state import buckets
 from planner.solvers.hierarchical_sharding.reporting.verdict import verdict
 from tests.peers.test_training_launch import reports
 
@@ -88,7 +89,7 @@ def test_one_table_is_reduced_at_a_time(run_worker, monkeypatch, tmp_path, frame
     """An embedding and an output layer of four layers' size each; as one unit they need more."""
     pytest.importorskip("torch" if framework == "fsdp2" else "megatron")
     monkeypatch.setenv("TORCHDYNAMO_DISABLE", "1")
-    monkeypatch.setattr(state, "MEGATRON_BUCKET", state.MEGATRON_BUCKET / 2000)
+    monkeypatch.setattr(buckets, "MEGATRON_BUCKET", buckets.MEGATRON_BUCKET / 2000)
     tables = {"parameters": 8 * LAYER, "unit_parameters": 4 * LAYER, "buckets": 2}
     classes = [{"name": "block", "count": 16, "parameters": LAYER}, {"name": "embedding", **tables}]
     changes = {"model": {"classes": classes, "gradient_bytes": 4, "separate_output": True}}
@@ -107,7 +108,7 @@ def test_megatron_lm_holds_the_buckets_that_train_counts(run_worker, monkeypatch
     """A table is a third of a layer, or nearly three layers; a bucket is a quarter of one."""
     pytest.importorskip("megatron")
     bucket = 50_000
-    monkeypatch.setattr(state, "MEGATRON_BUCKET", bucket)
+    monkeypatch.setattr(buckets, "MEGATRON_BUCKET", bucket)
     shape = {"layers": 8, "hidden": 128, "heads": 4, "feed_forward": 384, "gated": True}
     commands, predicted = [], []
     for sharding in ("gradients", "parameters"):

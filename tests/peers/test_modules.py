@@ -12,7 +12,7 @@ import pytest
 from tiny_models import TINY_MODELS, model_type
 
 from planner.formats.frameworks.huggingface.model import lora_settings
-from planner.models.costs.activations import whole_layer
+from planner.models.costs.activations.layer import whole_layer
 from planner.models.costs.adapters import trainable_parameters
 from planner.models.costs.compute import Device
 from planner.models.costs.layout import Layout

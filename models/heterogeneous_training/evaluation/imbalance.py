@@ -9,7 +9,7 @@ import math
 from collections.abc import Iterator
 
 from planner.models.base.evaluation import PlanWarning
-from planner.models.costs.activations import worst_expert_load
+from planner.models.costs.activations.standard import worst_expert_load
 from planner.models.descriptions.job import EXPERT_LOADS
 from planner.models.heterogeneous_training.input.fields import Limits
 from planner.models.heterogeneous_training.simulation.iteration import Iteration

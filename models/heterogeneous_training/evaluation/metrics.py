@@ -11,7 +11,7 @@ from planner.models.costs.adapters import trainable_parameters
 from planner.models.costs.compute import layer_flop
 from planner.models.costs.pricing import reserved_bytes, training_flop
 from planner.models.costs.samples import mean_length
-from planner.models.costs.state import host_bytes
+from planner.models.costs.state.update import host_bytes
 from planner.models.costs.tensors import shape_of
 from planner.models.heterogeneous_training.costs.layers import model_flops
 from planner.models.heterogeneous_training.evaluation.accuracy import expected_error, time_range

@@ -18,7 +18,7 @@ import math
 from collections.abc import Mapping, Sequence
 
 from planner.models.costs.deepspeed import FLOAT32, zero_buffers
-from planner.models.costs.state import LONGEST_QUEUE, gradient_buckets
+from planner.models.costs.state.buckets import LONGEST_QUEUE, gradient_buckets
 from planner.models.hierarchical_sharding.plan import Sharding, Share
 from planner.models.hierarchical_sharding.view import TIE, View
 

@@ -16,14 +16,17 @@ from dataclasses import replace
 from typing import Any
 
 from planner.models.base.quantities import DURATION, SIZE
-from planner.models.costs.activations import backward_bytes, kept_bytes, logit_bytes, whole_layer
+from planner.models.costs.activations.backward import backward_bytes
+from planner.models.costs.activations.layer import whole_layer
+from planner.models.costs.activations.recomputation import kept_bytes
 from planner.models.costs.compute import Device, Seconds
 from planner.models.costs.layout import Layout, Recompute, Values
+from planner.models.costs.loss import logit_bytes
 from planner.models.costs.memory import model_activation_bytes, unfused_activation_bytes
 from planner.models.costs.parts import Links
 from planner.models.costs.pricing import layer_kinds, model_costs
 from planner.models.costs.setting import Setting
-from planner.models.costs.state import state_of
+from planner.models.costs.state.unit import state_of
 from planner.models.costs.uncertainty import SLOWEST_ON_SLOW_HARDWARE, slow_hardware
 from planner.models.costs.widths import widths_of
 from planner.models.descriptions.cluster import Pool

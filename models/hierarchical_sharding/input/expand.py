@@ -21,7 +21,7 @@ from pydantic import TypeAdapter, ValidationError
 from planner.models.base.quantities import DURATION, RATE, SIZE
 from planner.models.costs.pricing import allocatable_bytes
 from planner.models.costs.setting import constants_of
-from planner.models.costs.state import bucket_count
+from planner.models.costs.state.buckets import bucket_count
 from planner.models.descriptions.cluster import Cluster, Pool, cluster_fields_of
 from planner.models.descriptions.expansion import (
     Expansion,

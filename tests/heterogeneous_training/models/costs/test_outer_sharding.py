@@ -5,7 +5,7 @@ from flat_layouts import layout_of
 from launch_plans import job, pipeline
 
 import planner as pl
-from planner.models.costs.state import bytes_per_parameter
+from planner.models.costs.state.sharding import bytes_per_parameter
 from planner.models.costs.traffic import state_traffic
 
 

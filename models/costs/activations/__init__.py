@@ -1,0 +1,1 @@
+"""The tensors that a layer keeps for its backward pass; start with `standard`, then `layer`."""

@@ -1,0 +1,157 @@
+"""Activation memory: the bytes that one GPU saves of a micro-batch in a layer, for any recipe.
+
+`whole_layer` lists the saved tensors without recomputation. It starts from a standard layer, which
+has fused kernels and trains all its weights, and corrects that list for LoRA adapters, autocast and
+unfused kernels, as in `transformers` 5.27.
+
+Each term is bytes per element, times a width in elements per token, times a number of tokens. An
+element has 2 bytes (`ACTIVATION_BYTES`) or, in 32 bits, 4 (`MASTER_BYTES`). Sizes may be arrays,
+one entry per layout; `only_if(condition, value)` is `value` where the condition holds, else 0.
+"""
+
+from collections import Counter
+
+import numpy as np
+
+from planner.models.costs.activations.families import family_bytes
+from planner.models.costs.activations.standard import (
+    Kept,
+    experts_per_token,
+    standard_layer,
+    stream_bytes,
+)
+from planner.models.costs.adapters import adapted, merged_parameters
+from planner.models.costs.layout import Values, only_if
+from planner.models.costs.setting import Setting
+from planner.models.costs.state.weights import MASTER_BYTES
+from planner.models.costs.tensors import ACTIVATION_BYTES
+from planner.models.costs.widths import Widths
+from planner.models.descriptions.hf_modules import family_of
+
+
+def whole_layer(setting: Setting, widths: Widths) -> Kept:
+    """Return the tensors that a layer keeps if nothing is recomputed."""
+    layout = setting.layout
+    recipe = layout.recipe
+
+    # Bytes per element of a matrix's saved input, which Megatron keeps in the narrow precision.
+    is_narrow = recipe.precision != "bf16" and layout.framework == "megatron"
+    input_bytes = 1 if is_narrow else ACTIVATION_BYTES
+    whole = standard_layer(setting, widths, input_bytes)
+
+    # Frozen matrices save no inputs. Autocast, which casts to 16 bits for each product, gives every
+    # trained matrix its own copy of its input.
+    if recipe.adapter:
+        whole = _with_adapter_inputs(setting, widths, whole, input_bytes)
+    elif layout.uses_autocast:
+        whole = _with_autocast_inputs(widths, whole)
+
+    # Hugging Face's Trainer runs the model's own code, which may save more than Llama's.
+    if recipe.uses_trainer:
+        per_token = family_bytes(setting, widths) if recipe.follows_family else 0.0
+        further = setting.gpu_tokens * per_token + _weight_copies(setting, widths)
+        whole = whole._replace(further=further)
+
+    # Fine-tuning may run PyTorch's unfused ("eager") kernels, which save more tensors.
+    if recipe.fine_tuning_options:
+        whole = _with_unfused_experts(setting, widths, whole)
+        whole = _with_norm_and_gate_kernels(setting, widths, whole)
+    return whole
+
+
+def _weight_copies(setting: Setting, widths: Widths) -> Values:
+    """Return the bytes of dequantised or merged experts, which their products save."""
+    recipe = setting.layout.recipe
+    dequantised = only_if(recipe.quantised_experts, setting.routed_parameters(widths))
+    return ACTIVATION_BYTES * np.maximum(dequantised, merged_parameters(widths, recipe))
+
+
+def _copies_per_norm(copies: Counter[str], widths: Widths) -> float:
+    """Return the mean copies of a norm's output, given the saved copies of each tensor by name.
+
+    These outputs are named after the blocks that read them.
+    """
+    return (copies["attention"] + copies["feed_forward"]) / widths.norms
+
+
+def _with_autocast_inputs(widths: Widths, whole: Kept) -> Kept:
+    """Return `whole` with one copy of a norm's output for each matrix that reads it.
+
+    For example, separate query, key and value matrices save three copies.
+    """
+    copies = Counter(matrix.source for matrix in widths.projections if matrix.targets)
+    # The count omits matrices that have no `targets`, but each output is saved at least once.
+    copies_per_norm = max(_copies_per_norm(copies, widths), 1)
+    return whole._replace(norm_outputs=copies_per_norm * whole.norm_outputs)
+
+
+def _with_adapter_inputs(setting: Setting, widths: Widths, whole: Kept, input_bytes: int) -> Kept:
+    """Return `whole` corrected for LoRA, in which only the adapters save their inputs."""
+    layout = setting.layout
+    adapter = layout.recipe.adapter
+    assert adapter is not None
+    trained = list(adapted(widths, layout.recipe))
+
+    # Adapters that read the same tensor share it, unless autocast or dropout gives each a copy.
+    input_names = [matrix.source for matrix in trained]
+    has_own_copies = layout.uses_autocast or bool(adapter.dropout)
+    copies = Counter(input_names if has_own_copies else set(input_names))
+
+    # The attention core saves its output itself, so sharing that output costs nothing.
+    further_core_outputs = copies["core"] if has_own_copies else 0
+
+    # The output of the activation function is kept only if an adapter reads it.
+    activated_bytes = input_bytes * widths.feed_forward * setting.group_tokens / layout.tensor
+    unread_bytes = only_if(not copies["activation"], activated_bytes)
+
+    # Each adapter saves the low-rank vector between its two matrices, and with dropout a mask of
+    # one byte per input element.
+    low_rank_bytes = ACTIVATION_BYTES * adapter.rank * len(trained) * setting.group_tokens
+    mask_width = sum(matrix.inputs for matrix in trained) if adapter.dropout else 0
+    return whole._replace(
+        dropout_masks=whole.dropout_masks + mask_width * setting.gpu_tokens,
+        norm_outputs=_copies_per_norm(copies, widths) * whole.norm_outputs,
+        core_output=(1 + further_core_outputs) * whole.core_output,
+        latents=whole.latents + low_rank_bytes,
+        feed_forward=whole.feed_forward - unread_bytes,
+        # The frozen matrices of routed experts save no inputs.
+        expert_inputs=0.0,
+        expert_activated=0.0,
+    )
+
+
+def _with_unfused_experts(setting: Setting, widths: Widths, whole: Kept) -> Kept:
+    """Return `whole` with the further tensors that routed experts save, unless they are fused."""
+    recipe = setting.layout.recipe
+    has_custom_code = recipe.follows_family and "own_experts" in family_of(widths.model)
+    is_fused = recipe.effective_kernels == "fused" and not has_custom_code
+    if not widths.experts or is_fused:
+        return whole
+
+    # Weighting and combining their results saves two more copies of the routed tokens.
+    results = 2 * experts_per_token(setting, widths) * widths.experts.token
+    whole = whole._replace(
+        expert_inputs=whole.expert_inputs + ACTIVATION_BYTES * results * setting.gpu_tokens
+    )
+    if widths.is_gated:
+        # The activated gate joins the gate and the linear half: three tensors instead of two.
+        whole = whole._replace(expert_inner=3 / 2 * whole.expert_inner)
+    return whole
+
+
+def _with_norm_and_gate_kernels(setting: Setting, widths: Widths, whole: Kept) -> Kept:
+    """Return `whole` with what the recipe's kernels save in the norms and in a gated block."""
+    recipe = setting.layout.recipe
+    norm_elements = setting.gpu_tokens * (widths.norms * widths.hidden + widths.further_norms)
+    if recipe.effective_kernels == "fused":
+        return whole._replace(norm_inputs=stream_bytes(setting) * norm_elements)
+
+    # An unfused norm saves its input in 32 bits, and the normalised input if its weight is trained.
+    norm_bytes = MASTER_BYTES
+    if recipe.adapter is None:
+        norm_bytes += stream_bytes(setting)
+
+    # An unfused gated block also saves the activated gate.
+    gate = ACTIVATION_BYTES * widths.feed_forward * setting.group_tokens / setting.layout.tensor
+    feed_forward = whole.feed_forward + only_if(widths.is_gated, gate)
+    return whole._replace(norm_inputs=norm_bytes * norm_elements, feed_forward=feed_forward)

@@ -1,0 +1,131 @@
+"""The activations that one GPU saves in a layer with fused kernels, if all weights are trained.
+
+`standard_layer` lists the tensors of one micro-batch that Megatron-Core and Transformer Engine save
+(Korthikanti et al. 2022, arXiv 2205.05198). Routed experts keep the tokens of the busiest GPU, at
+the recipe's `expert_load`.
+
+Each term is bytes per element, times a width in elements per token, times a number of tokens. An
+element has 2 bytes (`ACTIVATION_BYTES`) or, in 32 bits, 4 (`MASTER_BYTES`). Sizes may be arrays,
+one entry per layout; `only_if(condition, value)` is `value` where the condition holds, else 0.
+"""
+
+from typing import NamedTuple
+
+import numpy as np
+
+from planner.models.costs.layout import Layout, Values, only_if
+from planner.models.costs.setting import Setting
+from planner.models.costs.state.weights import MASTER_BYTES
+from planner.models.costs.tensors import ACTIVATION_BYTES
+from planner.models.costs.widths import Widths
+from planner.models.descriptions.hf_modules import family_of
+
+SCORE_BYTES = 5
+"""Kept per attention score: the softmax's output, its dropout mask and the dropout's output."""
+
+
+class Kept(NamedTuple):
+    """Bytes per micro-batch without recomputation."""
+
+    norm_inputs: Values
+    norm_outputs: Values
+    dropout_masks: Values
+    queries_keys_values: Values
+    scores: Values
+    """Attention scores; 0 with FlashAttention."""
+    core_output: Values
+    """The result of the attention core, softmax(Q K^T) V."""
+    latents: Values
+    """Compressed vectors of latent attention, and the low-rank activations of LoRA adapters."""
+    mixer: Values
+    """Inside DeltaNet or Mamba, and the gate of attention."""
+    feed_forward: Values
+    """Of the dense block, or of the shared experts."""
+    expert_inputs: Values
+    expert_inner: Values
+    """The input of the activation function of the routed experts."""
+    expert_activated: Values
+    """The output of that activation function."""
+    further: Values = 0.0
+    """Further tensors and weight copies that the model's code in `transformers` saves."""
+
+
+def standard_layer(setting: Setting, widths: Widths, input_bytes: int) -> Kept:
+    """Return the tensors that a layer keeps with fused kernels if all its weights are trained."""
+    layout = setting.layout
+
+    # Sequence parallelism divides the tokens of a tensor-parallel group in norms and residuals.
+    # Inside a block, a GPU has all tokens of the group, but only its share of each width.
+    tokens = setting.gpu_tokens
+    block_tokens = setting.group_tokens / layout.tensor
+
+    # Bytes per inner element that the activation function reads; a gated one has two inputs.
+    inner_bytes = ACTIVATION_BYTES * (2 if widths.is_gated else 1)
+    # A job without FlashAttention is assumed to be old enough to be trained with dropout too.
+    is_unfused = not layout.recipe.flash_attention
+
+    norm_elements = tokens * widths.hidden * widths.norms
+    # TorchTitan keeps the gathered input of a block; Transformer Engine gathers it again.
+    block_inputs = norm_elements * (layout.sequence_split if layout.follows_torchtitan else 1)
+
+    queries_keys_values = scores = core_output = latents = 0.0
+    if attention := widths.attention:
+        key_value_split = setting.key_value_split(widths)
+        keys_and_values = setting.group_tokens * attention.keys_and_values / key_value_split
+        queries = block_tokens * attention.queries
+        queries_keys_values = ACTIVATION_BYTES * (queries + keys_and_values)
+        all_scores = SCORE_BYTES * attention.heads * setting.sequence * block_tokens
+        scores = only_if(is_unfused, all_scores)
+        core_output = ACTIVATION_BYTES * attention.output * block_tokens
+        latents = (ACTIVATION_BYTES + input_bytes) * attention.latents * tokens
+
+    routed_tokens = tokens * experts_per_token(setting, widths) * _expert_load(layout, widths)
+    expert_width = widths.experts.width if widths.experts else 0
+    dispatched_width = widths.experts.token if widths.experts else 0
+
+    # A feed-forward block saves the input of its activation function, and that of its down matrix.
+    # The `expert_tensor` GPUs that divide an expert gather each other's tokens. That multiplies the
+    # inputs, but not the inner tensors, of which each GPU has only its share of the width.
+    return Kept(
+        norm_inputs=ACTIVATION_BYTES * norm_elements,
+        norm_outputs=input_bytes * block_inputs,
+        dropout_masks=only_if(is_unfused, norm_elements),
+        queries_keys_values=queries_keys_values,
+        scores=scores,
+        core_output=core_output,
+        latents=latents,
+        mixer=ACTIVATION_BYTES * widths.mixer * block_tokens,
+        feed_forward=(inner_bytes + input_bytes) * widths.feed_forward * block_tokens,
+        expert_inputs=input_bytes * dispatched_width * routed_tokens * layout.expert_tensor,
+        expert_inner=inner_bytes * expert_width * routed_tokens,
+        expert_activated=input_bytes * expert_width * routed_tokens,
+    )
+
+
+def worst_expert_load(ranks: Values, experts: int, per_token: int) -> Values:
+    """Return a GPU's load over the mean if all tokens choose as many of its experts as they can."""
+    return np.minimum(ranks, experts / per_token)
+
+
+def _expert_load(layout: Layout, widths: Widths) -> Values:
+    """Return the routed tokens of the busiest GPU over the mean, at most the worst possible."""
+    load = layout.recipe.effective_expert_load
+    experts = widths.experts
+    if load == 1 or experts is None:
+        return 1.0
+    return np.minimum(load, worst_expert_load(layout.expert, experts.total, experts.per_token))
+
+
+def experts_per_token(setting: Setting, widths: Widths) -> int:
+    """Return the number of routed experts that compute with each token."""
+    if widths.experts is None:
+        return 0
+    family = family_of(widths.model)
+    runs_all = setting.layout.recipe.follows_family and "runs_all_experts" in family
+    return widths.experts.total if runs_all else widths.experts.per_token
+
+
+def stream_bytes(setting: Setting) -> float:
+    """Return the bytes of an element of the residual stream, which has the embedding's format."""
+    is_wide = setting.layout.uses_autocast and setting.layout.recipe.adapter is None
+    return MASTER_BYTES if is_wide else ACTIVATION_BYTES

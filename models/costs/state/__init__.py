@@ -1,0 +1,1 @@
+"""Weights, gradients and optimizer state: memory, collectives and update; start with `unit`."""
