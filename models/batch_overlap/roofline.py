@@ -14,7 +14,8 @@ from pydantic import Field
 from planner.models.base.numbers import COUNT, NUMBER
 from planner.models.base.quantities import Compute, Duration, Rate, Size
 from planner.models.base.record import Count, Name, Record
-from planner.models.descriptions.hardware import Preset, look_up
+from planner.models.descriptions.hardware import look_up
+from planner.models.descriptions.preset import Preset
 
 Amount = Annotated[float, Field(ge=1, le=1e15), COUNT]
 

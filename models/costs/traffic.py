@@ -15,9 +15,9 @@ from typing import NamedTuple
 
 from planner.models.costs import groups
 from planner.models.costs.adapters import trained_copies
+from planner.models.costs.end_layers import output_parameters
 from planner.models.costs.layout import Layout, only_if
 from planner.models.costs.passes import sent_in_passes
-from planner.models.costs.pricing import output_parameters
 from planner.models.costs.schedule import Unit, end_units, scheduled
 from planner.models.costs.setting import Setting
 from planner.models.costs.state.weights import Weights, routed_weights

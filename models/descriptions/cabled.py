@@ -20,7 +20,7 @@ from pydantic import BaseModel, Field
 
 from planner.models.base.quantities import LinkRate
 from planner.models.base.record import Count, Name
-from planner.models.descriptions.hardware import Nic
+from planner.models.descriptions.nics import Nic
 
 
 class Cable(NamedTuple):

@@ -24,7 +24,6 @@ from planner.models.descriptions.cabled import NodeSwitch
 from planner.models.descriptions.curves import Curve
 from planner.models.descriptions.fabric import Fabric
 from planner.models.descriptions.hardware import (
-    LATENCY,
     Amount,
     Calibration,
     Degree,
@@ -32,14 +31,12 @@ from planner.models.descriptions.hardware import (
     Factor,
     Gpu,
     GpusPerNode,
-    Link,
-    Nic,
     catalog,
     default_calibration,
     named,
-    protocol_issues,
 )
 from planner.models.descriptions.hostlist import Hosts
+from planner.models.descriptions.nics import LATENCY, Link, Nic, protocol_issues
 from planner.models.descriptions.shipped import shipped, validation_notes
 from planner.models.descriptions.tables import table
 

@@ -20,7 +20,7 @@ from planner.models.descriptions.expansion import (
     network_of,
     working_pools,
 )
-from planner.models.descriptions.hardware import Link
+from planner.models.descriptions.nics import Link
 
 
 @dataclass(frozen=True)

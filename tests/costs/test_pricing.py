@@ -9,9 +9,10 @@ from repeats import ALL, repeated
 
 from planner.models.costs import compute, groups
 from planner.models.costs.compute import Device
+from planner.models.costs.flop import training_flop
 from planner.models.costs.layout import ZERO_STAGES
 from planner.models.costs.parts import Links, Ring
-from planner.models.costs.pricing import layer_kinds, model_costs, training_flop
+from planner.models.costs.pricing import layer_kinds, model_costs
 from planner.models.costs.setting import Setting
 from planner.models.costs.state.unit import state_of
 from planner.models.costs.tensors import shape_of

@@ -12,13 +12,14 @@ from pytest import approx  # noqa: PT013
 from planner.models.costs import groups
 from planner.models.costs.activations.layer import whole_layer
 from planner.models.costs.compute import Device, mean_layer_flop
+from planner.models.costs.flop import training_flop
 from planner.models.costs.kernels.host import host_seconds
 from planner.models.costs.kernels.layer import layer_kernels
 from planner.models.costs.kernels.rates import precision_gain
 from planner.models.costs.memory import kv_bytes
 from planner.models.costs.parts import Links, Ring
 from planner.models.costs.passes import layer_passes
-from planner.models.costs.pricing import layer_kinds, model_costs, reserved_bytes, training_flop
+from planner.models.costs.pricing import layer_kinds, model_costs, reserved_bytes
 from planner.models.costs.setting import Setting
 from planner.models.costs.state.sharding import bytes_per_parameter
 from planner.models.costs.state.unit import state_of

@@ -23,7 +23,7 @@ from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.costs.groups import link_share, smallest_piece
 from planner.models.costs.parts import Links, Pattern
 from planner.models.costs.uplinks import Uplinks, WiredPool
-from planner.models.descriptions.hardware import LATENCY
+from planner.models.descriptions.nics import LATENCY
 from planner.models.heterogeneous_training.costs.places import (
     Part,
     Place,

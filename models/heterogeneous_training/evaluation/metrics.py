@@ -9,7 +9,8 @@ the metrics here.
 from planner.models.base.evaluation import Metric
 from planner.models.costs.adapters import trainable_parameters
 from planner.models.costs.compute import layer_flop
-from planner.models.costs.pricing import reserved_bytes, training_flop
+from planner.models.costs.flop import training_flop
+from planner.models.costs.pricing import reserved_bytes
 from planner.models.costs.samples import mean_length
 from planner.models.costs.state.update import host_bytes
 from planner.models.costs.tensors import shape_of

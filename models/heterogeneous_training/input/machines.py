@@ -21,15 +21,14 @@ from planner.models.descriptions.hardware import (
     Efficiency,
     Factor,
     GpusPerNode,
-    Link,
     LinkKind,
-    Nic,
     Package,
-    Preset,
     default_calibration,
     named,
 )
 from planner.models.descriptions.job import Framework
+from planner.models.descriptions.nics import Link, Nic
+from planner.models.descriptions.preset import Preset
 from planner.models.descriptions.shipped import completed, lacks_bf16
 from planner.models.descriptions.tables import NamedRecord
 

@@ -10,7 +10,7 @@ from collections.abc import Hashable, Iterable, Iterator
 from pydantic import ValidationError
 
 from planner.models.base.errors import Issue
-from planner.models.descriptions.hardware import protocol_issues
+from planner.models.descriptions.nics import protocol_issues
 from planner.models.descriptions.variants import FeatureName, Variants
 from planner.models.heterogeneous_training.costs.graph import graph_bound
 from planner.models.heterogeneous_training.costs.rules import prices_layouts

@@ -1,0 +1,151 @@
+"""The memory of one GPU in the first and the last layer of fine-tuning, and in the embedding.
+
+`in_layer` and `at_embedding` return the bytes at each moment that may be the fullest, without the
+*resident* state: the weights, optimizer state and buckets that stay throughout both passes. Sizes
+may be arrays, one entry per layout.
+
+The "head" is the output layer, and the "tables" are the embedding and the head.
+FSDP shards the weights, and gathers one "unit" of them at a time, such as a layer. It then reduces
+the unit's gradient to a shard, while the backward pass goes on with the next unit.
+"""
+
+import numpy as np
+
+from planner.models.costs.activations.backward import backward_bytes
+from planner.models.costs.activations.layer import whole_layer
+from planner.models.costs.activations.recomputation import kept_bytes
+from planner.models.costs.activations.standard import Kept
+from planner.models.costs.layout import Values
+from planner.models.costs.parts import Memory, Moment
+from planner.models.costs.peak.step import TrainingStep
+from planner.models.costs.state.unit import State
+from planner.models.costs.widths import Widths
+
+MATRIX_SHARE = 1 / 4
+"""Typical share of a layer's parameters in one feed-forward matrix."""
+
+
+def in_layer(step: TrainingStep, widths: Widths, layer: State) -> list[tuple[Moment, Memory]]:
+    """Return the memory beyond the resident state at three moments in a layer of one kind.
+
+    Memory changes linearly along the layers, so only the ends matter. The layer is taken to be
+    the last one, in its forward and in its backward pass, and then to be the first one, in its
+    backward pass.
+    """
+    whole = whole_layer(step.setting, widths)
+    in_backward = backward_bytes(step.setting, widths, whole)  # Activations at the pass's peak.
+    kept = kept_bytes(step.setting, widths, whole)  # Activations between the two passes.
+    temporaries = _backward_temporaries(step, layer, whole, in_backward)
+    return [
+        ("forward", _last_layer_forward(step, layer, kept)),
+        ("backward", _last_layer_backward(step, layer, kept, in_backward, temporaries)),
+        ("backward", _first_layer_backward(step, layer, in_backward, temporaries)),
+    ]
+
+
+def _unreduced_gradient(step: TrainingStep, layer: State) -> Values:
+    """Return the bytes of a layer's gradient before FSDP reduces it; 0 without FSDP."""
+    return step.autograd_bytes * layer.trained if step.layout.uses_fsdp else 0.0
+
+
+def _backward_temporaries(
+    step: TrainingStep, layer: State, whole: Kept, in_backward: Values
+) -> Values:
+    """Return the bytes that the backward pass of any layer holds besides `in_backward`."""
+    # The activations peak in the feed-forward block, when one matrix has its gradient.
+    layer_gradient = step.autograd_bytes * layer.trained
+    in_block = MATRIX_SHARE * layer_gradient
+
+    # After that block, FSDP holds the whole layer's gradient, but the block's share of the
+    # activations is freed. `whole` lists the tensors that the layer saves, by kind.
+    block_activations = in_backward - sum(whole) + whole.feed_forward
+    after_block = _unreduced_gradient(step, layer) - block_activations
+    temporaries = np.maximum(in_block, after_block)
+
+    if step.tables_share_unit:
+        # The head's gradient and the gathered tables wait for the embedding's backward pass.
+        return temporaries + (step.head_gradient + step.gathered_embedding)
+    return temporaries
+
+
+def _last_layer_forward(step: TrainingStep, layer: State, kept: Values) -> Memory:
+    """Return the memory when the forward pass reaches the last layer."""
+    # While the layer's weights are copied out of their all-gather buffer, the buffer of the
+    # layer before still exists.
+    gathered = step.gathered_layer(layer)
+    gather_buffers = 2 * gathered
+    buffers = step.weight_copies(under_zero3=gathered) + gather_buffers
+    if step.tables_share_unit:
+        buffers = buffers + step.gathered_embedding
+
+    return Memory(
+        gradients=step.gradient_bytes(computed=0.0),
+        activations=step.all_kept - kept,
+        buffers=buffers,
+    )
+
+
+def _last_layer_backward(
+    step: TrainingStep, layer: State, kept: Values, in_backward: Values, temporaries: Values
+) -> Memory:
+    """Return the memory in the last layer's backward pass, which follows that of the head."""
+    head_shard = 0.0 if step.tables_share_unit else step.head.memory.gradients
+
+    # ZeRO-3 has two layers gathered: this one, and the prefetched one before it.
+    weight_copies = step.weight_copies(under_zero3=2 * step.gathered_layer(layer))
+    return Memory(
+        gradients=step.gradient_bytes(computed=head_shard),
+        activations=step.all_kept - kept + in_backward,
+        buffers=weight_copies + _first_reductions(step, layer, kept) + temporaries,
+    )
+
+
+def _first_reductions(step: TrainingStep, layer: State, kept: Values) -> Values:
+    """Return the most bytes that FSDP's first two reductions add to the backward pass."""
+    if not step.layout.uses_fsdp:
+        return 0.0
+
+    # The head's gradient is reduced while the last layer runs, if the head has its own unit.
+    head_reduction = 0.0 if step.tables_share_unit else step.head_gradient
+
+    # The last layer's gradient is reduced one layer later. By then its activations are freed,
+    # and under ZeRO-2 its gathered weights too.
+    freed = kept + layer.gathered if step.is_zero2 else kept
+    layer_reduction = _unreduced_gradient(step, layer) - freed
+    return np.maximum(head_reduction, layer_reduction)
+
+
+def _first_layer_backward(
+    step: TrainingStep, layer: State, in_backward: Values, temporaries: Values
+) -> Memory:
+    """Return the memory in the first layer's backward pass, when all later gradients exist."""
+    computed = step.state.gradients - step.embedding.memory.gradients - layer.memory.gradients
+
+    # FSDP prefetches a layer or, at the very end, an embedding that has a unit of its own.
+    gathered = step.gathered_layer(layer)
+    prefetched_embedding = 0.0 if step.tables_share_unit else step.gathered_embedding
+    prefetched = np.maximum(prefetched_embedding, gathered)
+
+    return Memory(
+        gradients=step.gradient_bytes(computed),
+        activations=in_backward,
+        buffers=gathered + prefetched + _unreduced_gradient(step, layer) + temporaries,
+    )
+
+
+def at_embedding(step: TrainingStep) -> Memory:
+    """Return the memory beyond the resident state at the end of the backward pass."""
+    if step.is_tied:
+        table_gradients = 3  # Those of the head and of the embedding, and their sum.
+    elif step.has_root_unit:
+        table_gradients = 2  # The head's gradient is not reduced yet.
+    else:
+        table_gradients = 1
+    buffers = table_gradients * step.embedding_gradient + step.gathered_embedding
+
+    if step.layout.uses_fsdp:
+        # The gradient of the first layer is still being reduced.
+        buffers = buffers + step.autograd_bytes * step.layer_states[0].trained
+
+    computed = step.state.gradients - step.embedding.memory.gradients
+    return Memory(gradients=step.gradient_bytes(computed), buffers=buffers)

@@ -1,0 +1,139 @@
+"""The sizes that all moments of a fine-tuning step share: state, gradients and gathered weights.
+
+The "head" is the output layer, and the "tables" are the embedding and the head.
+FSDP shards the weights, and gathers one "unit" of them at a time, such as a layer. It then reduces
+the unit's gradient to a shard, while the backward pass goes on with the next unit.
+
+The GPU runs the whole model. Sizes are in bytes, and may be arrays with one entry per layout.
+"""
+
+from collections.abc import Sequence
+
+import numpy as np
+
+from planner.models.costs.layout import Values
+from planner.models.costs.parts import Memory
+from planner.models.costs.schedule import end_units
+from planner.models.costs.setting import Setting
+from planner.models.costs.state.unit import State
+from planner.models.costs.state.weights import COMPUTED_BYTES, MASTER_BYTES
+from planner.models.costs.widths import widths_of
+from planner.models.descriptions.transformer import Transformer
+
+
+class TrainingStep:
+    """The state of a whole model on one GPU, and how the framework holds it during a step.
+
+    Parameters
+    ----------
+    setting
+        The layout and the tokens of a micro-batch.
+    model
+        The transformer.
+    layer_states
+        The `State` of one layer of each kind: its sharded `memory`, the number of `trained`
+        parameters, and the bytes of its weights when they are `gathered`.
+    embedding, output
+        The same for the embedding and the output layer.
+    all_kept
+        Bytes of activations that all layers together keep for the backward pass.
+    """
+
+    def __init__(
+        self,
+        setting: Setting,
+        model: Transformer,
+        layer_states: Sequence[State],
+        embedding: State,
+        output: State,
+        all_kept: Values,
+    ) -> None:
+        layout = setting.layout
+        self.setting = setting
+        self.layout = layout
+        self.model = model
+        self.widths = widths_of(model)
+        self.layer_states = layer_states
+        self.embedding = embedding
+        self.all_kept = all_kept
+
+        # Totals of the whole model.
+        parts = [*(layer_states[kind] for kind in self.widths.layers), embedding, output]
+        self.state = Memory.total(part.memory for part in parts)
+        self.trained_parameters = sum(part.trained for part in parts)
+        self.unsharded_weights = sum(part.gathered for part in parts)
+
+        # DPO (direct preference optimisation) compares the model being trained, the policy, with a
+        # frozen reference model. With adapters, the frozen weights under them are that reference;
+        # otherwise it is a second copy of the model.
+        has_reference = layout.recipe.preference == "dpo" and layout.recipe.adapter is None
+        self.reference_parameters = model.parameters if has_reference else 0
+
+        # A tied head shares the embedding's matrix. `end_units` unties the two if fine-tuning
+        # trains a separate copy of either.
+        self.is_tied = "tied" in end_units(layout, is_tied=model.tied)
+        self.head = embedding if self.is_tied else output
+
+        # A gradient has the format of its weight, normally 16 bits (`COMPUTED_BYTES`). Under
+        # autocast, trained weights have 32 bits (`MASTER_BYTES`), and are cast for each product.
+        self.autograd_bytes = MASTER_BYTES if layout.uses_autocast else COMPUTED_BYTES
+
+        # In a job with adapters, the tables stay in 16 bits even under autocast.
+        self.has_32_bit_tables = layout.uses_autocast and layout.recipe.adapter is None
+        table_bytes = MASTER_BYTES if self.has_32_bit_tables else COMPUTED_BYTES
+        self.embedding_gradient = table_bytes * embedding.trained
+        self.head_gradient = table_bytes * self.head.trained
+
+        # ZeRO-3 frees a gathered unit after each pass. ZeRO-2 keeps it until its backward pass.
+        self.is_zero2 = layout.sharding == "gradients"
+
+        # If FSDP wraps only the layers, both tables belong to its root unit, which stays gathered.
+        wraps_only_layers = layout.recipe.as_exported is False
+        self.has_root_unit = layout.uses_fsdp and wraps_only_layers
+
+        # A head in the embedding's unit is neither reduced nor freed until the backward pass ends.
+        self.tables_share_unit = self.is_tied or self.has_root_unit
+
+        # Bytes that FSDP gathers for the unit of each table.
+        if not layout.uses_fsdp:
+            self.gathered_embedding = self.gathered_head = 0.0
+        elif self.tables_share_unit:
+            self.gathered_embedding = self.gathered_head = embedding.gathered + output.gathered
+        else:
+            self.gathered_embedding = embedding.gathered
+            self.gathered_head = output.gathered
+
+    def gradient_bytes(self, computed: Values) -> Values:
+        """Return the bytes of gradients that exist once this backward pass has made `computed`.
+
+        All gradients exist already after an earlier micro-batch, and always in DeepSpeed.
+        """
+        exist_already = (self.layout.micro_batches > 1) | (self.layout.framework == "deepspeed")
+        return np.where(exist_already, self.state.gradients, computed)
+
+    def gathered_layer(self, layer: State) -> Values:
+        """Return the bytes that FSDP gathers for a layer; 0 without FSDP."""
+        return layer.gathered if self.layout.uses_fsdp else 0.0
+
+    def weight_copies(self, under_zero3: Values) -> Values:
+        """Return the bytes of gathered or 16-bit weights between the two passes, without the head.
+
+        The caller gives the amount under ZeRO-3, which depends on the exact moment.
+        """
+        layout = self.layout
+        if layout.uses_fsdp and self.is_zero2:
+            return self.unsharded_weights - self.gathered_head
+        if layout.uses_fsdp:
+            return under_zero3
+        if layout.recompute == "full":  # No copies are saved for the backward pass.
+            return 0.0
+        return self.autocast_copies()
+
+    def autocast_copies(self) -> Values:
+        """Return the 16-bit copies of the layers' weights, which last through the forward pass."""
+        if not self.layout.uses_autocast:
+            return 0.0
+        in_tables = self.embedding.trained
+        if not self.is_tied:
+            in_tables = in_tables + self.head.trained
+        return COMPUTED_BYTES * (self.trained_parameters - in_tables)

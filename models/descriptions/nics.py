@@ -1,0 +1,157 @@
+"""The input records of a node's NICs and of links between clusters, and their protocols.
+
+A fabric is a switched network, such as InfiniBand. A `Nic` describes the NICs that each node has on
+one fabric, either field by field or by a `profile` of the catalog. The protocol gives the default
+latency, and decides which NICs can share a fabric (`protocol_issues`). A "step" of a ring
+collective is one transfer from each GPU to the next.
+"""
+
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from typing import Any, Literal, Self
+
+from pydantic import ConfigDict, model_serializer
+
+from planner.models.base.errors import Issue
+from planner.models.base.quantities import (
+    LINK_RATE,
+    Duration,
+    LinkRate,
+)
+from planner.models.base.readable import readable
+from planner.models.base.record import Name, Record
+from planner.models.descriptions.hardware import Amount, Efficiency, look_up
+from planner.models.descriptions.preset import Preset
+
+INPUT_ERRORS = {
+    "protocols-differ": (
+        "EFA, GPUDirect-TCPX or Slingshot NICs share a fabric with NICs of another protocol.",
+        "`EFA-100` and `NDR` on one fabric",
+        "Give each protocol its own fabric, and join the pools with TCP.",
+    ),
+}
+
+LATENCY = {"ib": 2e-6, "roce": 4e-6, "tcp": 40e-6, "efa": 20e-6, "tcpx": 40e-6, "slingshot": 4e-6}
+"""Seconds one way of a NIC whose `latency` is not given. Stored results depend on these. EFA's is
+the default of the tuner in aws/aws-ofi-nccl 2daf7d3; TCPX is assumed to have TCP's, and Slingshot
+RoCE's."""
+
+CLOUD_RING_STEP = {"efa": 2e-6, "tcpx": 5e-6}
+"""Mean seconds per step of a ring, of which only one in eight leaves a node. EFA's is the value
+with which nanotron's runs on AWS were fitted; TCPX's is an eighth of its latency."""
+
+SLINGSHOT_RING_STEP = 134e-6
+"""Seconds per step of a layer's ring on Slingshot, where RCCL scales poorly (arXiv 2504.18658).
+Fitted to ZeRO-3 on 384 GCDs of Frontier (arXiv 2501.04266) in
+`benchmarks/subjects/sharding/frontier.py`. Stored results depend on it."""
+
+
+class Nic(Preset):
+    """The NICs that each node of a cluster has on one fabric."""
+
+    model_config = ConfigDict(json_schema_extra={"required": ["fabric"]})
+
+    fabric: Name
+    """Name of the fabric. Two nodes can communicate if they share a fabric, even across
+    clusters."""
+    profile: Name | None = None
+    """Gives `protocol` and `bandwidth`: `EDR`, `HDR`, `NDR`, `XDR`, `RoCE-100`, `RoCE-200`,
+    `RoCE-400`, `RoCE-800`, `TCP-10`, `TCP-25`, `TCP-100`, `EFA-100`, `EFA-200`, `EFA-400`,
+    `TCPX-200` or `Slingshot-200`."""
+    protocol: Literal["ib", "roce", "tcp", "efa", "tcpx", "slingshot"]
+    """InfiniBand, RDMA over Converged Ethernet, TCP sockets, AWS's Elastic Fabric Adapter,
+    Google Cloud's GPUDirect-TCPX and TCPXO, or HPE Slingshot through libfabric."""
+    count: Amount = 1
+    """NICs per node; 0 if they are down."""
+    bandwidth: LinkRate
+    """Bandwidth per NIC and direction."""
+    efficiency: Efficiency = 0.9
+    """Fraction of `bandwidth` that transfers reach. For the layout or sharding of a `model`, the
+    default of tcp is that of NCCL's sockets: 0.55 at 25 Gbit/s and 0.4 at 100 Gbit/s."""
+    latency: Duration | None = None
+    """One-way latency; the default is 2 us (ib), 4 us (roce, slingshot), 20 us (efa) or 40 us
+    (tcp, tcpx). Layouts and shardings pay it in every step of a ring, and so take 2 us for efa and
+    5 us for tcpx."""
+    devices: tuple[Name, ...] = ()
+    """Device names on a node (`mlx5_0`, `eth0`), for the NCCL settings of ib, roce and tcp."""
+
+    @property
+    def description(self) -> str:
+        """Their number, rate and protocol: `8 x 400 Gbit/s InfiniBand`."""
+        names = {"ib": "InfiniBand", "roce": "RoCE", "slingshot": "Slingshot"}
+        protocol = names.get(self.protocol, self.protocol.upper())
+        return f"{self.count} x {readable(self.bandwidth, LINK_RATE)} {protocol}"
+
+    @classmethod
+    def named_fields(cls, values: Mapping[str, Any]) -> dict[str, Any]:
+        """Return the catalog's values for the `profile`."""
+        name = values.get("profile")
+        return {} if name is None else look_up("nics", name)
+
+    @model_serializer(mode="wrap")
+    def _as_given(self, write: Callable[[Any], dict[str, Any]]) -> dict[str, Any]:
+        """Keep a given efficiency of TCP even if it is 0.9, which `under_nccl` would replace."""
+        values = super()._as_given(write)
+        if self.protocol == "tcp" and "efficiency" in self.model_fields_set:
+            values.setdefault("efficiency", self.efficiency)
+        return values
+
+    def under_nccl(self) -> Self:
+        """Return the NICs with the efficiency and latency of NCCL's rings, unless given."""
+        if self.protocol == "tcp" and "efficiency" not in self.model_fields_set:
+            # A power law through 55 % of 25 Gbit/s (nccl-tests issue 83) and 40 % of 100 Gbit/s
+            # (NCCL issue 450).
+            share = round(0.55 * (8 * self.bandwidth / 25e9) ** -0.23, 3)
+            return self.model_copy(update={"efficiency": min(share, self.efficiency)})
+        if self.protocol in CLOUD_RING_STEP and self.latency is None:
+            return self.model_copy(update={"latency": CLOUD_RING_STEP[self.protocol]})
+        return self
+
+    @property
+    def fsdp_latency_factor(self) -> float:
+        """Time of a step of FSDP's rings, as a multiple of the latency."""
+        # Only Slingshot has a fitted time per step, and a latency given by the user overrides it.
+        is_fitted = self.protocol == "slingshot" and self.latency is None
+        return SLINGSHOT_RING_STEP / LATENCY[self.protocol] if is_fitted else 1.0
+
+    @property
+    def nccl_network(self) -> str | None:
+        """NCCL's built-in network for these NICs; `None` if they need a plugin."""
+        return {"ib": "IB", "roce": "IB", "tcp": "Socket"}.get(self.protocol)
+
+
+def protocol_issues(field: str, pools: Iterable[Iterable[Nic]]) -> Iterator[Issue]:
+    """Yield an error for each NIC that cannot talk to the first NIC of its fabric.
+
+    `pools` has the NICs of each pool, and `field` is the name of that list in the input.
+    """
+    first_on_fabric: dict[str, Nic] = {}
+    for pool_index, nics in enumerate(pools):
+        for nic_index, nic in enumerate(nics):
+            other = first_on_fabric.setdefault(nic.fabric, nic)
+
+            # Only the protocols that NCCL supports without a plugin may be mixed.
+            are_built_in = other.nccl_network and nic.nccl_network
+            if other.protocol != nic.protocol and not are_built_in:
+                yield Issue(
+                    code="protocols-differ",
+                    loc=(field, pool_index, "nics", nic_index, "fabric"),
+                    message=f"`{nic.protocol}` cannot talk to `{other.protocol}` on `{nic.fabric}`",
+                    fix="Give each protocol its own fabric, and join the pools with TCP.",
+                )
+
+
+class Link(Record):
+    """The link between two clusters on a fabric; without one, only their NICs limit them."""
+
+    a: Name
+    """One cluster."""
+    b: Name
+    """The other."""
+    fabric: Name | None = None
+    """The fabric that this link applies to; all shared fabrics if omitted."""
+    trunk: LinkRate | None = None
+    """Bandwidth per direction, shared by all transfers; unlimited if omitted."""
+    latency: Duration = 0.0
+    """One-way latency, in addition to that of the NICs."""
+    down: bool = False
+    """If true, the link carries no traffic."""
