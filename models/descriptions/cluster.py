@@ -1,9 +1,8 @@
-"""The input record of a GPU cluster, its validation, and the part of it that a job uses.
+"""The input record of a GPU cluster, and the part of it that a job uses.
 
 A cluster consists of pools, which are sets of identical nodes. The NICs of a node belong to
 fabrics, which are switched networks such as InfiniBand. `Cluster.selected` restricts the pools to
-the job's nodes, `Cluster.uplink_share` says how oversubscribed a fabric is for them, and
-`Cluster.cross_check` finds the errors that involve several fields.
+the job's nodes, and `Cluster.uplink_share` says how oversubscribed a fabric is for them.
 """
 
 import itertools
@@ -13,14 +12,15 @@ from typing import Annotated, Any, Literal, Self
 
 from pydantic import Field, model_validator
 
-from planner.models.base.errors import Issue, repeated
+from planner.models.base.errors import Issue
 from planner.models.base.field_errors import field_error
 from planner.models.base.numbers import NUMBER
 from planner.models.base.quantities import Duration, Rate
 from planner.models.base.readable import counted
 from planner.models.base.record import Name, Record, Text
 from planner.models.descriptions import names
-from planner.models.descriptions.cabled import NodeSwitch
+from planner.models.descriptions.cabled.oversubscription import NodeSwitch
+from planner.models.descriptions.cluster_validation import cluster_issues
 from planner.models.descriptions.curves import Curve
 from planner.models.descriptions.fabric import Fabric
 from planner.models.descriptions.hardware import (
@@ -36,17 +36,9 @@ from planner.models.descriptions.hardware import (
     named,
 )
 from planner.models.descriptions.hostlist import Hosts
-from planner.models.descriptions.nics import LATENCY, Link, Nic, protocol_issues
+from planner.models.descriptions.nics import LATENCY, Link, Nic
 from planner.models.descriptions.shipped import shipped, validation_notes
 from planner.models.descriptions.tables import table
-
-INPUT_ERRORS = {
-    "selection-invalid": (
-        "`pool`, `nodes` or `hosts` selects what the cluster does not have, or is ambiguous.",
-        "`nodes: 4` of a cluster with two pools",
-        "Name the `pool` too, or list the `hosts`.",
-    ),
-}
 
 SELECTORS = ("pool", "nodes", "hosts")
 """The fields that say which part of the cluster a job has."""
@@ -296,134 +288,7 @@ class Cluster(Record):
 
     def cross_check(self) -> Iterator[Issue]:
         """Yield the errors that concern several fields."""
-        yield from repeated(("pools",), (pool.name for pool in self.pools))
-        yield from protocol_issues("pools", (pool.nics for pool in self.pools))
-
-        seen_hosts: set[str] = set()
-        for index, pool in enumerate(self.pools):
-            yield from _pool_issues(pool, ("pools", index), seen_hosts)
-        for name, fabric in self.fabrics.items():
-            if fabric.missing:
-                missing = ", ".join(f"`{field}`" for field in fabric.missing)
-                message = f"the `{fabric.kind}` has no {missing}"
-                fix = "Describe its switches, or leave the fabric out if it is non-blocking."
-                yield Issue(code="missing-key", loc=("fabrics", name), message=message, fix=fix)
-
-        for index, link in enumerate(self.links):
-            if link.a == link.b:
-                message = f"the link joins `{link.a}` to itself"
-                fix = "Name two pools."
-                yield Issue(code="loop", loc=("links", index), message=message, fix=fix)
-        yield from self._unknown_names()
-        yield from self._uncabled_hosts()
-        yield from self._group_issues()
-        yield from self._selection_issues()
-        yield from self._missing_prices()
-
-    def _missing_prices(self) -> Iterator[Issue]:
-        """Yield an error for each usable pool whose table of prices lacks its GPU."""
-        for index, pool in enumerate(self.pools):
-            is_selectable = self.pool in (None, pool.name)
-            if is_selectable and pool.price is not None and pool.gpu_price is None:
-                yield Issue(
-                    code="missing-key",
-                    loc=("pools", index, "price"),
-                    message=f"no price is given for {pool.gpu.name}",
-                    fix="Add one under this name.",
-                )
-
-    def _uncabled_hosts(self) -> Iterator[Issue]:
-        """Yield an error for each pool with nodes that are missing from a fabric's own hosts."""
-        for index, pool in enumerate(self.pools):
-            for nic in pool.nics:
-                cabled = self.fabrics[nic.fabric].cabled if nic.fabric in self.fabrics else None
-                if cabled is None or not nic.count:
-                    continue
-                unknown = [host for host in pool.host_names if host not in cabled.ports]
-                if not unknown:
-                    continue
-
-                others = f", nor {len(unknown) - 1:,} more of this pool" if len(unknown) > 1 else ""
-                example = next(reversed(cabled.ports), "")
-                yield Issue(
-                    code="unknown-node",
-                    loc=("pools", index, "hosts"),
-                    message=f"the fabric `{nic.fabric}` has no server `{unknown[0]}`{others}",
-                    fix=f"Give the pool `hosts` that are servers of the fabric, such as "
-                    f"`{example}`, or add them to its `servers`.",
-                )
-
-    def _group_issues(self) -> Iterator[Issue]:
-        """Yield the first error of each group."""
-        if not self.groups:
-            return
-
-        known = {host for pool in self.pools for host in pool.host_names}
-        group_of: dict[str, str] = {}
-        for name, hosts in self.groups.items():
-            loc = ("groups", name)
-            for host in hosts:
-                if host not in known:
-                    message = f"no pool has the host `{host}`"
-                    fix = "Add it to a pool, or remove it from the group."
-                    yield Issue(code="unknown-node", loc=loc, message=message, fix=fix)
-                    break
-                if host in group_of:
-                    message = f"the host `{host}` is already in the group `{group_of[host]}`"
-                    yield Issue(code="name-repeated", loc=loc, message=message, fix="Give it once.")
-                    break
-                group_of[host] = name
-
-    def _unknown_names(self) -> Iterator[Issue]:
-        """Yield an error for each reference to a pool or a fabric that does not exist."""
-        pools = [pool.name for pool in self.pools]
-        fabrics = list(dict.fromkeys(nic.fabric for pool in self.pools for nic in pool.nics))
-
-        # The location of each reference, the name that it gives, and the names that it may give.
-        references: list[tuple[tuple[str | int, ...], str | None, list[str]]]
-        references = [(("fabrics", name), name, fabrics) for name in self.fabrics]
-        references.append((("pool",), self.pool, pools))
-        for index, link in enumerate(self.links):
-            references.append((("links", index, "a"), link.a, pools))
-            references.append((("links", index, "b"), link.b, pools))
-            references.append((("links", index, "fabric"), link.fabric, fabrics))
-
-        for loc, name, known in references:
-            if name is not None and name not in known:
-                problem = "there is no pool" if known is pools else "no NIC is on a fabric"
-                fix = f"Write one of {', '.join(known)}." if known else "Give the pools `nics`."
-                yield Issue(code="unknown-node", loc=loc, message=f"{problem} `{name}`", fix=fix)
-
-    def _selection_issues(self) -> Iterator[Issue]:
-        """Yield an error if `nodes` or `hosts` is ambiguous, or selects what does not exist."""
-
-        def issue(field: str, message: str, fix: str) -> Issue:
-            return Issue(code="selection-invalid", loc=(field,), message=message, fix=fix)
-
-        pools = [pool for pool in self.pools if self.pool in (None, pool.name)]
-        if self.nodes is not None and self.hosts:
-            yield issue("nodes", "`nodes` and `hosts` both select nodes", "Keep one of them.")
-        elif self.nodes is not None and len(pools) > 1:
-            largest = max(pools, key=lambda pool: pool.nodes)
-            fix = (
-                f"Choose one, such as the largest ({largest.nodes:,} nodes) with `--set "
-                f"cluster.pool={largest.name}`, list `hosts`, or change `pools[NAME].nodes`."
-            )
-            yield issue("nodes", f"the cluster has {len(pools)} pools to take nodes from", fix)
-        elif self.nodes is not None and pools:
-            # A pool can grow only if neither host names nor switches fix its size.
-            pool = pools[0]
-            is_wired = any(nic.fabric in self.fabrics for nic in pool.nics)
-            if self.nodes > pool.nodes and (pool.hosts or is_wired):
-                message = f"the pool `{pool.name}` has only {pool.nodes} nodes"
-                yield issue("nodes", message, "Select fewer, or add nodes to the pool.")
-        elif self.hosts and pools:
-            known = {host for pool in pools for host in pool.host_names}
-            if unknown := [host for host in self.hosts if host not in known]:
-                message = f"no selected pool has the host `{unknown[0]}`"
-                yield issue("hosts", message, "Use host names that the pools list.")
-            elif len(set(self.hosts)) < len(self.hosts):
-                yield issue("hosts", "a host is selected twice", "Give each once.")
+        return cluster_issues(self)
 
 
 def _resized(pool: Pool, nodes: int, hosts: tuple[str, ...]) -> Pool:
@@ -445,35 +310,6 @@ def _selected_nodes_per_domain(positions: list[int], nodes_per_domain: int) -> i
     # their greatest common divisor, 2.
     is_regular = len(set(runs)) == 1 and last_run <= runs[0]
     return runs[0] if is_regular else math.gcd(*runs, last_run)
-
-
-def _pool_issues(pool: Pool, loc: tuple[str | int, ...], seen: set[str]) -> Iterator[Issue]:
-    """Yield the errors of one pool, and add its hosts to `seen`."""
-    for host in pool.hosts:
-        if host in seen:
-            message = f"the host `{host}` is listed twice"
-            yield Issue(
-                code="name-repeated", loc=(*loc, "hosts"), message=message, fix="Give it once."
-            )
-            break
-        seen.add(host)
-    if len({nic.fabric for nic in pool.nics}) < len(pool.nics):
-        message = "two entries are on the same fabric"
-        fix = "Write one entry per fabric, with `count`."
-        yield Issue(code="name-repeated", loc=(*loc, "nics"), message=message, fix=fix)
-
-    if 0 < len(pool.hosts) < pool.nodes:
-        message = f"there are {len(pool.hosts)} names for {pool.nodes} nodes"
-        fix = "Name every node, or leave out `nodes`."
-        yield Issue(code="missing-key", loc=(*loc, "hosts"), message=message, fix=fix)
-
-    if pool.gpus_per_domain > 1 and pool.gpu.link_bandwidth is None:
-        message = "the bandwidth between the GPUs of a node is missing; NVLink is not assumed"
-        fix = (
-            "Add `link_bandwidth`, per direction: the NVLink rate, or the bus bandwidth of "
-            "nccl-tests with `link: measured`."
-        )
-        yield Issue(code="missing-key", loc=(*loc, "gpu"), message=message, fix=fix)
 
 
 def cluster_fields_of(name: object) -> dict[str, Any]:

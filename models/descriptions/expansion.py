@@ -5,17 +5,16 @@ of the three descriptions may be `None`. `given` holds the other top-level field
 them, not yet validated; the loader merges them over the result.
 
 This module has the steps that several problems share: choosing the job's pools (sets of identical
-nodes), naming the input field behind a value, and reducing a fabric to one rate per node
-(`network_of`). A "note" is a sentence that tells the user what was approximated.
+nodes), and naming the input field behind a value. A "note" is a sentence that tells the user what
+was approximated.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import dataclass, field
-from itertools import groupby
 from typing import Any
 
 from planner.models.base.errors import PicklableError
-from planner.models.base.quantities import RATE, Dimension
+from planner.models.base.quantities import Dimension
 from planner.models.descriptions.cluster import Cluster, Pool, PoolNic
 from planner.models.descriptions.hardware import LINK_LIMITS
 from planner.models.descriptions.job import Job
@@ -28,9 +27,6 @@ INPUT_ERRORS = {
         "Select part of the cluster, or use the problem that the message names.",
     ),
 }
-
-_HEALTHY_SHARE = 0.95
-"""Share of a NIC's rate from which a port counts as healthy: FDR's "56 Gbit/s" carries 54.5."""
 
 _NEGLIGIBLE_PARAMETER_SHARE = 1e-3
 """Share of a model's parameters that a problem may leave out without a note."""
@@ -167,154 +163,3 @@ def uncounted_parameters_notes(model: Transformer) -> list[str]:
     if share <= _NEGLIGIBLE_PARAMETER_SHARE:
         return []
     return [f"Norms, biases and position embeddings are left out: {share:.1%} of the parameters."]
-
-
-@dataclass(frozen=True)
-class Network:
-    """The NICs of a node on one fabric, as one rate."""
-
-    nic: PoolNic
-    share: float
-    """Share of the NICs' rate that the fabric carries when all nodes send; 1 if non-blocking."""
-    notes: Sequence[str]
-
-    @property
-    def node_bandwidth(self) -> float:
-        """Bytes per second that a node can send, before the NICs' `efficiency`."""
-        return self.nic.node_bandwidth * self.share
-
-    @property
-    def achieved(self) -> float:
-        """Bytes per second that large transfers of a node reach."""
-        return self.node_bandwidth * self.nic.large_efficiency
-
-
-def switches_of(cluster: Cluster, pool: Pool, nic: PoolNic) -> list[dict[str, Any]]:
-    """Return the switches above a pool of the job in all oversubscribed tiers, as `Switch` data."""
-    # Unless NVLink relays it, traffic between the rails of a node uses the uplinks of its leaves.
-    rails = getattr(cluster.fabrics.get(nic.fabric), "rails", None) or {}
-    changes_rail = given_at(rails, "forward") is False
-    tiers = cluster._switch_tiers(nic.fabric) or {}
-    if not nic.count:
-        return []
-
-    entries = []
-    for tier, switch_of in tiers.items():
-        is_oversubscribed = any(switch.share < 1 for switch in switch_of.values())
-        if not is_oversubscribed:
-            continue
-
-        # Consecutive hosts below the same switch make one entry.
-        for switch, hosts in groupby(pool.host_names, key=switch_of.__getitem__):
-            entry = {
-                "tier": tier,
-                "name": switch.name,
-                "gpus": len(list(hosts)) * pool.gpus_per_node,
-                "uplinks": quantity(switch.uplinks, RATE),
-            }
-            if changes_rail and tier == "leaf":
-                entry["rails"] = nic.count
-            entries.append(entry)
-    return entries
-
-
-def network_of(cluster: Cluster, nic: PoolNic, *, by_phase: bool = False) -> Network:
-    """Return a node's NICs on one fabric as a single rate, reduced by any oversubscription.
-
-    With `by_phase` the rate is not reduced, because the caller models the uplinks itself, from
-    `switches_of`. Raises `ExpansionError` if the job needs an uplink that does not exist.
-    """
-    share = cluster.uplink_share(nic.fabric)
-    fabric = cluster.fabrics.get(nic.fabric)
-    notes = _wiring_notes(cluster, nic)
-    if share == 0:
-        message, fix = _why_disconnected(cluster, nic.fabric)
-        raise ExpansionError(f'cluster.fabrics["{nic.fabric}"]', message, fix)
-    if share is None:
-        notes.append(
-            f"The switches of the fabric `{nic.fabric}` are not modelled: it is assumed to be "
-            "non-blocking. `flow_splitting` models them."
-        )
-    elif share < 1 and not by_phase:
-        notes.append(
-            f"The fabric `{nic.fabric}` is oversubscribed {1 / share:.3g}:1. Every transfer "
-            f"between nodes gets {share:.0%} of the NIC's rate, also within a leaf."
-        )
-
-    if share is not None and fabric is not None and fabric.irregular:
-        left_out = " and ".join(f"`{name}`" for name in fabric.irregular)
-        notes.append(
-            f"The fabric `{nic.fabric}` is modelled without its {left_out}. `flow_splitting` "
-            "models individual links."
-        )
-
-    if by_phase or share is None:
-        return Network(nic, 1.0, notes)
-    return Network(nic, share, notes)
-
-
-def _why_disconnected(cluster: Cluster, name: str) -> tuple[str, str]:
-    """Return why a leaf of the job has no uplink on a fabric, and the suggested fix."""
-    fabric = cluster.fabrics[name]
-    if fabric.spines != 0:
-        leaves = (cluster._switch_tiers(name) or {})["leaf"]
-        host = min(leaves, key=lambda host: leaves[host].share)
-        message = f"a leaf of the node `{host}` has no working uplink"
-        return message, "Select other nodes with `hosts`, or restore a link."
-
-    if given_at(fabric.model_extra or {}, "rails.forward") is False:
-        message = "with `rails.forward: false` the rails need spines, but the fabric has none"
-        return message, "Add `spines`, or set `rails.forward: true` if NVLink can relay it (PXN)."
-
-    message = "the job needs the uplinks of its leaves, but the fabric has no spines"
-    return message, "Set `spines` to at least 1, or select nodes below one leaf per rail."
-
-
-def _wiring_notes(cluster: Cluster, nic: PoolNic) -> list[str]:
-    """Return notes on the details of a fabric's listed wiring that a single rate ignores.
-
-    Raises `ExpansionError` if a switch of the job is cut off.
-    """
-    fabric = cluster.fabrics.get(nic.fabric)
-    if fabric is None or fabric.cabled is None:
-        return []
-
-    cabled = fabric.cabled
-    nics = cluster.nics_on(nic.fabric)
-    shares = cabled.shares({host: host_nic.bandwidth for host, host_nic in nics.items()})
-    cut_off = [switch for switch, share in shares.items() if not share]
-    # A fabric without any spines gets a more specific error from `network_of`.
-    if cut_off and fabric.spines != 0:
-        message = f"the job has nodes on `{cut_off[0]}`, which has no working uplink"
-        fix = "Select other nodes with `hosts`, or restore a link."
-        raise ExpansionError(f'cluster.fabrics["{nic.fabric}"]', message, fix)
-
-    notes = []
-    if shares and fabric.kind != "leaf_spine":
-        notes.append(
-            f"Of the fabric `{nic.fabric}`, only the uplinks of the job's own switches count: "
-            "bottlenecks beyond them are ignored. `flow_splitting` models all links."
-        )
-
-    slow = []
-    for host, host_nic in nics.items():
-        cabled_rate = sum(cable.rate for cable in cabled.cables_of(host))
-        if cabled_rate < _HEALTHY_SHARE * host_nic.node_bandwidth:
-            slow.append(host)
-    if slow:
-        others = f" and {len(slow) - 1:,} more" if len(slow) > 1 else ""
-        notes.append(
-            f"The missing or slow ports of `{slow[0]}`{others} on `{nic.fabric}` are ignored: "
-            "every node is planned with its pool's `nics`. Give such nodes their own pool."
-        )
-    return notes
-
-
-def fastest_network(cluster: Cluster, pool: Pool, *, by_phase: bool = False) -> Network:
-    """Return the fabric over which the nodes of a pool communicate: their fastest."""
-    networks = [network_of(cluster, nic, by_phase=by_phase) for nic in pool.nics if nic.count]
-    if not networks:
-        message = f"the nodes of `{pool.name}` have no network"
-        fix = "Add NICs to the pool, for example `nics: [{fabric: ib, profile: NDR, count: 8}]`."
-        raise ExpansionError("cluster.pools", message, fix, code="missing-key")
-    return max(networks, key=lambda network: network.achieved)

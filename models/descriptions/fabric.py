@@ -17,14 +17,14 @@ from pydantic import BaseModel, ConfigDict, ValidationError, model_validator
 
 from planner.models.base.quantities import LinkRate
 from planner.models.base.record import Count, Index, Name, Record
-from planner.models.descriptions.cabled import (
-    Cabled,
+from planner.models.descriptions.cabled.graph import cabled_graph
+from planner.models.descriptions.cabled.leaf_spine import (
     Planes,
     Rails,
     SpineGroup,
-    cabled_graph,
     cabled_leaf_spine,
 )
+from planner.models.descriptions.cabled.oversubscription import Cabled
 
 PLAIN_FABRIC = {"rails", "latency", "hosts_per_leaf"}
 """Further fields of a fabric that are accepted without importing `flow_splitting`."""

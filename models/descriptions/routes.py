@@ -12,15 +12,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from planner.models.descriptions.cluster import Cluster, Pool
-from planner.models.descriptions.expansion import (
-    ExpansionError,
-    Network,
-    fastest_network,
-    link_notes,
-    network_of,
-    working_pools,
-)
+from planner.models.descriptions.expansion import ExpansionError, link_notes, working_pools
 from planner.models.descriptions.nics import Link
+from planner.models.descriptions.node_network import Network, fastest_network, network_of
 
 
 @dataclass(frozen=True)

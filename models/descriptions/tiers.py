@@ -9,13 +9,8 @@ from dataclasses import dataclass
 from typing import Literal, NamedTuple
 
 from planner.models.descriptions.cluster import Cluster, Pool
-from planner.models.descriptions.expansion import (
-    ExpansionError,
-    Network,
-    fastest_network,
-    link_notes,
-    single_pool,
-)
+from planner.models.descriptions.expansion import ExpansionError, link_notes, single_pool
+from planner.models.descriptions.node_network import Network, fastest_network
 
 _UNUSED_RATE = 1e9
 """Stands for the link of a GPU that is alone in its node; nothing is sent over it."""

@@ -15,12 +15,12 @@ from planner.models.descriptions.cluster import Cluster, Pool
 from planner.models.descriptions.expansion import (
     Expansion,
     ExpansionError,
-    fastest_network,
     link_notes,
     quantity,
     working_pools,
 )
 from planner.models.descriptions.job import Job
+from planner.models.descriptions.node_network import fastest_network
 from planner.models.descriptions.routes import (
     gpu_bandwidth,
     network_notes,

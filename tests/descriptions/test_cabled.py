@@ -5,7 +5,7 @@ import pytest
 import yaml
 
 import planner as pl
-from planner.models.descriptions.cabled import cabled_graph
+from planner.models.descriptions.cabled.graph import cabled_graph
 
 HOSTS = {"l0": ["n1/0", "n2/0"], "l1": ["n1/1", "n2/1", "store"], "l2": ["n3/0", "n3/1", "m1"]}
 SERVERS = {f"n{node}": [f"n{node}/0", f"n{node}/1"] for node in (1, 2, 3)}

@@ -6,8 +6,8 @@ import pytest
 
 import planner as pl
 from planner.models.base.quantities import RATE, parse
-from planner.models.descriptions.expansion import fastest_network
 from planner.models.descriptions.hardware import catalog, look_up
+from planner.models.descriptions.node_network import fastest_network
 from planner.models.descriptions.tables import table
 
 NDR = [{"fabric": "ib", "profile": "NDR", "count": 8}]

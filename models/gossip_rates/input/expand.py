@@ -13,13 +13,13 @@ from planner.models.descriptions.cluster import Cluster, Pool
 from planner.models.descriptions.expansion import (
     Expansion,
     ExpansionError,
-    fastest_network,
     given_at,
     nic_rate_path,
     quantity,
     working_pools,
 )
 from planner.models.descriptions.job import Job
+from planner.models.descriptions.node_network import fastest_network
 from planner.models.descriptions.routes import network_notes, route_between
 from planner.models.descriptions.transformer import Transformer
 

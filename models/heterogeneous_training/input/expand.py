@@ -24,14 +24,13 @@ from planner.models.descriptions.expansion import (
     Expansion,
     given_at,
     job_value,
-    network_of,
     pool_path,
     quantity,
     size_path,
-    switches_of,
     uncounted_parameters_notes,
 )
 from planner.models.descriptions.job import Job, Recipe, RunLength
+from planner.models.descriptions.node_network import network_of, switches_of
 from planner.models.descriptions.transformer import Transformer
 from planner.models.heterogeneous_training.input.fields import Model
 from planner.models.heterogeneous_training.input.machines import Gpu, Link

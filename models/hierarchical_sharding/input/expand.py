@@ -26,15 +26,14 @@ from planner.models.descriptions.cluster import Cluster, Pool, cluster_fields_of
 from planner.models.descriptions.expansion import (
     Expansion,
     ExpansionError,
-    Network,
     common_path,
     given_at,
     job_value,
     quantity,
-    switches_of,
 )
 from planner.models.descriptions.hardware import Calibration
 from planner.models.descriptions.job import MEGATRON_FSDP_MARGIN, Job
+from planner.models.descriptions.node_network import Network, switches_of
 from planner.models.descriptions.shipped import completed, lacks_bf16, validation_notes
 from planner.models.descriptions.tables import table
 from planner.models.descriptions.tiers import Tiers, tiers_of

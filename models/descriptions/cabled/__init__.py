@@ -1,0 +1,1 @@
+"""Fabrics whose input lists where each server is cabled: their readers, and oversubscription."""
