@@ -25,6 +25,9 @@ INPUT_ERRORS = {
     ),
 }
 
+Fields = dict[str, Any]
+"""Fields of `Transformer` by name; `None` stands for a field that is left out."""
+
 _BY_HAND = (
     "Describe the model by hand: `model: {kind: transformer, layers: ..., hidden: ..., heads: ..., "
     "key_value_heads: ..., feed_forward: ..., vocabulary: ..., gated: ..., tied: ...}`, with "
@@ -183,6 +186,15 @@ class Config:
         if not isinstance(value, list | tuple) or any(type(item) is not kind for item in value):
             raise invalid(key, value, f"a list of {'names' if kind is str else 'integers'}")
         return list(value)
+
+    def per_layer(self, key: str, layers: int) -> list[str] | None:
+        """Return the list under `key`, with one word per layer; `None` if the key is absent."""
+        words = self.listed(key, str)
+        if words is None:
+            return None
+        if len(words) < layers:
+            raise invalid(key, f"{len(words)} entries", f"one for each of the {layers} layers")
+        return words[:layers]  # A model that was shortened may still have the longer list.
 
     def positive(self, key: str) -> float:
         """Return the number under a key, which must be present, positive and not extreme."""

@@ -6,8 +6,6 @@ a field's value with its default filled in. "Trainer" is that of Hugging Face, a
 a switch that lets stored results keep the formula with which they were computed.
 """
 
-import math
-import re
 from collections.abc import Callable, Mapping
 from typing import Annotated, Any, Literal, Self, get_args
 
@@ -18,6 +16,7 @@ from planner.models.base.numbers import COUNT, NUMBER
 from planner.models.base.quantities import Duration
 from planner.models.base.record import Count, Record, Text
 from planner.models.descriptions.hardware import Efficiency, Share
+from planner.models.descriptions.module_patterns import checked_pattern
 
 Bytes = Annotated[float, Field(ge=0, le=64), NUMBER]
 Tokens = Annotated[float, Field(ge=1, le=1e15), COUNT]
@@ -64,36 +63,6 @@ _FINE_TUNING = (
     "quantised_experts",
     "sharded_loading",
 )
-
-
-# Tuning values that limit the backtracking of a user's regular expression.
-_WILDCARD_CHOICES = 25
-"""The number of lengths that one repetition, such as `.*`, is assumed to try."""
-_MOST_CHOICES = 500_000
-_MOST_GROUPS = 50
-
-
-def checked_pattern(pattern: str) -> str:
-    """Return a regular expression; raises `ValueError` if it is invalid or may backtrack long."""
-    # Treat non-capturing groups and look-arounds as plain groups. A repeated digit counts as
-    # optional only, since a layer's number has few digits.
-    plain = re.sub(r"\(\?(:|<?[=!])", "(", pattern)
-    plain = re.sub(r"(?<!\\)(\\d|\[\\d\]|\[0-9\])[+*]", "0?", plain)
-
-    # Estimate the ways to match: the product over all alternatives, options and repetitions.
-    alternatives = math.prod(part.count("|") + 1 for part in re.split("[()]", plain))
-    repetitions = len(re.findall("[*+{]", plain))
-    choices = alternatives * 2 ** plain.count("?") * _WILDCARD_CHOICES**repetitions
-
-    # The estimate does not hold for a repeated group, or for other extensions of the form `(?`.
-    has_unbounded_group = re.search(r"\)[*+{]|\(\?", plain) is not None
-    if choices > _MOST_CHOICES or plain.count("(") > _MOST_GROUPS or has_unbounded_group:
-        raise ValueError("the regular expression has too many repetitions; list the modules")
-
-    try:
-        return re.compile(pattern).pattern
-    except (re.error, OverflowError) as error:
-        raise ValueError(f"this is no regular expression ({error})") from None
 
 
 ModuleNames = Annotated[tuple[Text, ...], Field(max_length=10_000)]

@@ -11,7 +11,8 @@ from planner.models.costs.adapters import (
     trainable_parameters,
 )
 from planner.models.costs.widths import widths_of
-from planner.models.descriptions.job import Adapter, Recipe, checked_pattern
+from planner.models.descriptions.job import Adapter, Recipe
+from planner.models.descriptions.module_patterns import checked_pattern
 from planner.models.descriptions.transformer import Transformer
 
 _TABLES = {"embedding": "embed(?!_out)|wte", "output": "lm_head|embed_out"}

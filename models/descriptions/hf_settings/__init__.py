@@ -1,0 +1,1 @@
+"""Reads `ModelSettings` from a Hugging Face `config.json`; start with `read`."""
