@@ -22,8 +22,9 @@ from planner.models.base.grouping import sum_by
 from planner.models.rank_placement.adaptive import Balancer
 from planner.models.rank_placement.allocation import Allocation
 from planner.models.rank_placement.tiers import Tiers
-from planner.models.topologies.fabrics.cabling import Cabling, table_paths
+from planner.models.topologies.fabrics.cabling import Cabling
 from planner.models.topologies.fabrics.forwarding import Forwarding
+from planner.models.topologies.fabrics.table_paths import table_paths
 from planner.models.topologies.training_traffic import Phase
 
 Links = NDArray[np.int32]

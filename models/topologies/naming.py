@@ -72,6 +72,13 @@ class Naming(Sequence[str]):
         index = int(digits)
         return index if index < self._size and str(index) == digits else None
 
+    def position(self, name: str) -> int:
+        """Return the position of a name that has been validated."""
+        found = self.find(name)
+        if found is None:
+            raise ValueError("a link names a node that does not exist; run cross_check first")
+        return found
+
     def positions(self, column: NDArray[Any]) -> IntArray:
         """Return the position of each entry of a column of names or positions; -1 for others."""
         kind = column.dtype.kind

@@ -9,7 +9,8 @@ import pytest
 import planner as pl
 from benchmarks.support.driver import DATA
 from benchmarks.support.fabrics import simulated, simulator_library, site, three_tiers
-from planner.models.topologies.fabrics.cabling import compile_cabling, table_paths
+from planner.models.topologies.fabrics.cabling import compile_cabling
+from planner.models.topologies.fabrics.table_paths import table_paths
 
 NDR_RAILS = DATA / "clusters" / "ndr_rails.ibnetdiscover"
 DUMPS = {

@@ -16,10 +16,10 @@ from planner.models.base.arrays import IntArray
 from planner.models.base.grouping import rank_by
 from planner.models.base.readable import counted
 from planner.models.flow_splitting.input.workload import Collective
-from planner.models.topologies.fabrics.arrays import host_leaves
 from planner.models.topologies.fabrics.graph import Graph
 from planner.models.topologies.fabrics.hosts import compile_hosts
 from planner.models.topologies.fabrics.leaf_spine import LeafSpine
+from planner.models.topologies.fabrics.leaf_spine_arrays import host_leaves
 from planner.models.topologies.fabrics.servers import domain_ports
 
 ONCE_PER_NIC = ("ring", "double_binary_tree")

@@ -39,11 +39,9 @@ from planner.models.flow_splitting.input.workload import (
     Workload,
 )
 from planner.models.flow_splitting.network.traffic import AllPairs, Flows, PerFlow, Step
-from planner.models.topologies.fabrics.arrays import (
-    host_leaves,
-)
 from planner.models.topologies.fabrics.graph import Graph
 from planner.models.topologies.fabrics.leaf_spine import LeafSpine
+from planner.models.topologies.fabrics.leaf_spine_arrays import host_leaves
 from planner.models.topologies.fabrics.servers import (
     host_domains,
     job_ports,

@@ -77,7 +77,7 @@ def _payload_share(instance: FlowSplitting) -> float | None:
     # Only files with a `cluster` pay for loading the hardware catalog.
     from planner.models.descriptions.cluster import Cluster
     from planner.models.descriptions.expansion import ExpansionError
-    from planner.models.topologies.fabrics.expand import payload_share
+    from planner.models.topologies.fabrics.payload import payload_share
 
     try:
         return payload_share(Cluster.model_validate(written))

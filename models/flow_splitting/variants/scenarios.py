@@ -20,9 +20,9 @@ from planner.models.flow_splitting.evaluation.labels import Labels
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.network.routes import Routes
 from planner.models.flow_splitting.validation import has_bundles
-from planner.models.topologies.fabrics.arrays import link_rates
 from planner.models.topologies.fabrics.graph import Graph
 from planner.models.topologies.fabrics.leaf_spine import LeafSpine
+from planner.models.topologies.fabrics.leaf_spine_arrays import link_rates
 
 log = logging.getLogger(__name__)
 

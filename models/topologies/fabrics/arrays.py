@@ -14,7 +14,14 @@ import numpy as np
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.grouping import rank_by
 from planner.models.topologies.fabrics.graph import Arc, Graph, Link
-from planner.models.topologies.fabrics.leaf_spine import FatTree, LeafSpine
+from planner.models.topologies.fabrics.leaf_spine import LeafSpine
+from planner.models.topologies.fabrics.leaf_spine_arrays import (
+    core_rates,
+    host_leaves,
+    host_rates,
+    link_rates,
+    port_rates,
+)
 
 
 @dataclass(frozen=True, eq=False)
@@ -143,95 +150,11 @@ def compile_fabric(topology: LeafSpine) -> Fabric:
         host_leaf=host_leaves(topology),
         nic=topology.nic_rate,
         latency=topology.latency,
-        core=_core_rates(topology, core_planes),
-        port=_port_rates(topology),
+        core=core_rates(topology, core_planes),
+        port=port_rates(topology),
         keeps_lane=keeps_lane,
-        host_rate=_host_rates(topology) if topology.host_rates else None,
+        host_rate=host_rates(topology) if topology.host_rates else None,
     )
-
-
-def link_rates(topology: LeafSpine, plane: int = 0) -> FloatArray:
-    """Return rate[up or down, leaf, spine, parallel link] of one plane.
-
-    Failed parallel links are taken from the last of a bundle downwards.
-    """
-    leaves = topology.leaf_names()
-    spines = topology.spine_names()
-    up_rate, link_count = _regular_links(topology)
-    down_rate = up_rate.copy()
-
-    for link in topology.link_overrides:
-        pair = _position(leaves.find(link.leaf)), _position(spines.find(link.spine))
-        if link.up_rate is not None:
-            up_rate[pair] = link.up_rate
-        if link.down_rate is not None:
-            down_rate[pair] = link.down_rate
-        if link.parallel_links is not None:
-            link_count[pair] = link.parallel_links
-
-    # The number of lanes is fixed before the failures, so that these do not change the shape.
-    lanes = int(link_count.max(initial=1))
-    for failed in topology.failed_links:
-        if failed.plane in (None, plane):
-            pair = _position(leaves.find(failed.leaf)), _position(spines.find(failed.spine))
-            link_count[pair] = max(0, link_count[pair] - (failed.links or lanes))
-
-    is_present = np.arange(lanes) < link_count[:, :, None]  # By [leaf, spine, lane].
-    return np.where(is_present, np.stack([up_rate, down_rate])[..., None], 0.0)
-
-
-def _regular_links(topology: LeafSpine) -> tuple[FloatArray, IntArray]:
-    """Return the rate and the number of links by [leaf, spine], before overrides and failures."""
-    spines = len(topology.spine_names())
-    rate = np.zeros(spines or 1)  # Without spines, the arrays have one column of absent links.
-    link_count = np.zeros((len(topology.leaf_names()), len(rate)), dtype=np.int64)
-
-    if groups := topology.spine_groups:
-        sizes = [group.count for group in groups]
-        rate[:] = np.repeat([group.link_rate for group in groups], sizes)
-        link_count[:] = np.repeat([group.parallel_links for group in groups], sizes)
-    elif spines:
-        rate[:] = topology.link_rate or 0.0
-        link_count[:] = topology.parallel_links
-
-    return np.broadcast_to(rate, link_count.shape).copy(), link_count
-
-
-def _host_rates(topology: LeafSpine) -> FloatArray:
-    """Return rate[host]: `nic_rate`, with the exceptions of `host_rates`."""
-    hosts = topology.host_names()
-    rate = np.full(len(hosts), topology.nic_rate or 0.0)
-    for host, host_rate in topology.host_rates.items():
-        rate[_position(hosts.find(host))] = host_rate
-    return rate
-
-
-def _core_rates(topology: LeafSpine, planes: int) -> FloatArray | None:
-    """Return rate[pod, spine, core, plane] of a fat-tree; `None` for two tiers."""
-    if not isinstance(topology, FatTree):
-        return None
-
-    spines = topology.spine_names()
-    shape = (topology.pods, len(spines), topology.cores_per_spine, planes)
-    rate = np.full(shape, topology.core_rate)
-
-    for link in topology.failed_core_links:
-        plane = slice(None) if link.plane is None else link.plane
-        rate[link.pod, _position(spines.find(link.spine)), link.core, plane] = 0.0
-    return rate
-
-
-def _port_rates(topology: LeafSpine) -> FloatArray | None:
-    """Return rate[host, plane], an equal share of the NIC's rate; `None` without planes."""
-    planes = topology.planes
-    if planes is None:
-        return None
-
-    hosts = topology.host_names()
-    rate = np.repeat(_host_rates(topology)[:, None] / planes.count, planes.count, axis=1)
-    for port in planes.failed_ports:
-        rate[_position(hosts.find(port.host)), port.plane] = 0.0
-    return rate
 
 
 def compile_network(topology: Graph) -> ArcNetwork:
@@ -244,13 +167,13 @@ def compile_network(topology: Graph) -> ArcNetwork:
 
     for index in topology.working_links():
         link = topology.links[index]
-        a = _position(names.find(link.a))
-        b = _position(names.find(link.b))
+        a = names.position(link.a)
+        b = names.position(link.b)
         add_arc(a, b, link)
         add_arc(b, a, link)
     for index in topology.working_arcs():
         arc = topology.arcs[index]
-        add_arc(_position(names.find(arc.source)), _position(names.find(arc.target)), arc)
+        add_arc(names.position(arc.source), names.position(arc.target), arc)
 
     tail, head, rate, latency = np.array(arcs, dtype=float).reshape(-1, 4).T
     return ArcNetwork(
@@ -267,42 +190,3 @@ def _kinds(rates: FloatArray) -> Kinds:
         rates.reshape(len(rates), -1), axis=0, return_index=True, return_inverse=True
     )
     return Kinds(first=first, of_leaf=of_leaf)
-
-
-def host_leaves(topology: LeafSpine) -> IntArray:
-    """Return leaf[host], in the order of the host names."""
-    leaves = topology.leaf_names()
-    if topology.has_irregular_rails:
-        leaf_of = {}
-        for leaf, hosts in (topology.hosts or {}).items():
-            for host in hosts:
-                leaf_of[host] = _position(leaves.find(leaf))
-        return np.array([leaf_of[host] for host in topology.host_names()], dtype=np.int64)
-
-    if topology.rails is not None:
-        return _leaves_on_rails(topology, topology.rails.count)
-    if topology.hosts is None:
-        return np.repeat(np.arange(len(leaves)), topology.hosts_per_leaf or 0)
-    return np.repeat(np.arange(len(leaves)), [len(topology.hosts.get(leaf, ())) for leaf in leaves])
-
-
-def _leaves_on_rails(topology: LeafSpine, rails: int) -> IntArray:
-    """Return leaf[host] of a rail-optimised fabric, whose hosts are numbered server by server.
-
-    Each group of `rails` consecutive leaves serves a set of servers. Host k of such a server is on
-    the k-th leaf of the group.
-    """
-    server, rail = np.divmod(np.arange(len(topology.host_names())), rails)
-    if topology.hosts is None:
-        group = server // (topology.hosts_per_leaf or 1)
-    else:
-        servers_per_group = [len(hosts_by_rail[0]) for hosts_by_rail in topology.rail_groups()]
-        group = np.repeat(np.arange(len(servers_per_group)), servers_per_group)[server]
-    return np.asarray(group * rails + rail)
-
-
-def _position(found: int | None) -> int:
-    """Return the result of `Naming.find` for a name that has been validated."""
-    if found is None:
-        raise ValueError("a link names a node that does not exist; run cross_check first")
-    return found

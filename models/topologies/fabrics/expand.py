@@ -8,19 +8,16 @@ The derived fields are added to an `Expansion`, with notes for the user. Through
 the user wrote in the instance, and `topology` is the field that is being derived.
 """
 
-import functools
-import itertools
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from pydantic import TypeAdapter, ValidationError
+from pydantic import ValidationError
 
-from planner.models.base.quantities import RATE, LinkRate
+from planner.models.base.quantities import RATE
 from planner.models.descriptions.cluster import Cluster, Pool, PoolNic
 from planner.models.descriptions.expansion import (
     Expansion,
-    ExpansionError,
     common_path,
     given_at,
     link_notes,
@@ -32,15 +29,10 @@ from planner.models.descriptions.fabric import Fabric
 from planner.models.descriptions.routes import (
     device_names,
     gpu_bandwidth,
-    links_between,
 )
-from planner.models.topologies.fabrics.wiring import hosts_by_leaf, nic_on
+from planner.models.topologies.fabrics.payload import common_nic, payload_share, with_payload_rates
+from planner.models.topologies.fabrics.wiring import hosts_by_leaf
 
-_LINK_RATES = ("link_rate", "core_rate", "up_rate", "down_rate", "rate", "nic_rate")
-"""The fields of a fabric that hold a line rate."""
-_WITHOUT_RATES = ("hosts", "servers", "nodes", "forwarding")
-"""Long fields whose keys are the user's names, and which are not searched for rates."""
-_RATE = TypeAdapter[float](LinkRate)
 _EXCLUDED_BY = {
     "hosts": ("hosts", "servers", "host_rates"),
     "hosts_per_leaf": ("hosts", "servers", "host_rates"),
@@ -74,12 +66,12 @@ def topology_of(
     the job's nodes.
     """
     pools = working_pools(cluster)
-    nic = _common_nic(expansion, cluster, pools)
+    nic = common_nic(expansion, cluster, pools)
     fabric = cluster.fabrics.get(nic.fabric) or _non_blocking(expansion, nic)
 
     efficiency = payload_share(cluster)
     fabric_fields = fabric.model_dump(mode="json", exclude_defaults=True)
-    topology = _with_payload_rates(fabric_fields, efficiency)
+    topology = with_payload_rates(fabric_fields, efficiency)
     if nic.protocol == "ib":
         topology["protocol"] = "ib"
     if efficiency < 1 and notes_rate:
@@ -197,12 +189,6 @@ def job_nodes(cluster: Cluster) -> list[str]:
     return list(cluster.hosts) or [host for pool in cluster.selected for host in pool.host_names]
 
 
-def payload_share(cluster: Cluster) -> float:
-    """Return the share of their line rate that the NICs and links of the job's fabric carry."""
-    fabric = _common_nic(Expansion(), cluster, working_pools(cluster)).fabric
-    return min(each.large_efficiency for each in cluster.nics_on(fabric).values())
-
-
 def job_domains(cluster: Cluster) -> dict[str, list[str]]:
     """Return the job's nodes in each NVLink domain in which it has several."""
     domains: dict[str, list[str]] = {}
@@ -241,38 +227,6 @@ def _pool_rates(
     }
 
 
-def _common_nic(expansion: Expansion, cluster: Cluster, pools: tuple[Pool, ...]) -> PoolNic:
-    """Return the NICs on the fastest fabric that all the job's nodes have."""
-    select_fix = f"Select one pool with `pool: {pools[0].name}`."
-    common = [nic for nic in pools[0].nics if all(nic_on(pool, nic.fabric) for pool in pools)]
-    if not common:
-        add_fix = "Add NICs, for example `nics: [{fabric: ib, profile: NDR, count: 8}]`."
-        message = "no fabric connects all nodes of the job"
-        raise ExpansionError("cluster.pools", message, select_fix if len(pools) > 1 else add_fix)
-
-    nic = max(common, key=lambda each: each.node_bandwidth * each.large_efficiency)
-    if len(common) > 1:
-        expansion.notes.append(
-            f"The plan is for `{nic.fabric}`, the fastest fabric. To plan for another, give these "
-            "NICs `count: 0`."
-        )
-
-    # Only a fabric that lists its hosts can give them different NICs.
-    nics = filter(None, (nic_on(pool, nic.fabric) for pool in pools))
-    kinds = {(each.count, each.bandwidth, each.large_efficiency) for each in nics}
-    is_cabled = nic.fabric in cluster.fabrics and cluster.fabrics[nic.fabric].lists_hosts
-    if len(kinds) > 1 and not is_cabled:
-        message = f"this problem needs identical NICs, and the pools differ on `{nic.fabric}`"
-        raise ExpansionError("cluster.pools", message, select_fix)
-
-    for one, other in itertools.combinations(pools, 2):
-        if any(link.down or link.trunk for link in links_between(cluster, one, other, nic.fabric)):
-            message = f"a fabric cannot express the link between `{one.name}` and `{other.name}`"
-            fix = f"{select_fix} For flows in a WAN, replace `cluster` by a `topology` of `links`."
-            raise ExpansionError("cluster.links", message, fix)
-    return nic
-
-
 def _non_blocking(expansion: Expansion, nic: PoolNic) -> Fabric:
     """Return one switch per rail; no traffic reaches the spine, which a topology must have."""
     expansion.notes.append(
@@ -292,31 +246,6 @@ def _with_given_leaves(fabric: Fabric, given: Mapping[str, Any]) -> Fabric:
     except ValidationError:
         return fabric  # The validation of `topology` reports it, with its line.
     return fabric.model_copy(update={"leaves": leaves or fabric.leaves})
-
-
-def _with_payload_rates(fields: dict[str, Any], efficiency: float) -> dict[str, Any]:
-    """Return the fields of a fabric with every line rate in them multiplied by `efficiency`."""
-
-    @functools.cache
-    def scaled(rate: object) -> object:
-        try:
-            return quantity(_RATE.validate_python(rate) * efficiency, RATE)
-        except ValidationError:
-            return rate  # The validation of `topology` reports it, with its line.
-
-    def walk(value: Any, key: str) -> Any:
-        """Return the value of the field `key` with the rates in it scaled."""
-        if key in _WITHOUT_RATES:
-            return value
-        if isinstance(value, dict):
-            if key == "host_rates":  # Every value is a rate, and the keys are names of hosts.
-                return {host: walk(each, "rate") for host, each in value.items()}
-            return {name: walk(each, name) for name, each in value.items()}
-        if isinstance(value, list):
-            return [walk(each, key="") for each in value]  # The entries of a list have no key.
-        return scaled(value) if key in _LINK_RATES else value
-
-    return {key: walk(value, key) for key, value in fields.items()}
 
 
 def _complete_rails(topology: dict[str, Any], pools: tuple[Pool, ...], rail_count: int) -> None:

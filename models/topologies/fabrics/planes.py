@@ -9,8 +9,9 @@ from dataclasses import replace
 import numpy as np
 
 from planner.models.base.arrays import IntArray
-from planner.models.topologies.fabrics.arrays import Fabric, compile_fabric, link_rates
+from planner.models.topologies.fabrics.arrays import Fabric, compile_fabric
 from planner.models.topologies.fabrics.leaf_spine import LeafSpine
+from planner.models.topologies.fabrics.leaf_spine_arrays import link_rates
 
 
 def leaf_copies(topology: LeafSpine) -> IntArray:

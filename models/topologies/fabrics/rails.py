@@ -10,10 +10,10 @@ from dataclasses import dataclass
 import numpy as np
 
 from planner.models.base.arrays import IntArray
-from planner.models.topologies.fabrics.arrays import host_leaves
 from planner.models.topologies.fabrics.graph import Graph
 from planner.models.topologies.fabrics.hosts import HostNetwork
 from planner.models.topologies.fabrics.leaf_spine import LeafSpine
+from planner.models.topologies.fabrics.leaf_spine_arrays import host_leaves
 from planner.models.topologies.fabrics.servers import host_domains, server_ports
 
 

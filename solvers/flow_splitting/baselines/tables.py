@@ -15,7 +15,8 @@ from planner.models.flow_splitting.network.traffic import Flows
 from planner.models.flow_splitting.plan import FlowPlan
 from planner.models.flow_splitting.plans.graph_plans import join_steps
 from planner.models.topologies.fabrics.arrays import Fabric
-from planner.models.topologies.fabrics.cabling import Cabling, compile_cabling, table_paths
+from planner.models.topologies.fabrics.cabling import Cabling, compile_cabling
+from planner.models.topologies.fabrics.table_paths import table_paths
 from planner.solvers.contract import Answer, Run
 from planner.solvers.flow_splitting.baselines.hop_by_hop import link_time, paths_plan
 from planner.solvers.flow_splitting.common.answer import (

@@ -11,7 +11,8 @@ import pytest
 import planner as pl
 from benchmarks.support.driver import DATA
 from planner.formats.fabrics.tables import _PackedSource, _tables
-from planner.models.topologies.fabrics.cabling import compile_cabling, table_paths
+from planner.models.topologies.fabrics.cabling import compile_cabling
+from planner.models.topologies.fabrics.table_paths import table_paths
 
 FOLDER = DATA / "clusters"
 DUMPS = ["ndr_rails.ibnetdiscover", "qdr_tapered.ibnetdiscover", "avakas.ports", "plafrim.ports"]

@@ -1,0 +1,130 @@
+"""The link rates and the hosts' leaves of a validated leaf-spine fabric or fat-tree, as arrays.
+
+Each function of rates starts from the regular links, and then applies the topology's exceptions:
+overridden rates and failures. Rates are in byte/s (or normalised), and 0 where a link is absent or
+down. `rate[leaf, spine]` names the axes of an array.
+
+A *lane* is one of the parallel links between a leaf and a spine. A *plane* is one of the copies of
+the fabric to which the ports of a multi-port NIC connect.
+"""
+
+import numpy as np
+
+from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.topologies.fabrics.leaf_spine import FatTree, LeafSpine
+
+
+def link_rates(topology: LeafSpine, plane: int = 0) -> FloatArray:
+    """Return rate[up or down, leaf, spine, parallel link] of one plane.
+
+    Failed parallel links are taken from the last of a bundle downwards.
+    """
+    leaves = topology.leaf_names()
+    spines = topology.spine_names()
+    up_rate, link_count = _regular_links(topology)
+    down_rate = up_rate.copy()
+
+    for link in topology.link_overrides:
+        pair = leaves.position(link.leaf), spines.position(link.spine)
+        if link.up_rate is not None:
+            up_rate[pair] = link.up_rate
+        if link.down_rate is not None:
+            down_rate[pair] = link.down_rate
+        if link.parallel_links is not None:
+            link_count[pair] = link.parallel_links
+
+    # The number of lanes is fixed before the failures, so that these do not change the shape.
+    lanes = int(link_count.max(initial=1))
+    for failed in topology.failed_links:
+        if failed.plane in (None, plane):
+            pair = leaves.position(failed.leaf), spines.position(failed.spine)
+            link_count[pair] = max(0, link_count[pair] - (failed.links or lanes))
+
+    is_present = np.arange(lanes) < link_count[:, :, None]  # By [leaf, spine, lane].
+    return np.where(is_present, np.stack([up_rate, down_rate])[..., None], 0.0)
+
+
+def _regular_links(topology: LeafSpine) -> tuple[FloatArray, IntArray]:
+    """Return the rate and the number of links by [leaf, spine], before overrides and failures."""
+    spines = len(topology.spine_names())
+    rate = np.zeros(spines or 1)  # Without spines, the arrays have one column of absent links.
+    link_count = np.zeros((len(topology.leaf_names()), len(rate)), dtype=np.int64)
+
+    if groups := topology.spine_groups:
+        sizes = [group.count for group in groups]
+        rate[:] = np.repeat([group.link_rate for group in groups], sizes)
+        link_count[:] = np.repeat([group.parallel_links for group in groups], sizes)
+    elif spines:
+        rate[:] = topology.link_rate or 0.0
+        link_count[:] = topology.parallel_links
+
+    return np.broadcast_to(rate, link_count.shape).copy(), link_count
+
+
+def host_rates(topology: LeafSpine) -> FloatArray:
+    """Return rate[host]: `nic_rate`, with the exceptions of `host_rates`."""
+    hosts = topology.host_names()
+    rate = np.full(len(hosts), topology.nic_rate or 0.0)
+    for host, host_rate in topology.host_rates.items():
+        rate[hosts.position(host)] = host_rate
+    return rate
+
+
+def core_rates(topology: LeafSpine, planes: int) -> FloatArray | None:
+    """Return rate[pod, spine, core, plane] of a fat-tree; `None` for two tiers."""
+    if not isinstance(topology, FatTree):
+        return None
+
+    spines = topology.spine_names()
+    shape = (topology.pods, len(spines), topology.cores_per_spine, planes)
+    rate = np.full(shape, topology.core_rate)
+
+    for link in topology.failed_core_links:
+        plane = slice(None) if link.plane is None else link.plane
+        rate[link.pod, spines.position(link.spine), link.core, plane] = 0.0
+    return rate
+
+
+def port_rates(topology: LeafSpine) -> FloatArray | None:
+    """Return rate[host, plane], an equal share of the NIC's rate; `None` without planes."""
+    planes = topology.planes
+    if planes is None:
+        return None
+
+    hosts = topology.host_names()
+    rate = np.repeat(host_rates(topology)[:, None] / planes.count, planes.count, axis=1)
+    for port in planes.failed_ports:
+        rate[hosts.position(port.host), port.plane] = 0.0
+    return rate
+
+
+def host_leaves(topology: LeafSpine) -> IntArray:
+    """Return leaf[host], in the order of the host names."""
+    leaves = topology.leaf_names()
+    if topology.has_irregular_rails:
+        leaf_of = {}
+        for leaf, hosts in (topology.hosts or {}).items():
+            for host in hosts:
+                leaf_of[host] = leaves.position(leaf)
+        return np.array([leaf_of[host] for host in topology.host_names()], dtype=np.int64)
+
+    if topology.rails is not None:
+        return _leaves_on_rails(topology, topology.rails.count)
+    if topology.hosts is None:
+        return np.repeat(np.arange(len(leaves)), topology.hosts_per_leaf or 0)
+    return np.repeat(np.arange(len(leaves)), [len(topology.hosts.get(leaf, ())) for leaf in leaves])
+
+
+def _leaves_on_rails(topology: LeafSpine, rails: int) -> IntArray:
+    """Return leaf[host] of a rail-optimised fabric, whose hosts are numbered server by server.
+
+    Each group of `rails` consecutive leaves serves a set of servers. Host k of such a server is on
+    the k-th leaf of the group.
+    """
+    server, rail = np.divmod(np.arange(len(topology.host_names())), rails)
+    if topology.hosts is None:
+        group = server // (topology.hosts_per_leaf or 1)
+    else:
+        servers_per_group = [len(hosts_by_rail[0]) for hosts_by_rail in topology.rail_groups()]
+        group = np.repeat(np.arange(len(servers_per_group)), servers_per_group)[server]
+    return np.asarray(group * rails + rail)
