@@ -21,23 +21,21 @@ import hashlib
 import json
 import pkgutil
 from collections.abc import Callable, Iterator, Mapping
-from typing import TYPE_CHECKING, Annotated, Any, ClassVar, Literal, Self, get_args, get_origin
+from typing import TYPE_CHECKING, Any, ClassVar, Literal, Self
 
-import numpy as np
-from pydantic import BaseModel, Field, PrivateAttr
+from pydantic import Field, PrivateAttr
 
 from planner.models.base.artefacts import Plan
 from planner.models.base.defaults import Default, steps_of
 from planner.models.base.derivation import Derivation
 from planner.models.base.errors import Issue
+from planner.models.base.given import is_given
 from planner.models.base.record import Record, Text
 from planner.models.base.sidecar import Sidecar
+from planner.models.base.sidecar_search import sidecars_in
 
 SAME = {"same_as": "data"}
 """Replaces a large field in the stored copy of the user's input; its value is then in `data`."""
-
-_PLAIN = (str, int, float, bool, None, type(None), ...)
-"""Type arguments that cannot contain a side-car, including the dots of `tuple[X, ...]`."""
 
 
 class Origin(Record):
@@ -150,15 +148,7 @@ class Instance(Record):
         # then.
         written = self._written
         is_abridged = not written or written.get(steps[0]) == SAME
-        values: list[Any] = [self if is_abridged else written]
-
-        # `values` has everything that the path matches so far.
-        for step in steps:
-            if step == "*" or step.isdigit():
-                values = _list_entries(values, step)
-            else:
-                values = [_given(value, step) for value in values]
-        return any(value is not None for value in values)
+        return is_given(self if is_abridged else written, steps)
 
     def _marked(self, text: str, *paths: str) -> str:
         """Return `text`, followed by `(default)` if the user gave none of the fields at `paths`."""
@@ -278,7 +268,7 @@ class Instance(Record):
 
     def sidecars(self) -> tuple[Sidecar, ...]:
         """Return the data files of the instance."""
-        return tuple(_sidecars(self))
+        return tuple(sidecars_in(self))
 
     def sidecar_digests(self) -> dict[str, str]:
         """Return the SHA-256 of each data file, by its name in the instance."""
@@ -300,67 +290,3 @@ def digest(value: object) -> str:
         value, sort_keys=True, separators=(",", ":"), ensure_ascii=False, allow_nan=False
     )
     return hashlib.sha256(text.encode()).hexdigest()
-
-
-def _given(parent: object, name: str) -> Any:
-    """Return a field of a record or mapping if the user set it, and else `None`."""
-    if isinstance(parent, BaseModel):
-        return getattr(parent, name) if name in parent.model_fields_set else None
-    return parent.get(name) if isinstance(parent, Mapping) else None
-
-
-def _list_entries(values: list[Any], step: str) -> list[Any]:
-    """Return the entry at index `step`, or all entries for `*`, of each list among `values`."""
-    entries: list[Any] = []
-    for value in values:
-        if isinstance(value, list | tuple):
-            entries += [entry for index, entry in enumerate(value) if step in ("*", str(index))]
-    return entries
-
-
-def _sidecars(value: object) -> Iterator[Sidecar]:
-    """Yield every side-car inside a value, at any depth."""
-    if isinstance(value, Sidecar):
-        yield value
-    elif isinstance(value, BaseModel):
-        for name in _fields_with_sidecars(type(value)):
-            yield from _sidecars(getattr(value, name))
-    elif isinstance(value, Mapping):
-        for item in value.values():
-            yield from _sidecars(item)
-    elif isinstance(value, list | tuple):
-        for item in value:
-            yield from _sidecars(item)
-
-
-@functools.cache
-def _fields_with_sidecars(model: type[BaseModel]) -> tuple[str, ...]:
-    """Return the fields of a model whose type can hold a side-car.
-
-    The search skips all other fields, which may be lists of a million flows.
-    """
-    fields = model.model_fields.items()
-    return tuple(name for name, field in fields if _can_hold(field.annotation, frozenset()))
-
-
-def _can_hold(annotation: Any, enclosing: frozenset[type[BaseModel]]) -> bool:
-    """Return whether a value of this type can contain a side-car; true for an unknown type.
-
-    `enclosing` has the models that are being examined already, which ends recursive types.
-    """
-    origin = get_origin(annotation)
-    arguments = get_args(annotation)
-    if origin is Literal or annotation in _PLAIN or origin is np.ndarray:
-        return False
-    if origin is Annotated:
-        return _can_hold(arguments[0], enclosing)
-    if arguments:  # A union or a container.
-        return any(_can_hold(argument, enclosing) for argument in arguments)
-
-    is_model = isinstance(annotation, type) and issubclass(annotation, BaseModel)
-    if not is_model or issubclass(annotation, Sidecar):
-        return True
-    if annotation in enclosing:
-        return False
-    fields = annotation.model_fields.values()
-    return any(_can_hold(field.annotation, enclosing | {annotation}) for field in fields)
