@@ -1,6 +1,6 @@
 """The descriptions of a cluster, a model and a job that all problems share, and their catalogs.
 
 Start with the records in `cluster`, `transformer` and `job`. `hardware` and `catalog` look up GPUs
-and models by name, and the `hf_*` modules read a Hugging Face `config.json`. `expansion`, `routes`
-and `tiers` help a problem to derive its own input fields from these descriptions.
+and models by name, and the `hf_*` modules read a Hugging Face `config.json`. `expansion`,
+`node_network`, `routes` and `tiers` help a problem to derive its own input fields from these.
 """

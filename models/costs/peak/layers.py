@@ -4,9 +4,9 @@
 *resident* state: the weights, optimizer state and buckets that stay throughout both passes. Sizes
 may be arrays, one entry per layout.
 
-The "head" is the output layer, and the "tables" are the embedding and the head.
-FSDP shards the weights, and gathers one "unit" of them at a time, such as a layer. It then reduces
-the unit's gradient to a shard, while the backward pass goes on with the next unit.
+The "head" is the output layer, and the "tables" are the embedding and the head. FSDP shards the
+weights, and gathers one "unit" of them at a time, such as a layer. It then reduces the unit's
+gradient to a shard, while the backward pass goes on with the next unit.
 """
 
 import numpy as np

@@ -79,10 +79,10 @@ def _framework_buffers(step: TrainingStep) -> Buffers:
         recipe.offload == "none", step.trained_parameters / layout.optimizer_shards
     )
 
-    # PyTorch's `foreach` version of AdamW needs a temporary tensor as large as one moment.
+    # PyTorch's `foreach` version of AdamW needs a temporary copy of one of its two state tensors.
     is_foreach = recipe.optimizer == "adamw" and not recipe.fused_optimizer
-    one_moment = np.minimum(step.state.optimizer / 2, MASTER_BYTES * updated_on_gpu)
-    optimizer_copy = only_if(is_foreach, one_moment)
+    one_tensor = np.minimum(step.state.optimizer / 2, MASTER_BYTES * updated_on_gpu)
+    optimizer_copy = only_if(is_foreach, one_tensor)
 
     if layout.framework != "deepspeed":
         # The buckets of DistributedDataParallel are a second copy of the gradients.

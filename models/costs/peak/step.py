@@ -1,8 +1,8 @@
 """The sizes that all moments of a fine-tuning step share: state, gradients and gathered weights.
 
-The "head" is the output layer, and the "tables" are the embedding and the head.
-FSDP shards the weights, and gathers one "unit" of them at a time, such as a layer. It then reduces
-the unit's gradient to a shard, while the backward pass goes on with the next unit.
+The "head" is the output layer, and the "tables" are the embedding and the head. FSDP shards the
+weights, and gathers one "unit" of them at a time, such as a layer. It then reduces the unit's
+gradient to a shard, while the backward pass goes on with the next unit.
 
 The GPU runs the whole model. Sizes are in bytes, and may be arrays with one entry per layout.
 """
