@@ -15,6 +15,7 @@ import pytest
 from planner.loading import load_instance, replace, validate
 from planner.loading.data_files import npz as npz_module
 from planner.models.base import instance as base_instance
+from planner.models.base import sidecar_search
 from planner.models.base.errors import Finding
 from planner.models.base.record import Record
 from planner.models.base.sidecar import Sidecar
@@ -355,8 +356,8 @@ class Pallet(Record):
 
 def test_only_fields_that_can_hold_a_sidecar_are_searched() -> None:
     """Lists of numbers and of records without side-cars are never walked."""
-    assert base_instance._fields_with_sidecars(Pallet) == ()
-    assert base_instance._fields_with_sidecars(Cargo) == ("parts", "table", "pages", "anything")
+    assert sidecar_search._fields_with_sidecars(Pallet) == ()
+    assert sidecar_search._fields_with_sidecars(Cargo) == ("parts", "table", "pages", "anything")
 
 
 def test_every_sidecar_is_found() -> None:
@@ -364,7 +365,7 @@ def test_every_sidecar_is_found() -> None:
     cars = [Sidecar.model_construct(file=f"{name}.npz") for name in "abcd"]
     inner = Cargo.model_construct(table=cars[0], pages={"x": (cars[1],)})
     outer = Cargo.model_construct(parts=(inner,), table=cars[2], anything=[{"y": cars[3]}])
-    assert [car.file for car in base_instance._sidecars(outer)] == [
+    assert [car.file for car in sidecar_search.sidecars_in(outer)] == [
         f"{name}.npz" for name in "abcd"
     ]
 
