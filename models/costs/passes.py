@@ -3,7 +3,7 @@
     pass time = max(GPU compute time + exposed communication, the host's launch time)
 
 Communication is "exposed" as far as computation does not hide it. It occurs in the tensor-,
-context- and expert-parallel groups; data-parallel collectives are added in `pricing`. Recomputation
+context- and expert-parallel groups; data-parallel collectives are added in `overlap`. Recomputation
 repeats all or some of the forward pass, and is counted in the backward pass.
 
 All times are seconds per micro-batch on one GPU. `setting.fit` holds the calibration constants,
@@ -15,13 +15,9 @@ from typing import NamedTuple
 import numpy as np
 
 from planner.models.costs import groups
-from planner.models.costs.kernels import (
-    Kernels,
-    backward_seconds,
-    host_seconds,
-    layer_kernels,
-    product_seconds,
-)
+from planner.models.costs.kernels.host import host_seconds
+from planner.models.costs.kernels.layer import Kernels, backward_seconds, layer_kernels
+from planner.models.costs.kernels.rates import product_seconds
 from planner.models.costs.layout import Layout, Values, only_if
 from planner.models.costs.setting import Setting
 from planner.models.costs.widths import Widths

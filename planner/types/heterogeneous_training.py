@@ -21,10 +21,10 @@ else:
     import planner.results.result as _results
     from planner.models.descriptions.fabric import Switch as _Switch
     from planner.models.descriptions.hardware import Calibration as _Calibration
-    from planner.models.descriptions.hardware import Link as _Link
-    from planner.models.descriptions.hardware import Nic as _Nic
     from planner.models.descriptions.hardware import Package as _Package
     from planner.models.descriptions.job import Adapter as _Adapter
+    from planner.models.descriptions.nics import Link as _Link
+    from planner.models.descriptions.nics import Nic as _Nic
     from planner.models.descriptions.settings import ModelSettings as _ModelSettings
     from planner.models.descriptions.settings import RopeScaling as _RopeScaling
     from planner.models.descriptions.settings import Router as _Router

@@ -6,7 +6,7 @@ A *fabric* is a named network, such as InfiniBand. Two clusters share it if both
 from collections.abc import Iterator
 
 from planner.models.base.errors import Issue
-from planner.models.descriptions.hardware import protocol_issues
+from planner.models.descriptions.nics import protocol_issues
 from planner.models.heterogeneous_training.input.fields import Fields
 from planner.models.heterogeneous_training.validation.errors import (
     Location,

@@ -21,20 +21,19 @@ from pydantic import TypeAdapter, ValidationError
 from planner.models.base.quantities import DURATION, RATE, SIZE
 from planner.models.costs.pricing import allocatable_bytes
 from planner.models.costs.setting import constants_of
-from planner.models.costs.state import bucket_count
+from planner.models.costs.state.buckets import bucket_count
 from planner.models.descriptions.cluster import Cluster, Pool, cluster_fields_of
 from planner.models.descriptions.expansion import (
     Expansion,
     ExpansionError,
-    Network,
     common_path,
     given_at,
     job_value,
     quantity,
-    switches_of,
 )
 from planner.models.descriptions.hardware import Calibration
 from planner.models.descriptions.job import MEGATRON_FSDP_MARGIN, Job
+from planner.models.descriptions.node_network import Network, switches_of
 from planner.models.descriptions.shipped import completed, lacks_bf16, validation_notes
 from planner.models.descriptions.tables import table
 from planner.models.descriptions.tiers import Tiers, tiers_of

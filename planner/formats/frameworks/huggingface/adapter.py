@@ -21,7 +21,8 @@ from planner.models.costs.adapters import (
     trainable_parameters,
 )
 from planner.models.costs.widths import widths_of
-from planner.models.descriptions.job import Adapter, Recipe, checked_pattern
+from planner.models.descriptions.job import Adapter, Recipe
+from planner.models.descriptions.module_patterns import checked_pattern
 from planner.models.descriptions.transformer import Transformer
 
 _VOCABULARY_MODULES = {"embedding": "embed(?!_out)|wte", "output": "lm_head|embed_out"}
