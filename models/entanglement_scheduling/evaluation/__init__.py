@@ -5,4 +5,5 @@
 - `objective`, `delivery`, `metrics`, `warnings` and `scope` describe the result.
 - `free_slots` finds start times for one more demand in a given schedule.
 - `reservations` and `requests` evaluate the two kinds of plan that have no timetable.
+- `memory_forms` does so for many such plans at once.
 """

@@ -21,7 +21,7 @@ from planner.models.entanglement_scheduling.proofs.certificate import (
     UtilisationCertificate,
 )
 from planner.models.entanglement_scheduling.reporting.causes import mean_use, rival_reasons
-from planner.models.entanglement_scheduling.reporting.rejected import rejection_reasons
+from planner.models.entanglement_scheduling.reporting.rejected.analysis import rejection_reasons
 from planner.models.entanglement_scheduling.reporting.requests import explain_allocation
 from planner.models.entanglement_scheduling.reporting.reservations import explain_reservations
 from planner.models.entanglement_scheduling.view import View

@@ -19,7 +19,7 @@ from planner.models.entanglement_scheduling.evaluation.reservations import (
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
 from planner.models.entanglement_scheduling.plan import EntanglementPlan, ReservationPlan, by_kind
 from planner.models.entanglement_scheduling.protocols.quality import Quality
-from planner.models.entanglement_scheduling.reporting.rejected import rejections
+from planner.models.entanglement_scheduling.reporting.rejected.analysis import rejections
 from planner.models.entanglement_scheduling.reporting.reservations import rejected_demands
 from planner.models.entanglement_scheduling.view import View
 

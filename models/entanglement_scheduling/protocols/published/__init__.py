@@ -1,4 +1,5 @@
 """The protocol search of Skrzypczyk and Wehner (arXiv 2111.13124).
 
-`search` builds a tree with the fidelity `targets`, and `mapping` schedules it.
+`search` divides a chain down to a `single_link`. It builds `trees` that meet the fidelity
+`targets`, and `mapping` schedules them.
 """

@@ -4,41 +4,38 @@ The search finds a tree of generations, swaps and distillations that makes an en
 given fidelity between the ends of the chain, at as high a rate as it can. It follows Skrzypczyk and
 Wehner (arXiv 2111.13124) and their code, github.com/mdskrzypczyk/LinkScheduling.
 
-- One link uses a raw pair if one of its settings, each a fidelity with its rate, is good enough.
-  Otherwise it uses pumping, which distils a pair with one fresh pair after another, or nesting,
-  which distils pairs of equal level.
-- A longer chain is split at a pivot node, where the pairs of both sides are swapped. The result may
-  be pumped with copies of itself. Each number of pumping rounds implies one fidelity target for
-  both sides, which are searched recursively. The pivot moves towards equal rates of the two sides.
+The chain is split at a pivot node, where the pairs of both sides are swapped. The result may be
+pumped: distilled with one copy of itself after another. Each number of pumping rounds implies one
+fidelity target for both sides, which are searched recursively, down to single links. The pivot
+moves towards equal rates of the two sides.
 
 The rate of a new tree is an estimate. Mapping the tree, which schedules it on the qubits, gives its
 true rate of one pair per schedule length. That is slower, so only the best trees are mapped.
 """
 
-import math
-from dataclasses import replace
 from functools import lru_cache
 from typing import NamedTuple
 
 from planner.models.base.errors import SpentError
-from planner.models.entanglement_scheduling.compiled.network import Physics
-from planner.models.entanglement_scheduling.input.link_settings import LinkSetting
 from planner.models.entanglement_scheduling.plan import Protocol
-from planner.models.entanglement_scheduling.protocols import physics
 from planner.models.entanglement_scheduling.protocols.chain import Chain
 from planner.models.entanglement_scheduling.protocols.published.mapping import (
     Unmappable,
-    latency,
     map_tree,
     protocol_of,
 )
+from planner.models.entanglement_scheduling.protocols.published.single_link import (
+    best_link_tree,
+)
 from planner.models.entanglement_scheduling.protocols.published.targets import (
-    fidelity_after_swap,
     fidelity_before_swap,
-    generation_rounds,
-    nest_levels,
-    pump_rounds,
     target_before,
+)
+from planner.models.entanglement_scheduling.protocols.published.trees import (
+    last_fastest,
+    rate_then_fidelity,
+    swap_and_pump,
+    with_scheduled_rate,
 )
 from planner.models.entanglement_scheduling.protocols.time_limit import raise_if_stopped
 from planner.models.entanglement_scheduling.protocols.tree import ProtocolTree
@@ -47,12 +44,8 @@ MIN_RATE = 1e-10
 """Required pairs per second in the published experiments; effectively no limit."""
 MAX_SUBPROBLEMS = 15_000
 """Most pairs of subchain and target that one search solves before it gives up."""
-MAX_NESTING_LEVELS = 8
-"""Levels of nested distillation of one link, each of which doubles its generations."""
 MAPPED_CANDIDATES = 5
 """Candidates over two links that are mapped before the fastest is chosen."""
-TREE_CACHE_SIZE = 16_384
-"""Trees of each kind that later searches can reuse."""
 
 
 @lru_cache(maxsize=1024)
@@ -125,9 +118,10 @@ class _SwapSchemeSearch:
             raise_if_stopped()
             if len(self.cache) >= MAX_SUBPROBLEMS:
                 raise SpentError
-            is_link = end - begin == 1
-            search = self.find_link if is_link else self.find_multi_hop
-            self.cache[key] = search(begin, end, storage, fidelity, rate)
+            if end - begin == 1:
+                self.cache[key] = best_link_tree(self.chain, begin, storage, fidelity, rate)
+            else:
+                self.cache[key] = self.find_multi_hop(begin, end, storage, fidelity, rate)
         return self.cache[key]
 
     def find_multi_hop(
@@ -155,11 +149,11 @@ class _SwapSchemeSearch:
             else:
                 first_pivot += 1
 
-        best = _last_fastest(candidates)
+        best = last_fastest(candidates)
         is_mapped = end - begin == 2  # Over two links, `best_split` has mapped the tree.
         if best is None or is_mapped:
             return best
-        return self.with_scheduled_rate(begin, best)
+        return with_scheduled_rate(self.chain, begin, best)
 
     def best_split(
         self, begin: int, pivot: int, end: int, storage: _FreeStorage, fidelity: float, rate: float
@@ -173,7 +167,7 @@ class _SwapSchemeSearch:
         if end - begin == 2:
             best_estimates = _slowest_first(candidates)[-MAPPED_CANDIDATES:]
             candidates = [
-                _Split(self.with_scheduled_rate(begin, tree), left_rate, right_rate)
+                _Split(with_scheduled_rate(self.chain, begin, tree), left_rate, right_rate)
                 for tree, left_rate, right_rate in best_estimates
             ]
         return _slowest_first(candidates)[-1]
@@ -216,7 +210,7 @@ class _SwapSchemeSearch:
             left = self.find(begin, pivot, side_storage, side_fidelity, side_rate)
             right = self.find(pivot, end, side_storage, side_fidelity, side_rate)
             if left is not None and right is not None:
-                tree = _swap_and_pump(self.chain.physics, left, right, rounds)
+                tree = swap_and_pump(self.chain.physics, left, right, rounds)
                 splits.append(_Split(tree, left.rate, right.rate))
             rounds += 1
         return splits
@@ -242,188 +236,11 @@ class _SwapSchemeSearch:
         slots = max(min(setting.slots for setting in settings) for settings in links)
         return 1.0 / ((slots + self.chain.physics.swap_slots) * self.chain.physics.slot)
 
-    def with_scheduled_rate(self, begin: int, tree: ProtocolTree) -> ProtocolTree:
-        """Return a tree from node `begin` on, with the rate that its mapping reaches."""
-        return _with_scheduled_rate(self.chain.part(begin, begin + tree.hops), tree)
-
-    def find_link(
-        self, begin: int, end: int, storage: _FreeStorage, fidelity: float, rate: float
-    ) -> ProtocolTree | None:
-        """Return the fastest tree on one link: a raw pair, pumping or nested distillation."""
-        communication = self.chain.communication
-        parallel = min(communication[begin], communication[end])  # Pairs generated at once.
-        # The qubits of both kinds at the poorer end limit the pairs that are held at once.
-        qubits = min(communication[begin] + storage[begin], communication[end] + storage[end])
-        if qubits < 1:
-            return None
-
-        settings = enumerate(self.chain.settings[begin])
-        usable = [(index, setting) for index, setting in settings if setting.rate >= rate]
-        raw = [
-            _raw_link(index, setting) for index, setting in usable if setting.fidelity >= fidelity
-        ]
-        if raw:
-            return _last_fastest(raw)
-
-        # No raw pair is good enough. Pumping holds two pairs at a time, so it needs two qubits.
-        if qubits < 2:
-            return None
-        pumped = [self.pump_link(index, setting, parallel, fidelity) for index, setting in usable]
-        best_pumped = self.best_of(begin, pumped, fidelity, rate)
-        if qubits == 2:
-            return best_pumped
-
-        # Nesting holds one more pair for each further level.
-        nested = [
-            self.nest_link(index, setting, parallel, qubits, fidelity) for index, setting in usable
-        ]
-        best_nested = self.best_of(begin, nested, fidelity, rate)
-        if best_nested is not None and (best_pumped is None or best_nested.rate > best_pumped.rate):
-            return best_nested
-        return best_pumped
-
-    def best_of(
-        self, begin: int, trees: list[ProtocolTree | None], fidelity: float, rate: float
-    ) -> ProtocolTree | None:
-        """Return the tree with the best estimate among those that meet both targets, mapped."""
-        sufficient = [
-            tree
-            for tree in trees
-            if tree is not None and tree.fidelity > fidelity and tree.rate >= rate
-        ]
-        best = _last_fastest(sufficient)
-        return None if best is None else self.with_scheduled_rate(begin, best)
-
-    def pump_link(
-        self, index: int, setting: LinkSetting, parallel: int, fidelity: float
-    ) -> ProtocolTree | None:
-        """Return the tree that pumps pairs of setting `index` up to a fidelity, if that can work.
-
-        `parallel` is the number of pairs that the link can generate at once.
-        """
-        rounds = pump_rounds(setting.fidelity, fidelity)
-        if rounds is None:
-            return None
-        return _pumped_link(self.chain.physics, index, setting, parallel, rounds)
-
-    def nest_link(
-        self, index: int, setting: LinkSetting, parallel: int, qubits: int, fidelity: float
-    ) -> ProtocolTree | None:
-        """Return the tree that reaches a fidelity by nesting, if `qubits` per node suffice."""
-        levels = nest_levels(setting.fidelity, fidelity, min(qubits - 1, MAX_NESTING_LEVELS))
-        if levels is None:
-            return None
-        return _nested_link(self.chain.physics, index, setting, parallel, qubits, levels)
-
-
-def _rate_then_fidelity(tree: ProtocolTree) -> tuple[float, float]:
-    return tree.rate, tree.fidelity
-
-
-def _last_fastest(trees: list[ProtocolTree]) -> ProtocolTree | None:
-    """Return the fastest tree; the last one wins a tie."""
-    return max(reversed(trees), key=_rate_then_fidelity, default=None)
-
 
 def _slowest_first(splits: list[_Split]) -> list[_Split]:
-    return sorted(splits, key=lambda split: _rate_then_fidelity(split.tree))
+    return sorted(splits, key=lambda split: rate_then_fidelity(split.tree))
 
 
 def _reserve_storage(storage: _FreeStorage, node: int) -> _FreeStorage:
     """Return the free storage with one qubit fewer at a node; the count may become negative."""
     return (*storage[:node], storage[node] - 1, *storage[node + 1 :])
-
-
-# Searches for other targets, or on chains with equal subchains, build the same trees. Trees are
-# compared by identity, so the caches below build each tree once, and it is then mapped only once.
-
-
-@lru_cache(maxsize=TREE_CACHE_SIZE)
-def _with_scheduled_rate(subchain: Chain, tree: ProtocolTree) -> ProtocolTree:
-    """Return a tree with the rate of its schedule on a subchain; 0 if it does not fit."""
-    raise_if_stopped()
-    try:
-        rate = 1.0 / (latency(map_tree(subchain, tree)) * subchain.physics.slot)
-    except Unmappable:
-        rate = 0.0
-    return replace(tree, rate=rate)
-
-
-@lru_cache(maxsize=TREE_CACHE_SIZE)
-def _raw_link(index: int, setting: LinkSetting) -> ProtocolTree:
-    return ProtocolTree(
-        "link", 1, setting.fidelity, setting.rate, 1.0 / setting.rate, setting=index
-    )
-
-
-@lru_cache(maxsize=TREE_CACHE_SIZE)
-def _pumped_link(
-    hardware: Physics, index: int, setting: LinkSetting, parallel: int, rounds: int
-) -> ProtocolTree:
-    """Return the tree that distils a fresh pair with `rounds` more, one by one."""
-    # As in the published code, the estimate omits the first pair. It only ranks and filters trees.
-    generation_time = math.ceil(rounds / parallel) / setting.rate
-    rate = 1.0 / (generation_time + rounds * hardware.distil_slots * hardware.slot)
-
-    fresh = tree = _raw_link(index, setting)
-    for _ in range(rounds):
-        tree = _distilled(hardware, tree, fresh, rate)
-    return tree
-
-
-@lru_cache(maxsize=TREE_CACHE_SIZE)
-def _nested_link(
-    hardware: Physics, index: int, setting: LinkSetting, parallel: int, qubits: int, levels: int
-) -> ProtocolTree:
-    """Return the tree that distils equal pairs, from fresh ones on, over `levels` levels."""
-    tree = _raw_link(index, setting)
-    for _ in range(levels):
-        tree = _distilled(hardware, tree, tree, setting.rate)
-
-    # Each level doubles the raw pairs. The rate falls by the number of batches that make them all.
-    batches = generation_rounds(2**levels, parallel, qubits)
-    return replace(tree, rate=setting.rate / batches)
-
-
-@lru_cache(maxsize=TREE_CACHE_SIZE)
-def _swap_and_pump(
-    hardware: Physics, left: ProtocolTree, right: ProtocolTree, rounds: int
-) -> ProtocolTree:
-    """Return the tree that swaps two pairs, and pumps the result with `rounds` copies of itself."""
-    if rounds == 0:
-        return _swapped(hardware, left, right)
-    pair = _swap_and_pump(hardware, left, right, 0)
-    so_far = _swap_and_pump(hardware, left, right, rounds - 1)
-    return _distilled(hardware, so_far, pair, pair.rate / (rounds + 1))
-
-
-def _swapped(hardware: Physics, left: ProtocolTree, right: ProtocolTree) -> ProtocolTree:
-    """Return the swap of two trees, with the slower one as first input."""
-    # An input is a subtree, with the number of links between the new tree's first node and its own.
-    inputs = sorted(((left, 0), (right, left.hops)), key=lambda item: item[0].rate)
-    time = hardware.swap_slots * hardware.slot
-    return ProtocolTree(
-        kind="swap",
-        hops=left.hops + right.hops,
-        fidelity=fidelity_after_swap(left.fidelity, right.fidelity),
-        rate=min(left.rate, right.rate),
-        path_time=max(left.path_time, right.path_time) + time,
-        inputs=tuple(inputs),
-    )
-
-
-def _distilled(
-    hardware: Physics, first: ProtocolTree, second: ProtocolTree, rate: float
-) -> ProtocolTree:
-    """Return the distillation of two trees, with the slower one as first input."""
-    inputs = sorted(((first, 0), (second, 0)), key=lambda item: item[0].rate)
-    state, _ = physics.bbpssw(physics.werner(first.fidelity), physics.werner(second.fidelity))
-    time = hardware.distil_slots * hardware.slot
-    return ProtocolTree(
-        kind="distil",
-        hops=first.hops,
-        fidelity=state[0],
-        rate=rate,
-        path_time=max(first.path_time, second.path_time) + time,
-        inputs=tuple(inputs),
-    )

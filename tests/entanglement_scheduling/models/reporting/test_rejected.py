@@ -21,7 +21,7 @@ from planner.models.entanglement_scheduling.proofs.diagnosis.unserved import why
 from planner.models.entanglement_scheduling.proofs.enumeration import enumerate_all
 from planner.models.entanglement_scheduling.protocols.candidates import published_length
 from planner.models.entanglement_scheduling.reporting.explain import explain
-from planner.models.entanglement_scheduling.reporting.rejected import rejections
+from planner.models.entanglement_scheduling.reporting.rejected.analysis import rejections
 from planner.models.entanglement_scheduling.reporting.report import quality_table, report
 from planner.models.entanglement_scheduling.variants.samples import draw
 

@@ -1,0 +1,121 @@
+"""The findings about one rejected demand, and their wording.
+
+A `Rejection` names the bottleneck, which is a pool: the communication or the storage qubits of one
+node. It also lists relaxations, which are single changes that would each let the demand be inserted
+into the schedule. `describe_rejection` words both, and `describe_fixes` only the relaxations.
+
+A rigid task is a demand whose use of qubits is given in the input, in place of a protocol.
+"""
+
+from dataclasses import dataclass
+
+from planner.models.entanglement_scheduling.compiled.demands import DemandSpec
+from planner.models.entanglement_scheduling.compiled.periods import rate_to_request
+from planner.models.entanglement_scheduling.evaluation.pool_limits import pool_field, pool_words
+from planner.models.entanglement_scheduling.view import View
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Rejection:
+    """What keeps one demand out of a schedule; every other demand stays as it is.
+
+    A relaxation is `None` where none of those tried admits the demand.
+    """
+
+    demand: int
+    pool: int | None = None
+    """The busiest pool among those that it needs; `None` where nothing serves the demand."""
+    utilisation: float | None = None
+    """Share of that pool's qubit-slots that the schedule holds."""
+    with_demand: float | None = None
+    """The same with the demand, by the protocol that needs least of the pool."""
+    fits: bool = False
+    """Whether it was found to fit into the free slots as it is."""
+    period: int | None = None
+    """Shortest of the longer periods tried at which it would fit, in slots."""
+    rate: float | None = None
+    """Highest of the lower rates tried at which it would fit, in pairs per second."""
+    min_fidelity: float | None = None
+    """Highest of the lower fidelities, by steps of 0.05, at which it would fit."""
+    qubit: int | None = None
+    """A pool in which one more qubit would admit it."""
+    rules: tuple[str, ...] = ()
+    """Settings of `protocols` and `topology` that would each admit it."""
+    message: str = ""
+
+
+def describe_rejection(view: View, demand: DemandSpec, rejection: Rejection) -> str:
+    """Return the bottleneck and what would admit the demand, in words."""
+    assert rejection.pool is not None
+    assert rejection.utilisation is not None
+    assert rejection.with_demand is not None
+    bottleneck = (
+        f"The plan uses {100 * rejection.utilisation:.1f} % of the time of "
+        f"{pool_words(view, rejection.pool)}; with this demand it would use "
+        f"{100 * rejection.with_demand:.1f} %."
+    )
+    if rejection.fits:
+        return f"It fits into the slots that the schedule leaves free. {bottleneck}"
+    message = bottleneck + describe_fixes(view, demand, rejection)
+    if rejection.qubit is not None or view.is_rigid:
+        return message
+
+    # One more qubit did not help in the fixed schedule. It may still help in a new solve, which
+    # also changes protocols and periods, so suggest that.
+    setting = _setting_for_one_more_qubit(view, rejection.pool)
+    return f"{message} To test one more qubit, solve again with `--set '{setting}'`."
+
+
+def _setting_for_one_more_qubit(view: View, pool: int) -> str:
+    """Return the change of the input that enlarges a pool, such as `topology.storage_qubits=5`."""
+    topology = view.instance.topology
+    field = pool_field(view, pool)
+    qubits = view.capacity[pool]
+    if field == "topology.qubit_budget":
+        qubits = topology.qubit_budget
+    elif topology.kind == "graph":
+        # A graph lists its nodes, so the qubit can be added at the pool's node alone.
+        _, _, attribute = field.rpartition(".")
+        field = f"topology.nodes[{view.pool_node[pool]}].{attribute}"
+    return f"{field}={qubits + 1}"
+
+
+def _one_more_qubit_in_words(view: View, pool: int) -> str:
+    if view.is_rigid:
+        return f"one more qubit like {view.pools[pool]}"
+    # Pool 2 v holds the communication qubits of node v, and pool 2 v + 1 its storage qubits.
+    use = "storage" if pool % 2 else "communication"
+    return f"one more {use} qubit at {view.network.names[pool // 2]}"
+
+
+def describe_fixes(view: View, demand: DemandSpec, rejection: Rejection) -> str:
+    """Return the relaxations in one sentence, empty where there are none."""
+    fixes = []
+    if rejection.period is not None:
+        rate = f"{rate_to_request(rejection.period, view.slot):.6g} pairs per second"
+        if view.is_rigid:
+            fixes.append(f"with a period of {rejection.period} slots ({rate})")
+        else:
+            fixes.append(f"at {rate}")
+    elif rejection.rate is not None:
+        fixes.append(f"at {rejection.rate:g} pairs per second")
+    if rejection.min_fidelity is not None:
+        fixes.append(f"with `min_fidelity` {rejection.min_fidelity:g}")
+    if rejection.qubit is not None:
+        fixes.append(f"with {_one_more_qubit_in_words(view, rejection.qubit)}")
+    fixes += [f"with {text}" for text in rejection.rules]
+    if not fixes:
+        return ""
+
+    tried = "all starts" if _tries_all_starts(view, demand) else "strictly periodic starts"
+    return f" With the other demands unchanged, it fits {' or '.join(fixes)} ({tried} were tried)."
+
+
+def _tries_all_starts(view: View, demand: DemandSpec) -> bool:
+    """Return whether the insertion tests try every start that a demand allows."""
+    if demand.jitter:
+        return False  # Under a positive jitter limit, they try only strictly periodic starts.
+
+    # The search for a sufficient qubit budget also tries only those.
+    has_budget_to_divide = view.network.spare != 0
+    return not has_budget_to_divide
