@@ -14,7 +14,7 @@ from planner.models.entanglement_scheduling.costs.lane_periods import (
     ReferenceProtocol,
     choose_periods,
 )
-from planner.models.entanglement_scheduling.protocols import candidates
+from planner.models.entanglement_scheduling.protocols.chain_candidates import candidates_on_chain
 from planner.results.run_warnings import input_warnings
 from planner.solvers.contract import Budget, Run
 from planner.solvers.entanglement_scheduling.search.timetable.initial_solution import (
@@ -242,7 +242,7 @@ def test_given_periods_are_used():
 
 
 def test_periods_that_a_time_limit_cut_short_never_give_an_optimum():
-    candidates._protocols_on.cache_clear()
+    candidates_on_chain.cache_clear()
     instance = pl.load(repeater(0.98))._prepared(lambda: True)
     answer = initial_solution(instance, Run(Budget(time_limit=60)))
     assert (answer.stopped_by, answer.certificate) == ("time", None)

@@ -16,7 +16,6 @@ demand needs if one run per period delivers too few pairs.
 
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
-from functools import lru_cache
 
 import numpy as np
 
@@ -25,24 +24,19 @@ from planner.models.entanglement_scheduling.compiled.lanes import RateRequest
 from planner.models.entanglement_scheduling.compiled.network import COMMUNICATION_POOLS, Network
 from planner.models.entanglement_scheduling.compiled.shape import Shape, max_lanes, peak_use
 from planner.models.entanglement_scheduling.input.hardware import Protocols
-from planner.models.entanglement_scheduling.input.workload import MAX_PERIOD
-from planner.models.entanglement_scheduling.plan import Link, Protocol
+from planner.models.entanglement_scheduling.plan import Protocol
 from planner.models.entanglement_scheduling.protocols.chain import (
-    Chain,
     chain_of,
-    network_of,
     nodes_on,
     on_path,
 )
-from planner.models.entanglement_scheduling.protocols.occupation import shape_of
-from planner.models.entanglement_scheduling.protocols.pareto.search import pareto_protocols
-from planner.models.entanglement_scheduling.protocols.physics import reaches
-from planner.models.entanglement_scheduling.protocols.published.search import published_protocol
-from planner.models.entanglement_scheduling.protocols.quality import Quality, assess
-from planner.models.entanglement_scheduling.protocols.routes import routes_of, shortest_paths
+from planner.models.entanglement_scheduling.protocols.chain_candidates import (
+    candidates_on_chain,
+    on_nodes,
+)
+from planner.models.entanglement_scheduling.protocols.quality import Quality
+from planner.models.entanglement_scheduling.protocols.routes import routes_of
 from planner.models.entanglement_scheduling.protocols.time_limit import raise_if_stopped
-from planner.models.entanglement_scheduling.protocols.tree import Scheme
-from planner.models.entanglement_scheduling.protocols.validity import length_of
 
 DOMINANCE_TOLERANCE = 1e-12
 """Differences in a criterion up to this are rounding errors, and count as ties."""
@@ -162,7 +156,7 @@ def all_candidates(
         links = list(path)
         nodes = np.array(nodes_on(network, links, source), dtype=np.int64)
         chain = chain_of(network, links, source)
-        chain_candidates = _protocols_on(
+        chain_candidates = candidates_on_chain(
             chain, min_fidelity, schemes, distillation, rules.fidelity, for_lanes
         )
 
@@ -187,120 +181,6 @@ def with_lanes(
         if lanes is not None:
             feasible.append(replace(candidate, shape=candidate.shape.with_lanes(lanes)))
     return feasible
-
-
-def published_length(network: Network, source: int, target: int, min_fidelity: float) -> int | None:
-    """Return the slots of the published protocol on the shortest path, `None` if there is none."""
-    paths = shortest_paths(network, source, target, 1)
-    if not paths:
-        return None
-    protocol = published_protocol(chain_of(network, list(paths[0]), source), min_fidelity)
-    return None if protocol is None else length_of(protocol)
-
-
-def swapped_length(network: Network, source: int, target: int, min_fidelity: float) -> float | None:
-    """Return the fewest slots per delivered pair without distillation, on the shortest path.
-
-    The result is `None` if no such protocol reaches the fidelity after decoherence.
-    """
-    paths = shortest_paths(network, source, target, 1)
-    if not paths:
-        return None
-
-    chain = chain_of(network, list(paths[0]), source)
-    candidates = _protocols_on(chain, min_fidelity, ("pareto",), (), "decohered", for_lanes=False)
-    return min(
-        (on_chain.shape.length / on_chain.quality.success for on_chain in candidates), default=None
-    )
-
-
-@dataclass(frozen=True, slots=True)
-class ChainCandidate:
-    """A candidate protocol with the node and link indices of its chain."""
-
-    protocol: Protocol
-    shape: Shape
-    quality: Quality
-    scheme: str
-
-
-@lru_cache(maxsize=4096)
-def _protocols_on(
-    chain: Chain,
-    min_fidelity: float,
-    schemes: tuple[str, ...],
-    distillation: tuple[Scheme, ...],
-    fidelity_model: str,
-    for_lanes: bool,
-) -> tuple[ChainCandidate, ...]:
-    """Run the searches in `schemes` on a chain; return the protocols that pass `assessed`."""
-    candidates: list[tuple[str, Protocol]] = []
-    if "published" in schemes:
-        published = published_protocol(chain, min_fidelity)
-        if published is not None:
-            candidates.append(("published", published))
-    if "pareto" in schemes:
-        front = pareto_protocols(chain, min_fidelity, distillation, fidelity_model)
-        candidates += [("pareto", protocol) for protocol in front]
-
-    if for_lanes:
-        unstored = [(scheme, without_storage(chain, protocol)) for scheme, protocol in candidates]
-        candidates = list(dict.fromkeys(candidates + unstored))
-    return assessed(chain, candidates, min_fidelity, fidelity_model)
-
-
-def assessed(
-    chain: Chain, candidates: list[tuple[str, Protocol]], min_fidelity: float, fidelity_model: str
-) -> tuple[ChainCandidate, ...]:
-    """Return the protocols that are valid, reach `min_fidelity` and fit the qubits of a chain.
-
-    `candidates` pairs the name of a search with a protocol that it found. `fidelity_model` says
-    which fidelity counts: `ideal` or `decohered`.
-    """
-    network = network_of(chain)
-    capacity = network.capacity
-    accepted = []
-    for scheme, protocol in candidates:
-        if length_of(protocol) > MAX_PERIOD:
-            continue
-
-        quality = assess(network, protocol, source=0, target=chain.hops)
-        if not isinstance(quality, Quality):  # The protocol is invalid.
-            continue
-        fidelity = quality.decohered if fidelity_model == "decohered" else quality.fidelity
-        if not reaches(fidelity, min_fidelity):
-            continue
-
-        shape = shape_of(network, protocol, source=0, target=chain.hops)
-        if (peak_use(shape, len(capacity)) <= capacity).all():
-            accepted.append(ChainCandidate(protocol, shape, quality, scheme))
-    return tuple(accepted)
-
-
-def without_storage(chain: Chain, protocol: Protocol) -> Protocol:
-    """Return a protocol that uses no storage at nodes with several communication qubits."""
-
-    def unstored(generation: Link) -> Link:
-        left_stored, right_stored = generation.stored
-        stored = (
-            left_stored and chain.communication[generation.link] == 1,
-            right_stored and chain.communication[generation.link + 1] == 1,
-        )
-        return generation.model_copy(update={"stored": stored})
-
-    operations = (
-        unstored(operation) if isinstance(operation, Link) else operation
-        for operation in protocol.operations
-    )
-    return Protocol(operations=tuple(operations))
-
-
-def on_nodes(shape: Shape, nodes: np.ndarray[tuple[int], np.dtype[np.int64]]) -> Shape:
-    """Translate a shape from a chain's pools to the network's; the chain's node i is `nodes[i]`."""
-    chain_node = shape.pool // 2
-    storage_offset = shape.pool % 2
-    pool = 2 * nodes[chain_node] + storage_offset
-    return Shape(shape.length, pool, shape.begin, shape.end)
 
 
 def _undominated(candidates: list[CandidateProtocol], pools: int) -> list[CandidateProtocol]:

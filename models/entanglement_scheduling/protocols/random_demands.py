@@ -5,10 +5,15 @@ import numpy as np
 from planner.models.entanglement_scheduling.compiled.demands import random_rates
 from planner.models.entanglement_scheduling.compiled.network import Network
 from planner.models.entanglement_scheduling.input.workload import Demand, Random
-from planner.models.entanglement_scheduling.protocols.candidates import (
-    published_length,
-    swapped_length,
+from planner.models.entanglement_scheduling.protocols.chain import (
+    chain_of,
 )
+from planner.models.entanglement_scheduling.protocols.chain_candidates import (
+    candidates_on_chain,
+)
+from planner.models.entanglement_scheduling.protocols.published.search import published_protocol
+from planner.models.entanglement_scheduling.protocols.routes import shortest_paths
+from planner.models.entanglement_scheduling.protocols.validity import length_of
 
 MAX_DRAWS = 100_000
 """Node pairs that are drawn before the sampling gives up."""
@@ -71,4 +76,31 @@ def _demand(network: Network, source: int, target: int, fidelity: float, rate: f
         target=network.names[target],
         min_fidelity=fidelity,
         rate=rate,
+    )
+
+
+def published_length(network: Network, source: int, target: int, min_fidelity: float) -> int | None:
+    """Return the slots of the published protocol on the shortest path, `None` if there is none."""
+    paths = shortest_paths(network, source, target, 1)
+    if not paths:
+        return None
+    protocol = published_protocol(chain_of(network, list(paths[0]), source), min_fidelity)
+    return None if protocol is None else length_of(protocol)
+
+
+def swapped_length(network: Network, source: int, target: int, min_fidelity: float) -> float | None:
+    """Return the fewest slots per delivered pair without distillation, on the shortest path.
+
+    The result is `None` if no such protocol reaches the fidelity after decoherence.
+    """
+    paths = shortest_paths(network, source, target, 1)
+    if not paths:
+        return None
+
+    chain = chain_of(network, list(paths[0]), source)
+    candidates = candidates_on_chain(
+        chain, min_fidelity, ("pareto",), (), "decohered", for_lanes=False
+    )
+    return min(
+        (on_chain.shape.length / on_chain.quality.success for on_chain in candidates), default=None
     )

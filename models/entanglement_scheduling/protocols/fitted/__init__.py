@@ -1,5 +1,6 @@
 """Protocols under `link_success: fitted`: each generation lasts as long as its period requires.
 
-`swaps`, `distillation` and `options` define the candidates as a function of route, demand and
-period. Stored bounds rely on them, so their rules must not change.
+`options` defines the candidates as a function of route, demand and period. They come from
+`distillation`, or from `swap_selection`, which picks among the `swaps` that combine `layouts` with
+`durations`. Stored bounds rely on these modules, so their rules must not change.
 """

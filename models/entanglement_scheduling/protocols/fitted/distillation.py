@@ -26,17 +26,14 @@ import numpy as np
 from planner.models.entanglement_scheduling.compiled.shape import max_lanes
 from planner.models.entanglement_scheduling.input.link_settings import LinkSetting
 from planner.models.entanglement_scheduling.plan import Protocol
-from planner.models.entanglement_scheduling.protocols.candidates import (
+from planner.models.entanglement_scheduling.protocols.chain import Chain, network_of
+from planner.models.entanglement_scheduling.protocols.chain_candidates import (
     ChainCandidate,
     assessed,
     without_storage,
 )
-from planner.models.entanglement_scheduling.protocols.chain import Chain, network_of
-from planner.models.entanglement_scheduling.protocols.fitted.swaps import (
-    Survey,
-    Target,
-    survey_swaps,
-)
+from planner.models.entanglement_scheduling.protocols.fitted.layouts import Target
+from planner.models.entanglement_scheduling.protocols.fitted.swaps import Survey, survey_swaps
 from planner.models.entanglement_scheduling.protocols.pareto.search import cheapest_protocols
 from planner.models.entanglement_scheduling.protocols.physics import reaches
 from planner.models.entanglement_scheduling.protocols.time_limit import raise_if_stopped

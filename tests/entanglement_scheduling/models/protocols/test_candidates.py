@@ -8,14 +8,12 @@ from planner.models.base.errors import StoppedError
 from planner.models.entanglement_scheduling.compiled.shape import peak_use
 from planner.models.entanglement_scheduling.input.hardware import Protocols
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
-from planner.models.entanglement_scheduling.protocols.candidates import (
-    find_candidates,
-    published_length,
-)
+from planner.models.entanglement_scheduling.protocols.candidates import find_candidates
 from planner.models.entanglement_scheduling.protocols.chain import chain_of
 from planner.models.entanglement_scheduling.protocols.occupation import shape_of
 from planner.models.entanglement_scheduling.protocols.pareto.swap_chain import swap_chain
 from planner.models.entanglement_scheduling.protocols.quality import Quality, assess
+from planner.models.entanglement_scheduling.protocols.random_demands import published_length
 from planner.models.entanglement_scheduling.protocols.time_limit import stop_when
 
 ALL = ("bbpssw", "dejmps", "epl")

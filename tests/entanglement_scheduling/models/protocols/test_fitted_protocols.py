@@ -12,13 +12,14 @@ from repeats import repeated
 import planner as pl
 from planner.models.entanglement_scheduling.evaluation.free_slots import find_starts
 from planner.models.entanglement_scheduling.protocols.chain import chain_of
+from planner.models.entanglement_scheduling.protocols.fitted.layouts import Target, layouts
 from planner.models.entanglement_scheduling.protocols.fitted.options import (
-    Generation,
     Option,
     Route,
     options_of,
 )
-from planner.models.entanglement_scheduling.protocols.fitted.swaps import Target, fit, layouts
+from planner.models.entanglement_scheduling.protocols.fitted.swap_selection import Generation
+from planner.models.entanglement_scheduling.protocols.fitted.swaps import fit
 from planner.models.entanglement_scheduling.protocols.occupation import shape_of
 from planner.models.entanglement_scheduling.protocols.quality import assess
 from planner.solvers.entanglement_scheduling.search.timing.occupancy import Occupancy, holds_of

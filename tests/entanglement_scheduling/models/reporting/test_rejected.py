@@ -19,7 +19,7 @@ from planner.models.entanglement_scheduling.proofs.certificate import (
 from planner.models.entanglement_scheduling.proofs.check import check_certificate
 from planner.models.entanglement_scheduling.proofs.diagnosis.unserved import why_unserved
 from planner.models.entanglement_scheduling.proofs.enumeration import enumerate_all
-from planner.models.entanglement_scheduling.protocols.candidates import published_length
+from planner.models.entanglement_scheduling.protocols.random_demands import published_length
 from planner.models.entanglement_scheduling.reporting.explain import explain
 from planner.models.entanglement_scheduling.reporting.rejected.analysis import rejections
 from planner.models.entanglement_scheduling.reporting.report import quality_table, report

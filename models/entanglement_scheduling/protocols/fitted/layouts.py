@@ -1,0 +1,192 @@
+"""Enumeration of the layouts of swap-only protocols: link order, storage, weights and settings.
+
+A swap-only protocol generates one entangled pair on each of the h links of a repeater chain, and
+then swaps at all repeaters at once. A *layout* fixes everything about it but the durations of the
+generations. `layouts` lists V of them, by combining a few choices of each kind.
+
+The quality of a pair is measured by its Werner parameter (4 F - 1) / 3, for the fidelity F. A swap
+multiplies the parameters of its inputs.
+"""
+
+import itertools
+from functools import lru_cache
+from typing import NamedTuple
+
+import numpy as np
+
+from planner.models.base.arrays import BoolArray, FloatArray, IntArray
+from planner.models.entanglement_scheduling.protocols.chain import Chain
+from planner.models.entanglement_scheduling.protocols.physics import ROUNDING, parameter
+
+# Tuning values. Stored bounds are verified against the protocols that they give.
+LATE_WEIGHTS = (1.0, 0.5, 0.2, 0.05)
+"""Weights w that are tried for the links that run last. A lower weight shortens these links, so
+the pairs of the earlier links wait less."""
+RATE_POWERS = (0, 2)
+"""Powers of a link's rate by which its weight is multiplied. With 0, the rate does not count. With
+2, fast links run for longer, so that the slow ones, which decide the length, can be shorter."""
+UPGRADES = sorted({round(1.25**power) - 1 for power in range(30)})
+"""Numbers of setting upgrades that are tried beyond those that the noiseless fidelity needs."""
+
+LEFT, RIGHT = 0, 1
+"""The two ends of a link, on the last axis of arrays of the shape (..., h, 2)."""
+
+
+class Target(NamedTuple):
+    """A fidelity to reach, and whether it must hold after decoherence and gate noise."""
+
+    fidelity: float
+    decoheres: bool
+
+    @property
+    def werner(self) -> float:
+        """The lowest Werner parameter that the evaluator surely accepts."""
+        return parameter(self.fidelity - ROUNDING / 2)
+
+
+class Layouts(NamedTuple):
+    """V ways to generate the h links of a chain, as late as possible before one round of swaps.
+
+    A node generates pairs with its communication qubits, and may move a finished pair to a storage
+    qubit. Two links can thus take turns on a repeater's communication qubit. A link that goes first
+    at one of its ends is *early*. All other links are *late*, and end just as the swaps start.
+    """
+
+    setting: IntArray
+    """(V, h): index of each link's setting, which is a fidelity and the rate r that it allows."""
+    weight: FloatArray
+    """(V, h): the weight w; a link with a higher weight gets a longer generation."""
+    precedes: BoolArray
+    """(V, h, 2): whether a link ends before its left or right neighbour begins."""
+    stored: BoolArray
+    """(V, h, 2): whether its left or right qubit moves to storage."""
+    lanes: IntArray
+    """(V,): parallel copies of the protocol that the qubits can hold."""
+
+
+@lru_cache(maxsize=2048)
+def layouts(chain: Chain, target: Target) -> Layouts:
+    """Return the distinct combinations of link order, weights, storage and settings."""
+    rate = np.array([max(setting.rate for setting in settings) for settings in chain.settings])
+
+    distinct: dict[object, tuple[object, ...]] = {}
+    for precedes in _generation_orders(chain):
+        is_early = precedes.any(axis=1)
+        late_weights = LATE_WEIGHTS if is_early.any() else (1.0,)
+        storage_choices = _storage_choices(chain, precedes, rate)
+
+        for late_weight, power in itertools.product(late_weights, RATE_POWERS):
+            weight = np.where(is_early, 1, late_weight) * (rate / rate.min()) ** power
+            setting_choices = _upgraded_settings(chain, weight, target)
+            for stored in storage_choices:
+                lanes = _max_lanes(chain, precedes, stored)
+                key = weight.tobytes(), precedes.tobytes(), stored.tobytes()
+                for setting in setting_choices:
+                    distinct[setting, key] = (setting, weight, precedes, stored, lanes)
+
+    columns = zip(*distinct.values(), strict=True)
+    return Layouts(*(np.array(column) for column in columns))
+
+
+def _upgraded_settings(chain: Chain, weight: FloatArray, target: Target) -> list[tuple[int, ...]]:
+    """Return choices of one setting per link, by greedy upgrades from the fastest settings.
+
+    An upgrade gives one link a setting of higher fidelity. The result begins with the first choice
+    that would reach the target without noise. Noise may call for more, so it also has the choices
+    after 1, 2, 3, ... further upgrades (`UPGRADES`), and ends with the highest fidelities.
+    """
+    chosen = [
+        max(settings, key=lambda setting: (setting.rate, setting.fidelity))
+        for settings in chain.settings
+    ]
+    sufficient = []  # The choices that reach the target without noise.
+    while True:
+        indices = tuple(chain.settings[link].index(setting) for link, setting in enumerate(chosen))
+        if np.prod([parameter(setting.fidelity) for setting in chosen]) >= target.werner:
+            sufficient.append(indices)
+
+        # Rank the upgrades by their cost per gain. The links' Werner parameters multiply, so the
+        # gain is proportional to the relative rise of this link's parameter.
+        cost_per_gain = {}
+        for link, old in enumerate(chosen):
+            for new in chain.settings[link]:
+                if new.fidelity > old.fidelity:
+                    added_time_per_pair = 1 / new.rate - 1 / old.rate
+                    gain = (new.fidelity - old.fidelity) / parameter(new.fidelity)
+                    cost_per_gain[link, new] = added_time_per_pair / weight[link] / gain
+        if not cost_per_gain:  # Every link has its highest fidelity.
+            return [sufficient[count] for count in UPGRADES if count < len(sufficient)] + [indices]
+
+        link, new = min(cost_per_gain, key=cost_per_gain.__getitem__)
+        chosen[link] = new
+
+
+def sum_at_nodes(ends: BoolArray | IntArray) -> IntArray:
+    """Sum values at the ends of links, (..., h, 2), by node, (..., h + 1)."""
+    *leading, hops, _ = ends.shape
+    total = np.zeros((*leading, hops + 1), dtype=np.int64)
+    total[..., :-1] = ends[..., LEFT]
+    total[..., 1:] += ends[..., RIGHT]
+    return total
+
+
+def _link_ends(chain: Chain) -> tuple[IntArray, BoolArray]:
+    """Return the node at both ends of each link, and whether it is a repeater; both (h, 2)."""
+    node = np.arange(chain.hops)[:, None] + np.array([LEFT, RIGHT])
+    return node, (node > 0) & (node < chain.hops)
+
+
+def _generation_orders(chain: Chain) -> list[BoolArray]:
+    """Return the distinct values of `Layouts.precedes`, (h, 2): odd or even links run first."""
+    node, is_repeater = _link_ends(chain)
+    link = np.arange(chain.hops)[:, None]
+
+    # A repeater with storage may generate its two links one after the other. It has to if it has
+    # only one communication qubit.
+    may_be_sequential = np.array(chain.storage) > 0
+    must_be_sequential = may_be_sequential & (np.array(chain.communication) == 1)
+
+    orders: dict[bytes, BoolArray] = {}
+    for early_parity in (1, 0):
+        for is_sequential in (must_be_sequential, may_be_sequential):
+            precedes = (link % 2 == early_parity) & is_repeater & is_sequential[node]
+            orders[precedes.tobytes()] = precedes
+    return list(orders.values())
+
+
+def _storage_choices(chain: Chain, precedes: BoolArray, rate: FloatArray) -> list[BoolArray]:
+    """Return three values of `Layouts.stored`, (h, 2), for one order of the links.
+
+    The first stores only the qubits that must make way for a late link. The second also stores
+    the other qubit of each early link, where storage allows. The third stores as many qubits as
+    possible. `rate` is the highest rate of each link.
+    """
+    node, is_repeater = _link_ends(chain)
+    storage = np.array(chain.storage)
+    has_storage_for_all = storage[node] >= np.where(is_repeater, 2, 1)
+
+    # A repeater's only storage qubit goes to its early link if it has one, or else to its slower.
+    unclaimed_storage = storage - sum_at_nodes(precedes)  # (h + 1,)
+    is_unclaimed = unclaimed_storage[node] > 0
+    can_store = has_storage_for_all | (is_unclaimed & _is_slower_than_neighbour(rate))
+
+    is_early = precedes.any(axis=1, keepdims=True)
+    return [precedes, precedes | (can_store & is_early), precedes | can_store]
+
+
+def _is_slower_than_neighbour(rate: FloatArray) -> BoolArray:
+    """Return whether each link is slower than its left and its right neighbour, (h, 2).
+
+    In a tie, the left link counts as the slower. The two entries at the chain's ends mean nothing.
+    """
+    left_rate, right_rate = np.roll(rate, 1), np.roll(rate, -1)
+    return np.stack([rate < left_rate, rate <= right_rate], axis=1)
+
+
+def _max_lanes(chain: Chain, precedes: BoolArray, stored: BoolArray) -> int:
+    """Return how many copies of a layout the qubits of a chain can hold."""
+    # Both arrays are (2, h + 1), for communication and storage qubits. Each end of a link needs a
+    # communication qubit, unless it precedes the neighbour there, with which it then shares one.
+    available = np.array([chain.communication, chain.storage])
+    needed = sum_at_nodes(np.array([~precedes, stored]))
+    return int((available[needed > 0] // needed[needed > 0]).min())
