@@ -26,8 +26,9 @@ import numpy as np
 from planner.models.base.arrays import IntArray
 from planner.models.entanglement_scheduling.costs.reservation_physics import Delivery, Hop, predict
 from planner.models.entanglement_scheduling.plan import Reservation
+from planner.models.entanglement_scheduling.protocols.paths import Path
 from planner.models.entanglement_scheduling.protocols.physics import parameter
-from planner.models.entanglement_scheduling.protocols.routes import Path, reservation_routes
+from planner.models.entanglement_scheduling.protocols.routes import reservation_routes
 from planner.models.entanglement_scheduling.view import View
 
 SCOPE = "standing reservations on the candidate routes"

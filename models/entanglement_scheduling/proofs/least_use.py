@@ -22,8 +22,8 @@ from planner.models.entanglement_scheduling.compiled.network import Network
 from planner.models.entanglement_scheduling.input.link_settings import LinkSetting
 from planner.models.entanglement_scheduling.protocols import physics
 from planner.models.entanglement_scheduling.protocols.chain import nodes_on
+from planner.models.entanglement_scheduling.protocols.paths import neighbours, shortest_paths
 from planner.models.entanglement_scheduling.protocols.physics import ROUNDING
-from planner.models.entanglement_scheduling.protocols.routes import neighbours, shortest_paths
 
 MAX_SLOTS = 4096
 """Size of the dynamic program; larger requirements are truncated, which keeps the bound valid."""

@@ -32,8 +32,8 @@ from planner.models.entanglement_scheduling.costs.values import demand_values
 from planner.models.entanglement_scheduling.input.link_settings import LinkSettings
 from planner.models.entanglement_scheduling.proofs.least_use import least_use
 from planner.models.entanglement_scheduling.proofs.utilisation import round_down
+from planner.models.entanglement_scheduling.protocols.paths import neighbours
 from planner.models.entanglement_scheduling.protocols.physics import reaches
-from planner.models.entanglement_scheduling.protocols.routes import neighbours
 from planner.models.entanglement_scheduling.view import View
 
 

@@ -11,8 +11,8 @@ from planner.models.entanglement_scheduling.protocols.chain import (
 from planner.models.entanglement_scheduling.protocols.chain_candidates import (
     candidates_on_chain,
 )
+from planner.models.entanglement_scheduling.protocols.paths import shortest_paths
 from planner.models.entanglement_scheduling.protocols.published.search import published_protocol
-from planner.models.entanglement_scheduling.protocols.routes import shortest_paths
 from planner.models.entanglement_scheduling.protocols.validity import length_of
 
 MAX_DRAWS = 100_000

@@ -1,7 +1,6 @@
 """Candidate routes of a demand, by Yen's k shortest paths or by the penalty method.
 
-If `protocols.routes` is a number k, the routes are the k shortest loopless paths by fibre length
-(Yen, Management Science 17, 712, 1971).
+If `protocols.routes` is a number k, the routes are the k shortest loopless paths by fibre length.
 
 These paths tend to share most of their repeaters. `protocols.routes: auto` therefore uses the
 penalty method: find the cheapest path, raise the cost of the links at its repeaters, and search
@@ -13,20 +12,22 @@ accepting longer detours.
 reservations, in which a demand keeps its own qubits along the route.
 """
 
-import heapq
 import math
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from functools import lru_cache
-from typing import Literal, NamedTuple
+from typing import Literal
 
 import numpy as np
 
 from planner.models.base.arrays import FloatArray
 from planner.models.entanglement_scheduling.compiled.network import Network
-
-Path = tuple[int, ...]
-"""Links, in order from the source."""
+from planner.models.entanglement_scheduling.protocols.paths import (
+    Graph,
+    IdentityKey,
+    Path,
+    shortest_paths,
+)
 
 # Tuning values of the penalty method.
 AUTO_ROUTES = 5
@@ -37,27 +38,6 @@ PENALTY = 4.0
 """Factor on the cost of the links at the repeaters of a path that has been found."""
 FEW_ROUTES = 3
 """With fewer routes than this, longer detours are added, such as the other way round a ring."""
-
-
-class _RankedPath(NamedTuple):
-    """A path with its sort keys: shorter paths come first, then those with fewer links."""
-
-    length: float
-    hops: int
-    links: Path
-
-
-class _IdentityKey:
-    """A cache key that compares networks by identity, since their arrays are not hashable."""
-
-    def __init__(self, network: Network) -> None:
-        self.network = network
-
-    def __hash__(self) -> int:
-        return id(self.network)
-
-    def __eq__(self, other: object) -> bool:
-        return isinstance(other, _IdentityKey) and other.network is self.network
 
 
 @dataclass(frozen=True)
@@ -74,7 +54,8 @@ class _Routing:
 
 
 @lru_cache(maxsize=4)
-def _routing(key: _IdentityKey) -> _Routing:
+def _routing(key: IdentityKey) -> _Routing:
+    """Return the cache key of a network's routes; it is itself cached, as it reads every link."""
     network = key.network
     costs = _link_costs(network)
     return _Routing(network, network.ends.tobytes(), costs.tobytes(), network.ring_detours)
@@ -86,7 +67,7 @@ def routes_of(
     """Return the routes between two nodes, the shortest first; `count` is `protocols.routes`."""
     if count != "auto":
         return shortest_paths(network, source, target, count)
-    routing = _routing(_IdentityKey(network))
+    routing = _routing(IdentityKey(network))
     return _diverse_routes(routing, source, target, frozenset(), AUTO_ROUTES)
 
 
@@ -110,7 +91,7 @@ def reservation_routes(
         tied = [path for path in shortest if math.isclose(length[path], length[shortest[0]])]
 
         rounds = 2 if is_large else AUTO_ROUTES
-        routing = _routing(_IdentityKey(network))
+        routing = _routing(IdentityKey(network))
         paths = _diverse_routes(routing, source, target, banned, rounds) + tied
 
     # The shortest route comes first even if it passes a banned node.
@@ -128,7 +109,7 @@ def _diverse_routes(
     than `FEW_ROUTES` other routes.
     """
     network = key.network
-    graph = _Graph(network)
+    graph = Graph(network)
     first_round: dict[Path, int] = {}  # The earliest round in which any cost found each path.
     long_detours: list[Path] = []
     for cost in _link_costs(network):
@@ -186,120 +167,6 @@ def _link_costs(network: Network) -> FloatArray:
     with np.errstate(divide="ignore"):
         noise = network.physics.swap_noise - np.log((4 * fidelity - 1) / 3)
         return np.array([network.length, noise, 1 / rate, np.ones(len(rate))])
-
-
-def shortest_paths(
-    network: Network, source: int, target: int, count: int, banned: frozenset[int] = frozenset()
-) -> list[Path]:
-    """Return up to `count` loopless paths that avoid the `banned` nodes, by Yen's algorithm.
-
-    The shortest path comes first. Ties are broken by the number of links, then by link indices.
-    There is no path from a node to itself.
-    """
-    if source == target:
-        return []
-
-    graph = _graph(_IdentityKey(network))
-    first = graph.shortest(source, target, banned, frozenset())
-    if first is None:
-        return []
-
-    accepted = [first]
-    candidates: list[_RankedPath] = []
-    while len(accepted) < count:
-        for detour in graph.spur_paths(accepted, source, target, banned):
-            if detour not in candidates and detour not in accepted:
-                heapq.heappush(candidates, detour)
-        if not candidates:
-            break
-        accepted.append(heapq.heappop(candidates))
-    return [path.links for path in accepted]
-
-
-class _Graph:
-    """Adjacency lists of a network, which may have parallel links."""
-
-    def __init__(self, network: Network) -> None:
-        self.length = [float(length) for length in network.length]
-        self.adjacency: list[list[tuple[int, int]]] = [[] for _ in network.names]
-        """Per node: neighbour and link."""
-        for link, (first, second) in enumerate(network.ends.tolist()):
-            self.adjacency[first].append((second, link))
-            self.adjacency[second].append((first, link))
-
-    def shortest(
-        self, source: int, target: int, banned_nodes: frozenset[int], banned_links: frozenset[int]
-    ) -> _RankedPath | None:
-        """Return the shortest path by Dijkstra's algorithm; `None` if the target is unreachable."""
-        best: dict[int, tuple[float, int]] = {source: (0.0, 0)}  # Node -> (length, hops).
-        predecessor: dict[int, tuple[int, int]] = {}  # Node -> (previous node, link).
-        queue = [(0.0, 0, source)]
-        while queue:
-            length, hops, node = heapq.heappop(queue)
-            if node == target:
-                return _RankedPath(length, hops, self.trace_back(predecessor, source, target))
-            if (length, hops) > best[node]:
-                continue
-
-            for other, link in self.adjacency[node]:
-                reached = (length + self.length[link], hops + 1)
-                if other in banned_nodes or link in banned_links:
-                    continue
-                if other not in best or reached < best[other]:
-                    best[other] = reached
-                    predecessor[other] = (node, link)
-                    heapq.heappush(queue, (*reached, other))
-        return None
-
-    @staticmethod
-    def trace_back(predecessor: dict[int, tuple[int, int]], source: int, target: int) -> Path:
-        links: list[int] = []
-        node = target
-        while node != source:
-            node, link = predecessor[node]
-            links.append(link)
-        return tuple(reversed(links))
-
-    def spur_paths(
-        self, accepted: list[_RankedPath], source: int, target: int, banned: frozenset[int]
-    ) -> list[_RankedPath]:
-        """Return the shortest deviation from the last accepted path at each of its nodes.
-
-        A deviation follows that path up to the node (the root), and continues on a link that no
-        accepted path with the same root takes (the spur).
-        """
-        latest = accepted[-1].links
-        deviations = []
-        node = source
-        root_nodes = [source]
-        for index, link in enumerate(latest):
-            root = latest[:index]
-            taken_links = frozenset(
-                path[index] for _, _, path in accepted if path[:index] == root and len(path) > index
-            )
-            spur = self.shortest(node, target, banned.union(root_nodes), taken_links)
-            if spur is not None:
-                length = sum(self.length[edge] for edge in root) + spur.length
-                deviations.append(_RankedPath(length, index + spur.hops, root + spur.links))
-
-            node = next(other for other, edge in self.adjacency[node] if edge == link)
-            root_nodes.append(node)
-        return deviations
-
-
-@lru_cache(maxsize=4)
-def _graph(key: _IdentityKey) -> _Graph:
-    return _Graph(key.network)
-
-
-def neighbours(network: Network) -> list[list[tuple[int, int]]]:
-    """Return, per node, the neighbour and the link of each of its links."""
-    return _graph(_IdentityKey(network)).adjacency
-
-
-def is_connected(network: Network, source: int, target: int) -> bool:
-    """Return whether links lead from one node to another."""
-    return source == target or bool(shortest_paths(network, source, target, 1))
 
 
 def search_order(

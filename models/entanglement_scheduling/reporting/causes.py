@@ -31,7 +31,7 @@ from planner.models.entanglement_scheduling.proofs.diagnosis.alone import (
     in_words,
 )
 from planner.models.entanglement_scheduling.protocols.chain import nodes_on
-from planner.models.entanglement_scheduling.protocols.routes import shortest_paths
+from planner.models.entanglement_scheduling.protocols.paths import shortest_paths
 from planner.models.entanglement_scheduling.view import View, compile_view
 
 REASONS = {

@@ -16,7 +16,7 @@ import numpy as np
 from planner.models.entanglement_scheduling.compiled.demands import DemandSpec
 from planner.models.entanglement_scheduling.compiled.periods import divisors_of
 from planner.models.entanglement_scheduling.input.hardware import Protocols
-from planner.models.entanglement_scheduling.protocols.routes import is_connected
+from planner.models.entanglement_scheduling.protocols.paths import is_connected
 from planner.models.entanglement_scheduling.view import View
 
 FIDELITY_STEP = 0.05

@@ -27,7 +27,8 @@ from planner.models.entanglement_scheduling.protocols.candidates import (
     CandidateProtocol,
     all_candidates,
 )
-from planner.models.entanglement_scheduling.protocols.routes import is_connected, routes_of
+from planner.models.entanglement_scheduling.protocols.paths import is_connected
+from planner.models.entanglement_scheduling.protocols.routes import routes_of
 from planner.models.entanglement_scheduling.view import View
 
 _HINT = (

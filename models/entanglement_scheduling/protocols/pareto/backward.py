@@ -14,24 +14,26 @@ Time runs backwards here: it counts slots before the end of the protocol. A task
 starts at `end + duration`, and a larger number is an earlier time.
 """
 
-from typing import Literal, NamedTuple
+from typing import NamedTuple
 
 from planner.models.entanglement_scheduling.protocols.chain import Chain, ProtocolBuilder
+from planner.models.entanglement_scheduling.protocols.pareto.pool_calendar import (
+    NEVER,
+    PoolCalendar,
+)
+from planner.models.entanglement_scheduling.protocols.pareto.priority_rules import (
+    Order,
+    distinct_orders,
+    has_priority,
+    inputs_left_first,
+)
 from planner.models.entanglement_scheduling.protocols.time_limit import raise_if_stopped
 from planner.models.entanglement_scheduling.protocols.tree import ProtocolTree, Task, flatten
 
-Order = Literal["short", "long", "left", "right"]
-"""Priority rule: which of an operation's two inputs is placed first, and so gets the later slots.
-
-`short` and `long` refer to the input's critical path, `left` and `right` to its position.
-"""
-ORDERS: tuple[Order, ...] = ("short", "long", "left", "right")
 BASE_TRIALS = 40
 """A tree is abandoned after this many placements, plus `TRIALS_PER_TASK` per operation. Both are
 tuning values."""
 TRIALS_PER_TASK = 6
-NEVER = 1 << 40
-"""A slot further back than any operation."""
 MAX_TASKS = 150
 """Largest tree that is scheduled, since the search is recursive."""
 
@@ -54,7 +56,7 @@ def place_backward(chain: Chain, tree: ProtocolTree) -> list[ProtocolBuilder]:
     if len(tasks) > MAX_TASKS:
         return []
 
-    orders = _distinct_orders(tasks)
+    orders = distinct_orders(tasks)
     for prefers_storage in (True, False):
         raise_if_stopped()
         builders = [
@@ -65,58 +67,6 @@ def place_backward(chain: Chain, tree: ProtocolTree) -> list[ProtocolBuilder]:
         if feasible:
             return feasible
     return []
-
-
-def _distinct_orders(tasks: list[Task]) -> list[Order]:
-    """Return `ORDERS` without those that arrange all inputs of a tree as an earlier one does."""
-    pairs = [_inputs(tasks, task) for task in tasks if task.kind != "link"]
-    distinct: dict[tuple[bool, ...], Order] = {}
-    for order in ORDERS:
-        arrangement = tuple(_has_priority(tasks, order, *pair) for pair in pairs)
-        distinct.setdefault(arrangement, order)
-    return list(distinct.values())
-
-
-def _inputs(tasks: list[Task], task: Task) -> tuple[int, int]:
-    """Return the two inputs of an operation, the left one first in a swap."""
-    first, second = task.inputs
-    if task.kind == "swap" and tasks[first].begin != task.begin:
-        return second, first
-    return first, second
-
-
-def _has_priority(tasks: list[Task], order: Order, first: int, second: int) -> bool:
-    """Return whether the task `first` is placed before the task `second` under a priority rule."""
-    one, other = tasks[first], tasks[second]
-    match order:
-        case "short":
-            return one.path_time < other.path_time
-        case "long":
-            return one.path_time > other.path_time
-        case "left":
-            return (one.begin, first) < (other.begin, second)
-        case "right":
-            return (one.begin, first) > (other.begin, second)
-
-
-def _saturated_intervals(spans: list[tuple[int, int]], capacity: int) -> list[tuple[int, int]]:
-    """Return the sorted intervals in which `capacity` spans overlap; more never do."""
-    if len(spans) < capacity:
-        return []
-    if capacity == 1:
-        return sorted(spans)
-
-    events = [(begin, 1) for begin, _ in spans] + [(end, -1) for _, end in spans]
-    saturated: list[tuple[int, int]] = []
-    in_use = 0
-    full_since = 0
-    for slot, step in sorted(events):
-        in_use += step
-        if in_use == capacity and step > 0:
-            full_since = slot
-        elif in_use == capacity - 1 and step < 0:
-            saturated.append((full_since, slot))
-    return saturated
 
 
 class _BackwardScheduler:
@@ -131,17 +81,7 @@ class _BackwardScheduler:
         self.prefers_storage = prefers_storage
         self.trials_left = BASE_TRIALS + TRIALS_PER_TASK * len(tasks)
 
-        self.capacity: list[int] = []
-        """Per pool, its number of qubits."""
-        for communication, storage in zip(chain.communication, chain.storage, strict=True):
-            self.capacity += (communication, storage)
-        self.reserved: list[list[tuple[int, int]]] = [[] for _ in self.capacity]
-        """Per pool, the reserved intervals, in the order of reservation."""
-        self.full: list[list[tuple[int, int]]] = [[] for _ in self.capacity]
-        """Per pool, the intervals in which all its qubits are taken, in ascending order."""
-        self.undo_log: list[tuple[int, list[tuple[int, int]]]] = []
-        """Per reservation, its pool and the pool's previous entry of `full`."""
-
+        self.calendar = PoolCalendar(chain)
         self.end_slot = [0] * len(tasks)
         """Slot before the end at which each task ends."""
         self.stored = [(True, True)] * len(tasks)
@@ -205,10 +145,10 @@ class _BackwardScheduler:
         nodes = (task.begin, task.end)
         for node, use, is_stored in zip(nodes, (left, right), best_stored, strict=True):
             if is_stored:
-                self.reserve(2 * node, best_end, start)
-                self.reserve(2 * node + 1, use.release, start)
+                self.calendar.reserve(2 * node, best_end, start)
+                self.calendar.reserve(2 * node + 1, use.release, start)
             else:
-                self.reserve(2 * node, use.release, start)
+                self.calendar.reserve(2 * node, use.release, start)
         return True
 
     def storage_options(self, task: Task) -> list[tuple[bool, bool]]:
@@ -230,8 +170,10 @@ class _BackwardScheduler:
         # Going back from the release, the first full slot thus limits how early the start can be.
         # As time runs backwards, `earliest_start` is an upper limit on `end + duration`.
         earliest_start = min(
-            self.next_full_slot(left_pool + 1 if left_stored else left_pool, left.release),
-            self.next_full_slot(right_pool + 1 if right_stored else right_pool, right.release),
+            self.calendar.next_full_slot(left_pool + 1 if left_stored else left_pool, left.release),
+            self.calendar.next_full_slot(
+                right_pool + 1 if right_stored else right_pool, right.release
+            ),
         )
 
         # A stored half also needs a communication qubit during the generation itself. `clash` is
@@ -239,8 +181,10 @@ class _BackwardScheduler:
         end = max(left.ready, right.ready)
         while end + duration <= earliest_start:
             clash = max(
-                self.last_full_slot(left_pool, end, end + duration) if left_stored else -1,
-                self.last_full_slot(right_pool, end, end + duration) if right_stored else -1,
+                self.calendar.last_full_slot(left_pool, end, end + duration) if left_stored else -1,
+                self.calendar.last_full_slot(right_pool, end, end + duration)
+                if right_stored
+                else -1,
             )
             if clash < 0:
                 return end
@@ -251,7 +195,7 @@ class _BackwardScheduler:
         """Place a swap, moving it earlier slot by slot until both inputs fit."""
         task = self.tasks[index]
         duration = self.chain.physics.swap_slots
-        left_input, right_input = _inputs(self.tasks, task)
+        left_input, right_input = inputs_left_first(self.tasks, task)
 
         # A swap measures the two inner halves, at the node where its inputs meet. It does not act
         # on the outer halves `left` and `right`, so it need not end before they are `ready`, but
@@ -293,48 +237,21 @@ class _BackwardScheduler:
         Moving the task earlier only lengthens that time, so all further trials would fail.
         """
         for node, use in zip((task.begin, task.end), uses, strict=True):
-            pools = [pool for pool in (2 * node, 2 * node + 1) if self.capacity[pool]]
-            if all(self.next_full_slot(pool, use.release) <= start for pool in pools):
+            pools = [pool for pool in (2 * node, 2 * node + 1) if self.calendar.capacity[pool]]
+            if all(self.calendar.next_full_slot(pool, use.release) <= start for pool in pools):
                 self.trials_left = 0
 
     def place_both(self, first: tuple[int, Use, Use], second: tuple[int, Use, Use]) -> bool:
         """Place both inputs of a task or neither; each is given as the arguments of `place`."""
         first_task, second_task = first[0], second[0]
-        if not _has_priority(self.tasks, self.order, first_task, second_task):
+        if not has_priority(self.tasks, self.order, first_task, second_task):
             first, second = second, first
 
-        mark = len(self.undo_log)
+        reservations_before = len(self.calendar.undo_log)
         if self.place(*first) and self.place(*second):
             return True
-        self.undo_to(mark)
+        self.calendar.undo_to(reservations_before)
         return False
-
-    def next_full_slot(self, pool: int, slot: int) -> int:
-        """Return the smallest slot >= `slot` in which a pool is full, or `NEVER`."""
-        for full_begin, full_end in self.full[pool]:
-            if full_end > slot:
-                return full_begin if full_begin > slot else slot
-        return NEVER
-
-    def last_full_slot(self, pool: int, begin: int, end: int) -> int:
-        """Return the largest slot of [begin, end) in which a pool is full, or -1."""
-        for full_begin, full_end in reversed(self.full[pool]):
-            if full_begin < end:
-                return min(full_end, end) - 1 if full_end > begin else -1
-        return -1
-
-    def reserve(self, pool: int, begin: int, end: int) -> None:
-        """Take one qubit of a pool in the slots [begin, end)."""
-        self.undo_log.append((pool, self.full[pool]))
-        self.reserved[pool].append((begin, end))
-        self.full[pool] = _saturated_intervals(self.reserved[pool], self.capacity[pool])
-
-    def undo_to(self, mark: int) -> None:
-        """Cancel all but the first `mark` reservations."""
-        while len(self.undo_log) > mark:
-            pool, full = self.undo_log.pop()
-            self.reserved[pool].pop()
-            self.full[pool] = full
 
     def left_shifted_starts(self) -> list[int]:
         """Return the starts in forward time, with swaps and distillations as early as possible.
@@ -350,7 +267,7 @@ class _BackwardScheduler:
                 start = end - self.chain.settings[task.begin][task.setting].slots
                 ready.append((end, end))
             elif task.kind == "swap":
-                left_input, right_input = _inputs(self.tasks, task)
+                left_input, right_input = inputs_left_first(self.tasks, task)
                 left_outer, left_inner = ready[left_input]
                 right_inner, right_outer = ready[right_input]
                 start = max(left_inner, right_inner)

@@ -3,11 +3,11 @@
 The search is a dynamic program over the subchains of a repeater chain. A label is one way to make
 an entangled pair across a subchain: a tree of generations, swaps and distillations, with the
 resulting state and the time for which it occupies communication qubits. A state is the vector of
-the probabilities of the Bell states Phi+, Phi-, Psi+ and Psi-; its first entry is the fidelity.
+the probabilities of the four Bell states; its first entry is the fidelity.
 
 `link_labels` gives the labels of one link. `swap_labels` and `distil_labels` combine every label of
 one set with every label of another, and keep the results that are not dominated in fidelity and
-qubit time. The formulas for states are those of `physics`, applied to arrays.
+qubit time.
 
 The search ranks labels by qubit time, not by rate, so the trees of swaps and distillations have a
 placeholder rate of zero. BBPSSW, DEJMPS and EPL are the three schemes of distillation.
@@ -21,6 +21,11 @@ import numpy as np
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.entanglement_scheduling.protocols import physics
 from planner.models.entanglement_scheduling.protocols.chain import Chain
+from planner.models.entanglement_scheduling.protocols.pareto.bell_states import (
+    FIDELITY,
+    distil_states,
+    swap_states,
+)
 from planner.models.entanglement_scheduling.protocols.tree import ProtocolTree, Scheme
 
 MAX_FRONT_SIZE = 60
@@ -29,11 +34,6 @@ MIN_FIDELITY_GAIN = 1e-6
 """Least gain in fidelity that justifies a higher cost."""
 MAX_GENERATIONS = 40
 """Most generations in a tree that ends with a distillation. All three limits are tuning values."""
-
-FIDELITY = 0
-"""The column of a state that holds its fidelity."""
-_FLIPS = np.array([[0, 1, 2, 3], [1, 0, 3, 2], [2, 3, 0, 1], [3, 2, 1, 0]])
-"""Entry [k, i] is k XOR i: the Pauli error that turns Bell state i into k."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -106,7 +106,7 @@ def swap_labels(chain: Chain, node: int, first: Labels, second: Labels) -> Label
     slots_at_node = first.right_slots[i] + second.left_slots[j]
     load_at_node = _ceil_divide(slots_at_node, chain.communication[node])
     combined = Labels(
-        state=_swap_states(first.state[i], second.state[j]),
+        state=swap_states(first.state[i], second.state[j]),
         left_slots=first.left_slots[i],
         right_slots=second.right_slots[j],
         load=np.maximum(np.maximum(first.load[i], second.load[j]), load_at_node),
@@ -130,7 +130,7 @@ def swap_labels(chain: Chain, node: int, first: Labels, second: Labels) -> Label
 def distil_labels(chain: Chain, first: Labels, second: Labels, scheme: Scheme) -> Labels:
     """Return the non-dominated distillations of two labels that improve on both inputs."""
     i, j = _index_pairs(first, second)
-    state, success = _distil_states(chain, scheme, first, second, i, j)
+    state, success = _distillation_outcomes(chain, scheme, first, second, i, j)
 
     input_fidelity = np.maximum(first.fidelity[i], second.fidelity[j])
     is_better = state[:, FIDELITY] > input_fidelity + MIN_FIDELITY_GAIN
@@ -222,50 +222,22 @@ def _ceil_divide(slots: IntArray, qubits: int) -> IntArray:
     return rounded_up
 
 
-def _swap_states(x: FloatArray, y: FloatArray) -> FloatArray:
-    """Return the swaps of rows of states, (n, 4): entry k is the sum of x[i] y[k XOR i] over i."""
-    state: FloatArray = np.einsum("ni,nki->nk", x, y[:, _FLIPS])
-    return state
-
-
-def _distil_states(
+def _distillation_outcomes(
     chain: Chain, scheme: Scheme, first: Labels, second: Labels, i: IntArray, j: IntArray
 ) -> tuple[FloatArray, FloatArray]:
     """Return the states (n, 4) and success probabilities (n,) of distilling first[i] and second[j].
 
-    The success is 0 where the scheme does not apply. BBPSSW is computed as DEJMPS on Werner states,
-    with the result twirled to a Werner state again.
+    The success is 0 where the scheme does not apply.
     """
     if scheme == "epl":
         return _epl(chain, first, second, i, j)
-
-    x, y = first.state[i], second.state[j]
-    if scheme == "bbpssw":
-        x, y = _werner(x[:, FIDELITY]), _werner(y[:, FIDELITY])
-
-    # DEJMPS succeeds if both pairs have the same parity. With a, b, c, d for the probabilities of
-    # Phi+, Phi-, Psi+ and Psi-, a pair is even with a + d, and odd with b + c. The new state lists
-    # the products of equal parity, divided by the success.
-    a1, b1, c1, d1 = x.T
-    a2, b2, c2, d2 = y.T
-    even1, even2 = a1 + d1, a2 + d2
-    success = even1 * even2 + (1 - even1) * (1 - even2)
-    state = np.stack(
-        [a1 * a2 + d1 * d2, a1 * d2 + d1 * a2, b1 * b2 + c1 * c2, b1 * c2 + c1 * b2], axis=1
-    )
-    state /= np.where(success > 0, success, 1.0)[:, None]
-    if scheme == "bbpssw":
-        state = _werner(state[:, FIDELITY])
-
-    # A pair of fidelity 1/2 or less cannot improve another.
-    are_entangled = (a1 > 0.5) & (a2 > 0.5)
-    return state, np.where(are_entangled, success, 0.0)
+    return distil_states(first.state[i], second.state[j], scheme)
 
 
 def _epl(
     chain: Chain, first: Labels, second: Labels, i: IntArray, j: IntArray
 ) -> tuple[FloatArray, FloatArray]:
-    """Return `_distil_states` for EPL, which applies only to two fresh single-click pairs."""
+    """Return states and successes under EPL, which applies only to fresh single-click pairs."""
     first_pairs = _bright_links(chain, first)
     second_pairs = _bright_links(chain, second)
     applies = np.isin(i, list(first_pairs)) & np.isin(j, list(second_pairs))
@@ -290,9 +262,3 @@ def _bright_links(chain: Chain, labels: Labels) -> dict[int, physics.BrightPair]
         if setting.bright is not None:
             pairs[index] = physics.bright_pair(setting.fidelity, setting.bright)
     return pairs
-
-
-def _werner(fidelity: FloatArray) -> FloatArray:
-    """Return the Werner states (n, 4) of some fidelities."""
-    rest = (1 - fidelity) / 3
-    return np.stack([fidelity, rest, rest, rest], axis=1)

@@ -3,7 +3,7 @@ import itertools
 import numpy as np
 
 from planner.models.entanglement_scheduling.proofs.least_use import cut_sides, end_links
-from planner.models.entanglement_scheduling.protocols.routes import shortest_paths
+from planner.models.entanglement_scheduling.protocols.paths import shortest_paths
 
 
 def all_paths(network, source, target):
