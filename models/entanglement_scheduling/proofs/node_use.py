@@ -30,7 +30,7 @@ from planner.models.entanglement_scheduling.compiled.network import Network
 from planner.models.entanglement_scheduling.compiled.periods import RATE_SLACK
 from planner.models.entanglement_scheduling.costs.values import demand_values
 from planner.models.entanglement_scheduling.input.link_settings import LinkSettings
-from planner.models.entanglement_scheduling.proofs.least_use import least_use
+from planner.models.entanglement_scheduling.proofs.least_use.bound import least_use
 from planner.models.entanglement_scheduling.proofs.utilisation import round_down
 from planner.models.entanglement_scheduling.protocols.paths import neighbours
 from planner.models.entanglement_scheduling.protocols.physics import reaches

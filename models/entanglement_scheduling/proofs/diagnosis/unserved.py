@@ -13,16 +13,13 @@ from planner.models.entanglement_scheduling.compiled.demands import DemandSpec
 from planner.models.entanglement_scheduling.compiled.periods import rate_to_request
 from planner.models.entanglement_scheduling.compiled.shape import levels_of
 from planner.models.entanglement_scheduling.evaluation.warnings import link_name
-from planner.models.entanglement_scheduling.proofs.diagnosis.alone import (
-    attainable,
-    in_words,
-    is_served_under,
-)
+from planner.models.entanglement_scheduling.proofs.diagnosis.alone import attainable, in_words
 from planner.models.entanglement_scheduling.proofs.diagnosis.relaxations import (
     highest_fidelity,
     more_distillation,
     more_protocols,
 )
+from planner.models.entanglement_scheduling.proofs.diagnosis.single_demand import is_served_under
 from planner.models.entanglement_scheduling.protocols.candidates import (
     CandidateProtocol,
     all_candidates,

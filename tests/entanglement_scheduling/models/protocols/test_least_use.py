@@ -4,7 +4,7 @@ import numpy as np
 import pytest
 
 from planner.models.entanglement_scheduling.input.hardware import Protocols
-from planner.models.entanglement_scheduling.proofs.least_use import MAX_SLOTS, least_use
+from planner.models.entanglement_scheduling.proofs.least_use.bound import MAX_SLOTS, least_use
 from planner.models.entanglement_scheduling.protocols import physics
 from planner.models.entanglement_scheduling.protocols.candidates import find_candidates
 

@@ -2,7 +2,10 @@ import itertools
 
 import numpy as np
 
-from planner.models.entanglement_scheduling.proofs.least_use import cut_sides, end_links
+from planner.models.entanglement_scheduling.proofs.least_use.cut_vertices import (
+    cut_sides,
+    end_links,
+)
 from planner.models.entanglement_scheduling.protocols.paths import shortest_paths
 
 

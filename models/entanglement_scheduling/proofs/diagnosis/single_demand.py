@@ -1,0 +1,102 @@
+"""The test of whether a demand would be served if it were the only demand in the network.
+
+`is_served` builds an instance that contains only this demand, possibly with other targets or
+settings, and looks for any way to serve it. The instance's mode decides what counts: standing
+reservations, or a protocol that a timetable repeats once per period.
+
+An instance is *fitted* if the time that a link spends on generating a pair is adapted to each
+demand's period. Instances are immutable: `_with_fields` and `_with_chosen` return changed copies.
+"""
+
+from typing import Any, NamedTuple
+
+from planner.models.entanglement_scheduling.compiled.demands import DemandSpec
+from planner.models.entanglement_scheduling.costs.lane_periods import reference_for
+from planner.models.entanglement_scheduling.costs.menus import serves_alone
+from planner.models.entanglement_scheduling.costs.reservations import candidates_of
+from planner.models.entanglement_scheduling.input.fields import Fields
+from planner.models.entanglement_scheduling.input.hardware import Protocols
+from planner.models.entanglement_scheduling.input.slot import (
+    FINE_RESOLUTION,
+    derived_slot,
+    has_free_slot,
+)
+from planner.models.entanglement_scheduling.input.workload import MAX_PERIOD, Demand, Demands
+from planner.models.entanglement_scheduling.view import View, compile_view
+
+
+class Targets(NamedTuple):
+    """A rate in pairs per second, and a minimum fidelity."""
+
+    rate: float
+    fidelity: float
+
+
+def requested_targets(demand: DemandSpec) -> Targets:
+    """Return the rate and the fidelity that a demand asks for."""
+    _, _, fidelity = demand.ends_and_fidelity
+    return Targets(demand.requested_rate, fidelity)
+
+
+def is_served(view: View, demand: DemandSpec, instance: Fields, targets: Targets) -> bool:
+    """Return whether a demand is served alone, with `targets` in place of its own.
+
+    `instance` supplies the settings, which may differ from those of `view.instance`.
+    """
+    alone = instance._with_fields(workload=_single_demand(view, demand, targets))
+    uses_reservations = instance.mode == "reservations"
+    has_free_period = not alone.limits.periods
+    if not uses_reservations and alone._is_fitted and has_free_period:
+        return _is_served_when_fitted(instance, alone)
+
+    # The loader would refuse a rate whose period exceeds `MAX_PERIOD`.
+    if targets.rate * alone.hardware.slot * MAX_PERIOD < 1:
+        return False
+
+    # The demand, which now has the index 0, is served if it has any candidate.
+    alone_view = compile_view(alone)
+    if uses_reservations:
+        return bool(candidates_of(alone_view, 0))
+    if alone_view.counts_pairs and has_free_period:
+        # A rate of delivered pairs does not fix the period, so a protocol in any period will do.
+        any_protocol = reference_for(alone_view, alone_view.demands[0], alone.protocols)
+        return any_protocol is not None
+    return bool(alone_view.candidates_of(0))
+
+
+def _single_demand(view: View, demand: DemandSpec, targets: Targets) -> Demands:
+    """Return the workload of just this demand, with other targets."""
+    source, target, _ = demand.ends_and_fidelity
+    guarantee: dict[str, Any] = {
+        "window": demand.request.window,
+        "confidence": demand.request.confidence,
+    }
+    entry = Demand.model_construct(
+        source=view.network.names[source],
+        target=view.network.names[target],
+        rate=targets.rate,
+        min_fidelity=targets.fidelity,
+        **guarantee,
+    )
+    return Demands.model_construct(kind="demands", demands=(entry,))
+
+
+def _is_served_when_fitted(instance: Fields, alone: Fields) -> bool:
+    """Return whether a fitted timetable serves the one demand of `alone` in any period."""
+    # `fine_slot` is a shorter slot that the planner may try. Its default depends on the workload.
+    fine_slot = instance.hardware.fine_slot
+    if has_free_slot(instance):
+        fine_slot = derived_slot(alone, FINE_RESOLUTION)
+    return serves_alone(alone._with_chosen("hardware", link_success="fitted", fine_slot=fine_slot))
+
+
+def without_chosen_periods(view: View, demand: DemandSpec) -> Fields:
+    """Return the view's instance, which keeps the demand's period only if the user has given it."""
+    is_given = view.instance.limits.periods and view.instance._is_written("limits.periods")
+    return view.instance._with_chosen("limits", periods=(demand.period,) if is_given else None)
+
+
+def is_served_under(view: View, demand: DemandSpec, rules: Protocols) -> bool:
+    """Return whether a demand is served alone if `rules` replace the instance's `protocols`."""
+    instance = without_chosen_periods(view, demand)._with_fields(protocols=rules)
+    return is_served(view, demand, instance, requested_targets(demand))

@@ -1,0 +1,1 @@
+"""The `bound` on qubit time at end nodes and `cut_vertices`, from tables of `heights`."""
