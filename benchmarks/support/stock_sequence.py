@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 import networkx as nx
 
 import planner as pl
-from planner.models.entanglement_scheduling.costs.reservations import nodes_of
+from planner.models.entanglement_scheduling.costs.reserved_route import nodes_of
 
 Json = dict[str, Any]
 SECOND = 10**12

@@ -15,23 +15,25 @@ The numeric factors in this module are tuning values, unless a reason is given.
 """
 
 from collections.abc import Iterable
-from typing import NamedTuple
 
 import numpy as np
 
-from planner.models.base.arrays import FloatArray
-from planner.models.entanglement_scheduling.compiled.demands import DemandSpec
 from planner.models.entanglement_scheduling.compiled.periods import divisors_of
+from planner.models.entanglement_scheduling.costs.period_range import (
+    PeriodRange,
+    useful_periods,
+)
+from planner.models.entanglement_scheduling.costs.slot_choice import (
+    choose_slot,
+)
 from planner.models.entanglement_scheduling.costs.values import demand_values
 from planner.models.entanglement_scheduling.input.fields import Fields
-from planner.models.entanglement_scheduling.input.slot import ROUND_SLOTS, has_free_slot, round_slot
+from planner.models.entanglement_scheduling.input.slot import ROUND_SLOTS, has_free_slot
 from planner.models.entanglement_scheduling.input.workload import MAX_PERIOD
 from planner.models.entanglement_scheduling.protocols.fitted.options import (
     Option,
     options_of,
-    survey,
 )
-from planner.models.entanglement_scheduling.protocols.fitted.swaps import Survey
 from planner.models.entanglement_scheduling.view import View, compile_view, count_demands
 
 BASES = (1, 5, 7, 9)
@@ -39,29 +41,6 @@ BASES = (1, 5, 7, 9)
 BASE_BITS = 7
 """Significant bits of a base that is made for one demand, which keeps the error below 1 %."""
 
-# Step 1: the useful periods.
-MIN_RATE_MARGIN = 0.99
-"""Share of the needed success probability at which a sampled protocol counts as reaching the rate.
-It is below 1 because a better protocol may lie between two samples."""
-MAX_INEFFICIENCY = 2
-"""A useful protocol takes at most this multiple of the least qubit time per delivered pair."""
-WINDOW_PERIODS = 6
-"""Fewest periods in the time window within which a demand must get its pairs. A window that begins
-in the middle of a period loses that period, so it should contain several."""
-
-# Step 2: the slot.
-PERIOD_SLOTS = 200
-"""Fewest slots wanted in each demand's longest useful period."""
-PROTOCOL_SLOTS = 4
-"""Fewest slots wanted in each demand's longest useful protocol."""
-TYPICAL_PROTOCOL_SLOTS = 25
-"""Fewest slots wanted in the median of those protocols."""
-PROTOCOLS_PER_HYPERPERIOD = 6
-"""The limit on the hyperperiod must hold each demand's shortest protocol this many times."""
-SEQUENCE_MIN_SLOT = 1e-6
-"""The shortest slot that the simulator SeQUeNCe runs, in seconds."""
-
-# Step 3: the periods to try.
 SPREAD = 16
 """Cap on a demand's periods, as a multiple of `Menus.fast`."""
 MIN_CAP_PROTOCOLS = 4
@@ -75,21 +54,6 @@ SHORT_PERIOD = 32
 rounding matters most there. They must still divide the menu's longest period."""
 DENSE_PERIODS = 6
 """A demand tries this many of its longest periods, and every second one of the rest."""
-
-
-class PeriodRange(NamedTuple):
-    """The periods that serve a demand if it is alone in the network, in seconds."""
-
-    shortest_protocol: float
-    """The length of the shortest protocol that reaches the rate, which no period can undercut."""
-    longest_protocol: float
-    """The length of the longest useful protocol."""
-    longest_period: float
-    """The longest period in which a useful protocol reaches the rate."""
-    safest_period: float
-    """A period for the protocol that exceeds the rate by most."""
-    samples: int
-    """Number of sampled protocols that reach the rate."""
 
 
 class Menus:
@@ -126,13 +90,13 @@ class Menus:
         sampling_view = _view_at(instance, ROUND_SLOTS[0] if is_slot_free else slot)
         self.ranges: dict[int, PeriodRange] = {}
         for demand in demands:
-            useful = _range_of(sampling_view, demand)
+            useful = useful_periods(sampling_view, demand)
             if useful is not None:
                 self.ranges[demand] = useful
         self.samples = sum(useful.samples for useful in self.ranges.values())
 
         if is_slot_free and self.ranges:
-            slot = _slot_for(instance, list(self.ranges.values()), refinement)
+            slot = choose_slot(instance, list(self.ranges.values()), refinement)
         self.view = _view_at(instance, slot)
 
         self.fast = self._typical_fast_period() if self.ranges else slot
@@ -212,86 +176,6 @@ def _view_at(instance: Fields, slot: float) -> View:
     """
     periods = [MAX_PERIOD] * count_demands(instance)
     return compile_view(instance._with_chosen("hardware", slot=slot)._with_periods(periods))
-
-
-def _range_of(view: View, index: int) -> PeriodRange | None:
-    """Return the useful periods of a demand; `None` if no sampled protocol reaches its rate."""
-    demand = view.demands[index]
-    sampled = survey(view.network, demand, view.instance.protocols)
-
-    # The arrays have one entry per protocol.
-    margin = _rate_margins(demand, sampled, view.slot)
-    reaches_rate = margin >= MIN_RATE_MARGIN
-    if not reaches_rate.any():
-        return None
-
-    # From here on, only the protocols that reach the rate count.
-    serving = Survey._make(column[reaches_rate] for column in sampled)
-    qubit_time_per_pair = serving.load / serving.success
-    is_useful = qubit_time_per_pair <= MAX_INEFFICIENCY * qubit_time_per_pair.min()
-
-    # A protocol with the margin k works in periods from its length to about k times its length. The
-    # geometric mean is equally far from both ends.
-    safest_period = sampled.length[margin.argmax()] * np.sqrt(margin.max())
-    return PeriodRange(
-        shortest_protocol=serving.length.min(),
-        longest_protocol=serving.length[is_useful].max(),
-        longest_period=_longest_periods(demand, serving)[is_useful].max(),
-        safest_period=safest_period,
-        samples=len(serving.length),
-    )
-
-
-def _rate_margins(demand: DemandSpec, protocols: Survey, slot: float) -> FloatArray:
-    """Return each protocol's success probability over the least at which it could reach the rate.
-
-    A protocol delivers most if it runs back to back, in as many lanes as the qubits allow.
-    """
-    back_to_back_period = np.rint(protocols.length / slot).astype(np.int64)
-    all_lanes = protocols.lanes.astype(np.int64)
-    needed_success = demand.request.least_success(back_to_back_period, all_lanes)
-    return np.asarray(protocols.success / needed_success)
-
-
-def _longest_periods(demand: DemandSpec, protocols: Survey) -> FloatArray:
-    """Return the longest period in which each protocol reaches the rate with the fewest lanes.
-
-    For example, a success probability of 0.5 gives 10 pairs per second in periods of up to 50 ms
-    per lane. A protocol of 80 ms needs two lanes to fit into its period, which is then 100 ms.
-    """
-    period_per_lane = protocols.success / demand.requested_rate
-    lanes = np.minimum(np.ceil(protocols.length / period_per_lane), protocols.lanes)
-    period: FloatArray = period_per_lane * lanes
-    if demand.request.window is None:
-        return period
-
-    longest_for_window = np.maximum(protocols.length, demand.request.window / WINDOW_PERIODS)
-    return np.asarray(np.minimum(period, longest_for_window))
-
-
-def _slot_for(instance: Fields, ranges: list[PeriodRange], refinement: int) -> float:
-    """Return the longest slot of 1, 2 or 5 times a power of ten that resolves the demands."""
-    protocol_lengths = [useful.longest_protocol for useful in ranges]
-    wanted = min(
-        min(useful.longest_period for useful in ranges) / PERIOD_SLOTS,
-        min(protocol_lengths) / PROTOCOL_SLOTS,
-        float(np.median(protocol_lengths)) / TYPICAL_PROTOCOL_SLOTS,
-    )
-    return round_slot(wanted / refinement, _min_slot(instance, ranges))
-
-
-def _min_slot(instance: Fields, ranges: list[PeriodRange]) -> float:
-    """Return the shortest slot that may be chosen, in seconds."""
-    hardware = instance.hardware
-
-    # The hyperperiod and the duration of an operation are limited in slots.
-    min_hyperperiod = PROTOCOLS_PER_HYPERPERIOD * max(useful.shortest_protocol for useful in ranges)
-    for_hyperperiod = min_hyperperiod / instance.limits.hyperperiod
-    for_operations = max(hardware.swap, hardware.distillation) / MAX_PERIOD
-
-    # The slot stays long enough for SeQUeNCe, unless the instance's `fine_slot` is shorter still.
-    for_simulator = min(SEQUENCE_MIN_SLOT, hardware.fine_slot or 0)
-    return max(for_hyperperiod, for_operations, for_simulator)
 
 
 def serves_alone(instance: Fields) -> bool:

@@ -16,8 +16,8 @@ from planner.models.base.arrays import IntArray
 from planner.models.base.errors import CapabilityError
 from planner.models.base.rounding import COMBINATORIAL
 from planner.models.entanglement_scheduling.costs.loss_network import equilibrium
-from planner.models.entanglement_scheduling.costs.reservations import (
-    candidates_of,
+from planner.models.entanglement_scheduling.costs.reservations import candidates_of
+from planner.models.entanglement_scheduling.costs.reserved_route import (
     memories_held,
     predicted,
     route_name,

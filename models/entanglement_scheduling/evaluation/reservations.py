@@ -18,9 +18,8 @@ from planner.models.base.arrays import IntArray
 from planner.models.base.evaluation import Evaluation, Violation
 from planner.models.base.rounding import COMBINATORIAL
 from planner.models.entanglement_scheduling.costs.reservation_physics import Delivery
-from planner.models.entanglement_scheduling.costs.reservations import (
-    SCOPE,
-    candidates_of,
+from planner.models.entanglement_scheduling.costs.reservations import SCOPE, candidates_of
+from planner.models.entanglement_scheduling.costs.reserved_route import (
     memories_held,
     nodes_of,
     predicted,

@@ -23,8 +23,8 @@ from planner.models.entanglement_scheduling.costs.reservations import (
     SCOPE,
     Candidate,
     candidates_of,
-    memories_held,
 )
+from planner.models.entanglement_scheduling.costs.reserved_route import memories_held
 from planner.models.entanglement_scheduling.costs.values import demand_values
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
 from planner.models.entanglement_scheduling.proofs.branching import (

@@ -17,10 +17,8 @@ import numpy as np
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.evaluation import Reason
 from planner.models.entanglement_scheduling.compiled.network import COMMUNICATION_POOLS
-from planner.models.entanglement_scheduling.costs.reservations import (
-    candidates_of,
-    memories_held,
-)
+from planner.models.entanglement_scheduling.costs.reservations import candidates_of
+from planner.models.entanglement_scheduling.costs.reserved_route import memories_held
 from planner.models.entanglement_scheduling.evaluation.pool_limits import pool_field, pool_words
 from planner.models.entanglement_scheduling.evaluation.read_plan import parse_plan
 from planner.models.entanglement_scheduling.evaluation.warnings import link_name

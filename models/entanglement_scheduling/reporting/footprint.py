@@ -9,7 +9,7 @@ import numpy as np
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.errors import CapabilityError
 from planner.models.entanglement_scheduling.costs.loss_network import equilibrium
-from planner.models.entanglement_scheduling.costs.reservations import memories_held, predicted
+from planner.models.entanglement_scheduling.costs.reserved_route import memories_held, predicted
 from planner.models.entanglement_scheduling.evaluation.allocation import with_allocation
 from planner.models.entanglement_scheduling.evaluation.read_plan import parse_plan
 from planner.models.entanglement_scheduling.evaluation.requests import per_hour

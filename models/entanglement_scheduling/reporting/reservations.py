@@ -7,8 +7,8 @@ import numpy as np
 from planner.models.base.evaluation import Reason
 from planner.models.base.readable import counted
 from planner.models.base.table import Column, Table
-from planner.models.entanglement_scheduling.costs.reservations import (
-    candidates_of,
+from planner.models.entanglement_scheduling.costs.reservations import candidates_of
+from planner.models.entanglement_scheduling.costs.reserved_route import (
     memories_held,
     predicted,
     route_name,

@@ -1,6 +1,5 @@
-"""Validation of the workload: names, end nodes, rates, weights and the intervals of rigid tasks."""
+"""Validation of the workload: the names, end nodes, rates and weights of its demands or tasks."""
 
-import itertools
 from collections import Counter
 from collections.abc import Iterator
 from fractions import Fraction
@@ -8,9 +7,7 @@ from fractions import Fraction
 from planner.models.base.errors import Issue
 from planner.models.base.quantities import DURATION, FREQUENCY
 from planner.models.base.readable import limit, readable
-from planner.models.entanglement_scheduling.compiled.periods import RATE_SLACK
 from planner.models.entanglement_scheduling.input.fields import Fields
-from planner.models.entanglement_scheduling.input.topology import Graph
 from planner.models.entanglement_scheduling.input.workload import (
     MAX_PERIOD,
     Demand,
@@ -19,6 +16,11 @@ from planner.models.entanglement_scheduling.input.workload import (
     Tasks,
 )
 from planner.models.entanglement_scheduling.protocols.random_demands import UnreachableLoad
+from planner.models.entanglement_scheduling.validation.tasks import (
+    Loc,
+    find_task_issues,
+    qubit_names,
+)
 from planner.models.entanglement_scheduling.validation.topology import unknown_node
 from planner.models.entanglement_scheduling.view import count_demands
 
@@ -68,31 +70,10 @@ INPUT_ERRORS = {
         "`min_fidelity: 0.999`",
         "Lower `min_fidelity` or `load`, or give better links.",
     ),
-    "task-rate": (
-        "A rigid task requests more than one pair per period.",
-        "`rate: 20 Hz` with a period of 8 slots of 10 ms",
-        "Leave the rate out, lower it, or shorten the period.",
-    ),
-    "unknown-qubit": (
-        "A task names a qubit that its node does not have.",
-        "`0-C1` of one",
-        "Write `<node>-C<i>` or `<node>-S<i>`, i from 0.",
-    ),
-    "busy-outside": (
-        "An interval is empty or lies outside its task.",
-        "`[3, 3]`",
-        "Give 0 <= begin < end <= length.",
-    ),
-    "busy-overlap": (
-        "Two intervals of a task overlap on one qubit.",
-        "`[[0, 3], [2, 4]]`",
-        "Merge them, or use another qubit.",
-    ),
 }
 
 MIN_WEIGHT, MAX_WEIGHT = 1e-9, 1e9
 """Range of non-zero weights."""
-Loc = tuple[str | int, ...]
 
 
 def find_workload_issues(instance: Fields) -> Iterator[Issue]:
@@ -106,7 +87,7 @@ def find_workload_issues(instance: Fields) -> Iterator[Issue]:
     yield from _name_issues(entries, kind)
 
     is_end_node = {node.name: node.end_node for node in graph.nodes}
-    qubits = _qubits_of(graph) if isinstance(workload, Tasks) else set[str]()
+    qubits = qubit_names(graph) if isinstance(workload, Tasks) else set[str]()
     for index, entry in enumerate(entries):
         loc: Loc = ("workload", f"{kind}s", index)
         yield from _end_node_issues(entry, loc, is_end_node)
@@ -118,7 +99,7 @@ def find_workload_issues(instance: Fields) -> Iterator[Issue]:
                 fix=f"Write 0, or {MIN_WEIGHT:g} to {MAX_WEIGHT:g}.",
             )
         if isinstance(entry, Task):
-            yield from _task_issues(entry, loc, qubits, instance.hardware.slot)
+            yield from find_task_issues(entry, loc, qubits, instance.hardware.slot)
         else:
             yield from _rate_issues(entry, loc, instance)
 
@@ -242,71 +223,3 @@ def _rate_issues(demand: Demand, loc: Loc, instance: Fields) -> Iterator[Issue]:
             message=f"one pair in {float(slots):.3g} slots of {slot_text}",
             fix=f"Request at least {least}, or lengthen `hardware.slot`.",
         )
-
-
-def _task_rate_issues(task: Task, loc: Loc, slot: float) -> Iterator[Issue]:
-    """Yield a rate above one pair per period, which no run of the task could deliver."""
-    if task.rate is None:
-        return
-    most = 1 / (task.period * Fraction(repr(slot)))
-    if Fraction(task.rate) > most * (1 + RATE_SLACK):
-        yield Issue(
-            code="task-rate",
-            loc=(*loc, "rate"),
-            message=f"{task.rate:g} pairs per second are more than one per period of "
-            f"{task.period} slots, {float(most):g} Hz",
-            fix="Leave the rate out, lower it, or shorten the period.",
-        )
-
-
-def _qubits_of(graph: Graph) -> set[str]:
-    """Return the names that tasks may give the qubits of a network."""
-    qubits = set[str]()
-    for node in graph.nodes:
-        for key, kind in (("communication_qubits", "C"), ("storage_qubits", "S")):
-            count = getattr(node, key)
-            if count is None:
-                count = getattr(graph, key)
-            qubits |= {f"{node.name}-{kind}{index}" for index in range(count)}
-    return qubits
-
-
-def _task_issues(task: Task, loc: Loc, qubits: set[str], slot: float) -> Iterator[Issue]:
-    """Yield the errors of the task at `loc`; `slot` is in seconds."""
-    yield from _task_rate_issues(task, loc, slot)
-    for name, spans in task.busy.items():
-        qubit_loc: Loc = (*loc, "busy", name)
-        if name not in qubits:
-            yield Issue(
-                code="unknown-qubit",
-                loc=qubit_loc,
-                message=f"there is no qubit `{name}`",
-                fix=(
-                    "Write <node>-C<i> or <node>-S<i>, with i from 0; `topology` sets the "
-                    "number of qubits."
-                ),
-            )
-        yield from _interval_issues(task, qubit_loc, spans)
-
-
-def _interval_issues(
-    task: Task, qubit_loc: Loc, spans: tuple[tuple[int, int], ...]
-) -> Iterator[Issue]:
-    for index, (begin, end) in enumerate(spans):
-        if not 0 <= begin < end <= task.length:
-            yield Issue(
-                code="busy-outside",
-                loc=(*qubit_loc, index),
-                message=f"[{begin}, {end}) is not within slots 0 to {task.length - 1}",
-                fix=f"Give begin and end with 0 <= begin < end <= {task.length}.",
-            )
-
-    ordered = sorted(spans)
-    for (_, end), (begin, _) in itertools.pairwise(ordered):
-        if begin < end:
-            yield Issue(
-                code="busy-overlap",
-                loc=qubit_loc,
-                message=f"two intervals hold the qubit in slot {begin}",
-                fix="Merge them, or use another qubit.",
-            )

@@ -13,7 +13,8 @@ from typing import Any
 
 from planner.models.base.arrays import FloatArray
 from planner.models.base.evaluation import PlanWarning
-from planner.models.entanglement_scheduling.costs.reservations import SCOPE, Candidate, nodes_of
+from planner.models.entanglement_scheduling.costs.reservations import SCOPE, Candidate
+from planner.models.entanglement_scheduling.costs.reserved_route import nodes_of
 from planner.models.entanglement_scheduling.costs.values import demand_values
 from planner.models.entanglement_scheduling.evaluation.objective import UNITS
 from planner.models.entanglement_scheduling.evaluation.scope import search_scope

@@ -19,13 +19,9 @@ import numpy as np
 from planner.models.base.arrays import IntArray
 from planner.models.base.evaluation import Reason
 from planner.models.base.readable import counted
-from planner.models.entanglement_scheduling.costs.reservations import (
-    candidates_at,
-    candidates_of,
-    memories_held,
-    predicted,
-    routes_for,
-)
+from planner.models.entanglement_scheduling.costs.reservations import candidates_at, candidates_of
+from planner.models.entanglement_scheduling.costs.reserved_route import memories_held, predicted
+from planner.models.entanglement_scheduling.costs.route_sizing import routes_for
 from planner.models.entanglement_scheduling.proofs.diagnosis.relaxations import (
     SEPARABLE_FIDELITY,
     rounded_down,

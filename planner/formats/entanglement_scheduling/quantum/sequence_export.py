@@ -15,7 +15,7 @@ from planner.formats.entanglement_scheduling.quantum.sequence_script import chec
 from planner.formats.options import Options
 from planner.loading.output import write_file
 from planner.models.base.quantities import DURATION
-from planner.models.entanglement_scheduling.costs.reservations import nodes_of
+from planner.models.entanglement_scheduling.costs.reserved_route import nodes_of
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
 from planner.models.entanglement_scheduling.plan import AllocationPlan, Link, ReservationPlan
 from planner.results.result import Result

@@ -10,7 +10,7 @@ from planner.formats.entanglement_scheduling.quantum.planned import Planned, pla
 from planner.formats.entanglement_scheduling.quantum.sequence_network import check_stations
 from planner.models.base.errors import CapabilityError
 from planner.models.entanglement_scheduling.costs.reservation_physics import depolarising_time
-from planner.models.entanglement_scheduling.costs.reservations import (
+from planner.models.entanglement_scheduling.costs.reserved_route import (
     hops_of,
     memories_held,
     nodes_of,

@@ -12,11 +12,9 @@ from dataclasses import replace
 
 import numpy as np
 
-from planner.models.entanglement_scheduling.costs.reservations import (
-    Route,
-    candidates_of,
-    memories_held,
-)
+from planner.models.entanglement_scheduling.costs.reservations import candidates_of
+from planner.models.entanglement_scheduling.costs.reserved_route import memories_held
+from planner.models.entanglement_scheduling.costs.route_sizing import Route
 from planner.models.entanglement_scheduling.costs.values import demand_values
 from planner.models.entanglement_scheduling.evaluation.objective import mandatory_violations
 from planner.models.entanglement_scheduling.evaluation.reservations import by_demand, value_of
