@@ -19,21 +19,13 @@ from collections.abc import Iterable
 import numpy as np
 
 from planner.models.entanglement_scheduling.compiled.periods import divisors_of
-from planner.models.entanglement_scheduling.costs.period_range import (
-    PeriodRange,
-    useful_periods,
-)
-from planner.models.entanglement_scheduling.costs.slot_choice import (
-    choose_slot,
-)
+from planner.models.entanglement_scheduling.costs.period_range import PeriodRange, useful_periods
+from planner.models.entanglement_scheduling.costs.slot_choice import choose_slot
 from planner.models.entanglement_scheduling.costs.values import demand_values
 from planner.models.entanglement_scheduling.input.fields import Fields
 from planner.models.entanglement_scheduling.input.slot import ROUND_SLOTS, has_free_slot
 from planner.models.entanglement_scheduling.input.workload import MAX_PERIOD
-from planner.models.entanglement_scheduling.protocols.fitted.options import (
-    Option,
-    options_of,
-)
+from planner.models.entanglement_scheduling.protocols.fitted.options import Option, options_of
 from planner.models.entanglement_scheduling.view import View, compile_view, count_demands
 
 BASES = (1, 5, 7, 9)

@@ -14,9 +14,7 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray
 from planner.models.entanglement_scheduling.compiled.demands import DemandSpec
-from planner.models.entanglement_scheduling.protocols.fitted.options import (
-    survey,
-)
+from planner.models.entanglement_scheduling.protocols.fitted.options import survey
 from planner.models.entanglement_scheduling.protocols.fitted.swaps import Survey
 from planner.models.entanglement_scheduling.view import View
 

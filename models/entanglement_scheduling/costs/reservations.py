@@ -19,13 +19,8 @@ from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from planner.models.base.arrays import IntArray
-from planner.models.entanglement_scheduling.costs.reserved_route import (
-    memories_held,
-)
-from planner.models.entanglement_scheduling.costs.route_sizing import (
-    Route,
-    routes_for,
-)
+from planner.models.entanglement_scheduling.costs.reserved_route import memories_held
+from planner.models.entanglement_scheduling.costs.route_sizing import Route, routes_for
 from planner.models.entanglement_scheduling.plan import Reservation
 from planner.models.entanglement_scheduling.view import View
 

@@ -9,9 +9,7 @@ little qubit time. The counts below are tuning values.
 
 import numpy as np
 
-from planner.models.entanglement_scheduling.costs.period_range import (
-    PeriodRange,
-)
+from planner.models.entanglement_scheduling.costs.period_range import PeriodRange
 from planner.models.entanglement_scheduling.input.fields import Fields
 from planner.models.entanglement_scheduling.input.slot import round_slot
 from planner.models.entanglement_scheduling.input.workload import MAX_PERIOD

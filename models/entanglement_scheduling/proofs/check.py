@@ -14,9 +14,7 @@ from planner.models.base.refusals import compare_values, refused
 from planner.models.entanglement_scheduling.evaluation.scope import search_scope
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
 from planner.models.entanglement_scheduling.plan import by_kind
-from planner.models.entanglement_scheduling.proofs.branching import (
-    tree_bound,
-)
+from planner.models.entanglement_scheduling.proofs.branching import tree_bound
 from planner.models.entanglement_scheduling.proofs.certificate import (
     BranchingCertificate,
     ChainCertificate,

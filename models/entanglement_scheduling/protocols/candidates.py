@@ -25,11 +25,7 @@ from planner.models.entanglement_scheduling.compiled.network import COMMUNICATIO
 from planner.models.entanglement_scheduling.compiled.shape import Shape, max_lanes, peak_use
 from planner.models.entanglement_scheduling.input.hardware import Protocols
 from planner.models.entanglement_scheduling.plan import Protocol
-from planner.models.entanglement_scheduling.protocols.chain import (
-    chain_of,
-    nodes_on,
-    on_path,
-)
+from planner.models.entanglement_scheduling.protocols.chain import chain_of, nodes_on, on_path
 from planner.models.entanglement_scheduling.protocols.chain_candidates import (
     candidates_on_chain,
     on_nodes,

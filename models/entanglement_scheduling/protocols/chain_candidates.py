@@ -16,10 +16,7 @@ import numpy as np
 from planner.models.entanglement_scheduling.compiled.shape import Shape, peak_use
 from planner.models.entanglement_scheduling.input.workload import MAX_PERIOD
 from planner.models.entanglement_scheduling.plan import Link, Protocol
-from planner.models.entanglement_scheduling.protocols.chain import (
-    Chain,
-    network_of,
-)
+from planner.models.entanglement_scheduling.protocols.chain import Chain, network_of
 from planner.models.entanglement_scheduling.protocols.occupation import shape_of
 from planner.models.entanglement_scheduling.protocols.pareto.search import pareto_protocols
 from planner.models.entanglement_scheduling.protocols.physics import reaches

@@ -5,12 +5,8 @@ import numpy as np
 from planner.models.entanglement_scheduling.compiled.demands import random_rates
 from planner.models.entanglement_scheduling.compiled.network import Network
 from planner.models.entanglement_scheduling.input.workload import Demand, Random
-from planner.models.entanglement_scheduling.protocols.chain import (
-    chain_of,
-)
-from planner.models.entanglement_scheduling.protocols.chain_candidates import (
-    candidates_on_chain,
-)
+from planner.models.entanglement_scheduling.protocols.chain import chain_of
+from planner.models.entanglement_scheduling.protocols.chain_candidates import candidates_on_chain
 from planner.models.entanglement_scheduling.protocols.paths import shortest_paths
 from planner.models.entanglement_scheduling.protocols.published.search import published_protocol
 from planner.models.entanglement_scheduling.protocols.validity import length_of

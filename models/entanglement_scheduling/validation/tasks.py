@@ -11,9 +11,7 @@ from fractions import Fraction
 from planner.models.base.errors import Issue
 from planner.models.entanglement_scheduling.compiled.periods import RATE_SLACK
 from planner.models.entanglement_scheduling.input.topology import Graph
-from planner.models.entanglement_scheduling.input.workload import (
-    Task,
-)
+from planner.models.entanglement_scheduling.input.workload import Task
 
 INPUT_ERRORS = {
     "task-rate": (

@@ -24,10 +24,7 @@ from planner.models.base.quantities import DURATION
 from planner.models.base.readable import readable
 from planner.models.entanglement_scheduling.compiled.demands import DemandSpec
 from planner.models.entanglement_scheduling.input.fields import Fields
-from planner.models.entanglement_scheduling.input.slot import (
-    FINE_RESOLUTION,
-    derived_slot,
-)
+from planner.models.entanglement_scheduling.input.slot import FINE_RESOLUTION, derived_slot
 from planner.models.entanglement_scheduling.proofs.diagnosis.relaxations import (
     SEPARABLE_FIDELITY,
     highest_fidelity,

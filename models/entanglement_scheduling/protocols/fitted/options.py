@@ -45,10 +45,7 @@ from planner.models.entanglement_scheduling.protocols.fitted.swap_selection impo
     select_swap_fits,
     swap_protocol,
 )
-from planner.models.entanglement_scheduling.protocols.fitted.swaps import (
-    Survey,
-    survey_swaps,
-)
+from planner.models.entanglement_scheduling.protocols.fitted.swaps import Survey, survey_swaps
 from planner.models.entanglement_scheduling.protocols.occupation import shape_of
 from planner.models.entanglement_scheduling.protocols.quality import Quality, assess
 from planner.models.entanglement_scheduling.protocols.routes import routes_of

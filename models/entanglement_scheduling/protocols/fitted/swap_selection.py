@@ -22,20 +22,14 @@ from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.entanglement_scheduling.compiled.lanes import RateRequest
 from planner.models.entanglement_scheduling.compiled.shape import Shape
 from planner.models.entanglement_scheduling.plan import Link, Protocol
-from planner.models.entanglement_scheduling.protocols.chain import (
-    Chain,
-    ProtocolBuilder,
-)
+from planner.models.entanglement_scheduling.protocols.chain import Chain, ProtocolBuilder
 from planner.models.entanglement_scheduling.protocols.fitted.layouts import (
     RIGHT,
     Layouts,
     Target,
     layouts,
 )
-from planner.models.entanglement_scheduling.protocols.fitted.swaps import (
-    Fit,
-    fit,
-)
+from planner.models.entanglement_scheduling.protocols.fitted.swaps import Fit, fit
 
 LANES = sorted({round(1.25**power) for power in range(42)})
 """Numbers of lanes that are tried, in steps of about 25 %. The most that fit are tried too."""

@@ -20,9 +20,7 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.entanglement_scheduling.protocols.chain import Chain
-from planner.models.entanglement_scheduling.protocols.fitted.durations import (
-    shortest_durations,
-)
+from planner.models.entanglement_scheduling.protocols.fitted.durations import shortest_durations
 from planner.models.entanglement_scheduling.protocols.fitted.layouts import (
     LEFT,
     RIGHT,

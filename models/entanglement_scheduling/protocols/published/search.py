@@ -24,9 +24,7 @@ from planner.models.entanglement_scheduling.protocols.published.mapping import (
     map_tree,
     protocol_of,
 )
-from planner.models.entanglement_scheduling.protocols.published.single_link import (
-    best_link_tree,
-)
+from planner.models.entanglement_scheduling.protocols.published.single_link import best_link_tree
 from planner.models.entanglement_scheduling.protocols.published.targets import (
     fidelity_before_swap,
     target_before,
