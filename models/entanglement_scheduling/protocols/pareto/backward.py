@@ -162,6 +162,7 @@ class _BackwardScheduler:
         self, task: Task, duration: int, left: Use, right: Use, stored: tuple[bool, bool]
     ) -> int | None:
         """Return the latest end of a generation for which qubits are free; `None` if none is."""
+        calendar = self.calendar
         left_stored, right_stored = stored
         left_pool = 2 * task.begin
         right_pool = 2 * task.end
@@ -170,10 +171,8 @@ class _BackwardScheduler:
         # Going back from the release, the first full slot thus limits how early the start can be.
         # As time runs backwards, `earliest_start` is an upper limit on `end + duration`.
         earliest_start = min(
-            self.calendar.next_full_slot(left_pool + 1 if left_stored else left_pool, left.release),
-            self.calendar.next_full_slot(
-                right_pool + 1 if right_stored else right_pool, right.release
-            ),
+            calendar.next_full_slot(left_pool + 1 if left_stored else left_pool, left.release),
+            calendar.next_full_slot(right_pool + 1 if right_stored else right_pool, right.release),
         )
 
         # A stored half also needs a communication qubit during the generation itself. `clash` is
@@ -181,10 +180,8 @@ class _BackwardScheduler:
         end = max(left.ready, right.ready)
         while end + duration <= earliest_start:
             clash = max(
-                self.calendar.last_full_slot(left_pool, end, end + duration) if left_stored else -1,
-                self.calendar.last_full_slot(right_pool, end, end + duration)
-                if right_stored
-                else -1,
+                calendar.last_full_slot(left_pool, end, end + duration) if left_stored else -1,
+                calendar.last_full_slot(right_pool, end, end + duration) if right_stored else -1,
             )
             if clash < 0:
                 return end
