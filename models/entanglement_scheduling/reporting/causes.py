@@ -17,10 +17,8 @@ import numpy as np
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.evaluation import Reason
 from planner.models.entanglement_scheduling.compiled.network import COMMUNICATION_POOLS
-from planner.models.entanglement_scheduling.costs.reservations import (
-    candidates_of,
-    memories_held,
-)
+from planner.models.entanglement_scheduling.costs.reservations import candidates_of
+from planner.models.entanglement_scheduling.costs.reserved_route import memories_held
 from planner.models.entanglement_scheduling.evaluation.pool_limits import pool_field, pool_words
 from planner.models.entanglement_scheduling.evaluation.read_plan import parse_plan
 from planner.models.entanglement_scheduling.evaluation.warnings import link_name
@@ -31,7 +29,7 @@ from planner.models.entanglement_scheduling.proofs.diagnosis.alone import (
     in_words,
 )
 from planner.models.entanglement_scheduling.protocols.chain import nodes_on
-from planner.models.entanglement_scheduling.protocols.routes import shortest_paths
+from planner.models.entanglement_scheduling.protocols.paths import shortest_paths
 from planner.models.entanglement_scheduling.view import View, compile_view
 
 REASONS = {

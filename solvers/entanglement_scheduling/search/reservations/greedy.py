@@ -12,18 +12,16 @@ from dataclasses import replace
 
 import numpy as np
 
-from planner.models.entanglement_scheduling.costs.reservations import (
-    Route,
-    candidates_of,
-    memories_held,
-)
+from planner.models.entanglement_scheduling.costs.reservations import candidates_of
+from planner.models.entanglement_scheduling.costs.reserved_route import memories_held
+from planner.models.entanglement_scheduling.costs.route_sizing import Route
 from planner.models.entanglement_scheduling.costs.values import demand_values
 from planner.models.entanglement_scheduling.evaluation.objective import mandatory_violations
 from planner.models.entanglement_scheduling.evaluation.reservations import by_demand, value_of
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
 from planner.models.entanglement_scheduling.plan import ReservationPlan
 from planner.models.entanglement_scheduling.proofs.certificate import MemoryCertificate
-from planner.models.entanglement_scheduling.protocols.routes import shortest_paths
+from planner.models.entanglement_scheduling.protocols.paths import shortest_paths
 from planner.models.entanglement_scheduling.view import View
 from planner.solvers.contract import Answer, Run
 
