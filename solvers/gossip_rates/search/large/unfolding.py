@@ -33,9 +33,9 @@ from planner.solvers.gossip_rates.common.initial_plan import distance_certificat
 from planner.solvers.gossip_rates.common.limits import forbidden, uniform_calls_plan
 from planner.solvers.gossip_rates.common.refusals import RATE_OBJECTIVES, unevaluated_note
 from planner.solvers.gossip_rates.common.time_estimates import trace_seconds, verification_seconds
+from planner.solvers.gossip_rates.search.large.messages_reweighting import MessagesReweighting
 from planner.solvers.gossip_rates.search.large.rate_allocation import RateAllocator
 from planner.solvers.gossip_rates.search.large.reweighting import (
-    MessagesReweighting,
     MixingReweighting,
     Proof,
     ResistanceReweighting,

@@ -44,7 +44,8 @@ from planner.solvers.gossip_rates.search.symmetric.orbit_cones import (
     ClassResistances,
     EdgeClasses,
 )
-from planner.solvers.gossip_rates.search.symmetric.two_classes import best_share, two_classes
+from planner.solvers.gossip_rates.search.symmetric.two_classes.best_share import best_share
+from planner.solvers.gossip_rates.search.symmetric.two_classes.detection import two_classes
 
 MAX_NODES = 1_200
 """Size limit of the reduced program, whose matrices are dense with one row per node."""

@@ -19,7 +19,7 @@ from planner.solvers.gossip_rates import choose
 from planner.solvers.gossip_rates.search.exact import by_sdp, newton
 from planner.solvers.gossip_rates.search.large import unfolding
 from planner.solvers.gossip_rates.search.symmetric import orbits
-from planner.solvers.gossip_rates.search.symmetric.two_classes import two_classes
+from planner.solvers.gossip_rates.search.symmetric.two_classes.detection import two_classes
 
 HEAD = {"problem": "gossip_rates", "schema_version": 1, "name": "x"}
 LIMITED = ("fastest_mixing", "total_resistance", "gradient_rate")

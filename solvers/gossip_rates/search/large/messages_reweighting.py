@@ -1,0 +1,205 @@
+"""Multiplicative reweighting for the ratio of algebraic connectivity to the largest resistance.
+
+The objectives `gradient_rate` and `fewest_messages` both maximise the "merit"
+sqrt(lambda_2 / max_e R_e). Here lambda_2 is the algebraic connectivity of the rates, and R_e the
+effective resistance of edge e. The maximum is not smooth, so the steps use the weighted mean
+R = sum_e theta_e R_e instead, and move the weights theta towards high resistances (Lawson 1961).
+
+- An edge's "stretch" is the rise of lambda_2 per unit of its rate.
+- Its "sensitivity" is the fall of R per unit of its rate.
+- The gradient of the log-merit is thus (stretch / lambda_2 + sensitivity / R) / 2.
+- Its "gain" is that gradient over its dual cost, which the budgets' multipliers charge per unit of
+  rate. The base class multiplies each rate by the root of its gain.
+"""
+
+import math
+from typing import NamedTuple
+
+import numpy as np
+
+from planner.models.base.arrays import FloatArray
+from planner.models.gossip_rates.laplacian.matrices import grounded_solver
+from planner.models.gossip_rates.laplacian.resistances import (
+    complex_step_factors,
+    selected_coupling,
+)
+from planner.models.gossip_rates.proofs.certificate import (
+    MessagesCertificate,
+)
+from planner.models.gossip_rates.view import NetworkView
+from planner.solvers.gossip_rates.common.limits import max_scale
+from planner.solvers.gossip_rates.search.large.embedding import Embedding
+from planner.solvers.gossip_rates.search.large.local_resistances import local_estimates
+from planner.solvers.gossip_rates.search.large.reweighting import DECAY_STEP, Reweighting
+
+# The numbers below are tuning values.
+LAWSON_EXPONENT = 1.5
+"""Power of the resistances by which theta is multiplied."""
+ADDITIVE_DAMPING = 0.5
+"""Largest share of the additive step that an edge would take if it moved alone."""
+TILTS = (1.0, 0.98, 0.95, 0.9, 0.8)
+"""Weights of stretch against sensitivity that are tried for a bound; 1 is best at the optimum."""
+CLIPPING_LEVELS = 16
+"""Number of quantiles of the resistances that are tried as the largest resistance of a plan."""
+CLIPPED_SHARE_RANGE = (1e-4, 0.9)
+"""Smallest and largest share of the edges whose resistances lie above such a quantile."""
+
+
+class _Iterate(NamedTuple):
+    """The rates of one step, with what is needed to evaluate them as a plan later."""
+
+    rate: FloatArray
+    resistance: FloatArray
+    call_share: FloatArray
+
+
+class MessagesReweighting(Reweighting):
+    """Maximises sqrt(lambda_2 / max_e R_e), by updating the rates and the weights theta."""
+
+    def __init__(self, view: NetworkView) -> None:
+        super().__init__(view)
+        self._embedding = Embedding(view, self.rate)
+        self._theta = np.full(view.edges, 1 / view.edges)
+        self._unevaluated: _Iterate | None = None
+
+    def approximate_step(self) -> None:
+        """Take a cheap step with resistances that are estimated locally; it gives no bound."""
+        sensitivity, resistance = local_estimates(self.view, self.rate, self._theta)
+        stretch = self._embedding.iterate(self.rate)
+        self._update_rates_and_theta(stretch, sensitivity, resistance)
+
+    def step(self) -> None:
+        """Take a step along the gradient of log sqrt(lambda_2 / R)."""
+        view, rate, theta = self.view, self.rate, self._theta
+
+        # One sparse factorisation serves the embedding, the resistances and their sensitivities.
+        # It needs rates of at most 1. Dividing the rates by `scale` multiplies the resistances by
+        # `scale` and their derivatives by its square, which is undone afterwards.
+        scale = float(rate.max())
+        factors = complex_step_factors(view.nodes, view.ends, rate / scale, theta)
+        stretch = self._embedding.iterate(rate, grounded_solver(factors))
+        sensitivity, resistance = selected_coupling(factors, view.ends, rate / scale)
+        sensitivity = sensitivity / scale**2
+        resistance = resistance / scale
+
+        self._try_tilted_bounds(stretch, sensitivity, resistance)
+        self._unevaluated = _Iterate(rate, resistance, self.allocator.call_share)
+        self._update_rates_and_theta(stretch, sensitivity, resistance)
+
+    def _try_tilted_bounds(
+        self, stretch: FloatArray, sensitivity: FloatArray, resistance: FloatArray
+    ) -> None:
+        """Bound the merit by several linear functions of the rates, and keep the best proof.
+
+        Let `connectivity`, R and `merit` be the values at the current rates. For any rates w, let
+        a = stretch @ w / connectivity and b = sensitivity @ w / R.
+
+        1. lambda_2 is concave in the rates, so at w it is at most connectivity * a.
+        2. 1 / R is concave too, so at w the largest resistance is at least R / b.
+        3. The merit at w is therefore at most merit * sqrt(a b).
+        4. For any tilt > 0, sqrt(a b) <= (tilt a + b / tilt) / 2, which is `gradient @ w`.
+
+        Step 4 is tight if tilt^2 = b / a. For a = 1 and b = 0.81, the tilt 1 gives 0.905, and the
+        tilt 0.9 gives the exact 0.9.
+        """
+        rate, theta = self.rate, self._theta
+        connectivity = float(stretch @ rate)
+        mean_resistance = float(theta @ resistance)
+        merit = math.sqrt(connectivity / mean_resistance)
+
+        for tilt in TILTS:
+            gradient = (tilt * stretch / connectivity + sensitivity / mean_resistance / tilt) / 2
+
+            # The certificate states stretch + beta^2 sensitivity, which is dual_scale * gradient.
+            beta = merit / tilt
+            dual_scale = 2 * connectivity / tilt
+            if fields := self._tighten_bound(merit, gradient, dual_scale):
+                fields |= {"points": self._embedding.points, "theta": theta, "reference": rate}
+                self.proof = MessagesCertificate(beta=beta, inverse="selected", **fields)
+
+    def _update_rates_and_theta(
+        self, stretch: FloatArray, sensitivity: FloatArray, resistance: FloatArray
+    ) -> None:
+        """Move the rates along the gradient, and theta towards the high resistances."""
+        view, rate = self.view, self.rate
+        dual_cost = self.allocator.dual_cost
+        connectivity = float(stretch @ rate)
+        mean_resistance = float(self._theta @ resistance)
+        gradient = (stretch / connectivity + sensitivity / mean_resistance) / 2
+        gain = gradient / dual_cost
+
+        # The factor by which each rate is about to rise; 1 for a rate that will fall.
+        raised_rate = np.minimum(rate * np.sqrt(np.maximum(gain, 1.0)), view.max_rate)
+        rise_factor = raised_rate / rate
+        additive = self._additive_step(rise_factor, resistance, mean_resistance)
+        new_theta = self._next_theta(rise_factor, resistance, mean_resistance)
+
+        # An edge's own term in its sensitivity is theta_e R_e^2. Its change under the new theta is
+        # passed on to the gain, by the formulas for `gradient` and `gain` above.
+        sensitivity_change = (new_theta - self._theta) * resistance**2
+        gain_change = sensitivity_change / (2 * mean_resistance * dual_cost)
+
+        # Momentum applies only to the share of the gradient that comes from lambda_2.
+        stretch_share = stretch / connectivity / 2 / gradient
+        self._update_rates(gain + gain_change, stretch_share, additive)
+        self._theta = new_theta
+
+    def _next_theta(
+        self, rise_factor: FloatArray, resistance: FloatArray, mean_resistance: float
+    ) -> FloatArray:
+        """Return Lawson's update of theta, which raises it where R_e is above the mean."""
+        # An edge whose rate is about to rise will lose resistance, so its weight is damped.
+        theta = self._theta * (resistance / mean_resistance) ** LAWSON_EXPONENT / rise_factor
+
+        # No weight may reach zero, from where it could never rise.
+        min_theta = 1 / (self.view.edges * (DECAY_STEP + self.steps) ** 2)
+        theta = np.maximum(theta / theta.sum(), min_theta)
+        return np.asarray(theta / theta.sum())
+
+    def _additive_step(
+        self, rise_factor: FloatArray, resistance: FloatArray, mean_resistance: float
+    ) -> FloatArray:
+        """Return the amount to add to each rate, besides multiplying it by `rise_factor`.
+
+        Multiplication barely lowers the resistance of a weak edge beside strong ones. If the edge
+        has the rate 1 and the rest of the network conducts 9 between its ends, then 1 / R_e = 10.
+        Doubling the rate gives only 11; to double 1 / R_e, another 9 must be added.
+        """
+        parallel_conductance = 1 / resistance - self.rate
+        for_rise = (rise_factor - 1) * parallel_conductance
+
+        # An edge whose R_e is above the mean also gets what would lower it to the mean.
+        to_reach_mean = np.maximum(1 / mean_resistance - 1 / resistance, 0.0)
+        additive: FloatArray = for_rise + to_reach_mean
+
+        # Parallel weak edges would each make the full correction, and together overshoot. So the
+        # step may cost at most twice as much as applying both factors to the edges' own rates.
+        factor_to_mean = np.maximum(resistance / mean_resistance, 1.0)
+        relative_rise = rise_factor + factor_to_mean - 2  # Each factor less 1.
+        dual_cost = self.allocator.dual_cost
+        max_cost = 2 * float((self.rate * dual_cost) @ relative_rise)
+        full_cost = max(float(additive @ dual_cost), 1e-300)
+        return additive * min(ADDITIVE_DAMPING, max_cost / full_cost)
+
+    def update_best(self) -> None:
+        """Submit the last step's rates, and variants whose resistances are clipped to a level.
+
+        Adding 1 / level - 1 / R_e to an edge's rate lowers R_e to the level, and raises no other
+        resistance (Rayleigh monotonicity).
+        """
+        if self._unevaluated is None:
+            return
+        rate, resistance, call_share = self._unevaluated
+        self._unevaluated = None
+
+        connectivity = self._connectivity(rate)
+        self._submit(rate, math.sqrt(connectivity / float(resistance.max())), call_share)
+
+        # Raising rates cannot lower lambda_2, and scaling them into the budgets scales the merit by
+        # the same factor.
+        clipped_shares = np.geomspace(*CLIPPED_SHARE_RANGE, CLIPPING_LEVELS)
+        for level in np.quantile(resistance, 1 - clipped_shares):
+            raised = rate + np.maximum(1 / level - 1 / resistance, 0.0)
+            scale = max_scale(self.view, raised)
+            if (scale * raised >= self.view.min_rate).all():
+                self._submit(scale * raised, scale * math.sqrt(connectivity / level), call_share)

@@ -1,0 +1,1 @@
+"""Graphs with two classes of equivalent edges. Read `detection`, then `best_share`."""
