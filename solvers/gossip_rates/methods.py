@@ -25,7 +25,7 @@ from planner.solvers.gossip_rates.common.initial_plan import is_quick
 from planner.solvers.gossip_rates.common.refusals import refuses_limits
 from planner.solvers.gossip_rates.formulation.refusals import refuses as refuses_sdp
 from planner.solvers.gossip_rates.search.edges import prune, select_edges
-from planner.solvers.gossip_rates.search.exact import newton
+from planner.solvers.gossip_rates.search.exact import iterates, newton
 from planner.solvers.gossip_rates.search.large import unfolding
 from planner.solvers.gossip_rates.search.rounds import matching_rounds
 from planner.solvers.gossip_rates.search.symmetric import closed_forms, orbits
@@ -46,7 +46,7 @@ def _fits(why: str) -> Callable[[GossipRates], str | None]:
 
 def _fits_orbits(instance: GossipRates) -> str | None:
     """Accept large graphs that have no unusually slow links."""
-    if instance.view.edges <= newton.QUICK_EDGES:
+    if instance.view.edges <= iterates.QUICK_EDGES:
         return None
     # Dropping much slower links may improve `gradient_rate`, but symmetry reduction cannot do so.
     if slow_sets(instance.view):
@@ -75,7 +75,7 @@ def _unfolding_leaves_wide_gap(view: NetworkView) -> bool:
 def _follows_unfolding(instance: GossipRates) -> bool:
     """Return whether `auto` continues with `unfolding` after another method has left a gap."""
     view = instance.view
-    if view.edges <= newton.QUICK_EDGES:
+    if view.edges <= iterates.QUICK_EDGES:
         return False
 
     # On the largest graphs, `newton` runs `unfolding` itself, so it helps only after `orbits`.
@@ -94,7 +94,7 @@ def _may_have_run_orbits(instance: GossipRates) -> bool:
 
 def _fits_newton(instance: GossipRates) -> str:
     """Accept every graph that the earlier methods have passed over."""
-    if instance.view.edges <= newton.QUICK_EDGES:
+    if instance.view.edges <= iterates.QUICK_EDGES:
         return "a network of moderate size"
     return f"exact, though slow for {instance.view.edges:,} edges"
 

@@ -11,7 +11,7 @@ import planner as pl
 from planner.models.base.errors import InputError
 from planner.models.gossip_rates import check_certificate, evaluate
 from planner.models.gossip_rates.plan import RatesPlan
-from planner.models.gossip_rates.proofs.bounds import squared_lengths
+from planner.models.gossip_rates.proofs.bounds.embedding import squared_lengths
 from planner.models.gossip_rates.proofs.certificate import EmbeddingCertificate, MessagesCertificate
 from planner.models.gossip_rates.proofs.check import bound_of
 
@@ -139,7 +139,7 @@ def test_lengths_of_many_edges_come_in_blocks(monkeypatch: pytest.MonkeyPatch) -
     points = np.random.default_rng(1).standard_normal((40, 7))
     ends = np.stack(np.triu_indices(40, 1), axis=1)
     whole = squared_lengths(points, ends)
-    monkeypatch.setattr("planner.models.gossip_rates.proofs.bounds.BLOCK_ENTRIES", 50)
+    monkeypatch.setattr("planner.models.gossip_rates.proofs.bounds.embedding.BLOCK_ENTRIES", 50)
     assert (squared_lengths(points, ends) == whole).all()
 
 

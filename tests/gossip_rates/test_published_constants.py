@@ -5,7 +5,7 @@ import pytest
 
 from planner.models.gossip_rates.laplacian.eigenvalues import fiedler
 from planner.models.gossip_rates.laplacian.matrices import pseudo_inverse
-from planner.models.gossip_rates.laplacian.resistances import resistances
+from planner.models.gossip_rates.laplacian.resistances.per_edge import resistances
 
 
 def exponential(nodes):

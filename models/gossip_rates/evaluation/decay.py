@@ -19,7 +19,7 @@ import numpy as np
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.gossip_rates.laplacian.eigenvalues import fiedler
 from planner.models.gossip_rates.laplacian.matrices import components, dense_laplacian
-from planner.models.gossip_rates.laplacian.resistances import resistances
+from planner.models.gossip_rates.laplacian.resistances.per_edge import resistances
 
 MAX_NODES = 200
 """Above this many nodes the covariance is too large for a metric."""

@@ -13,7 +13,8 @@ from planner.models.base.arrays import FloatArray
 from planner.models.gossip_rates.laplacian.eigenvalues import fiedler
 from planner.models.gossip_rates.laplacian.fill_in import has_heavy_fill
 from planner.models.gossip_rates.laplacian.matrices import components
-from planner.models.gossip_rates.laplacian.resistances import inverse_trace, resistances
+from planner.models.gossip_rates.laplacian.resistances.per_edge import resistances
+from planner.models.gossip_rates.laplacian.resistances.trace import inverse_trace
 from planner.models.gossip_rates.laplacian.symmetries import resistances_tractable
 from planner.models.gossip_rates.plan import MatchingPlan
 from planner.models.gossip_rates.view import NetworkView

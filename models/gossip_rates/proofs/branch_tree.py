@@ -16,7 +16,7 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.rounding import upper
-from planner.models.gossip_rates.proofs import bounds
+from planner.models.gossip_rates.proofs.bounds.embedding import stretches
 from planner.models.gossip_rates.proofs.certificate import CasesCertificate
 from planner.models.gossip_rates.view import NetworkView
 
@@ -87,7 +87,7 @@ def component_count(nodes: int, ends: IntArray) -> int:
 
 def edge_contributions(view: NetworkView, points: FloatArray) -> FloatArray | None:
     """Return each edge's term of the Rayleigh quotient, (m,); `None` for a degenerate embedding."""
-    stretch = bounds.stretches(view, points)  # |x_i - x_j|^2 / sum_i |x_i|^2, after centring.
+    stretch = stretches(view, points)  # |x_i - x_j|^2 / sum_i |x_i|^2, after centring.
     if stretch is None:
         return None
     result: FloatArray = stretch * np.where(view.usable, view.max_rate, 0.0)

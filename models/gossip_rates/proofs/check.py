@@ -22,14 +22,16 @@ from planner.models.base.rounding import keeps_digits
 from planner.models.gossip_rates.evaluation.slow_links import EVERY_EDGE, edge_scope, subgraph
 from planner.models.gossip_rates.input.fields import SYNCHRONOUS
 from planner.models.gossip_rates.instance import GossipRates
-from planner.models.gossip_rates.proofs.bounds import (
+from planner.models.gossip_rates.proofs.bounds.embedding import (
     foster_gradient_bound,
     foster_messages_bound,
+    mixing_bound,
+)
+from planner.models.gossip_rates.proofs.bounds.radius import radius_bound
+from planner.models.gossip_rates.proofs.bounds.tangents import (
     gradient_bound,
     lagrangian_terms,
     messages_bound,
-    mixing_bound,
-    radius_bound,
     resistance_bound,
 )
 from planner.models.gossip_rates.proofs.branch_tree import branch_certificate_bound

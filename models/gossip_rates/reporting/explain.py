@@ -21,7 +21,7 @@ from planner.models.gossip_rates.evaluation.slow_links import edge_names
 from planner.models.gossip_rates.input.fields import SYNCHRONOUS
 from planner.models.gossip_rates.instance import GossipRates
 from planner.models.gossip_rates.laplacian.eigenvalues import fiedler
-from planner.models.gossip_rates.laplacian.resistances import resistances
+from planner.models.gossip_rates.laplacian.resistances.per_edge import resistances
 from planner.models.gossip_rates.plan import GossipPlan, MatchingPlan
 from planner.models.gossip_rates.proofs.certificate import GossipCertificate, MessagesCertificate
 from planner.models.gossip_rates.view import NO_LIMIT, NetworkView

@@ -11,7 +11,8 @@ Proofs of infeasibility list nodes, which are renumbered. Branch-and-bound trees
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.gossip_rates.proofs.bounds import lagrangian_terms, minimax_scale
+from planner.models.gossip_rates.proofs.bounds.minimax import minimax_scale
+from planner.models.gossip_rates.proofs.bounds.tangents import lagrangian_terms
 from planner.models.gossip_rates.proofs.certificate import (
     CasesCertificate,
     DualCertificate,

@@ -15,7 +15,7 @@ import numpy as np
 from planner.models.base.arrays import FloatArray
 from planner.models.gossip_rates.input.fields import SYNCHRONOUS
 from planner.models.gossip_rates.instance import GossipRates
-from planner.models.gossip_rates.laplacian.resistances import resistances
+from planner.models.gossip_rates.laplacian.resistances.per_edge import resistances
 from planner.models.gossip_rates.plan import RatesPlan
 from planner.models.gossip_rates.view import NetworkView
 from planner.solvers.contract import Answer, Run

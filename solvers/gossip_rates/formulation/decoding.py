@@ -18,7 +18,8 @@ from planner.models.base.arrays import FloatArray
 from planner.models.gossip_rates.input.fields import SYNCHRONOUS
 from planner.models.gossip_rates.laplacian.matrices import node_sums
 from planner.models.gossip_rates.plan import RatesPlan
-from planner.models.gossip_rates.proofs.bounds import minimax_scale, unscaled_terms
+from planner.models.gossip_rates.proofs.bounds.minimax import minimax_scale
+from planner.models.gossip_rates.proofs.bounds.tangents import unscaled_terms
 from planner.models.gossip_rates.proofs.certificate import (
     EmbeddingCertificate,
     MessagesCertificate,

@@ -35,7 +35,7 @@ from planner.models.gossip_rates.evaluation.slow_links import (
 from planner.models.gossip_rates.evaluation.warnings import faster_all_reduce, overload_warnings
 from planner.models.gossip_rates.input.fields import ACCELERATED, SYNCHRONOUS
 from planner.models.gossip_rates.instance import GossipRates
-from planner.models.gossip_rates.laplacian.resistances import resistances
+from planner.models.gossip_rates.laplacian.resistances.per_edge import resistances
 from planner.models.gossip_rates.plan import GossipPlan, MatchingPlan, RatesPlan
 from planner.models.gossip_rates.view import NetworkView
 from planner.solvers.formulation import ADDED, EXTENDED

@@ -25,7 +25,7 @@ from planner.models.gossip_rates.proofs.check import with_bound
 from planner.models.gossip_rates.view import NetworkView
 from planner.solvers.contract import Answer, Budget, Run
 from planner.solvers.gossip_rates.common.infeasible import prove_infeasible
-from planner.solvers.gossip_rates.search.exact import newton
+from planner.solvers.gossip_rates.search.exact import iterates
 from planner.solvers.gossip_rates.search.exact.programs import rates_model
 
 MAX_EDGES = 400
@@ -105,7 +105,7 @@ def _lower_bound(view: NetworkView, run: Run) -> tuple[EmbeddingCertificate | No
     assert model is not None
 
     bound_run = _sub_run(run, BOUND_TIME_SHARE, Budget().gap)
-    solution = newton.optimise(mixing, model, bound_run, quiet=True)
+    solution = iterates.optimise(mixing, model, bound_run, quiet=True)
     if not isinstance(solution.proof, EmbeddingCertificate):
         return None, solution.rate
     return with_bound(view, solution.proof), solution.rate
@@ -121,7 +121,7 @@ def _optimise_support(view: NetworkView, kept: Mask, run: Run, gap: float = 1e-6
     # A rough solve for a comparison builds no certificate, and stops by its own duality gap.
     is_precise = gap < COMPARISON_GAP
     solve_run = _sub_run(run, 1.0, gap)
-    solution = newton.optimise(support, model, solve_run, quiet=True, prove=is_precise)
+    solution = iterates.optimise(support, model, solve_run, quiet=True, prove=is_precise)
 
     theta = np.zeros(view.edges)
     theta[model.used] = model.resistance.dual

@@ -31,6 +31,7 @@ from planner.solvers.gossip_rates.common.infeasible import prove_infeasible
 from planner.solvers.gossip_rates.common.initial_plan import is_quick
 from planner.solvers.gossip_rates.search.exact import newton
 from planner.solvers.gossip_rates.search.exact.by_sdp import solve as solve_sdp
+from planner.solvers.gossip_rates.search.exact.incumbent import objective_of
 from planner.solvers.gossip_rates.search.large import unfolding
 
 SCREENING_GAP = 0.05
@@ -129,7 +130,7 @@ class _Search:
             if answer.stopped_by is None:
                 # The final plan has no negligible rates, so it replaces even a better iterate.
                 candidate.answer = Answer()
-            self._submit(candidate, answer, newton.objective_of(view, answer.plan.rate))
+            self._submit(candidate, answer, objective_of(view, answer.plan.rate))
         candidate.answer = replace(candidate.answer, stopped_by=answer.stopped_by)
 
     def _submit(

@@ -19,7 +19,9 @@ import numpy as np
 
 from planner.models.base.arrays import BoolArray, FloatArray
 from planner.models.gossip_rates.laplacian.matrices import pseudo_inverse
-from planner.models.gossip_rates.proofs.bounds import minimax_scale, squared_lengths, unscaled_terms
+from planner.models.gossip_rates.proofs.bounds.embedding import squared_lengths
+from planner.models.gossip_rates.proofs.bounds.minimax import minimax_scale
+from planner.models.gossip_rates.proofs.bounds.tangents import unscaled_terms
 from planner.models.gossip_rates.proofs.certificate import MessagesCertificate, ReferenceCertificate
 from planner.models.gossip_rates.proofs.check import bound_of, duals_of
 from planner.models.gossip_rates.proofs.duals import BudgetDuals, dual_terms

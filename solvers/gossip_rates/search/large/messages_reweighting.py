@@ -19,7 +19,7 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray
 from planner.models.gossip_rates.laplacian.matrices import grounded_solver
-from planner.models.gossip_rates.laplacian.resistances import (
+from planner.models.gossip_rates.laplacian.resistances.coupling import (
     complex_step_factors,
     selected_coupling,
 )

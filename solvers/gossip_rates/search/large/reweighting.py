@@ -24,9 +24,7 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray
 from planner.models.gossip_rates.laplacian.eigenvalues import fiedler, lowest_vectors
-from planner.models.gossip_rates.laplacian.resistances import (
-    complex_step_sensitivities,
-)
+from planner.models.gossip_rates.laplacian.resistances.trace import complex_step_sensitivities
 from planner.models.gossip_rates.proofs.certificate import (
     EmbeddingCertificate,
     MessagesCertificate,

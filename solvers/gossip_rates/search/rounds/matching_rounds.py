@@ -30,7 +30,8 @@ from planner.solvers.gossip_rates.common.matchings.repair import (
     repair_rounds,
     utilisations,
 )
-from planner.solvers.gossip_rates.search.exact import newton
+from planner.solvers.gossip_rates.search.exact import iterates
+from planner.solvers.gossip_rates.search.exact.incumbent import minimising_sign
 from planner.solvers.gossip_rates.search.exact.programs import rates_model
 from planner.solvers.gossip_rates.search.rounds import relaxed
 
@@ -82,7 +83,7 @@ def solve(instance: GossipRates, run: Run) -> Answer:
         if isinstance(answer.certificate, DualCertificate)
     ]
     # sign * objective is minimised, so its largest lower bound is the tightest.
-    sign = newton.minimising_sign(view)
+    sign = minimising_sign(view)
     proof = max(proofs, key=lambda candidate: sign * candidate.value, default=None)
     notes = exact.notes if best.plan is exact.plan else ()
     return replace(exact, plan=best.plan, certificate=proof, notes=notes)
@@ -96,7 +97,7 @@ def _cutting_planes(view: NetworkView, run: Run) -> Answer:
         if model is None:
             note = "The minimum rates within an odd set of nodes do not fit into matchings."
             return Answer(notes=(note,))
-        solution = newton.optimise(view, model, run, odd_sets, quiet=True)
+        solution = iterates.optimise(view, model, run, odd_sets, quiet=True)
 
         demand = _demand_per_round(view, solution.rate)
         violated = violated_sets(view, demand) if len(odd_sets) < MAX_SETS else []

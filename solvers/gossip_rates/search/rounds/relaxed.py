@@ -34,6 +34,7 @@ from planner.solvers.gossip_rates.common.refusals import unevaluated_note
 from planner.solvers.gossip_rates.common.time_estimates import verification_seconds
 from planner.solvers.gossip_rates.common.with_view import with_view
 from planner.solvers.gossip_rates.search.exact import newton
+from planner.solvers.gossip_rates.search.exact.incumbent import minimising_sign, objective_of
 from planner.solvers.gossip_rates.search.large import unfolding
 
 # The numbers below are tuning values.
@@ -126,7 +127,7 @@ def _solve_relaxation(instance: GossipRates, run: Run) -> Answer:
 def keep_better(view: NetworkView, best: Answer, plan: MatchingPlan | None, run: Run) -> Answer:
     """Return and report the answer `best`, with `plan` as its plan if it is feasible and better."""
     if plan is not None and is_feasible(view, plan):
-        objective = newton.objective_of(view, matching_rates(view, plan))
+        objective = objective_of(view, matching_rates(view, plan))
         if best.plan is None or _is_better(view, objective, best.objective):
             best = replace(best, plan=plan, objective=objective)
 
@@ -139,4 +140,4 @@ def _is_better(view: NetworkView, objective: float | None, incumbent: float | No
     """Compare two objectives; one that was not computed (`None`) counts as the worst."""
     if objective is None:
         return False
-    return incumbent is None or newton.minimising_sign(view) * (objective - incumbent) < 0
+    return incumbent is None or minimising_sign(view) * (objective - incumbent) < 0

@@ -25,9 +25,10 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.gossip_rates.instance import GossipRates
-from planner.models.gossip_rates.laplacian.resistances import trace_sensitivities
+from planner.models.gossip_rates.laplacian.resistances.trace import trace_sensitivities
 from planner.models.gossip_rates.plan import RatesPlan
-from planner.models.gossip_rates.proofs.bounds import minimax_scale, unscaled_terms
+from planner.models.gossip_rates.proofs.bounds.minimax import minimax_scale
+from planner.models.gossip_rates.proofs.bounds.tangents import unscaled_terms
 from planner.models.gossip_rates.proofs.certificate import (
     EmbeddingCertificate,
     MessagesCertificate,

@@ -19,7 +19,9 @@ from planner.models.base.arrays import FloatArray
 from planner.models.gossip_rates.instance import GossipRates
 from planner.models.gossip_rates.laplacian.matrices import dense_laplacian
 from planner.models.gossip_rates.plan import RatesPlan
-from planner.models.gossip_rates.proofs.bounds import minimax_scale, squared_lengths, unscaled_terms
+from planner.models.gossip_rates.proofs.bounds.embedding import squared_lengths
+from planner.models.gossip_rates.proofs.bounds.minimax import minimax_scale
+from planner.models.gossip_rates.proofs.bounds.tangents import unscaled_terms
 from planner.models.gossip_rates.proofs.certificate import EmbeddingCertificate, MessagesCertificate
 from planner.models.gossip_rates.proofs.check import bound_of, with_bound
 from planner.models.gossip_rates.view import NetworkView
@@ -31,11 +33,11 @@ from planner.solvers.gossip_rates.common.refusals import RATE_OBJECTIVES, refuse
 from planner.solvers.gossip_rates.common.time_estimates import verification_seconds
 from planner.solvers.gossip_rates.search.exact import newton
 from planner.solvers.gossip_rates.search.exact.cones import Cone, LinearRows, VariableBounds
+from planner.solvers.gossip_rates.search.exact.incumbent import minimising_sign, objective_of
 from planner.solvers.gossip_rates.search.exact.interior_point import (
     ConicProgram,
     follow_central_path,
 )
-from planner.solvers.gossip_rates.search.exact.newton import objective_of
 from planner.solvers.gossip_rates.search.exact.polish import polished
 from planner.solvers.gossip_rates.search.large import unfolding
 from planner.solvers.gossip_rates.search.symmetric.edge_classes import edge_classes, min_class_count
@@ -275,7 +277,7 @@ class _BestClassRates:
     def __init__(self, model: _ReducedModel) -> None:
         self.model = model
         self.view = model.classes.view
-        self.sign = newton.minimising_sign(self.view)
+        self.sign = minimising_sign(self.view)
         """1 if the objective is minimised, and -1 if it is maximised."""
         self.rate: FloatArray | None = None
         self.objective: float | None = None

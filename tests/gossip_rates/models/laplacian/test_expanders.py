@@ -14,7 +14,7 @@ from planner.models.gossip_rates.laplacian.matrices import (
     laplacian_solver,
     pseudo_inverse,
 )
-from planner.models.gossip_rates.laplacian.resistances import resistances
+from planner.models.gossip_rates.laplacian.resistances.per_edge import resistances
 
 
 def view_of(name: str, size: list[int]):

@@ -14,9 +14,7 @@ import math
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.gossip_rates.laplacian.resistances import (
-    complex_step_sensitivities,
-)
+from planner.models.gossip_rates.laplacian.resistances.trace import complex_step_sensitivities
 from planner.models.gossip_rates.proofs.certificate import (
     ReferenceCertificate,
 )

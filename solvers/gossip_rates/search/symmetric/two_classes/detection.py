@@ -18,9 +18,7 @@ from planner.models.gossip_rates.laplacian.matrices import (
     incidence,
     laplacian_solver,
 )
-from planner.models.gossip_rates.laplacian.resistances import (
-    resistances,
-)
+from planner.models.gossip_rates.laplacian.resistances.per_edge import resistances
 from planner.models.gossip_rates.laplacian.symmetries import orbits
 from planner.models.gossip_rates.view import NetworkView
 

@@ -9,7 +9,7 @@ from repeats import repeated
 
 import planner as pl
 from planner.models.gossip_rates.laplacian.matrices import edge_gram
-from planner.solvers.gossip_rates.search.exact import definite_cone, newton
+from planner.solvers.gossip_rates.search.exact import definite_cone, iterates, newton
 from planner.solvers.gossip_rates.search.exact.definite_cone import LaplacianLmi
 
 
@@ -57,7 +57,7 @@ def _symmetric(matrix):
 def test_the_default_search_leaves_less_than_a_round_in_a_hundred(seed, monkeypatch):
     instance = question(seed)
     exact = pl.solve(instance, "newton")
-    monkeypatch.setattr(newton, "QUICK_EDGES", 50)
+    monkeypatch.setattr(iterates, "QUICK_EDGES", 50)
     monkeypatch.setattr(newton, "MAX_RESTART_EDGES", 50)
     result = pl.solve(instance)
 
@@ -71,7 +71,7 @@ def test_the_default_search_leaves_less_than_a_round_in_a_hundred(seed, monkeypa
 
 @repeated("asked", [{"method": "newton"}, {"gap": 1e-7}, {"time_limit": 3_600}], quick=1, in_ci=3)
 def test_a_named_method_or_limit_closes_the_gap(asked, monkeypatch):
-    monkeypatch.setattr(newton, "QUICK_EDGES", 50)
+    monkeypatch.setattr(iterates, "QUICK_EDGES", 50)
     assert pl.solve(question(0), **asked).gap <= 1e-6
 
 

@@ -18,7 +18,7 @@ from planner.models.gossip_rates.laplacian.matrices import (
     laplacian,
     pseudo_inverse,
 )
-from planner.models.gossip_rates.laplacian.resistances import resistances
+from planner.models.gossip_rates.laplacian.resistances.per_edge import resistances
 from planner.models.gossip_rates.laplacian.selected_inverse import factorise, selected_inverse
 from planner.models.gossip_rates.proofs.certificate import EmbeddingCertificate
 from planner.models.gossip_rates.variants.samples import draw

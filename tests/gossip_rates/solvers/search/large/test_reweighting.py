@@ -10,13 +10,13 @@ from scipy.spatial import Delaunay
 import planner as pl
 from planner.models.gossip_rates import check_certificate, evaluate
 from planner.models.gossip_rates.laplacian.matrices import coupling, incidence, pseudo_inverse
-from planner.models.gossip_rates.laplacian.resistances import (
+from planner.models.gossip_rates.laplacian.resistances.coupling import (
     complex_step_factors,
     selected_coupling,
 )
 from planner.solvers.contract import Budget, Run
 from planner.solvers.gossip_rates import choose
-from planner.solvers.gossip_rates.search.exact import by_sdp, newton
+from planner.solvers.gossip_rates.search.exact import by_sdp, iterates, newton
 from planner.solvers.gossip_rates.search.large import unfolding
 from planner.solvers.gossip_rates.search.symmetric import orbits
 from planner.solvers.gossip_rates.search.symmetric.two_classes.detection import two_classes
@@ -90,7 +90,7 @@ def test_every_objective_and_limit_against_cvxpy(objective, budget, first):
 )
 def test_a_triangulation_comes_within_a_tenth(objective, budget, monkeypatch):
     """`auto` stays exact for limits of workers, and meets a wide gap without a Newton step."""
-    monkeypatch.delattr(newton, "follow_central_path")
+    monkeypatch.delattr(iterates, "follow_central_path")
     instance = planar(650, objective, budget)
     assert choose(instance).method == ("newton" if budget else "unfolding")
     low, high = enclosure(instance, newton.solve(instance, Run(Budget(gap=0.09))))

@@ -8,7 +8,10 @@ import planner as pl
 from planner.models.gossip_rates import Instance, evaluate
 from planner.models.gossip_rates.evaluation import objectives
 from planner.models.gossip_rates.laplacian.matrices import pseudo_inverse
-from planner.models.gossip_rates.laplacian.resistances import inverse_trace, trace_sensitivities
+from planner.models.gossip_rates.laplacian.resistances.trace import (
+    inverse_trace,
+    trace_sensitivities,
+)
 from planner.solvers.contract import Run
 from planner.solvers.gossip_rates.baselines import d_optimal
 from planner.solvers.gossip_rates.common import refusals
@@ -35,7 +38,7 @@ def test_trace_and_slopes_are_those_of_the_inverse(name, size, monkeypatch):
     rate = np.random.default_rng(0).random(view.edges) + 0.01
     inverse, (i, j) = pseudo_inverse(view.nodes, view.ends, rate), view.ends.T
     monkeypatch.setattr(
-        "planner.models.gossip_rates.laplacian.resistances.MAX_DENSE_SENSITIVITY_NODES", 100
+        "planner.models.gossip_rates.laplacian.resistances.trace.MAX_DENSE_SENSITIVITY_NODES", 100
     )
     trace, slope = trace_sensitivities(view.nodes, view.ends, rate)
     square = ((inverse[i] - inverse[j]) ** 2).sum(axis=1)
@@ -47,7 +50,8 @@ def test_trace_and_slopes_are_those_of_the_inverse(name, size, monkeypatch):
 @pytest.mark.exhaustive
 def test_no_whole_inverse_for_large_networks(monkeypatch):
     """A star of 20,000 workers is proved best, a large grid evaluated, without a dense matrix."""
-    monkeypatch.delattr("planner.models.gossip_rates.laplacian.resistances.pseudo_inverse")
+    monkeypatch.delattr("planner.models.gossip_rates.laplacian.resistances.per_edge.pseudo_inverse")
+    monkeypatch.delattr("planner.models.gossip_rates.laplacian.resistances.trace.pseudo_inverse")
     star = pl.solve(family("star", [20_000]))
     assert (star.method, star.status) == ("closed_form", "optimal")
     assert star.value == pytest.approx(20_000 * 19_999**3 / 20_000, rel=1e-9)
@@ -63,7 +67,13 @@ def test_random_trees_take_the_closed_form():
 def test_factors_out_of_the_question_are_left_out(monkeypatch):
     """A wide network gets a plan and a bound, its objective left open and a note why."""
     monkeypatch.setattr("planner.models.gossip_rates.laplacian.fill_in.MAX_FILLED_NODES", 5_500)
-    monkeypatch.setattr("planner.models.gossip_rates.laplacian.resistances.factorise", None)
+    monkeypatch.setattr(
+        "planner.models.gossip_rates.laplacian.resistances.per_edge.factorise", None
+    )
+    monkeypatch.setattr("planner.models.gossip_rates.laplacian.resistances.trace.factorise", None)
+    monkeypatch.setattr(
+        "planner.models.gossip_rates.laplacian.resistances.coupling.factorise", None
+    )
     monkeypatch.setattr(unfolding, "MIN_STEPS", 2)
     instance = Instance.model_validate(family("random_regular", [6_000, 4], "fewest_messages"))
     answer = unfolding.solve(instance, Run())

@@ -1,0 +1,98 @@
+"""The effective resistance b_e^T L^+ b_e of every edge of a weighted graph.
+
+The graph has n nodes and m edges. L is its Laplacian with the edge weights `rate` (m,), and b_e the
+incidence vector of edge e, whose nodes are in `ends` (m, 2). The method depends on the graph:
+
+- Small graphs use the dense pseudo-inverse L^+.
+- Symmetric graphs whose sparse factors would fill in use one solve per orbit of equivalent edges.
+- Other graphs use selected inversion, which computes just the needed entries of an inverse from
+  sparse factors.
+"""
+
+from typing import Any
+
+import numpy as np
+
+from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.gossip_rates.laplacian import symmetries
+from planner.models.gossip_rates.laplacian.fill_in import has_heavy_fill
+from planner.models.gossip_rates.laplacian.matrices import (
+    DENSE_DEGREE,
+    DENSE_SOLVE_NODES,
+    components,
+    edge_forms,
+    laplacian,
+    laplacian_solver,
+    pseudo_inverse,
+)
+from planner.models.gossip_rates.laplacian.resistances.grounded import (
+    DENSE_GRAPH_FACTOR,
+    grounded_laplacian,
+    selected_resistances,
+)
+from planner.models.gossip_rates.laplacian.selected_inverse import (
+    factorise,
+)
+
+SOLVE_BATCH = 256
+"""Right-hand sides per sparse solve."""
+
+
+def resistances(nodes: int, ends: IntArray, rate: FloatArray) -> FloatArray:
+    """Return the effective resistance b_e^T L^+ b_e of every edge, shape (m,).
+
+    Edges may have a rate of zero. Raises `ValueError` if the others do not connect the network.
+    """
+    if components(nodes, ends[rate > 0]).max() > 0:
+        raise ValueError("the network is disconnected")
+
+    max_dense_nodes = DENSE_SOLVE_NODES
+    if len(ends) > DENSE_DEGREE * nodes:
+        max_dense_nodes *= DENSE_GRAPH_FACTOR
+    if nodes <= max_dense_nodes:
+        return edge_forms(pseudo_inverse(nodes, ends, rate), ends)
+
+    if has_heavy_fill(nodes, ends):
+        by_orbit = symmetries.resistances(laplacian(nodes, ends, rate), ends, rate)
+        if by_orbit is not None:
+            return by_orbit
+
+    # Selected inversion covers only the non-zeros of L, which are the edges of positive rate. Each
+    # other edge takes a solve of its own, and so do all edges if the factorisation fails.
+    resistance = np.empty(len(ends))
+    is_done = rate > 0
+    selected = _by_selected_inversion(nodes, ends[is_done], rate[is_done])
+    if selected is None:
+        is_done = np.zeros(len(ends), dtype=bool)
+    else:
+        resistance[is_done] = selected
+
+    if not is_done.all():
+        solve = laplacian_solver(nodes, ends, rate)
+        resistance[~is_done] = _by_solving(nodes, ends[~is_done], solve)
+    return resistance
+
+
+def _by_selected_inversion(nodes: int, ends: IntArray, rate: FloatArray) -> FloatArray | None:
+    """Return the resistances (m,) of edges of positive rate; `None` if the factorisation fails."""
+    factors = factorise(grounded_laplacian(nodes, ends, rate))
+    if factors is None:
+        return None
+    resistance, _ = selected_resistances(factors, ends)
+    return resistance
+
+
+def _by_solving(nodes: int, ends: IntArray, solve: Any) -> FloatArray:
+    """Return the resistances (k,) between any pairs of nodes; `solve` applies L^+ to columns."""
+    i, j = ends.T
+    resistance = np.empty(len(ends))
+    for first in range(0, len(ends), SOLVE_BATCH):
+        block = np.arange(first, min(first + SOLVE_BATCH, len(ends)))
+        column = np.arange(len(block))
+        current = np.zeros((nodes, len(block)))
+        current[i[block], column] = 1
+        current[j[block], column] = -1
+
+        potential = solve(current)
+        resistance[block] = potential[i[block], column] - potential[j[block], column]
+    return resistance

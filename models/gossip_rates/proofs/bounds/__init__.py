@@ -1,0 +1,1 @@
+"""Weak-duality bounds on the spectral objectives. Read `embedding`, `tangents`, then `radius`."""
