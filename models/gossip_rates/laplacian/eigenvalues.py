@@ -20,6 +20,7 @@ from typing import Any
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.gossip_rates.laplacian.factorisation.factors import sparse_lu
 from planner.models.gossip_rates.laplacian.fill_in import has_heavy_fill
 from planner.models.gossip_rates.laplacian.matrices import (
     DENSE_DEGREE,
@@ -29,7 +30,6 @@ from planner.models.gossip_rates.laplacian.matrices import (
     laplacian,
     laplacian_solver,
 )
-from planner.models.gossip_rates.laplacian.selected_inverse import sparse_lu
 
 MAX_RESTARTS = 25
 """Lanczos restarts after which the lowest eigenvalues are treated as clustered."""

@@ -14,7 +14,7 @@ from typing import Any
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.gossip_rates.laplacian.selected_inverse import sparse_lu
+from planner.models.gossip_rates.laplacian.factorisation.factors import sparse_lu
 
 DENSE_SOLVE_NODES = 600
 """Number of nodes up to which dense linear algebra is used; a tuning value."""

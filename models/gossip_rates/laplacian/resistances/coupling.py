@@ -14,15 +14,12 @@ import contextlib
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.gossip_rates.laplacian.factorisation.factors import Factors, factorise
 from planner.models.gossip_rates.laplacian.resistances.grounded import (
     COMPLEX_STEP,
     ROUNDING,
     grounded_laplacian,
     selected_resistances,
-)
-from planner.models.gossip_rates.laplacian.selected_inverse import (
-    Factors,
-    factorise,
 )
 
 MAX_INVERSE_ERROR = 1e-2

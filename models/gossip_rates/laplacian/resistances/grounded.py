@@ -10,12 +10,10 @@ from typing import Any
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.gossip_rates.laplacian.factorisation.factors import Factors
+from planner.models.gossip_rates.laplacian.factorisation.selected_inverse import selected_inverse
 from planner.models.gossip_rates.laplacian.matrices import (
     laplacian,
-)
-from planner.models.gossip_rates.laplacian.selected_inverse import (
-    Factors,
-    selected_inverse,
 )
 
 DENSE_GRAPH_FACTOR = 4

@@ -14,7 +14,7 @@ from typing import Any
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.gossip_rates.laplacian import symmetries
+from planner.models.gossip_rates.laplacian.factorisation.factors import factorise
 from planner.models.gossip_rates.laplacian.fill_in import has_heavy_fill
 from planner.models.gossip_rates.laplacian.matrices import (
     DENSE_DEGREE,
@@ -25,13 +25,11 @@ from planner.models.gossip_rates.laplacian.matrices import (
     laplacian_solver,
     pseudo_inverse,
 )
+from planner.models.gossip_rates.laplacian.resistances import by_orbit
 from planner.models.gossip_rates.laplacian.resistances.grounded import (
     DENSE_GRAPH_FACTOR,
     grounded_laplacian,
     selected_resistances,
-)
-from planner.models.gossip_rates.laplacian.selected_inverse import (
-    factorise,
 )
 
 SOLVE_BATCH = 256
@@ -53,9 +51,9 @@ def resistances(nodes: int, ends: IntArray, rate: FloatArray) -> FloatArray:
         return edge_forms(pseudo_inverse(nodes, ends, rate), ends)
 
     if has_heavy_fill(nodes, ends):
-        by_orbit = symmetries.resistances(laplacian(nodes, ends, rate), ends, rate)
-        if by_orbit is not None:
-            return by_orbit
+        orbit_resistance = by_orbit.resistances(laplacian(nodes, ends, rate), ends, rate)
+        if orbit_resistance is not None:
+            return orbit_resistance
 
     # Selected inversion covers only the non-zeros of L, which are the edges of positive rate. Each
     # other edge takes a solve of its own, and so do all edges if the factorisation fails.

@@ -14,7 +14,8 @@ inversion computes single entries of Z from the factors. h is the tiny `COMPLEX_
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.gossip_rates.laplacian import symmetries
+from planner.models.gossip_rates.laplacian.factorisation.factors import factorise
+from planner.models.gossip_rates.laplacian.factorisation.selected_inverse import selected_inverse
 from planner.models.gossip_rates.laplacian.fill_in import has_heavy_fill
 from planner.models.gossip_rates.laplacian.matrices import (
     DENSE_SOLVE_NODES,
@@ -22,15 +23,12 @@ from planner.models.gossip_rates.laplacian.matrices import (
     laplacian_solver,
     pseudo_inverse,
 )
+from planner.models.gossip_rates.laplacian.resistances import by_orbit
 from planner.models.gossip_rates.laplacian.resistances.grounded import (
     COMPLEX_STEP,
     DENSE_GRAPH_FACTOR,
     ROUNDING,
     grounded_laplacian,
-)
-from planner.models.gossip_rates.laplacian.selected_inverse import (
-    factorise,
-    selected_inverse,
 )
 
 MAX_DENSE_SENSITIVITY_NODES = 2_000
@@ -56,9 +54,9 @@ def inverse_trace(nodes: int, ends: IntArray, rate: FloatArray) -> float:
         return float((_separated_pairs(nodes, ends) / rate).sum()) / nodes
 
     if has_heavy_fill(nodes, ends):
-        by_orbit = symmetries.trace(laplacian(nodes, ends, rate), ends, rate)
-        if by_orbit is not None:
-            return by_orbit
+        orbit_trace = by_orbit.trace(laplacian(nodes, ends, rate), ends, rate)
+        if orbit_trace is not None:
+            return orbit_trace
 
     if nodes > DENSE_SOLVE_NODES:
         scale = float(rate.mean())
@@ -90,8 +88,8 @@ def trace_sensitivities(nodes: int, ends: IntArray, rate: FloatArray) -> tuple[f
     fills_in = has_heavy_fill(nodes, ends)
     if fills_in:
         matrix = laplacian(nodes, ends, rate)
-        orbit_trace = symmetries.trace(matrix, ends, rate)
-        sensitivity = symmetries.sensitivities(matrix, ends, rate)
+        orbit_trace = by_orbit.trace(matrix, ends, rate)
+        sensitivity = by_orbit.sensitivities(matrix, ends, rate)
         if orbit_trace is not None and sensitivity is not None:
             return orbit_trace, sensitivity
 

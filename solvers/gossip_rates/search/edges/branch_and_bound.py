@@ -15,17 +15,15 @@ embedding at each leaf, is the certificate.
 
 import heapq
 import itertools
-from collections.abc import Callable, Iterable, Iterator
-from dataclasses import dataclass, field, replace
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, field
 
 import numpy as np
 
 from planner.models.base.arrays import FloatArray
-from planner.models.gossip_rates.laplacian.matrices import components, dense_laplacian
+from planner.models.gossip_rates.laplacian.matrices import dense_laplacian
 from planner.models.gossip_rates.proofs.branch_tree import (
-    LEAF,
     NO_EMBEDDING,
-    BranchTree,
     Subproblem,
     edge_contributions,
     is_infeasible,
@@ -34,51 +32,21 @@ from planner.models.gossip_rates.proofs.branch_tree import (
 )
 from planner.models.gossip_rates.view import NetworkView
 from planner.solvers.contract import Run
+from planner.solvers.gossip_rates.search.edges.heuristics import multi_start
 from planner.solvers.gossip_rates.search.edges.local_search import (
-    SMALL_NODES,
-    breadth_first_rankings,
     connectivity_of,
-    greedy_augmentation,
     kruskal_selection,
-    reattach_leaves,
-    swap_search,
 )
 from planner.solvers.gossip_rates.search.edges.relaxation import solve_relaxation
-from planner.solvers.gossip_rates.search.edges.tree_packing import packed_trees
+from planner.solvers.gossip_rates.search.edges.search_tree import Node
 
-MAX_CERTIFICATE_ENTRIES = 400_000
-"""Embedding coordinates up to which the tree is stored as a certificate."""
 SEARCH_TIME_SHARE = 0.9
 """Share of the time limit that the search may take; the rest is for checking its proof."""
-
-# Tuning values of the heuristics.
-RANDOM_STARTS = 4
-"""Random perturbations of each edge ranking that start a local search."""
-PACKING_ABOVE_NODES, ONLY_PACKING_ABOVE_NODES = 12, 30
-"""Sizes above which `packed_trees` is used, and above which it replaces the other starts."""
-STARTS_IF_SMALL, STARTS_IF_LARGE = 10, 3
-"""Number of the best starts that are improved by edge swaps."""
-GREEDY_STEPS = (16, 128, 1024)
-"""Eigenvectors that successive greedy passes compute at most; a finer pass takes longer."""
-
-
-@dataclass(slots=True)
-class Node:
-    """A node of the search tree."""
-
-    subproblem: Subproblem
-    embedding: int
-    """Index of the embedding that gives `bound`; `NO_EMBEDDING` if the subproblem is infeasible."""
-    bound: float
-    edge: int = LEAF
-    """The edge that the node branches on."""
-    children: tuple["Node", ...] = ()
-    """The child that includes this edge, then the child that excludes it."""
 
 
 @dataclass(slots=True)
 class EdgeBranchAndBound:
-    """The search state. Call `run_greedy`, `make_root`, `explore` and `tree`, in this order."""
+    """The search state. Submit a first selection, then call `make_root` and `explore`."""
 
     view: NetworkView
     run: Run
@@ -101,30 +69,6 @@ class EdgeBranchAndBound:
     """Largest bound of a pruned subproblem."""
     tie_breaker: Iterator[int] = field(default_factory=itertools.count)
 
-    def run_greedy(self) -> None:
-        """Submit a shortest-path tree, then its greedy augmentations in ever smaller batches."""
-        view = self.view
-        subproblem = root_subproblem(view)
-
-        # When it is stopped at once, `packed_trees` yields its starting tree.
-        tree = next(packed_trees(view, self.run.rng("grow"), stop=lambda: True))
-        if subproblem.included.any():
-            # Use the tree only to join the components of the mandatory edges. These are numbered
-            # from 0, so the highest number is the count of edges that this takes.
-            joining_edges = int(components(view.nodes, view.ends[subproblem.included]).max())
-            joining = replace(subproblem, count=joining_edges)
-            # The edges of the tree take priority over all others, and the fastest come first.
-            tree = kruskal_selection(view, joining, tree * view.max_rate)
-        self.submit(tree)
-
-        unspent_budget = subproblem.count - int((tree & subproblem.undecided).sum())
-        if unspent_budget <= 0:
-            return
-        for steps in GREEDY_STEPS:
-            self.submit(greedy_augmentation(view, subproblem, tree, steps, self.should_stop))
-            if steps >= unspent_budget or self.should_stop():
-                break
-
     def make_root(self, points: FloatArray, share: FloatArray) -> Node:
         """Return the root, bounded by the embedding `points`, after a multi-start local search.
 
@@ -134,7 +78,7 @@ class EdgeBranchAndBound:
         root = Node(subproblem, self._store(points), 0.0)
         root.bound = self.active_bound = self._bound(subproblem, root.embedding)
         if not self.should_stop():
-            self._multi_start(subproblem, [share * self.view.max_rate, self.contributions[0]])
+            multi_start(self, subproblem, [share * self.view.max_rate, self.contributions[0]])
         return root
 
     def explore(self, root: Node) -> None:
@@ -173,37 +117,6 @@ class EdgeBranchAndBound:
             self.improved = True
             self.report(self)
         return connectivity
-
-    def search_from(self, subproblem: Subproblem, priority: FloatArray) -> None:
-        """Run a local search from the selection that prefers edges of high `priority`."""
-        self._swap_search(subproblem, self._selection_by(subproblem, priority))
-
-    def tree(self, root: Node) -> BranchTree | None:
-        """Return the tree in preorder with its leaves' embeddings; `None` if it is too large."""
-        branch_edges: list[int] = []
-        leaf_embeddings: list[int] = []
-        new_index: dict[int, int] = {}  # Only the embeddings of leaves are kept, and renumbered.
-        stack = [root]
-        while stack:
-            node = stack.pop()
-            branch_edges.append(node.edge)
-            if node.edge == LEAF and node.embedding != NO_EMBEDDING:
-                leaf_embeddings.append(new_index.setdefault(node.embedding, len(new_index)))
-            else:
-                leaf_embeddings.append(NO_EMBEDDING)
-            stack += reversed(node.children)
-
-        embeddings = [self.embeddings[index] for index in new_index]
-        width = max((embedding.shape[1] for embedding in embeddings), default=1)
-        if width * self.view.nodes * len(embeddings) > MAX_CERTIFICATE_ENTRIES:
-            return None
-
-        # Pad the embeddings with zeros to the same number of dimensions, and stack them.
-        padded = [
-            np.pad(embedding, ((0, 0), (0, width - embedding.shape[1]))) for embedding in embeddings
-        ]
-        points = np.vstack([*padded, np.zeros((0, width))])
-        return BranchTree(np.array(branch_edges), np.array(leaf_embeddings), points)
 
     def should_stop(self) -> bool:
         """Return whether the search has used its share of the time, or should stop."""
@@ -346,59 +259,3 @@ class EdgeBranchAndBound:
         node.children = self._children(node, node.edge)
         for child in node.children:
             self._push(child)
-
-    def _multi_start(self, subproblem: Subproblem, priorities: list[FloatArray]) -> None:
-        """Run local searches from good spanning trees, and from several rankings of the edges."""
-        view = self.view
-        rng = self.run.rng("select")
-
-        # If the selection must be a spanning tree, a specialised heuristic gives the best starts.
-        is_tree = not subproblem.included.any() and subproblem.count == view.nodes - 1
-        trees = []
-        if is_tree and view.nodes > PACKING_ABOVE_NODES:
-            trees = self._submit_and_rank(packed_trees(view, rng, self.should_stop))
-        if trees and view.nodes > ONLY_PACKING_ABOVE_NODES:
-            start_count = STARTS_IF_LARGE if view.nodes <= SMALL_NODES else 1
-            self._improve_by_swaps(subproblem, trees[:start_count])
-            return
-
-        priorities = [*priorities, view.max_rate]
-        perturbed = []
-        for priority in priorities:
-            for _ in range(RANDOM_STARTS):
-                perturbed.append(priority * rng.random(len(priority)))
-
-        # The selections are built lazily, because the time may run out.
-        rankings = [*breadth_first_rankings(view), *priorities, *perturbed]
-        selections = (self._selection_by(subproblem, ranking) for ranking in rankings)
-        known_starts = trees or [self.best]
-        self._improve_by_swaps(subproblem, itertools.chain(known_starts, selections))
-
-    def _submit_and_rank(self, selections: Iterable[np.ndarray]) -> list[np.ndarray]:
-        """Submit the selections, and return them by decreasing lambda_2."""
-        return sorted(selections, key=lambda selected: -self.submit(selected))
-
-    def _selection_by(self, subproblem: Subproblem, priority: FloatArray) -> np.ndarray:
-        """Return the connected selection that prefers the usable edges of high `priority`."""
-        return kruskal_selection(self.view, subproblem, np.where(self.view.usable, priority, 0.0))
-
-    def _improve_by_swaps(self, subproblem: Subproblem, starts: Iterable[np.ndarray]) -> None:
-        """Submit the starts, and improve the best of them by edge swaps."""
-        is_small = self.view.nodes <= SMALL_NODES
-        scored = []
-        for selected in starts:
-            if self.should_stop():
-                return
-            if is_small:
-                selected = reattach_leaves(self.view, subproblem, selected, self.should_stop)
-            scored.append((self.submit(selected), selected))
-
-        scored.sort(key=lambda pair: -pair[0])
-        start_count = STARTS_IF_SMALL if is_small else STARTS_IF_LARGE
-        for _, selected in scored[:start_count]:
-            self._swap_search(subproblem, selected)
-
-    def _swap_search(self, subproblem: Subproblem, start: np.ndarray) -> None:
-        """Submit every selection on the way from `start` to a local optimum."""
-        for selected, connectivity in swap_search(self.view, subproblem, start, self.should_stop):
-            self.submit(selected, connectivity)

@@ -32,13 +32,15 @@ from planner.models.gossip_rates.view import NetworkView
 from planner.solvers.contract import Answer, Run, StopReason
 from planner.solvers.engines.threads import blas_threads
 from planner.solvers.gossip_rates.common.infeasible import prove_infeasible
-from planner.solvers.gossip_rates.search.edges.branch_and_bound import EdgeBranchAndBound, Node
+from planner.solvers.gossip_rates.search.edges.branch_and_bound import EdgeBranchAndBound
+from planner.solvers.gossip_rates.search.edges.heuristics import run_greedy, search_from
 from planner.solvers.gossip_rates.search.edges.local_search import fiedler_pair
 from planner.solvers.gossip_rates.search.edges.relaxation import (
     ROOT_GAP,
     Relaxation,
     solve_relaxation,
 )
+from planner.solvers.gossip_rates.search.edges.search_tree import Node, branch_tree
 
 # The limits on sizes are tuning values.
 MAX_EDGES = 600
@@ -91,7 +93,7 @@ class _EdgeSelection:
         if view.edges > MAX_EDGES:
             return self._solve_heuristically(search)
 
-        search.run_greedy()
+        run_greedy(search)
         points, edge_ranking = self._root_embedding()
         self._set_certificate(search, _root_certificate(view, points))
         root = search.make_root(points, edge_ranking)
@@ -107,7 +109,7 @@ class _EdgeSelection:
     def _branch_and_bound(self, search: EdgeBranchAndBound, root: Node) -> Answer:
         """Explore the search tree, and return the answer with that tree as its certificate."""
         search.explore(root)
-        search_tree = search.tree(root)
+        search_tree = branch_tree(root, search.embeddings, self.view.nodes)
 
         proof = self.root_proof
         solver_bound = None
@@ -136,7 +138,7 @@ class _EdgeSelection:
         # 1. Equidistant points, followed by the greedy search.
         points = _equidistant_points(view, run)
         self._set_certificate(search, _root_certificate(view, points))
-        search.run_greedy()
+        run_greedy(search)
 
         # 2. The Fiedler vector of all usable edges, followed by the local search.
         is_too_costly = view.edges > MAX_FIEDLER_EDGES and wants_tree(view)
@@ -156,7 +158,7 @@ class _EdgeSelection:
                 relaxation_proof = _root_certificate(view, relaxation.points)
                 if self._is_tighter(relaxation_proof):
                     self._set_certificate(search, relaxation_proof)
-                search.search_from(root_subproblem(view), relaxation.share * view.max_rate)
+                search_from(search, root_subproblem(view), relaxation.share * view.max_rate)
 
         stopped_by = run.stopping()
         if stopped_by is None and search.should_stop():

@@ -15,6 +15,7 @@ from typing import Any
 import numpy as np
 
 from planner.models.base.arrays import FloatArray
+from planner.models.gossip_rates.laplacian.factorisation.factors import sparse_lu
 from planner.models.gossip_rates.laplacian.fill_in import has_heavy_fill
 from planner.models.gossip_rates.laplacian.matrices import (
     DENSE_SOLVE_NODES,
@@ -22,7 +23,6 @@ from planner.models.gossip_rates.laplacian.matrices import (
     incidence,
     laplacian,
 )
-from planner.models.gossip_rates.laplacian.selected_inverse import sparse_lu
 from planner.models.gossip_rates.view import NetworkView
 
 # The numbers below are tuning values.

@@ -10,6 +10,7 @@ import pytest
 import planner as pl
 from planner.models.gossip_rates.laplacian import symmetries
 from planner.models.gossip_rates.laplacian.matrices import laplacian, pseudo_inverse
+from planner.models.gossip_rates.laplacian.resistances import by_orbit
 
 HEAD = {"problem": "gossip_rates", "schema_version": 1, "name": "x"}
 
@@ -30,11 +31,11 @@ def test_orbits_stand_for_all_edges(rates):
     column = inverse[ends[:, 0]] - inverse[ends[:, 1]]
     resistance = column[np.arange(len(ends)), ends[:, 0]] - column[np.arange(len(ends)), ends[:, 1]]
     assert len(np.unique(symmetries.orbits(120, ends, rate).edge)) == 3
-    assert symmetries.resistances(matrix, ends, rate) == pytest.approx(resistance, rel=1e-12)
-    assert symmetries.sensitivities(matrix, ends, rate) == pytest.approx(
+    assert by_orbit.resistances(matrix, ends, rate) == pytest.approx(resistance, rel=1e-12)
+    assert by_orbit.sensitivities(matrix, ends, rate) == pytest.approx(
         (column**2).sum(axis=1), rel=1e-12
     )
-    assert symmetries.trace(matrix, ends, rate) == pytest.approx(np.trace(inverse), rel=1e-12)
+    assert by_orbit.trace(matrix, ends, rate) == pytest.approx(np.trace(inverse), rel=1e-12)
 
 
 def test_one_odd_rate_is_seen():
@@ -48,7 +49,7 @@ def test_one_odd_rate_is_seen():
     inverse = pseudo_inverse(64, ends, rate)
     i, j = ends.T
     exact = inverse[i, i] + inverse[j, j] - 2 * inverse[i, j]
-    assert symmetries.resistances(laplacian(64, ends, rate), ends, rate) == pytest.approx(exact)
+    assert by_orbit.resistances(laplacian(64, ends, rate), ends, rate) == pytest.approx(exact)
 
 
 def test_classes_are_those_of_all_automorphisms():

@@ -11,7 +11,7 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray
 from planner.models.gossip_rates.laplacian.eigenvalues import bracket_fiedler
-from planner.models.gossip_rates.laplacian.selected_inverse import sparse_lu
+from planner.models.gossip_rates.laplacian.factorisation.factors import sparse_lu
 
 # The numbers below are tuning values.
 EQUALITY_TOLERANCE = 1e-9

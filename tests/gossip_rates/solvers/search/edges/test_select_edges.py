@@ -13,6 +13,7 @@ from planner.models.gossip_rates.proofs.spanning_trees import tree_search
 from planner.solvers.contract import Run
 from planner.solvers.gossip_rates.search.edges import select_edges
 from planner.solvers.gossip_rates.search.edges.branch_and_bound import EdgeBranchAndBound
+from planner.solvers.gossip_rates.search.edges.heuristics import run_greedy
 from planner.solvers.gossip_rates.search.edges.tree_packing import packed_trees
 
 HEAD = {"problem": "gossip_rates", "schema_version": 1, "name": "x", "objective": "edge_selection"}
@@ -134,7 +135,7 @@ def test_growth_matches_a_plain_fiedler_greedy():
     """The reference adds one edge at a time, with dense eigenvectors."""
     view = pl.load(choice(geometric(120, 0.22), 120, 140)).view
     search = EdgeBranchAndBound(view, Run(), lambda found: None)
-    search.run_greedy()
+    run_greedy(search)
     taken = next(packed_trees(view, np.random.default_rng(0), lambda: True))
     incidence = np.eye(120)[view.ends[:, 0]] - np.eye(120)[view.ends[:, 1]]
     for _ in range(140 - 119):

@@ -11,6 +11,8 @@ from repeats import ALL, repeated
 import planner as pl
 from planner.models.gossip_rates import Instance, check_certificate, evaluate
 from planner.models.gossip_rates.laplacian.eigenvalues import fiedler
+from planner.models.gossip_rates.laplacian.factorisation.factors import factorise
+from planner.models.gossip_rates.laplacian.factorisation.selected_inverse import selected_inverse
 from planner.models.gossip_rates.laplacian.matrices import (
     components,
     coupling,
@@ -19,7 +21,6 @@ from planner.models.gossip_rates.laplacian.matrices import (
     pseudo_inverse,
 )
 from planner.models.gossip_rates.laplacian.resistances.per_edge import resistances
-from planner.models.gossip_rates.laplacian.selected_inverse import factorise, selected_inverse
 from planner.models.gossip_rates.proofs.certificate import EmbeddingCertificate
 from planner.models.gossip_rates.variants.samples import draw
 from planner.solvers.contract import Budget, Run
