@@ -1,1 +1,1 @@
-"""The `headline` of an answer, which compares the plan with current practice."""
+"""The `headline` of an answer, which describes its `links` and compares with current practice."""

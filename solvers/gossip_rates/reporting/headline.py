@@ -16,32 +16,31 @@ plans, and a `second` one may stand beside it.
 """
 
 import math
-from collections.abc import Iterator
 from dataclasses import replace
 
-import numpy as np
-
-from planner.models.base.arrays import BoolArray, FloatArray
+from planner.models.base.arrays import FloatArray
 from planner.models.base.readable import counted
 from planner.models.gossip_rates import evaluate
 from planner.models.gossip_rates.evaluation.constraints import node_loads
 from planner.models.gossip_rates.evaluation.objectives import matching_rates
 from planner.models.gossip_rates.evaluation.slow_links import (
     EVERY_EDGE,
-    edge_names,
-    slow_sets,
-    subgraph,
 )
 from planner.models.gossip_rates.evaluation.warnings import faster_all_reduce, overload_warnings
 from planner.models.gossip_rates.input.fields import ACCELERATED, SYNCHRONOUS
 from planner.models.gossip_rates.instance import GossipRates
-from planner.models.gossip_rates.laplacian.resistances.per_edge import resistances
 from planner.models.gossip_rates.plan import GossipPlan, MatchingPlan, RatesPlan
-from planner.models.gossip_rates.view import NetworkView
 from planner.solvers.formulation import ADDED, EXTENDED
 from planner.solvers.gossip_rates.baselines.rules import equal_plan, metropolis_plan
+from planner.solvers.gossip_rates.reporting.links import (
+    dropped_rows,
+    links_in_use,
+    overview_rows,
+    rate_range,
+    unused_rows,
+)
 from planner.solvers.gossip_rates.search.rounds import greedy_pairs
-from planner.solvers.headline import FASTER, LOWER, Baseline, Figures, Headline, Outcome, named
+from planner.solvers.headline import FASTER, LOWER, Baseline, Figures, Headline, Outcome
 
 MAX_NODES = 1_000
 MAX_EDGES = 20_000
@@ -74,7 +73,7 @@ def headline(instance: GossipRates, plan: GossipPlan, outcome: Outcome) -> Headl
     else:
         parts = _rates_headline(instance, plan, rate, outcome)
 
-    parts = replace(parts, overview=list(_overview(instance, rate)))
+    parts = replace(parts, overview=list(overview_rows(instance, rate)))
 
     # A user who names a training `algorithm` asks about training, but the table compares only the
     # averaging. Plain Metropolis weights are the baseline itself, and claim no gain.
@@ -134,17 +133,17 @@ def _rates_headline(
 ) -> Headline:
     """Return the headline of exchange rates, compared with uniform and degree-based rates."""
     view = instance.view
-    links = _links(instance, rate)
+    links = links_in_use(instance, rate)
     if isinstance(plan, MatchingPlan):
         decision = f"Exchange on {links}, in {counted(len(plan.share), 'set')} of disjoint pairs"
     elif outcome.objective == "edge_selection":
         decision = f"Select {links}"
     else:
         period = "second" if view.unit == "1/s" else "time unit"
-        decision = f"Exchange on {links}, {_span(rate)} times per {period}"
+        decision = f"Exchange on {links}, {rate_range(rate)} times per {period}"
 
     is_small = view.nodes <= MAX_NODES and view.edges <= MAX_EDGES
-    dropped = list(_dropped(instance, plan))
+    dropped = list(dropped_rows(instance, plan))
     note = "keeping every link" if dropped else ""
     baselines = [
         Baseline(name="uniform rates", note=note, method="uniform", plan=lambda: equal_plan(view)),
@@ -172,7 +171,7 @@ def _rates_headline(
         comparative=comparative,
         gain=gain,
         scope_note=_scope_note(outcome.bound_scope),
-        details=[*dropped, *_unused(view, plan)],
+        details=[*dropped, *unused_rows(view, plan)],
         exports=["gossip-schedule"] if advises_greedy else None,
         export_options={"pairs": "greedy"} if advises_greedy else {},
     )
@@ -210,7 +209,7 @@ def _weights_headline(instance: GossipRates, plan: RatesPlan, outcome: Outcome) 
     # The baseline's figure is in rounds or seconds, so the stored result must have rounds too.
     is_comparable = rounds and _ROUNDS in outcome.metrics
     parts = Headline(
-        decision=f"Average over {_links(instance, plan.rate)}, with weights of {_span(plan.rate)}",
+        decision=f"Average over {links_in_use(instance, plan.rate)}, with weights of {rate_range(plan.rate)}",
         baselines=[metropolis] if is_comparable else [],
         gain=_AGREEMENT,
         remark=_ROUND_LENGTH if seconds else "",
@@ -233,32 +232,6 @@ def _weights_headline(instance: GossipRates, plan: RatesPlan, outcome: Outcome) 
     return parts
 
 
-def _links(instance: GossipRates, rate: FloatArray) -> str:
-    """Return how many links are in use: `all 14 links`, `9 of the 14 links`."""
-    used = np.count_nonzero(rate)
-    available = instance.view.edges
-    noun = "route" if instance.overlay == "complete" else "link"
-    links = counted(available, noun)
-    if used < available:
-        return f"{used:,} of the {links}"
-    if available == 1:
-        return f"the only {noun}"
-    return f"both {noun}s" if available == 2 else f"all {links}"
-
-
-def _span(rate: FloatArray) -> str:
-    """Return the range of the rates or weights in use: `4.55 to 12.4`."""
-    used = rate[rate != 0]
-    lowest = _rounded(used.min())
-    highest = _rounded(used.max())
-    return lowest if lowest == highest else f"{lowest} to {highest}"
-
-
-def _rounded(value: float) -> str:
-    """Return a value with three significant digits and thousands separators."""
-    return f"{float(f'{value:.3g}'):,g}"
-
-
 def _scope_note(scope: str | None) -> str:
     """Return which links the plans covered by the bound must keep, or "" for no such note.
 
@@ -268,65 +241,3 @@ def _scope_note(scope: str | None) -> str:
     if scope is None or ADDED in scope:
         return ""
     return "keeping every link" if scope == EVERY_EDGE else "without the dropped links"
-
-
-def _overview(instance: GossipRates, rate: FloatArray) -> Iterator[tuple[str, str]]:
-    """Yield the selected links, or those with the highest and the lowest rate or weight."""
-    used = np.flatnonzero(rate)
-    if instance.objective == "edge_selection":
-        yield "selected", named(edge_names(instance, used))
-        return
-    if not len(used):
-        return
-
-    noun = "weights" if instance.objective in SYNCHRONOUS else "rates"
-    if _rounded(rate[used].min()) == _rounded(rate[used].max()):
-        yield noun, "the same on every link in use"
-        return
-    highest, lowest = edge_names(instance, used[[rate[used].argmax(), rate[used].argmin()]])
-    yield noun, f"highest on `{highest}`, lowest on `{lowest}`"
-
-
-def _dropped(instance: GossipRates, plan: GossipPlan) -> Iterator[tuple[str, str]]:
-    """Yield which links a `gradient_rate` plan drops, and which are bridges only because of that.
-
-    Unlike a link with a rate of 0, a dropped link leaves the network, so that its effective
-    resistance no longer limits the objective.
-    """
-    if isinstance(plan, MatchingPlan) or instance.objective != "gradient_rate":
-        return
-    view = instance.view
-    kept = subgraph(view, plan.dropped).usable
-    dropped = np.flatnonzero(view.usable & ~kept)
-    if not len(dropped):
-        return
-
-    # `slow_sets` gives masks of the links that are much slower than the rest of the network.
-    links = "link" if len(dropped) == 1 else "links"
-    if any(slow[dropped].all() for slow in slow_sets(view)):
-        links = f"slow {links}"
-    text = f"the {links} {named(edge_names(instance, dropped))}"
-
-    bridges = np.flatnonzero(_bridges(view, kept) & ~_bridges(view, view.usable))
-    if len(bridges):
-        text += f"; then {named(edge_names(instance, bridges))} would have no alternative path"
-    yield "dropped", text
-
-
-def _unused(view: NetworkView, plan: GossipPlan) -> Iterator[tuple[str, str]]:
-    """Yield the links without exchanges whose effective resistance still limits the objective."""
-    if isinstance(plan, MatchingPlan) or view.objective not in ACCELERATED:
-        return
-    kept = subgraph(view, plan.dropped).usable
-    if unused := int((kept & (plan.rate == 0)).sum()):
-        yield "unused", f"{counted(unused, 'link')}, kept in the network at a rate of 0"
-
-
-def _bridges(view: NetworkView, kept: BoolArray) -> BoolArray:
-    """Return a mask of the kept edges whose removal would disconnect the network.
-
-    At unit rates, a bridge has an effective resistance of 1, and any other edge at most 1 - 1 / n.
-    """
-    resistance = np.zeros(view.edges)
-    resistance[kept] = resistances(view.nodes, view.ends[kept], np.ones(kept.sum()))
-    return resistance > 1 - 0.5 / view.nodes

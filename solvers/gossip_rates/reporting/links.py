@@ -1,0 +1,111 @@
+"""The wording of the links in a gossip answer: how many are used, at what rates, and which are not.
+
+`rate` has the exchange rate or averaging weight of every edge. The functions that yield rows give
+pairs of a label and a text, which the answer prints below its first sentence.
+"""
+
+from collections.abc import Iterator
+
+import numpy as np
+
+from planner.models.base.arrays import BoolArray, FloatArray
+from planner.models.base.readable import counted
+from planner.models.gossip_rates.evaluation.slow_links import (
+    edge_names,
+    slow_sets,
+    subgraph,
+)
+from planner.models.gossip_rates.input.fields import ACCELERATED, SYNCHRONOUS
+from planner.models.gossip_rates.instance import GossipRates
+from planner.models.gossip_rates.laplacian.resistances.per_edge import resistances
+from planner.models.gossip_rates.plan import GossipPlan, MatchingPlan
+from planner.models.gossip_rates.view import NetworkView
+from planner.solvers.headline import named
+
+
+def links_in_use(instance: GossipRates, rate: FloatArray) -> str:
+    """Return how many links are in use: `all 14 links`, `9 of the 14 links`."""
+    used = np.count_nonzero(rate)
+    available = instance.view.edges
+    noun = "route" if instance.overlay == "complete" else "link"
+    links = counted(available, noun)
+    if used < available:
+        return f"{used:,} of the {links}"
+    if available == 1:
+        return f"the only {noun}"
+    return f"both {noun}s" if available == 2 else f"all {links}"
+
+
+def rate_range(rate: FloatArray) -> str:
+    """Return the range of the rates or weights in use: `4.55 to 12.4`."""
+    used = rate[rate != 0]
+    lowest = _rounded(used.min())
+    highest = _rounded(used.max())
+    return lowest if lowest == highest else f"{lowest} to {highest}"
+
+
+def _rounded(value: float) -> str:
+    """Return a value with three significant digits and thousands separators."""
+    return f"{float(f'{value:.3g}'):,g}"
+
+
+def overview_rows(instance: GossipRates, rate: FloatArray) -> Iterator[tuple[str, str]]:
+    """Yield the selected links, or those with the highest and the lowest rate or weight."""
+    used = np.flatnonzero(rate)
+    if instance.objective == "edge_selection":
+        yield "selected", named(edge_names(instance, used))
+        return
+    if not len(used):
+        return
+
+    noun = "weights" if instance.objective in SYNCHRONOUS else "rates"
+    if _rounded(rate[used].min()) == _rounded(rate[used].max()):
+        yield noun, "the same on every link in use"
+        return
+    highest, lowest = edge_names(instance, used[[rate[used].argmax(), rate[used].argmin()]])
+    yield noun, f"highest on `{highest}`, lowest on `{lowest}`"
+
+
+def dropped_rows(instance: GossipRates, plan: GossipPlan) -> Iterator[tuple[str, str]]:
+    """Yield which links a `gradient_rate` plan drops, and which are bridges only because of that.
+
+    Unlike a link with a rate of 0, a dropped link leaves the network, so that its effective
+    resistance no longer limits the objective.
+    """
+    if isinstance(plan, MatchingPlan) or instance.objective != "gradient_rate":
+        return
+    view = instance.view
+    kept = subgraph(view, plan.dropped).usable
+    dropped = np.flatnonzero(view.usable & ~kept)
+    if not len(dropped):
+        return
+
+    # `slow_sets` gives masks of the links that are much slower than the rest of the network.
+    links = "link" if len(dropped) == 1 else "links"
+    if any(slow[dropped].all() for slow in slow_sets(view)):
+        links = f"slow {links}"
+    text = f"the {links} {named(edge_names(instance, dropped))}"
+
+    bridges = np.flatnonzero(_bridges(view, kept) & ~_bridges(view, view.usable))
+    if len(bridges):
+        text += f"; then {named(edge_names(instance, bridges))} would have no alternative path"
+    yield "dropped", text
+
+
+def unused_rows(view: NetworkView, plan: GossipPlan) -> Iterator[tuple[str, str]]:
+    """Yield the links without exchanges whose effective resistance still limits the objective."""
+    if isinstance(plan, MatchingPlan) or view.objective not in ACCELERATED:
+        return
+    kept = subgraph(view, plan.dropped).usable
+    if unused := int((kept & (plan.rate == 0)).sum()):
+        yield "unused", f"{counted(unused, 'link')}, kept in the network at a rate of 0"
+
+
+def _bridges(view: NetworkView, kept: BoolArray) -> BoolArray:
+    """Return a mask of the kept edges whose removal would disconnect the network.
+
+    At unit rates, a bridge has an effective resistance of 1, and any other edge at most 1 - 1 / n.
+    """
+    resistance = np.zeros(view.edges)
+    resistance[kept] = resistances(view.nodes, view.ends[kept], np.ones(kept.sum()))
+    return resistance > 1 - 0.5 / view.nodes
