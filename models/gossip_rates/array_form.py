@@ -8,30 +8,23 @@
 - The native forms are a networkx graph, a pandas table, and an (n, n) mixing matrix on the n nodes.
 """
 
-from numbers import Real
 from typing import Any
 
 import numpy as np
 
 from planner.models.base.array_form import ArrayForm, Scores
-from planner.models.base.arrays import BoolArray, FloatArray, IntArray
-from planner.models.base.errors import CapabilityError, InputError, refuse
-from planner.models.base.record import node_name
+from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.base.errors import CapabilityError
 from planner.models.gossip_rates.evaluate import evaluate
 from planner.models.gossip_rates.evaluation import batch
 from planner.models.gossip_rates.evaluation.slow_links import slow_sets, subgraph
+from planner.models.gossip_rates.input.columns import edge_columns
 from planner.models.gossip_rates.input.fields import ACCELERATED, MAX_MAGNITUDE, SYNCHRONOUS
+from planner.models.gossip_rates.input.native_plans import NativePlans
 from planner.models.gossip_rates.instance import GossipRates
 from planner.models.gossip_rates.laplacian.matrices import DENSE_SOLVE_NODES
 from planner.models.gossip_rates.plan import GossipPlan, RatesPlan
-from planner.models.gossip_rates.view import edge_columns
-from planner.models.topologies.labels import EdgeMapping, node_labels, rank_order
-
-MATRIX_TOLERANCE = 1e-6
-"""Error allowed in the symmetry and row sums of a matrix, which may be in single precision."""
-ROUNDED_ROW_SUM = 0.05
-"""Error in the row sums up to which an array is taken for a mixing matrix. This is looser than
-`MATRIX_TOLERANCE`, so that a rounded matrix gets an error message instead of being misread."""
+from planner.models.topologies.labels import EdgeMapping, node_labels
 
 
 def listed_edges(instance: GossipRates) -> tuple[IntArray, IntArray]:
@@ -75,8 +68,8 @@ class EdgeValues(ArrayForm):
             )
 
         self._instance = instance
-        self._has_rates = view.objective not in SYNCHRONOUS
-        self._noun = "rate" if self._has_rates else "weight"
+        has_rates = view.objective not in SYNCHRONOUS
+        noun = "rate" if has_rates else "weight"
         self._has_calls = view.clock is not None
         self.work_size = view.nodes**2
 
@@ -84,23 +77,23 @@ class EdgeValues(ArrayForm):
             self.quantity = "the rate at which the first node of each pair calls the second"
             self.limits = (0, MAX_MAGNITUDE)
         else:
-            self.quantity = f"the {self._noun} of each edge"
+            self.quantity = f"the {noun} of each edge"
             self.limits = (-MAX_MAGNITUDE, MAX_MAGNITUDE)
-        if self._has_rates and view.unit == "1/s":
+        if has_rates and view.unit == "1/s":
             self.quantity += " per second"
 
         ends, position = listed_edges(instance)
         if self._has_calls:
             ends, position = _call_columns(ends, position)
-        self._ends = ends
         self._view_position = position  # For each column of an array, its position in the view.
         self._array_column = np.argsort(position)  # The inverse permutation.
 
-        self._names = list(instance.topology.names())
-        labels = node_labels(instance, self._names)
+        names = list(instance.topology.names())
+        labels = node_labels(instance, names)
         self.axes = {"edge": [(labels[a], labels[b]) for a, b in ends.tolist()]}
-        self._column_of = EdgeMapping(
-            {edge: column for column, edge in enumerate(self.axes["edge"])}
+        column_of = EdgeMapping({edge: column for column, edge in enumerate(self.axes["edge"])})
+        self._native = NativePlans(
+            names, ends, column_of, has_rates, self._has_calls, self.quantity
         )
 
         self._droppable = np.array([np.zeros(view.edges, dtype=bool), *slow_sets(view)])
@@ -188,148 +181,4 @@ class EdgeValues(ArrayForm):
 
     def from_native(self, given: Any) -> Any:
         """Convert a networkx graph, a pandas table or mixing matrices; return others unchanged."""
-        if hasattr(given, "adj"):
-            return self._from_graph(given)
-        if hasattr(given, "iloc"):
-            return self._from_table(given)
-
-        try:
-            matrix = given.toarray() if hasattr(given, "toarray") else np.asarray(given)
-        except ValueError:  # The caller reports ragged lists.
-            return given
-        nodes = len(self._names)
-        if matrix.shape[-2:] != (nodes, nodes) or not _is_numeric(matrix):
-            return given
-
-        node_row = self._node_rows(matrix)
-        if self._is_stack_of_plans(matrix, node_row):
-            return given
-        return self._from_matrix(matrix, node_row)
-
-    def _node_rows(self, matrix: Any) -> IntArray:
-        """Return the row of each node in an unlabelled matrix, judging by its pattern of zeros.
-
-        A matrix from networkx has the nodes in listed order, and an exported one has them by rank
-        in the training job. For example, if the nodes are listed as "1", "2", "0", the first is in
-        row 0 of the one and in row 1 of the other.
-        """
-        listed = np.arange(len(self._names))
-        by_rank = np.argsort(rank_order(self._names))
-        if not self._fits_order(matrix, listed):
-            return by_rank  # The caller checks whether this order fits.
-        if not self._has_only_edges(matrix, by_rank):
-            return listed
-
-        # Both orders fit, which is acceptable only if they give the same plan.
-        reordered = matrix[..., by_rank[:, None], by_rank]
-        if not _is_close(matrix, reordered):
-            message = "the rows may follow the listed order of the nodes, or their numbers"
-            raise refuse("array-shape", message, "Label them in a DataFrame.", "plan")
-        return listed
-
-    def _fits_order(self, square: Any, node_row: IntArray) -> bool:
-        """Return whether an (n, n) array may be a mixing matrix with the nodes in these rows."""
-        if self._is_stack_of_plans(square, node_row):
-            return False
-        return self._has_only_edges(square, node_row)
-
-    def _is_stack_of_plans(self, square: Any, node_row: IntArray) -> bool:
-        """Return whether an (n, n) array holds n plans rather than one mixing matrix.
-
-        The two can be confused only if a plan has n values, as on a ring of n nodes and n edges.
-        """
-        plan_has_n_values = len(self._ends) == len(node_row)
-        if not plan_has_n_values or not _is_numeric(square):
-            return False
-
-        # The graph's pattern is an entry on at least one edge, and none between other nodes.
-        i, j = node_row[self._ends].T
-        has_pattern = square[..., i, j].any() and self._has_only_edges(square, node_row)
-        is_stochastic = np.allclose(square.sum(axis=-1), 1, atol=ROUNDED_ROW_SUM)
-        is_mixing_matrix = has_pattern and is_stochastic and _is_close(square, square.mT)
-        return not is_mixing_matrix
-
-    def _has_only_edges(self, matrix: Any, node_row: IntArray) -> bool:
-        """Return whether a matrix is zero between all pairs of nodes that have no edge."""
-        i, j = node_row[self._ends].T
-        must_be_zero: BoolArray = ~np.eye(len(node_row), dtype=bool)
-        must_be_zero[i, j] = must_be_zero[j, i] = False
-        return _is_close(matrix[..., must_be_zero], 0)
-
-    def _from_graph(self, graph: Any) -> FloatArray:
-        """Return the `weight` or `rate` attributes of a networkx graph; 0 for a missing edge."""
-        if graph.is_multigraph() or graph.is_directed() != self._has_calls:
-            raise self._error(f"the plan must be a `{'DiGraph' if self._has_calls else 'Graph'}`")
-
-        array = np.zeros(len(self._ends))
-        for a, b, value in graph.edges(data=self._noun):
-            if not isinstance(value, Real):
-                raise self._error(f"the edge {(a, b)} has no number as its `{self._noun}`")
-            if (a, b) in self._column_of:
-                array[self._column_of[a, b]] = value
-            elif a != b and value:
-                raise self._error(f"the network has no edge {(a, b)}")
-        return array
-
-    def _from_table(self, table: Any) -> Any:
-        """Convert a pandas table that is labelled by nodes or by edges; return others unchanged."""
-        matrix = self._matrix_in_table(table)
-        if matrix is not None:
-            # A table may state the step of W = I - step L in its attributes.
-            return self._from_matrix(matrix, np.arange(len(table)), step=table.attrs.get("step"))
-
-        # Otherwise the last axis may name every edge once, in any order.
-        columns = [self._column_of.get(label, -1) for label in table.axes[-1]]
-        if sorted(columns) == list(range(len(self._ends))):
-            return table.to_numpy()[..., np.argsort(columns)]
-        return table
-
-    def _matrix_in_table(self, table: Any) -> Any:
-        """Return the mixing matrix of a table, in the nodes' listed order; `None` if it is none."""
-        # A mixing matrix has all nodes on both axes.
-        axis_names = [list(map(node_name, axis)) for axis in table.axes]
-        nodes = sorted(self._names)
-        if [sorted(names) for names in axis_names] != [nodes, nodes]:
-            return None
-
-        row_names, column_names = axis_names
-        labelled = table.set_axis(row_names).set_axis(column_names, axis=1)
-        matrix = labelled.loc[self._names, self._names].to_numpy()
-
-        # The default labels 0, 1, ... of a stack of plans may equal the node names by chance.
-        listed = np.arange(len(table))
-        has_default_labels = list(table.columns) == listed.tolist()
-        if has_default_labels and self._is_stack_of_plans(matrix, listed):
-            return None
-        return matrix
-
-    def _from_matrix(
-        self, matrix: Any, node_row: IntArray, step: float | None = None
-    ) -> FloatArray:
-        """Return the edges' values in W = I - step L, where L is their Laplacian.
-
-        `node_row` (n,) is the row of each node. Weights have a step of 1; rates need its value.
-        """
-        if self._has_calls or (self._has_rates and step is None):
-            raise self._error("a mixing matrix does not determine rates")
-        if not _is_numeric(matrix) or not _is_close(matrix.sum(axis=-1), 1):
-            raise self._error("the rows of the mixing matrix do not sum to 1")
-        if not _is_close(matrix, matrix.swapaxes(-1, -2)):
-            raise self._error("the mixing matrix is not symmetric")
-        if not self._has_only_edges(matrix, node_row):
-            raise self._error("the mixing matrix joins nodes that have no edge; check their order")
-
-        i, j = node_row[self._ends].T
-        return np.asarray(matrix[..., i, j] / (step if self._has_rates else 1))
-
-    def _error(self, message: str) -> InputError:
-        return refuse("array-shape", message, f"Give {self.quantity}.", "plan")
-
-
-def _is_numeric(array: Any) -> bool:
-    """Return whether an array holds integers or floats."""
-    return array.dtype.kind in "iuf"
-
-
-def _is_close(values: Any, expected: Any) -> bool:
-    return np.allclose(values, expected, rtol=0, atol=MATRIX_TOLERANCE)
+        return self._native.to_array(given)

@@ -18,7 +18,8 @@ from planner.models.base.errors import Issue
 from planner.models.gossip_rates.input import former
 from planner.models.gossip_rates.input.fields import OBJECTIVES_OF, Budget, Family, Fields
 from planner.models.gossip_rates.laplacian.mixing import metropolis_spectrum
-from planner.models.gossip_rates.validation.issues import find_issues, rate_limits
+from planner.models.gossip_rates.validation.budgets import rate_limits
+from planner.models.gossip_rates.validation.issues import find_issues
 from planner.models.gossip_rates.validation.unused import unused
 from planner.models.gossip_rates.view import NetworkView, compile_view
 

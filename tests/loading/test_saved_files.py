@@ -13,7 +13,7 @@ from planner.catalog import get, names
 from planner.loading import load_instance
 from planner.loading.documents.text import TextError, decode
 from planner.models.base.errors import InputError
-from planner.models.gossip_rates.view import edge_columns
+from planner.models.gossip_rates.input.columns import edge_columns
 
 INSTANCES = Path(__file__).parents[2] / "instances"
 WITH_TABLE = sorted(path.with_suffix(".yaml") for path in INSTANCES.glob("*/*.csv"))

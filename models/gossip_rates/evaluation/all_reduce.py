@@ -9,8 +9,8 @@ back in the same time. The order of the ring and the pairs of the tree are chose
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.gossip_rates.input.columns import NO_LIMIT, by_worker
 from planner.models.gossip_rates.instance import GossipRates
-from planner.models.gossip_rates.view import NO_LIMIT, by_worker
 
 
 def all_reduce_times(instance: GossipRates) -> dict[str, float]:

@@ -15,15 +15,11 @@ from planner.models.base.evaluation import PlanWarning
 from planner.models.base.quantities import DURATION, LINK_RATE
 from planner.models.base.readable import readable
 from planner.models.gossip_rates.evaluation.slow_links import SLOWDOWNS, connecting_time, edge_names
+from planner.models.gossip_rates.input.columns import edge_columns, exchange_size, merge_parallel
 from planner.models.gossip_rates.input.fields import SYNCHRONOUS, EdgeList
 from planner.models.gossip_rates.input.overlay import link_rates
 from planner.models.gossip_rates.instance import GossipRates
-from planner.models.gossip_rates.view import (
-    edge_columns,
-    exchange_size,
-    exchange_times,
-    merge_parallel,
-)
+from planner.models.gossip_rates.view import exchange_times
 
 WARNINGS = {
     "gossip-over-capacity": (

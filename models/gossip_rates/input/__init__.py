@@ -2,4 +2,5 @@
 
 `families` generates standard graphs, `overlay` connects all pairs of workers, and `expand` derives
 the fields from a cluster and a model. `former` keeps the behaviour of earlier releases.
+`columns` turns the edges into arrays, and `native_plans` reads plans from graphs and matrices.
 """

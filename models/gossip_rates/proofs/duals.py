@@ -20,8 +20,9 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.rounding import upper
+from planner.models.gossip_rates.input.columns import NO_LIMIT
 from planner.models.gossip_rates.laplacian.matrices import node_sums
-from planner.models.gossip_rates.view import NO_LIMIT, NetworkView
+from planner.models.gossip_rates.view import NetworkView
 
 
 @dataclass(frozen=True, slots=True)

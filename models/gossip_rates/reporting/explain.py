@@ -18,13 +18,14 @@ from planner.models.base.evaluation import Reason
 from planner.models.gossip_rates.evaluation.constraints import nic_loads, node_loads
 from planner.models.gossip_rates.evaluation.objectives import MAX_SPARSE_NODES, matching_rates
 from planner.models.gossip_rates.evaluation.slow_links import edge_names
+from planner.models.gossip_rates.input.columns import NO_LIMIT
 from planner.models.gossip_rates.input.fields import SYNCHRONOUS
 from planner.models.gossip_rates.instance import GossipRates
 from planner.models.gossip_rates.laplacian.eigenvalues import fiedler
 from planner.models.gossip_rates.laplacian.resistances.per_edge import resistances
 from planner.models.gossip_rates.plan import GossipPlan, MatchingPlan
 from planner.models.gossip_rates.proofs.certificate import GossipCertificate, MessagesCertificate
-from planner.models.gossip_rates.view import NO_LIMIT, NetworkView
+from planner.models.gossip_rates.view import NetworkView
 
 REASONS = {
     "binding-worker": (

@@ -1,4 +1,4 @@
 """The checks across fields: `issues` finds the errors, and `unused` the fields without effect.
 
-`topology` has the checks of the graph, which `issues` calls.
+`topology`, `budgets` and `edge_values` have the checks that `issues` calls.
 """

@@ -7,8 +7,8 @@ override lists its nodes and edges explicitly, even if the original is a generat
 from collections.abc import Iterator
 from typing import Any
 
+from planner.models.gossip_rates.input.columns import NO_LIMIT, edge_columns
 from planner.models.gossip_rates.instance import GossipRates
-from planner.models.gossip_rates.view import NO_LIMIT, edge_columns
 
 MAX_EDGES = 2_000
 """Every case lists all edges, so that a study grows with their square."""

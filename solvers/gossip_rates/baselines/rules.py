@@ -16,12 +16,13 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray
 from planner.models.gossip_rates.evaluation.constraints import nic_loads
+from planner.models.gossip_rates.input.columns import NO_LIMIT
 from planner.models.gossip_rates.input.fields import SYNCHRONOUS
 from planner.models.gossip_rates.instance import GossipRates
 from planner.models.gossip_rates.plan import GossipPlan, RatesPlan
 from planner.models.gossip_rates.proofs.certificate import EmbeddingCertificate
 from planner.models.gossip_rates.proofs.check import with_bound
-from planner.models.gossip_rates.view import NO_LIMIT, NetworkView
+from planner.models.gossip_rates.view import NetworkView
 from planner.solvers.contract import Answer, Run
 from planner.solvers.gossip_rates.baselines.mixing_bound import mixing_certificate
 from planner.solvers.gossip_rates.common.infeasible import prove_infeasible

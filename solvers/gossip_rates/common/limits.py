@@ -17,9 +17,10 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.gossip_rates.evaluation.constraints import calls_made, nic_loads, node_loads
+from planner.models.gossip_rates.input.columns import NO_LIMIT
 from planner.models.gossip_rates.input.fields import SYNCHRONOUS
 from planner.models.gossip_rates.plan import RatesPlan
-from planner.models.gossip_rates.view import NO_LIMIT, NetworkView
+from planner.models.gossip_rates.view import NetworkView
 from planner.solvers.gossip_rates.common.synchronous import within_eigenvalue_limit
 
 SATURATION_TOLERANCE = 1e-11

@@ -1,7 +1,8 @@
 """Applicability checks shared by the methods; each returns a reason to refuse, or `None`."""
 
+from planner.models.gossip_rates.input.columns import NO_LIMIT
 from planner.models.gossip_rates.laplacian.symmetries import resistances_tractable
-from planner.models.gossip_rates.view import NO_LIMIT, NetworkView
+from planner.models.gossip_rates.view import NetworkView
 
 NO_CLOCKS = "it does not support clocks"
 

@@ -14,10 +14,11 @@ from dataclasses import replace
 import numpy as np
 
 from planner.models.base.arrays import FloatArray
+from planner.models.gossip_rates.input.columns import NO_LIMIT
 from planner.models.gossip_rates.laplacian.matrices import dense_laplacian, node_sums
 from planner.models.gossip_rates.proofs.certificate import EmbeddingCertificate, RadiusCertificate
 from planner.models.gossip_rates.proofs.check import with_bound
-from planner.models.gossip_rates.view import NO_LIMIT, NetworkView
+from planner.models.gossip_rates.view import NetworkView
 
 MAX_NODES = 3_000
 """Above this many nodes all eigenvalues of the Laplacian take too long."""

@@ -49,9 +49,10 @@ from typing import Any
 
 import numpy as np
 
+from planner.models.gossip_rates.input.columns import NO_LIMIT
 from planner.models.gossip_rates.input.fields import SYNCHRONOUS
 from planner.models.gossip_rates.laplacian.matrices import incidence
-from planner.models.gossip_rates.view import NO_LIMIT, NetworkView
+from planner.models.gossip_rates.view import NetworkView
 from planner.solvers.gossip_rates.common.limits import (
     BudgetRow,
     clock_rows,

@@ -18,6 +18,7 @@ from dataclasses import dataclass
 import numpy as np
 
 from planner.models.base.arrays import BoolArray, FloatArray
+from planner.models.gossip_rates.input.columns import NO_LIMIT
 from planner.models.gossip_rates.laplacian.matrices import pseudo_inverse
 from planner.models.gossip_rates.proofs.bounds.embedding import squared_lengths
 from planner.models.gossip_rates.proofs.bounds.minimax import minimax_scale
@@ -25,7 +26,7 @@ from planner.models.gossip_rates.proofs.bounds.tangents import unscaled_terms
 from planner.models.gossip_rates.proofs.certificate import MessagesCertificate, ReferenceCertificate
 from planner.models.gossip_rates.proofs.check import bound_of, duals_of
 from planner.models.gossip_rates.proofs.duals import BudgetDuals, dual_terms
-from planner.models.gossip_rates.view import NO_LIMIT, NetworkView
+from planner.models.gossip_rates.view import NetworkView
 
 MAX_STEPS = 60
 PATIENCE = 3

@@ -40,13 +40,14 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.errors import CapabilityError
+from planner.models.gossip_rates.input.columns import NO_LIMIT
 from planner.models.gossip_rates.laplacian.matrices import (
     components,
     dense_laplacian,
     edge_forms,
     pseudo_inverse,
 )
-from planner.models.gossip_rates.view import NO_LIMIT, NetworkView
+from planner.models.gossip_rates.view import NetworkView
 from planner.solvers.gossip_rates.common.limits import (
     SATURATION_TOLERANCE,
     BudgetRow,

@@ -16,9 +16,10 @@ of the allocation has two steps:
 import numpy as np
 
 from planner.models.base.arrays import FloatArray
+from planner.models.gossip_rates.input.columns import NO_LIMIT
 from planner.models.gossip_rates.laplacian.matrices import incidence, sums_by_index
 from planner.models.gossip_rates.proofs.duals import BudgetDuals
-from planner.models.gossip_rates.view import NO_LIMIT, NetworkView
+from planner.models.gossip_rates.view import NetworkView
 from planner.solvers.gossip_rates.common.limits import uniform_calls, uniform_calls_plan
 
 SWEEPS = 6
