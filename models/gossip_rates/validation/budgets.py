@@ -8,17 +8,8 @@ documents the error codes.
 from collections.abc import Iterator
 
 from planner.models.base.errors import Issue
-from planner.models.gossip_rates.input.fields import (
-    OBJECTIVES_OF,
-    SYNCHRONOUS,
-    EdgeList,
-    Fields,
-)
-from planner.models.gossip_rates.validation.topology import (
-    TABLE,
-    table_issue,
-    table_rates,
-)
+from planner.models.gossip_rates.input.fields import OBJECTIVES_OF, SYNCHRONOUS, EdgeList, Fields
+from planner.models.gossip_rates.validation.topology import TABLE, table_issue, table_rates
 
 
 def rate_limits(instance: Fields) -> list[tuple[str | int, ...]]:

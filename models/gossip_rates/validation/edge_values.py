@@ -12,10 +12,7 @@ import numpy as np
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.errors import Issue
 from planner.models.gossip_rates.input.columns import NO_LIMIT, edge_columns, merge_parallel
-from planner.models.gossip_rates.input.fields import (
-    EdgeList,
-    Fields,
-)
+from planner.models.gossip_rates.input.fields import EdgeList, Fields
 from planner.models.gossip_rates.view import compile_view
 
 MAX_DYNAMIC_RANGE = 1e9

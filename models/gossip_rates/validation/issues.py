@@ -11,10 +11,7 @@ error is an `Issue` with a code, the location in the input, a message and a sugg
 from collections.abc import Iterator
 
 from planner.models.base.errors import Issue
-from planner.models.gossip_rates.input.fields import (
-    Family,
-    Fields,
-)
+from planner.models.gossip_rates.input.fields import Family, Fields
 from planner.models.gossip_rates.validation.budgets import (
     check_clocks,
     check_objective,

@@ -18,9 +18,7 @@ from planner.models.gossip_rates.proofs.branch_tree import (
     root_subproblem,
     subproblem_bound,
 )
-from planner.models.gossip_rates.proofs.certificate import (
-    CasesCertificate,
-)
+from planner.models.gossip_rates.proofs.certificate import CasesCertificate
 from planner.models.gossip_rates.variants.index_map import IndexMap, map_embedding, new_indices
 from planner.models.gossip_rates.view import NetworkView
 

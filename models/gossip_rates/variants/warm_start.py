@@ -12,9 +12,7 @@ from planner.models.gossip_rates.evaluation.violations import matching_violation
 from planner.models.gossip_rates.input.fields import SYNCHRONOUS
 from planner.models.gossip_rates.instance import GossipRates
 from planner.models.gossip_rates.plan import GossipPlan, MatchingPlan, RatesPlan
-from planner.models.gossip_rates.proofs.certificate import (
-    GossipCertificate,
-)
+from planner.models.gossip_rates.proofs.certificate import GossipCertificate
 from planner.models.gossip_rates.variants.certificate_map import map_certificate, proof_fits
 from planner.models.gossip_rates.variants.index_map import IndexMap, new_indices, reindex
 from planner.models.gossip_rates.view import NetworkView

@@ -23,9 +23,7 @@ from planner.models.base.readable import counted
 from planner.models.gossip_rates import evaluate
 from planner.models.gossip_rates.evaluation.constraints import node_loads
 from planner.models.gossip_rates.evaluation.objectives import matching_rates
-from planner.models.gossip_rates.evaluation.slow_links import (
-    EVERY_EDGE,
-)
+from planner.models.gossip_rates.evaluation.slow_links import EVERY_EDGE
 from planner.models.gossip_rates.evaluation.warnings import faster_all_reduce, overload_warnings
 from planner.models.gossip_rates.input.fields import ACCELERATED, SYNCHRONOUS
 from planner.models.gossip_rates.instance import GossipRates
@@ -208,8 +206,9 @@ def _weights_headline(instance: GossipRates, plan: RatesPlan, outcome: Outcome) 
 
     # The baseline's figure is in rounds or seconds, so the stored result must have rounds too.
     is_comparable = rounds and _ROUNDS in outcome.metrics
+    links = links_in_use(instance, plan.rate)
     parts = Headline(
-        decision=f"Average over {links_in_use(instance, plan.rate)}, with weights of {rate_range(plan.rate)}",
+        decision=f"Average over {links}, with weights of {rate_range(plan.rate)}",
         baselines=[metropolis] if is_comparable else [],
         gain=_AGREEMENT,
         remark=_ROUND_LENGTH if seconds else "",

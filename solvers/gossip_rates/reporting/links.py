@@ -10,11 +10,7 @@ import numpy as np
 
 from planner.models.base.arrays import BoolArray, FloatArray
 from planner.models.base.readable import counted
-from planner.models.gossip_rates.evaluation.slow_links import (
-    edge_names,
-    slow_sets,
-    subgraph,
-)
+from planner.models.gossip_rates.evaluation.slow_links import edge_names, slow_sets, subgraph
 from planner.models.gossip_rates.input.fields import ACCELERATED, SYNCHRONOUS
 from planner.models.gossip_rates.instance import GossipRates
 from planner.models.gossip_rates.laplacian.resistances.per_edge import resistances

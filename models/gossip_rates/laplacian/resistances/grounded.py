@@ -12,9 +12,7 @@ import numpy as np
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.gossip_rates.laplacian.factorisation.factors import Factors
 from planner.models.gossip_rates.laplacian.factorisation.selected_inverse import selected_inverse
-from planner.models.gossip_rates.laplacian.matrices import (
-    laplacian,
-)
+from planner.models.gossip_rates.laplacian.matrices import laplacian
 
 DENSE_GRAPH_FACTOR = 4
 """Factor on the node limits of the dense inverse, for graphs where sparse factors save little."""

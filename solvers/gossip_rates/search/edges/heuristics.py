@@ -18,10 +18,7 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray
 from planner.models.gossip_rates.laplacian.matrices import components
-from planner.models.gossip_rates.proofs.branch_tree import (
-    Subproblem,
-    root_subproblem,
-)
+from planner.models.gossip_rates.proofs.branch_tree import Subproblem, root_subproblem
 from planner.models.gossip_rates.view import NetworkView
 from planner.solvers.contract import Run
 from planner.solvers.gossip_rates.search.edges.local_search import (

@@ -34,9 +34,7 @@ from planner.solvers.gossip_rates.search.exact.incumbent import (
 )
 from planner.solvers.gossip_rates.search.exact.interior_point import follow_central_path
 from planner.solvers.gossip_rates.search.exact.polish import polished
-from planner.solvers.gossip_rates.search.exact.programs import (
-    RateModel,
-)
+from planner.solvers.gossip_rates.search.exact.programs import RateModel
 
 QUICK_EDGES = 600
 """Up to this many edges the method takes about a second."""

@@ -21,19 +21,14 @@ from planner.solvers.contract import Answer, Run, StopReason
 from planner.solvers.engines.threads import blas_threads
 from planner.solvers.gossip_rates.common.dual_solutions import Proof
 from planner.solvers.gossip_rates.common.infeasible import prove_infeasible
-from planner.solvers.gossip_rates.common.limits import (
-    scale_to_boundary,
-)
+from planner.solvers.gossip_rates.common.limits import scale_to_boundary
 from planner.solvers.gossip_rates.search.exact import iterates
 from planner.solvers.gossip_rates.search.exact.incumbent import (
     BestRates,
     minimising_sign,
     objective_of,
 )
-from planner.solvers.gossip_rates.search.exact.programs import (
-    rates_model,
-    weights_model,
-)
+from planner.solvers.gossip_rates.search.exact.programs import rates_model, weights_model
 from planner.solvers.gossip_rates.search.large import unfolding
 
 MAX_EDGES = 5_000

@@ -23,9 +23,7 @@ from planner.models.gossip_rates.laplacian.resistances.coupling import (
     complex_step_factors,
     selected_coupling,
 )
-from planner.models.gossip_rates.proofs.certificate import (
-    MessagesCertificate,
-)
+from planner.models.gossip_rates.proofs.certificate import MessagesCertificate
 from planner.models.gossip_rates.view import NetworkView
 from planner.solvers.gossip_rates.common.limits import max_scale
 from planner.solvers.gossip_rates.search.large.embedding import Embedding

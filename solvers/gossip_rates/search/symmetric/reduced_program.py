@@ -13,9 +13,7 @@ from planner.models.base.arrays import FloatArray
 from planner.models.gossip_rates.laplacian.matrices import dense_laplacian
 from planner.models.gossip_rates.view import NetworkView
 from planner.solvers.gossip_rates.search.exact.cones import Cone, LinearRows, VariableBounds
-from planner.solvers.gossip_rates.search.exact.interior_point import (
-    ConicProgram,
-)
+from planner.solvers.gossip_rates.search.exact.interior_point import ConicProgram
 from planner.solvers.gossip_rates.search.symmetric.orbit_cones import (
     ClassLmi,
     ClassResistances,

@@ -21,14 +21,10 @@ from planner.models.gossip_rates.view import NetworkView
 from planner.solvers.contract import Answer, Run
 from planner.solvers.gossip_rates.common.dual_solutions import Proof, gram_factor
 from planner.solvers.gossip_rates.search.exact.incumbent import minimising_sign, objective_of
-from planner.solvers.gossip_rates.search.exact.interior_point import (
-    follow_central_path,
-)
+from planner.solvers.gossip_rates.search.exact.interior_point import follow_central_path
 from planner.solvers.gossip_rates.search.exact.polish import polished
 from planner.solvers.gossip_rates.search.symmetric.edge_classes import edge_classes
-from planner.solvers.gossip_rates.search.symmetric.orbit_cones import (
-    EdgeClasses,
-)
+from planner.solvers.gossip_rates.search.symmetric.orbit_cones import EdgeClasses
 from planner.solvers.gossip_rates.search.symmetric.reduced_program import (
     ReducedModel,
     reduced_model,

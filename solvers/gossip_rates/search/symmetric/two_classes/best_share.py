@@ -15,9 +15,7 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.gossip_rates.laplacian.resistances.trace import complex_step_sensitivities
-from planner.models.gossip_rates.proofs.certificate import (
-    ReferenceCertificate,
-)
+from planner.models.gossip_rates.proofs.certificate import ReferenceCertificate
 from planner.models.gossip_rates.view import NetworkView
 from planner.solvers.contract import Part
 from planner.solvers.gossip_rates.search.large.reweighting import Proof

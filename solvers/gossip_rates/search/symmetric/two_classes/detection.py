@@ -13,11 +13,7 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.gossip_rates.laplacian.fill_in import has_heavy_fill, is_unfactorisable
-from planner.models.gossip_rates.laplacian.matrices import (
-    components,
-    incidence,
-    laplacian_solver,
-)
+from planner.models.gossip_rates.laplacian.matrices import components, incidence, laplacian_solver
 from planner.models.gossip_rates.laplacian.resistances.per_edge import resistances
 from planner.models.gossip_rates.laplacian.symmetries import orbits
 from planner.models.gossip_rates.view import NetworkView

@@ -17,15 +17,8 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.gossip_rates.laplacian.eigenvalues import lowest_vectors
-from planner.models.gossip_rates.laplacian.matrices import (
-    incidence,
-    laplacian,
-    laplacian_solver,
-)
-from planner.models.gossip_rates.proofs.certificate import (
-    EmbeddingCertificate,
-    MessagesCertificate,
-)
+from planner.models.gossip_rates.laplacian.matrices import incidence, laplacian, laplacian_solver
+from planner.models.gossip_rates.proofs.certificate import EmbeddingCertificate, MessagesCertificate
 from planner.models.gossip_rates.view import NetworkView
 from planner.solvers.gossip_rates.search.large.reweighting import Proof
 from planner.solvers.gossip_rates.search.symmetric.two_classes.eigenspace import (
