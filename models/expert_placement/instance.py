@@ -17,9 +17,9 @@ from planner.models.base.errors import Issue
 from planner.models.base.readable import counted
 from planner.models.base.sidecar import Sidecar
 from planner.models.expert_placement.input import former
-from planner.models.expert_placement.input.arrays import InvalidFieldError
+from planner.models.expert_placement.input.array_checks import InvalidFieldError
 from planner.models.expert_placement.input.fields import MOVE_PRICE, Fields, Goal
-from planner.models.expert_placement.input.routing import read_routing
+from planner.models.expert_placement.input.workload import read_routing
 from planner.models.expert_placement.validation.checks import find_issues, find_size_issues
 from planner.models.expert_placement.validation.unused import unused
 from planner.models.expert_placement.view import View, compile_view

@@ -16,15 +16,12 @@ import numpy as np
 from numpy.typing import NDArray
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.expert_placement.input.arrays import (
-    InvalidFieldError,
-    amounts_of,
-    array_of,
-    ids_of,
-)
+from planner.models.expert_placement.input.array_checks import InvalidFieldError, amounts_of, ids_of
+from planner.models.expert_placement.input.arrays import array_of
 from planner.models.expert_placement.input.fields import Fields, Model, Split
 from planner.models.expert_placement.input.pins import allowed_gpus
-from planner.models.expert_placement.input.routing import Routing, misshapen, moe_rows, read_routing
+from planner.models.expert_placement.input.routing import Routing
+from planner.models.expert_placement.input.workload import misshapen, moe_rows, read_routing
 from planner.models.expert_placement.replica_rules import ByRank, Nearest, ReplicaRule
 
 BoolArray = NDArray[np.bool_]

@@ -11,7 +11,7 @@ from planner.formats.applicable import main_export
 from planner.models.descriptions.catalog import model_catalog
 from planner.models.descriptions.transformer import Transformer
 from planner.models.expert_placement.input.engine_support import FAMILIES, TP_SIZES, family_of
-from planner.models.expert_placement.input.fields import named_sizes
+from planner.models.expert_placement.input.model_sizes import named_sizes
 from planner.models.expert_placement.plan import Placement
 from planner.results.instance import instance_of
 from planner.results.performance import headline_parts

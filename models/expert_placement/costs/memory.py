@@ -22,7 +22,8 @@ from planner.models.expert_placement.input.engine_support import (
     family_of,
     shared_expert_divides,
 )
-from planner.models.expert_placement.input.fields import Model, named_sizes
+from planner.models.expert_placement.input.fields import Model
+from planner.models.expert_placement.input.model_sizes import named_sizes
 from planner.models.expert_placement.view import View
 
 ADVISED_SHARE = 0.8

@@ -31,7 +31,8 @@ from planner.models.descriptions.job import Job
 from planner.models.descriptions.routes import interconnect
 from planner.models.descriptions.transformer import Tensor, Transformer
 from planner.models.expert_placement.input.engine_support import FAMILIES
-from planner.models.expert_placement.input.fields import MAX_SIZE, moe_sizes, named_sizes
+from planner.models.expert_placement.input.fields import MAX_SIZE
+from planner.models.expert_placement.input.model_sizes import moe_sizes, named_sizes
 
 # The shares of the data-sheet rates that expert kernels reach. Both are fitted to InferSim's FP8
 # grouped GEMMs on H800.

@@ -1,37 +1,27 @@
 """Input schema of expert placement: the model, the GPUs, the recorded routing and the limits.
 
 `Fields`, at the end, is the whole input, and the classes before it are its sections. Their
-docstrings become the reference manual. `named_sizes` and `moe_sizes` derive the sizes of `Model`
-from the catalog of known models, or from the description of a whole transformer.
+docstrings become the reference manual.
 
 A *slot* holds one expert of one layer on a GPU, and an expert in several slots has *replicas*. A
 *step* is one batch or time window of the recording. EPLB is DeepSeek's expert load balancer.
 """
 
 from collections.abc import Mapping
-from typing import Annotated, Any, Literal
+from typing import Annotated, Literal
 
 from pydantic import BeforeValidator, Field, field_validator, model_validator
 
-from planner.models.base.field_errors import field_error
 from planner.models.base.former import FORMER, Correction
 from planner.models.base.instance import Instance
 from planner.models.base.numbers import NUMBER, SHARE, WHOLE
 from planner.models.base.quantities import Compute, LinkRate, Rate, Size
 from planner.models.base.record import Count, Index, Name, Record, Text
 from planner.models.descriptions import names
-from planner.models.descriptions.catalog import model_catalog, model_fields_of
-from planner.models.descriptions.tables import Edition, NamedRecord
-from planner.models.descriptions.transformer import Transformer
+from planner.models.descriptions.catalog import model_catalog
+from planner.models.descriptions.tables import NamedRecord
 from planner.models.expert_placement.input.arrays import Numbers
-
-INPUT_ERRORS = {
-    "moe-model-unknown": (
-        "No mixture-of-experts model has this name.",
-        "`model: {name: qwen3}`",
-        "Use one of the names in the message, or give the sizes.",
-    ),
-}
+from planner.models.expert_placement.input.model_sizes import named_sizes
 
 MAX_SIZE = 4096
 """Maximum number of layers, of experts in a layer, and of GPUs."""
@@ -121,56 +111,6 @@ class Model(NamedRecord):
         sizes = named_sizes(self.name, self.edition)
         missing = {key: size for key, size in sizes.items() if getattr(self, key) is None}
         return self.model_copy(update=missing)
-
-
-def named_sizes(name: str | None, edition: Edition | None = None) -> dict[str, Any]:
-    """Return the fields of `Model` for a key of the catalog; none for any other name."""
-    entry = model_catalog(edition).get(name or "")
-    if entry is None:
-        return {}
-
-    # An entry describes either a whole transformer, or under the key `moe` only its experts.
-    if "moe" not in entry:
-        return moe_sizes(Transformer.model_validate(model_fields_of(name, edition)))
-    return {
-        field: tuple(size) if isinstance(size, list) else size
-        for field, size in entry["moe"].items()
-    }
-
-
-def moe_sizes(model: Transformer) -> dict[str, Any]:
-    """Return the fields of `Model` for a whole transformer, or raise a validation error."""
-    label = f"`{model.name}`" if model.name else "the model"
-    if model.experts and not model.moe_layers:
-        message = f"{label} has only dense layers with `layers: {model.layers}`"
-        raise field_error("moe-model-unknown", message, "Remove `model.layers`, or raise it.")
-    if not model.moe_layers:
-        fix = "Use a mixture-of-experts model, such as `deepseek-v3`."
-        raise field_error("moe-model-unknown", f"{label} has no experts", fix)
-
-    # Shared experts are counted in units of one routed expert.
-    width = model.effective_expert_feed_forward
-    shared_experts, remainder = divmod(model.shared_feed_forward or 0, width)
-    if remainder or not model.gated:
-        feature = "experts with two weight matrices"
-        if remainder:
-            feature = "shared experts of a different width"
-        fix = "Give `layers`, `experts`, `experts_per_token`, `hidden` and `intermediate` instead."
-        raise field_error(
-            "model-unsupported", f"{label} has {feature}, which are not modelled here", fix
-        )
-
-    sizes = {
-        "layers": len(model.moe_layers),
-        "experts": model.experts,
-        "experts_per_token": model.experts_per_token,
-        "shared_experts": shared_experts,
-        "groups": model.expert_groups,
-        "dense_layers": tuple(sorted(set(range(model.layers)).difference(model.moe_layers))),
-        "hidden": model.effective_expert_latent,
-        "intermediate": width,
-    }
-    return {field: size for field, size in sizes.items() if size}
 
 
 class Topology(Record):

@@ -13,7 +13,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from planner.models.base.arrays import IntArray
-from planner.models.expert_placement.input.arrays import InvalidFieldError
+from planner.models.expert_placement.input.array_checks import InvalidFieldError
 from planner.models.expert_placement.input.fields import Fields, Topology
 
 INPUT_ERRORS = {

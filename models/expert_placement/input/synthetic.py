@@ -14,7 +14,7 @@ import math
 import numpy as np
 
 from planner.models.base.arrays import FloatArray
-from planner.models.expert_placement.input.arrays import InvalidFieldError
+from planner.models.expert_placement.input.array_checks import InvalidFieldError
 from planner.models.expert_placement.input.fields import Model, Synthetic
 
 MAX_EXPERTS = 500_000

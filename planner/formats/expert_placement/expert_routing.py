@@ -31,8 +31,9 @@ from planner.loading.limits import CELL
 from planner.loading.words import choices, fold
 from planner.models.base.sidecar import SidecarContent
 from planner.models.expert_placement.input import labels
-from planner.models.expert_placement.input.arrays import from_archive, from_table
+from planner.models.expert_placement.input.arrays import from_archive
 from planner.models.expert_placement.input.fields import MAX_SIZE
+from planner.models.expert_placement.input.tables.layouts import from_table
 
 FORMAT = Format(
     name="expert-routing",

@@ -18,7 +18,7 @@ from planner.loading.documents.json_reader import unique_keys
 from planner.loading.documents.text import TextError
 from planner.models.base.errors import Finding, InputError
 from planner.models.base.field_errors import fix_of
-from planner.models.expert_placement.input.arrays import InvalidFieldError
+from planner.models.expert_placement.input.array_checks import InvalidFieldError
 
 LARGEST = 2**30
 """Bytes of one file."""

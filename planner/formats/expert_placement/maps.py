@@ -20,8 +20,9 @@ from planner.models.base.rounding import agrees
 from planner.models.expert_placement.costs.memory import does_not_fit
 from planner.models.expert_placement.costs.objectives import total_cost
 from planner.models.expert_placement.evaluation.violations import malformations
-from planner.models.expert_placement.input.arrays import ids_of
-from planner.models.expert_placement.input.fields import MAX_SIZE, named_sizes
+from planner.models.expert_placement.input.array_checks import ids_of
+from planner.models.expert_placement.input.fields import MAX_SIZE
+from planner.models.expert_placement.input.model_sizes import named_sizes
 from planner.models.expert_placement.plan import Placement
 from planner.models.expert_placement.view import View, holdings
 

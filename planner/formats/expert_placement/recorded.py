@@ -11,7 +11,7 @@ from pydantic import ValidationError
 from planner.formats.expert_placement.maps import read_placement
 from planner.formats.options import Options
 from planner.formats.yaml_writer import InstanceData
-from planner.models.expert_placement.input.arrays import amounts_of, ids_of
+from planner.models.expert_placement.input.array_checks import amounts_of, ids_of
 from planner.models.expert_placement.input.fields import MAX_SIZE, MOVE_PRICE, Goal, Model, Split
 
 OPTIONS = {

@@ -13,7 +13,7 @@ from planner.formats.applicable import main_export
 from planner.loading.shared.expand import descriptions_in
 from planner.models.descriptions.transformer import Transformer
 from planner.models.expert_placement.costs.memory import does_not_fit, other_weights
-from planner.models.expert_placement.input.fields import named_sizes
+from planner.models.expert_placement.input.model_sizes import named_sizes
 from planner.results.comparison import comparison_table
 
 GB = 1e9

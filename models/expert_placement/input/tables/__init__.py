@@ -1,0 +1,1 @@
+"""CSV tables as arrays; start with `layouts`, which recognises `long` and `wide` tables."""
