@@ -9,19 +9,22 @@ case `fields.balances` is true, or a measure of the traffic between them.
 """
 
 import functools
-import math
 from dataclasses import dataclass, replace
 
 import numpy as np
 from numpy.typing import NDArray
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.expert_placement.input.array_checks import InvalidFieldError, amounts_of, ids_of
-from planner.models.expert_placement.input.arrays import array_of
 from planner.models.expert_placement.input.fields import Fields, Model, Split
+from planner.models.expert_placement.input.gpu_arrays import (
+    current_placement,
+    distance_matrix,
+    groups_kept_on_nodes,
+    slots_per_gpu,
+)
 from planner.models.expert_placement.input.pins import allowed_gpus
 from planner.models.expert_placement.input.routing import Routing
-from planner.models.expert_placement.input.workload import misshapen, moe_rows, read_routing
+from planner.models.expert_placement.input.workload import read_routing
 from planner.models.expert_placement.replica_rules import ByRank, Nearest, ReplicaRule
 
 BoolArray = NDArray[np.bool_]
@@ -344,14 +347,14 @@ def compile_view(fields: Fields) -> View:
         evaluation=None,
         layers=layers,
         experts=experts,
-        slots=_slots_per_gpu(fields, experts),
+        slots=slots_per_gpu(fields, experts),
         fills_slots=fills_slots,
         working=working,
         node=node,
         speed=np.array(topology.speeds or [1.0] * topology.gpus)[working],
-        distance=_distance_matrix(fields, working, node),
-        groups=_groups_kept_on_nodes(fields, model, node),
-        current=_current_placement(fields, model, experts, working),
+        distance=distance_matrix(fields, working, node),
+        groups=groups_kept_on_nodes(fields, model, node),
+        current=current_placement(fields, model, experts, working),
         allowed=allowed_gpus(fields, layers, experts, working),
         notes=tuple(notes),
     )
@@ -363,70 +366,3 @@ def compile_view(fields: Fields) -> View:
     if fields.objective == "step_load":
         return replace(view, trial=split_view)
     return split_view
-
-
-def _slots_per_gpu(fields: Fields, experts: int) -> int:
-    """Return c, the slots of a GPU in a layer, from the first of three limits that is set."""
-    limits = fields.limits
-    if limits.slots_per_gpu:
-        return limits.slots_per_gpu
-
-    # Failed GPUs count here, so that a failure does not change the slots of the others.
-    all_gpus = fields.topology.gpus
-    if limits.redundant_experts is not None:
-        return math.ceil((experts + limits.redundant_experts) / all_gpus)
-    return math.ceil(experts / all_gpus) + limits.extra_slots
-
-
-def _groups_kept_on_nodes(fields: Fields, model: Model, node: IntArray) -> int:
-    """Return the number of expert groups if the plan must keep each on one node, or else 0."""
-    if not fields.limits.groups_on_nodes or not model.groups:
-        return 0
-
-    # As in EPLB, the limit applies only if the groups divide evenly over nodes of equal size.
-    node_sizes = np.bincount(node)
-    if model.groups % len(node_sizes) == 0 and np.ptp(node_sizes) == 0:
-        return model.groups
-    return 0
-
-
-def _distance_matrix(fields: Fields, working: IntArray, node: IntArray) -> FloatArray:
-    """Return the costs [G, G], from `topology.distance` or else from the two costs per token."""
-    topology = fields.topology
-    if topology.distance is None:
-        costs = np.where(node[:, None] == node, topology.intra_node_cost, topology.inter_node_cost)
-        np.fill_diagonal(costs, 0.0)
-        return costs
-
-    path = "topology.distance"
-    costs = amounts_of(array_of(topology.distance, path), path)
-    if costs.shape != (topology.gpus, topology.gpus):
-        raise misshapen(path, costs, f"[{topology.gpus}, {topology.gpus}], a row for each GPU")
-    if costs.diagonal().any():
-        message = f"GPU {costs.diagonal().argmax()} has a non-zero distance to itself"
-        raise InvalidFieldError(
-            "routing-value", path, message, "Give costs, with 0 on the diagonal."
-        )
-    return costs[np.ix_(working, working)]
-
-
-def _current_placement(
-    fields: Fields, model: Model, experts: int, working: IntArray
-) -> IntArray | None:
-    """Return `migration.placement` as [L, G, slots], without dense layers and failed GPUs."""
-    if fields.migration is None:
-        return None
-
-    path = "migration.placement"
-    gpus = fields.topology.gpus
-    array = np.atleast_2d(array_of(fields.migration.placement, path))
-    if array.ndim != 2 or array.shape[1] % gpus:
-        wanted = (
-            f"[layers, slots] with the same number of slots for each of {gpus} GPUs, -1 on new ones"
-        )
-        raise misshapen(path, array, wanted)
-
-    # `moe_rows` expects a leading axis before the layers.
-    ids = ids_of(array, path, experts)
-    layers = moe_rows(ids[None], model, path, dense_must_be_empty=False)[0]
-    return np.ascontiguousarray(layers.reshape(len(layers), gpus, -1)[:, working], dtype=np.int64)

@@ -22,7 +22,7 @@ from planner.models.expert_placement.costs.objectives import (
     step_loads,
 )
 from planner.models.expert_placement.evaluate import scored_pair
-from planner.models.expert_placement.evaluation.metric_values import peak_to_average
+from planner.models.expert_placement.evaluation.balance_metrics import peak_to_average
 from planner.models.expert_placement.input.routing import Routing
 from planner.models.expert_placement.instance import ExpertPlacement
 from planner.models.expert_placement.plan import Placement

@@ -30,7 +30,7 @@ from planner.models.expert_placement.costs.objectives import (
     peaks_by_step,
     shares_of,
 )
-from planner.models.expert_placement.evaluation.metric_values import step_balance
+from planner.models.expert_placement.evaluation.balance_metrics import step_balance
 from planner.models.expert_placement.evaluation.violations import constraint_violations
 from planner.models.expert_placement.plan import Placement
 from planner.models.expert_placement.view import View

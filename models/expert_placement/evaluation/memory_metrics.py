@@ -1,0 +1,76 @@
+"""The memory that a placement's experts take, and the cost of copying them to their GPUs.
+
+A placement `placed` [L, G, c] holds an expert id, or -1, in each of c slots of G GPUs in L layers.
+An expert in several slots has *replicas*. A *move* copies an expert to a GPU that does not hold it
+in the current placement.
+"""
+
+import numpy as np
+
+from planner.models.base.arrays import IntArray
+from planner.models.base.evaluation import Metric
+from planner.models.expert_placement.costs.objectives import (
+    moves,
+)
+from planner.models.expert_placement.view import View
+
+
+def resident_slots(view: View, placed: IntArray) -> IntArray:
+    """Count [G] the slots of all layers that take memory.
+
+    An empty slot counts too, except under the objective `distance`.
+    """
+    takes_memory = (placed >= 0) | (view.fields.objective != "distance")
+    return np.asarray(takes_memory.sum(axis=-3).sum(axis=-1))
+
+
+def memory_metrics(view: View, placed: IntArray) -> dict[str, Metric]:
+    """Return the experts and bytes per GPU, and the cost of leaving a current placement."""
+    expert_bytes = view.expert_bytes
+    experts_per_gpu = int(resident_slots(view, placed).max())
+    metrics: dict[str, Metric] = {
+        "redundant_experts": int((placed >= 0).sum(axis=(1, 2)).max()) - view.experts,
+        "experts_per_gpu": experts_per_gpu,
+    }
+
+    if expert_bytes:
+        metrics["memory_per_gpu"] = experts_per_gpu * expert_bytes
+        if view.fills_slots:
+            extra_replicas = int((placed >= 0).sum()) - view.layers * view.experts
+            metrics["replica_memory"] = extra_replicas * expert_bytes / view.gpus
+
+    if view.current is not None:
+        metrics |= _migration_metrics(view, placed)
+    return metrics
+
+
+def _migration_metrics(view: View, placed: IntArray) -> dict[str, Metric]:
+    """Return the number, bytes and seconds of the moves, which copy experts to new GPUs."""
+    topology = view.fields.topology
+    received = moves(view, placed)  # [L, G]
+    move_count = int(received.sum())
+    metrics: dict[str, Metric] = {"moves": move_count, "moves_per_gpu": int(received.max())}
+
+    expert_bytes = view.expert_bytes
+    if not expert_bytes:
+        return metrics
+    metrics["migration_size"] = move_count * expert_bytes
+
+    # A copy runs at the rate of the slowest link. If all GPUs copy at once, those of a node share
+    # its network bandwidth.
+    link_rates = []
+    rates_per_gpu = []
+    if topology.gpu_bandwidth:
+        link_rates.append(topology.gpu_bandwidth)
+        rates_per_gpu.append(topology.gpu_bandwidth)
+    if view.nodes > 1 and topology.node_bandwidth:
+        link_rates.append(topology.node_bandwidth)
+        rates_per_gpu.append(topology.node_bandwidth / (topology.gpus // topology.nodes))
+
+    # `migration_time` makes one move at a time. In `migration_pause`, all GPUs copy at once, so
+    # each layer takes as long as its busiest GPU.
+    if link_rates:
+        metrics["migration_time"] = move_count * expert_bytes / min(link_rates)
+        sequential_moves = int(received.max(axis=1).sum())
+        metrics["migration_pause"] = sequential_moves * expert_bytes / min(rates_per_gpu)
+    return metrics

@@ -1,0 +1,120 @@
+"""Estimates of a placement's compute and transfer times, for L layers on G GPUs.
+
+The *profile* is the recorded routing that is planned on. `load` counts its tokens on each GPU, and
+`traffic` its tokens from GPU to GPU in each *exchange*. A layer has two exchanges, the *dispatch*
+to its experts and the *combine* back, unless tokens go straight from layer to layer.
+"""
+
+import numpy as np
+
+from planner.models.base.arrays import FloatArray
+from planner.models.base.evaluation import Metric
+from planner.models.expert_placement.costs.layer_time import layer_times, missing_fields
+from planner.models.expert_placement.costs.objectives import (
+    shares_of,
+)
+from planner.models.expert_placement.plan import Placement
+from planner.models.expert_placement.view import View
+
+
+def time_metrics(
+    view: View, plan: Placement, traffic: FloatArray, load: FloatArray
+) -> dict[str, Metric]:
+    """Return time estimates in seconds, from `traffic` [exchanges, G, G] and `load` [L, G].
+
+    The metrics `layer_...` are for one layer in one forward pass. The others cover the whole
+    profile. A metric is left out if the instance lacks a size or a rate that it needs.
+    """
+    metrics: dict[str, Metric] = {}
+    compute_times = None
+
+    tokens_per_pass = view.fields.workload.tokens_per_pass
+    if tokens_per_pass and not missing_fields(view):
+        # Time one forward pass by a roofline model, and scale it up to all tokens of the profile.
+        placed = plan.by_gpu(view)
+        pass_times = layer_times(view, view.profile, placed, shares_of(view, placed, plan.shares))
+        metrics["layer_compute_time"] = float(pass_times.experts.mean())
+        if view.fields.has_all_to_all:
+            metrics["layer_time"] = pass_times.mean
+        compute_times = pass_times.experts * _profile_tokens(view, load) / tokens_per_pass
+    elif _is_timed_by_flops(view):
+        compute_times = _arithmetic_times(view, load)
+
+    transfer_times = _transfer_times(view, traffic)
+    if compute_times is not None:
+        metrics["compute_time"] = float(compute_times.sum())
+    if transfer_times is not None:
+        metrics["transfer_time"] = float(transfer_times.sum())
+    if compute_times is not None and transfer_times is not None:
+        total_times = compute_times + transfer_times
+        metrics["time_proxy"] = float(total_times.sum())
+        metrics["time_proxy_worst"] = float(total_times.max())
+    return metrics
+
+
+def _profile_tokens(view: View, load: FloatArray) -> FloatArray | int:
+    """Return the number of tokens in the profile; without a trace, for each layer [L]."""
+    if view.profile.trace is not None:
+        return len(view.profile.trace)
+
+    # The loads count a token once for each of its experts.
+    return np.asarray(load.sum(axis=1) / (view.model.experts_per_token or 1))
+
+
+def _is_timed_by_flops(view: View) -> bool:
+    """Return whether compute times are to be estimated from FLOPs alone.
+
+    This reproduces older stored results, which lack the flag `timed_by_pass`.
+    """
+    model = view.model
+    has_flop_count = view.fields.topology.gpu_compute and model.hidden and model.intermediate
+    return bool(has_flop_count) and not view.fields.workload.timed_by_pass
+
+
+def _arithmetic_times(view: View, load: FloatArray) -> FloatArray:
+    """Return the seconds [L] of each layer's slowest GPU, counting FLOPs but no weight reads."""
+    model = view.model
+    gpu_compute = view.fields.topology.gpu_compute
+    assert gpu_compute is not None
+    assert model.hidden is not None
+    assert model.intermediate is not None
+
+    # An expert has three weight matrices, and a token costs two FLOP per weight.
+    seconds_per_token = 6 * model.hidden * model.intermediate / gpu_compute
+
+    # Each GPU also runs the shared experts on its own tokens. It has 1 / G of the tokens, which is
+    # the mean load divided by the routed experts per token.
+    shared_load = load.mean(axis=1) * (model.shared_experts or 0) / (model.experts_per_token or 1)
+    return np.asarray(seconds_per_token * ((load + shared_load[:, None]) / view.speed).max(axis=1))
+
+
+def _transfer_times(view: View, traffic: FloatArray) -> FloatArray | None:
+    """Return the seconds [L] of each layer's exchanges; `None` without the sizes and bandwidths."""
+    topology = view.fields.topology
+    model = view.model
+    if not model.hidden or not topology.gpu_bandwidth:
+        return None
+    if view.nodes > 1 and not topology.node_bandwidth:
+        return None
+
+    # An exchange takes the time of the busiest GPU within a node, plus that of the busiest node.
+    # The times are for tokens of one byte, and are scaled at the end.
+    same_node = view.node[:, None] == view.node
+    exchange_times = _busiest_port(np.where(same_node, traffic, 0.0)) / topology.gpu_bandwidth
+    if topology.node_bandwidth:
+        is_in_node = np.eye(view.nodes)[view.node]  # [G, nodes]
+        node_traffic = is_in_node.T @ np.where(same_node, 0.0, traffic) @ is_in_node
+        exchange_times += _busiest_port(node_traffic) / topology.node_bandwidth
+
+    if len(exchange_times) < view.layers:
+        # There is one exchange before each layer but the first.
+        times = np.append(0.0, exchange_times)
+    else:
+        # Each layer has a dispatch and a combine.
+        times = exchange_times.reshape(-1, 2).sum(axis=1)
+    return np.asarray(times * model.hidden * model.bytes_per_activation)
+
+
+def _busiest_port(traffic: FloatArray) -> FloatArray:
+    """Return, for each exchange, the most tokens that one GPU or node sends or receives."""
+    return np.asarray(np.maximum(traffic.sum(axis=1), traffic.sum(axis=2)).max(axis=1))

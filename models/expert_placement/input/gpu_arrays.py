@@ -1,0 +1,83 @@
+"""Derives the GPUs' slots, distances and current placement from an instance's fields.
+
+There are L mixture-of-experts layers. A *slot* holds one expert of one layer, and each GPU has c of
+them in each layer. Failed GPUs are left out of all arrays: `working` [G] is the index of each of
+the other G GPUs among all, and `node` [G] is its node.
+"""
+
+import math
+
+import numpy as np
+
+from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.expert_placement.input.array_checks import InvalidFieldError, amounts_of, ids_of
+from planner.models.expert_placement.input.arrays import array_of
+from planner.models.expert_placement.input.fields import Fields, Model
+from planner.models.expert_placement.input.workload import misshapen, moe_rows
+
+
+def slots_per_gpu(fields: Fields, experts: int) -> int:
+    """Return c, the slots of a GPU in a layer, from the first of three limits that is set."""
+    limits = fields.limits
+    if limits.slots_per_gpu:
+        return limits.slots_per_gpu
+
+    # Failed GPUs count here, so that a failure does not change the slots of the others.
+    all_gpus = fields.topology.gpus
+    if limits.redundant_experts is not None:
+        return math.ceil((experts + limits.redundant_experts) / all_gpus)
+    return math.ceil(experts / all_gpus) + limits.extra_slots
+
+
+def groups_kept_on_nodes(fields: Fields, model: Model, node: IntArray) -> int:
+    """Return the number of expert groups if the plan must keep each on one node, or else 0."""
+    if not fields.limits.groups_on_nodes or not model.groups:
+        return 0
+
+    # As in EPLB, the limit applies only if the groups divide evenly over nodes of equal size.
+    node_sizes = np.bincount(node)
+    if model.groups % len(node_sizes) == 0 and np.ptp(node_sizes) == 0:
+        return model.groups
+    return 0
+
+
+def distance_matrix(fields: Fields, working: IntArray, node: IntArray) -> FloatArray:
+    """Return the costs [G, G], from `topology.distance` or else from the two costs per token."""
+    topology = fields.topology
+    if topology.distance is None:
+        costs = np.where(node[:, None] == node, topology.intra_node_cost, topology.inter_node_cost)
+        np.fill_diagonal(costs, 0.0)
+        return costs
+
+    path = "topology.distance"
+    costs = amounts_of(array_of(topology.distance, path), path)
+    if costs.shape != (topology.gpus, topology.gpus):
+        raise misshapen(path, costs, f"[{topology.gpus}, {topology.gpus}], a row for each GPU")
+    if costs.diagonal().any():
+        message = f"GPU {costs.diagonal().argmax()} has a non-zero distance to itself"
+        raise InvalidFieldError(
+            "routing-value", path, message, "Give costs, with 0 on the diagonal."
+        )
+    return costs[np.ix_(working, working)]
+
+
+def current_placement(
+    fields: Fields, model: Model, experts: int, working: IntArray
+) -> IntArray | None:
+    """Return `migration.placement` as [L, G, slots], without dense layers and failed GPUs."""
+    if fields.migration is None:
+        return None
+
+    path = "migration.placement"
+    gpus = fields.topology.gpus
+    array = np.atleast_2d(array_of(fields.migration.placement, path))
+    if array.ndim != 2 or array.shape[1] % gpus:
+        wanted = (
+            f"[layers, slots] with the same number of slots for each of {gpus} GPUs, -1 on new ones"
+        )
+        raise misshapen(path, array, wanted)
+
+    # `moe_rows` expects a leading axis before the layers.
+    ids = ids_of(array, path, experts)
+    layers = moe_rows(ids[None], model, path, dense_must_be_empty=False)[0]
+    return np.ascontiguousarray(layers.reshape(len(layers), gpus, -1)[:, working], dtype=np.int64)
