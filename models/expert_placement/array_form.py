@@ -12,7 +12,8 @@ import numpy as np
 from planner.models.base.array_form import ArrayForm, Scores
 from planner.models.base.arrays import IntArray
 from planner.models.base.errors import CapabilityError
-from planner.models.expert_placement.costs.objectives import by_layer, total_costs
+from planner.models.expert_placement.costs.objectives import total_costs
+from planner.models.expert_placement.costs.replicas import by_layer
 from planner.models.expert_placement.evaluation.violations import excesses
 from planner.models.expert_placement.instance import ExpertPlacement
 from planner.models.expert_placement.plan import Placement

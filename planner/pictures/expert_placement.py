@@ -7,12 +7,9 @@ from matplotlib.figure import Figure
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.timeline import Timeline
-from planner.models.expert_placement.costs.objectives import (
-    by_expert,
-    gpu_loads,
-    link_traffic,
-    slot_loads,
-)
+from planner.models.expert_placement.costs.exchanges import gpu_loads, link_traffic
+from planner.models.expert_placement.costs.loads import slot_loads
+from planner.models.expert_placement.costs.replicas import by_expert
 from planner.models.expert_placement.evaluation.violations import malformations
 from planner.models.expert_placement.instance import ExpertPlacement
 from planner.models.expert_placement.plan import Placement

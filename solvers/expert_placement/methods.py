@@ -111,7 +111,7 @@ def _is_small_for_step_load(instance: ExpertPlacement) -> bool:
     """Return whether `packing` is fast for an objective with one peak per layer and step.
 
     The limits are tight. A layer is spared the exact search if its heuristic plan meets the simple
-    lower bound of `proofs/peaks.py`, and with several steps that seldom happens.
+    lower bound of `proofs/peaks/`, and with several steps that seldom happens.
     """
     view = instance.view
     peak_count = view.layers * view.profile.step_count

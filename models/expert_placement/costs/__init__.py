@@ -1,1 +1,5 @@
-"""What a placement costs: the `objectives` in tokens, the `layer_time`, and GPU `memory`."""
+"""What a placement costs: the `objectives` in tokens, the `layer_time`, and GPU `memory`.
+
+The objectives' terms are in `loads`, `chain` and `fan_out`, which build on the counts of
+`replicas`. `exchanges` gives the tokens on each GPU and link, for reports.
+"""

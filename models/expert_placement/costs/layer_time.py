@@ -17,7 +17,7 @@ from typing import NamedTuple
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.expert_placement.costs.objectives import slot_loads
+from planner.models.expert_placement.costs.loads import slot_loads
 from planner.models.expert_placement.input.routing import Routing
 from planner.models.expert_placement.input.synthetic import normal, uniform
 from planner.models.expert_placement.view import View

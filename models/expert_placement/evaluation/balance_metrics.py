@@ -10,10 +10,7 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.evaluation import Metric
-from planner.models.expert_placement.costs.objectives import (
-    slot_loads,
-    step_loads,
-)
+from planner.models.expert_placement.costs.loads import slot_loads, step_loads
 from planner.models.expert_placement.input.routing import Routing
 from planner.models.expert_placement.replica_rules import Nearest
 from planner.models.expert_placement.view import View

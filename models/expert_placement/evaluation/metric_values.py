@@ -10,14 +10,11 @@ placement, with the experts in index order, is the serving engines' default.
 
 from planner.models.base.evaluation import Metric
 from planner.models.base.measures import Measure
-from planner.models.expert_placement.costs.objectives import (
-    expert_gpus,
-    fan_out,
-    gpu_loads,
-    layer_costs,
-    shares_of,
-    step_loads,
-)
+from planner.models.expert_placement.costs.exchanges import gpu_loads
+from planner.models.expert_placement.costs.fan_out import fan_out
+from planner.models.expert_placement.costs.loads import shares_of, step_loads
+from planner.models.expert_placement.costs.objectives import layer_costs
+from planner.models.expert_placement.costs.replicas import expert_gpus
 from planner.models.expert_placement.evaluation.balance_metrics import (
     balance_metrics,
     peak_to_average,

@@ -13,8 +13,9 @@ import numpy as np
 from planner.models.base.evaluation import Metric, PlanWarning
 from planner.models.base.quantities import SIZE
 from planner.models.base.readable import readable
+from planner.models.expert_placement.costs.loads import slot_loads
 from planner.models.expert_placement.costs.memory import missing_memory, other_weights
-from planner.models.expert_placement.costs.objectives import layer_costs, slot_loads
+from planner.models.expert_placement.costs.objectives import layer_costs
 from planner.models.expert_placement.evaluation.remote_nodes import remote_nodes
 from planner.models.expert_placement.plan import Placement
 from planner.models.expert_placement.view import View

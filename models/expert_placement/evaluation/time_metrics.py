@@ -10,9 +10,7 @@ import numpy as np
 from planner.models.base.arrays import FloatArray
 from planner.models.base.evaluation import Metric
 from planner.models.expert_placement.costs.layer_time import layer_times, missing_fields
-from planner.models.expert_placement.costs.objectives import (
-    shares_of,
-)
+from planner.models.expert_placement.costs.loads import shares_of
 from planner.models.expert_placement.plan import Placement
 from planner.models.expert_placement.view import View
 

@@ -9,10 +9,8 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.evaluation import Metric
-from planner.models.expert_placement.costs.objectives import (
-    chain_traffic,
-    link_traffic,
-)
+from planner.models.expert_placement.costs.chain import chain_traffic
+from planner.models.expert_placement.costs.exchanges import link_traffic
 from planner.models.expert_placement.evaluation.time_metrics import time_metrics
 from planner.models.expert_placement.input.routing import Routing
 from planner.models.expert_placement.plan import Placement

@@ -17,7 +17,9 @@ from numpy.typing import NDArray
 
 from planner.models.base.arrays import IntArray
 from planner.models.base.evaluation import Violation
-from planner.models.expert_placement.costs.objectives import by_expert, by_layer, moves, slot_loads
+from planner.models.expert_placement.costs.loads import slot_loads
+from planner.models.expert_placement.costs.objectives import moves
+from planner.models.expert_placement.costs.replicas import by_expert, by_layer
 from planner.models.expert_placement.evaluation.memory_metrics import resident_slots
 from planner.models.expert_placement.plan import Placement
 from planner.models.expert_placement.view import View, holdings

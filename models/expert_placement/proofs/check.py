@@ -18,7 +18,7 @@ from planner.models.base.evaluation import CheckedBound
 from planner.models.base.refusals import compare_values, refused
 from planner.models.base.rounding import keeps_digits, lower, upper
 from planner.models.expert_placement.instance import ExpertPlacement
-from planner.models.expert_placement.proofs import locality, packings, partitions, peaks
+from planner.models.expert_placement.proofs import packings, partitions
 from planner.models.expert_placement.proofs.certificate import (
     FanOutCertificate,
     PartitionCertificate,
@@ -28,6 +28,13 @@ from planner.models.expert_placement.proofs.certificate import (
     WindowCertificate,
 )
 from planner.models.expert_placement.proofs.infeasibility import overload, shortage
+from planner.models.expert_placement.proofs.locality.fan_out import fan_out_bound
+from planner.models.expert_placement.proofs.locality.windows import (
+    are_valid_windows,
+    chain_bound,
+    levels,
+)
+from planner.models.expert_placement.proofs.peaks import layers as peak_layers
 from planner.models.expert_placement.proofs.shared_replicas import ReplicaDemand
 from planner.models.expert_placement.view import View
 
@@ -56,7 +63,7 @@ def check_certificate(instance: ExpertPlacement, certificate: Certificate) -> Ch
         case PartitionCertificate() if partitions.work(view) <= partitions.WORK:
             return _check_partitions(view, certificate.bound)
         case FanOutCertificate() if objective == "fan_out":
-            return _checked_bound(view, certificate.bound, locality.fan_out_bound(view))
+            return _checked_bound(view, certificate.bound, fan_out_bound(view))
         case PriceCertificate() if objective == "distance":
             return _check_duals(view, certificate)
     return refused("certificate-kind", f"`{certificate.kind}` proves nothing about this instance")
@@ -126,7 +133,7 @@ def _check_partitions(view: View, claimed: float) -> CheckedBound:
 def _check_peaks(view: View, certificate: PeakCertificate) -> CheckedBound:
     """Verify a bound on a load objective, for which each layer takes the best of three bounds."""
     # The counting bound needs no data from the certificate.
-    layer_bounds = peaks.layer_bounds(view)
+    layer_bounds = peak_layers.layer_bounds(view)
 
     # The LP dual bound uses the fact that all steps must share one set of replicas.
     multipliers = certificate.multipliers
@@ -153,7 +160,7 @@ def _check_peaks(view: View, certificate: PeakCertificate) -> CheckedBound:
                 return refused("certificate-value", where)
         layer_bounds = np.maximum(layer_bounds, claimed_peaks * (1 - _ENUMERATION_MARGIN))
 
-    bound = peaks.load_bound(view, layer_bounds)
+    bound = peak_layers.load_bound(view, layer_bounds)
     return _checked_bound(view, certificate.bound, bound, by_enumeration=claimed_peaks is not None)
 
 
@@ -163,11 +170,11 @@ def _check_windows(view: View, certificate: WindowCertificate) -> CheckedBound:
     windows_by_level = (certificate.gpus, certificate.nodes)
     if view.fills_slots and any(windows_by_level):
         return refused("certificate-kind", "window bounds are not valid with replicas")
-    for level, windows in zip(locality.levels(view), windows_by_level, strict=True):
-        if not locality.are_valid_windows(view, level, windows):
+    for level, windows in zip(levels(view), windows_by_level, strict=True):
+        if not are_valid_windows(view, level, windows):
             return refused("certificate-shape", "the windows do not fit the layers and slots")
 
-    bound = locality.chain_bound(view, certificate.gpus, certificate.nodes)
+    bound = chain_bound(view, certificate.gpus, certificate.nodes)
     return _checked_bound(view, certificate.bound, bound)
 
 

@@ -4,7 +4,7 @@ The certificate of a result bounds the objective on the steps from which the pla
 answer compares plans on held-out steps, and by their time. The functions here bound those two
 figures, for any given steps. They hold even for a placement that knows these steps in advance.
 
-Both rest on the counting bound of `peaks.py`, applied to the experts' mean loads. A placement is
+Both rest on the counting bound of `peaks/`, applied to the experts' mean loads. A placement is
 the same in all steps, so the mean of its peak loads is at least the peak of its mean loads.
 """
 
@@ -16,7 +16,7 @@ from planner.models.expert_placement.costs.layer_time import (
     sampled_steps,
 )
 from planner.models.expert_placement.input.routing import Routing
-from planner.models.expert_placement.proofs.peaks import counting_bound
+from planner.models.expert_placement.proofs.peaks.counting import counting_bound
 from planner.models.expert_placement.view import View
 
 

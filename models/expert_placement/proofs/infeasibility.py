@@ -15,7 +15,8 @@ from planner.models.base.readable import counted
 from planner.models.expert_placement.costs.memory import slots_setting
 from planner.models.expert_placement.proofs import partitions
 from planner.models.expert_placement.proofs.packings import can_pack
-from planner.models.expert_placement.proofs.peaks import needed_moves, peak_bounds
+from planner.models.expert_placement.proofs.peaks.layers import peak_bounds
+from planner.models.expert_placement.proofs.peaks.migration import needed_moves
 from planner.models.expert_placement.proofs.pinned import pin_shortage
 from planner.models.expert_placement.view import View
 

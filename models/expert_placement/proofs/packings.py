@@ -23,7 +23,8 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.errors import SpentError
-from planner.models.expert_placement.proofs.peaks import experts_of, group_assignments, slot_weights
+from planner.models.expert_placement.proofs.peaks.layers import slot_weights
+from planner.models.expert_placement.proofs.peaks.node_groups import experts_of, group_assignments
 from planner.models.expert_placement.proofs.pinned import distinct_rows
 from planner.models.expert_placement.proofs.replica_sets import (
     ROUND_DOWN,

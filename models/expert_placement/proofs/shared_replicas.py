@@ -18,7 +18,8 @@ from typing import NamedTuple
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.expert_placement.proofs.peaks import share_divisors, step_weights
+from planner.models.expert_placement.proofs.peaks.counting import share_divisors
+from planner.models.expert_placement.proofs.peaks.layers import step_weights
 from planner.models.expert_placement.proofs.replica_sets import max_replicas
 from planner.models.expert_placement.view import View
 

@@ -15,18 +15,14 @@ from dataclasses import replace
 from planner.models.base.arrays import IntArray
 from planner.models.base.artefacts import Certificate
 from planner.models.base.evaluation import Reason
-from planner.models.expert_placement.costs.objectives import (
-    gpu_loads,
-    shares_of,
-    slot_loads,
-    step_loads,
-)
+from planner.models.expert_placement.costs.exchanges import gpu_loads
+from planner.models.expert_placement.costs.loads import shares_of, slot_loads, step_loads
 from planner.models.expert_placement.evaluate import scored_pair
 from planner.models.expert_placement.evaluation.balance_metrics import peak_to_average
 from planner.models.expert_placement.input.routing import Routing
 from planner.models.expert_placement.instance import ExpertPlacement
 from planner.models.expert_placement.plan import Placement
-from planner.models.expert_placement.proofs.peaks import peak_bounds
+from planner.models.expert_placement.proofs.peaks.layers import peak_bounds
 from planner.models.expert_placement.view import View
 
 REASONS = {

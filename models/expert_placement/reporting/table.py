@@ -4,7 +4,7 @@ import numpy as np
 
 from planner.models.base.arrays import IntArray
 from planner.models.base.table import Column, Table
-from planner.models.expert_placement.costs.objectives import gpu_loads
+from planner.models.expert_placement.costs.exchanges import gpu_loads
 from planner.models.expert_placement.instance import ExpertPlacement
 from planner.models.expert_placement.plan import Placement
 

@@ -5,7 +5,7 @@ import logging
 import numpy as np
 
 from planner.models.base.arrays import FloatArray
-from planner.models.expert_placement.costs.objectives import gpu_loads
+from planner.models.expert_placement.costs.exchanges import gpu_loads
 from planner.models.expert_placement.evaluation.balance_metrics import (
     balance_with,
     peak_to_average,

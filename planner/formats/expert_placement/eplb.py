@@ -10,7 +10,7 @@ from planner.formats.expert_placement import maps
 from planner.formats.expert_placement.engine_balance import state_balance
 from planner.formats.format import Format
 from planner.formats.options import Options
-from planner.models.expert_placement.costs.objectives import by_expert
+from planner.models.expert_placement.costs.replicas import by_expert
 from planner.models.expert_placement.instance import ExpertPlacement
 
 FORMAT = Format(

@@ -10,7 +10,7 @@ from planner.formats.options import Options
 from planner.loading.data_files.csv_table import read_csv
 from planner.models.base.arrays import IntArray
 from planner.models.base.errors import CapabilityError
-from planner.models.expert_placement.costs.objectives import by_expert, expert_gpus
+from planner.models.expert_placement.costs.replicas import by_expert, expert_gpus
 from planner.models.expert_placement.instance import ExpertPlacement
 from planner.models.expert_placement.plan import into_slots
 

@@ -10,7 +10,7 @@ from planner.formats.expert_placement import maps
 from planner.formats.format import Format
 from planner.formats.options import Options
 from planner.models.base.errors import CapabilityError
-from planner.models.expert_placement.costs.objectives import link_traffic
+from planner.models.expert_placement.costs.exchanges import link_traffic
 from planner.models.expert_placement.instance import ExpertPlacement
 
 FORMAT = Format(

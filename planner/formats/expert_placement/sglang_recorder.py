@@ -30,7 +30,7 @@ from planner.formats.format import Format
 from planner.formats.options import Options
 from planner.formats.sample import Match, Sample
 from planner.formats.yaml_writer import InstanceData
-from planner.models.expert_placement.costs.objectives import by_expert
+from planner.models.expert_placement.costs.replicas import by_expert
 from planner.models.expert_placement.input.array_checks import ids_of
 from planner.models.expert_placement.input.fields import MAX_SIZE
 

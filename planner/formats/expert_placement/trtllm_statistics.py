@@ -32,7 +32,7 @@ from planner.formats.yaml_writer import InstanceData
 from planner.loading.documents.json_reader import unique_keys
 from planner.loading.documents.text import decode
 from planner.models.base.arrays import IntArray
-from planner.models.expert_placement.costs.objectives import by_expert
+from planner.models.expert_placement.costs.replicas import by_expert
 from planner.models.expert_placement.input.fields import MAX_SIZE
 
 FORMAT = Format(

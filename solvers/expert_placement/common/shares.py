@@ -14,8 +14,9 @@ import numpy as np
 from scipy import sparse
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.expert_placement.costs.objectives import layer_costs, slot_loads
-from planner.models.expert_placement.proofs.peaks import step_weights
+from planner.models.expert_placement.costs.loads import slot_loads
+from planner.models.expert_placement.costs.objectives import layer_costs
+from planner.models.expert_placement.proofs.peaks.layers import step_weights
 from planner.models.expert_placement.view import View
 from planner.solvers.contract import Run
 from planner.solvers.engines.highs import solve_lp

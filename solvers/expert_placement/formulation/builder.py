@@ -15,12 +15,13 @@ from typing import Any
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.expert_placement.costs.objectives import by_expert, slot_loads
+from planner.models.expert_placement.costs.loads import slot_loads
+from planner.models.expert_placement.costs.replicas import by_expert
 from planner.models.expert_placement.evaluation.metric_values import OBJECTIVES
 from planner.models.expert_placement.instance import ExpertPlacement
 from planner.models.expert_placement.plan import Placement, into_slots
 from planner.models.expert_placement.proofs import replica_sets
-from planner.models.expert_placement.proofs.peaks import layer_bounds
+from planner.models.expert_placement.proofs.peaks.layers import layer_bounds
 from planner.models.expert_placement.view import View
 from planner.solvers.contract import Run
 from planner.solvers.engines.names import name_variables

@@ -15,7 +15,7 @@ from typing import Any
 import numpy as np
 
 from planner.models.base.arrays import FloatArray
-from planner.models.expert_placement.proofs.peaks import step_weights
+from planner.models.expert_placement.proofs.peaks.layers import step_weights
 from planner.models.expert_placement.proofs.replica_sets import max_replicas
 from planner.models.expert_placement.view import View
 from planner.solvers.contract import Run

@@ -24,12 +24,8 @@ from dataclasses import replace
 
 from planner.models.base.quantities import DURATION
 from planner.models.base.readable import Aside, counted, readable
-from planner.models.expert_placement.costs.objectives import (
-    layer_costs,
-    moves,
-    peaks_by_step,
-    shares_of,
-)
+from planner.models.expert_placement.costs.loads import peaks_by_step, shares_of
+from planner.models.expert_placement.costs.objectives import layer_costs, moves
 from planner.models.expert_placement.evaluation.balance_metrics import step_balance
 from planner.models.expert_placement.evaluation.violations import constraint_violations
 from planner.models.expert_placement.plan import Placement

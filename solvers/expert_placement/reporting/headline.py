@@ -14,7 +14,7 @@ import numpy as np
 from planner.models.base.quantities import DURATION, SIZE
 from planner.models.base.readable import Aside, counted, readable
 from planner.models.expert_placement.costs.memory import memory_fix, memory_taken, missing_memory
-from planner.models.expert_placement.costs.objectives import by_expert
+from planner.models.expert_placement.costs.replicas import by_expert
 from planner.models.expert_placement.input.engine_support import family_of
 from planner.models.expert_placement.instance import ExpertPlacement
 from planner.models.expert_placement.plan import Placement

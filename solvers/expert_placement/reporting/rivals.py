@@ -19,7 +19,8 @@ import numpy as np
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.performance import Practice
 from planner.models.expert_placement.costs.layer_time import layer_times
-from planner.models.expert_placement.costs.objectives import layer_costs, peaks_by_step, shares_of
+from planner.models.expert_placement.costs.loads import peaks_by_step, shares_of
+from planner.models.expert_placement.costs.objectives import layer_costs
 from planner.models.expert_placement.evaluate import scored_pair
 from planner.models.expert_placement.plan import Placement, contiguous
 from planner.models.expert_placement.view import View

@@ -15,7 +15,7 @@ from planner.models.expert_placement.instance import ExpertPlacement
 from planner.models.expert_placement.plan import contiguous
 from planner.models.expert_placement.proofs.certificate import WindowCertificate
 from planner.models.expert_placement.proofs.infeasibility import shortage
-from planner.models.expert_placement.proofs.locality import chain_bound
+from planner.models.expert_placement.proofs.locality.windows import chain_bound
 from planner.solvers.contract import Answer, Run
 from planner.solvers.engines.threads import blas_threads
 from planner.solvers.expert_placement.common.answers import answer_of, infeasible_answer

@@ -4,7 +4,7 @@ import numpy as np
 import pytest
 
 import planner as pl
-from planner.models.expert_placement.costs.objectives import dispatch
+from planner.models.expert_placement.costs.chain import dispatch
 
 LOADS = {"loads": [[8, 4, 2, 2]]}
 TWO_NODES = {"gpus": 4, "nodes": 2}

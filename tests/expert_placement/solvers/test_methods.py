@@ -11,7 +11,7 @@ from planner.models.expert_placement.proofs.certificate import (
     ShortageCertificate,
     Window,
 )
-from planner.models.expert_placement.proofs.locality import chain_bound
+from planner.models.expert_placement.proofs.locality.windows import chain_bound
 from planner.models.expert_placement.variants import scenarios
 from planner.models.expert_placement.variants.samples import synthetic_trace
 from planner.solvers.contract import Run

@@ -22,15 +22,18 @@ import numpy as np
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.errors import refuse
 from planner.models.base.readable import counted
-from planner.models.expert_placement.costs.objectives import by_expert, peaks, split_peaks
+from planner.models.expert_placement.costs.loads import peaks, split_peaks
+from planner.models.expert_placement.costs.replicas import by_expert
 from planner.models.expert_placement.proofs.certificate import PeakCertificate
-from planner.models.expert_placement.proofs.peaks import (
-    assignment_bounds,
-    experts_of,
-    group_assignments,
+from planner.models.expert_placement.proofs.peaks.layers import (
     layer_bounds,
     load_bound,
     peak_bounds,
+)
+from planner.models.expert_placement.proofs.peaks.node_groups import (
+    assignment_bounds,
+    experts_of,
+    group_assignments,
 )
 from planner.models.expert_placement.view import View
 from planner.solvers.contract import Answer, Run

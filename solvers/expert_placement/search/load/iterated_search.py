@@ -15,7 +15,7 @@ All constants, and the lengths of the descents, are tuning values.
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.expert_placement.costs.objectives import by_expert
+from planner.models.expert_placement.costs.replicas import by_expert
 from planner.solvers.contract import Run
 from planner.solvers.expert_placement.search.load.packing_batch import PackingBatch
 from planner.solvers.expert_placement.search.load.swaps import descend

@@ -18,7 +18,8 @@ from typing import NamedTuple
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.expert_placement.costs.objectives import moves, split_peaks, step_peaks
+from planner.models.expert_placement.costs.loads import split_peaks, step_peaks
+from planner.models.expert_placement.costs.objectives import moves
 from planner.models.expert_placement.evaluation.violations import surplus_groups
 from planner.models.expert_placement.view import BoolArray, View, holdings
 from planner.solvers.contract import Run

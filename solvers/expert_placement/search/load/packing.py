@@ -20,11 +20,12 @@ from dataclasses import replace
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.expert_placement.costs.objectives import layer_costs, moves, split_peaks
+from planner.models.expert_placement.costs.loads import split_peaks
+from planner.models.expert_placement.costs.objectives import layer_costs, moves
 from planner.models.expert_placement.plan import Placement, contiguous
 from planner.models.expert_placement.proofs.certificate import PeakCertificate
 from planner.models.expert_placement.proofs.packings import is_lower_bound
-from planner.models.expert_placement.proofs.peaks import load_bound
+from planner.models.expert_placement.proofs.peaks.layers import load_bound
 from planner.models.expert_placement.proofs.step_packings import placements_below
 from planner.models.expert_placement.view import BoolArray, View
 from planner.solvers.contract import Answer, Run

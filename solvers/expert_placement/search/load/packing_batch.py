@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.expert_placement.costs.objectives import slot_loads
+from planner.models.expert_placement.costs.loads import slot_loads
 from planner.models.expert_placement.replica_rules import Nearest, ReplicaRule
 from planner.models.expert_placement.view import BoolArray, holdings
 from planner.solvers.expert_placement.common.greedy import longest_first, replicate, take_by_row

@@ -18,7 +18,7 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray
 from planner.models.expert_placement.proofs.certificate import PeakCertificate
-from planner.models.expert_placement.proofs.peaks import layer_bounds, load_bound
+from planner.models.expert_placement.proofs.peaks.layers import layer_bounds, load_bound
 from planner.models.expert_placement.proofs.shared_replicas import ReplicaDemand, check_seconds
 from planner.models.expert_placement.view import View
 from planner.solvers.contract import Run

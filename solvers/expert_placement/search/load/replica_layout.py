@@ -17,7 +17,8 @@ from collections.abc import Iterator
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.expert_placement.costs.objectives import by_expert, slot_loads
+from planner.models.expert_placement.costs.loads import slot_loads
+from planner.models.expert_placement.costs.replicas import by_expert
 from planner.models.expert_placement.replica_rules import (
     Nearest,
     ReplicaRule,

@@ -15,12 +15,7 @@ from collections.abc import Sequence
 import numpy as np
 
 from planner.models.base.arrays import BoolArray, FloatArray, IntArray
-from planner.models.expert_placement.costs.objectives import (
-    peaks,
-    shares_of,
-    split_peaks,
-    step_loads,
-)
+from planner.models.expert_placement.costs.loads import peaks, shares_of, split_peaks, step_loads
 from planner.models.expert_placement.view import View
 from planner.solvers.contract import Run
 from planner.solvers.expert_placement.common.greedy import eplb_placement

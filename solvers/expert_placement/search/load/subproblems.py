@@ -12,7 +12,8 @@ from dataclasses import replace
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.expert_placement.costs.objectives import by_expert, split_peaks
+from planner.models.expert_placement.costs.loads import split_peaks
+from planner.models.expert_placement.costs.replicas import by_expert
 from planner.models.expert_placement.view import View
 from planner.solvers.contract import Run
 from planner.solvers.expert_placement.common.greedy import take_by_row

@@ -5,7 +5,7 @@ gives a lower bound on the traffic. GPUs and nodes are two *levels*, which are b
 
 The bound is proved for a few consecutive layers at a time, and a `Window` holds the multipliers of
 one such proof. The *order* of a window is the number of slots in its layers, which is the order of
-its matrix. This module finds the windows, and `proofs/locality.py` computes the bound from them:
+its matrix. This module finds the windows, and `proofs/locality/` computes the bound from them:
 
 1. Each pair of layers gets the better of two cheap windows. The *sub-graph bound* relaxes the
    partition to a b-matching: each expert keeps its tokens to b experts of the next layer, where b
@@ -24,7 +24,12 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray
 from planner.models.expert_placement.proofs.certificate import Window, WindowCertificate
-from planner.models.expert_placement.proofs.locality import Level, chain_bound, levels, window_bound
+from planner.models.expert_placement.proofs.locality.relaxations import Level
+from planner.models.expert_placement.proofs.locality.windows import (
+    chain_bound,
+    levels,
+    window_bound,
+)
 from planner.models.expert_placement.view import BoolArray, View
 from planner.solvers.contract import Run
 from planner.solvers.expert_placement.search.traffic.semidefinite import SdpRelaxation, has_low_rank

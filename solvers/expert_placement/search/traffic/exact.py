@@ -26,7 +26,7 @@ from planner.models.expert_placement.proofs.certificate import (
     Window,
     WindowCertificate,
 )
-from planner.models.expert_placement.proofs.locality import chain_bound, levels
+from planner.models.expert_placement.proofs.locality.windows import chain_bound, levels
 from planner.models.expert_placement.proofs.partitions import labelled_partitions
 from planner.models.expert_placement.view import View
 from planner.solvers.contract import Answer, Run

@@ -15,7 +15,7 @@ The constants are tuning values.
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.expert_placement.costs.objectives import tokens_reaching
+from planner.models.expert_placement.costs.fan_out import tokens_reaching
 from planner.models.expert_placement.input.routing import pair_counts
 from planner.models.expert_placement.view import BoolArray, View, holdings
 from planner.solvers.contract import Run

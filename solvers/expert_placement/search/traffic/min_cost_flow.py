@@ -21,7 +21,7 @@ from ortools.graph.python.min_cost_flow import SimpleMinCostFlow
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.errors import BackendError
-from planner.models.expert_placement.costs.objectives import by_expert
+from planner.models.expert_placement.costs.replicas import by_expert
 from planner.models.expert_placement.plan import into_slots
 from planner.models.expert_placement.proofs.certificate import PriceCertificate
 from planner.models.expert_placement.proofs.check import lagrangian_bound

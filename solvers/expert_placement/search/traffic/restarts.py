@@ -20,7 +20,7 @@ from dataclasses import replace
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.expert_placement.proofs.peaks import slot_weights
+from planner.models.expert_placement.proofs.peaks.layers import slot_weights
 from planner.models.expert_placement.view import View
 from planner.solvers.contract import Run
 from planner.solvers.expert_placement.common.symmetry import Symmetry

@@ -21,12 +21,14 @@ from dataclasses import replace
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.expert_placement.costs.objectives import dispatch, expert_gpus, token_locations
+from planner.models.expert_placement.costs.chain import dispatch, token_locations
+from planner.models.expert_placement.costs.replicas import expert_gpus
 from planner.models.expert_placement.plan import into_slots
 from planner.models.expert_placement.proofs.certificate import FanOutCertificate, WindowCertificate
 from planner.models.expert_placement.proofs.infeasibility import overload
-from planner.models.expert_placement.proofs.locality import fan_out_bound, levels
-from planner.models.expert_placement.proofs.peaks import peak_bounds, slot_weights
+from planner.models.expert_placement.proofs.locality.fan_out import fan_out_bound
+from planner.models.expert_placement.proofs.locality.windows import levels
+from planner.models.expert_placement.proofs.peaks.layers import peak_bounds, slot_weights
 from planner.models.expert_placement.proofs.pinned import pin_shortage
 from planner.models.expert_placement.view import BoolArray, View, holdings
 from planner.solvers.contract import Answer, Run, StopReason

@@ -12,7 +12,7 @@ for the all-ones matrix, the relaxation is
 
 The spectral set is a scaled Fantope (Vu, Cho, Lei and Rohe, NeurIPS 2013). The alternating
 direction method of multipliers (ADMM) projects onto the two sets in turn. Its multipliers for the
-entry constraints give an upper bound on the tokens that stay, which `proofs/locality.py` computes.
+entry constraints give an upper bound on the tokens that stay, which `proofs/locality/` computes.
 Any multipliers give a valid bound, so single precision and approximate eigenvectors will do.
 
 The constants are tuning values.
@@ -22,7 +22,11 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray
 from planner.models.expert_placement.proofs.certificate import Window
-from planner.models.expert_placement.proofs.locality import Level, chain_matrix, deflated
+from planner.models.expert_placement.proofs.locality.relaxations import (
+    Level,
+    chain_matrix,
+    deflated,
+)
 from planner.solvers.contract import Run
 
 OVER_RELAXATION = 1.7

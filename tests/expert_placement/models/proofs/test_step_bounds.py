@@ -10,8 +10,8 @@ import planner as pl
 from planner.models.expert_placement import check_certificate
 from planner.models.expert_placement.costs.objectives import moves
 from planner.models.expert_placement.plan import Placement
-from planner.models.expert_placement.proofs import peaks
 from planner.models.expert_placement.proofs.certificate import PeakCertificate, ShortageCertificate
+from planner.models.expert_placement.proofs.peaks.layers import layer_bounds
 from planner.results.performance import headline_parts
 from planner.solvers.contract import Run, first_fit
 from planner.solvers.expert_placement import METHODS
@@ -50,7 +50,7 @@ def test_each_layer_takes_the_better_of_total_and_steps(make):
     """In layer 0 each step has an idle companion for expert 0, but the total has none."""
     loads = [[[10, 0, 1, 1], [8, 0, 0, 0]], [[10, 2, 0, 0], [0, 8, 0, 0]]]
     view = make(2, {"loads": loads}, "step_load").view
-    assert peaks.layer_bounds(view).tolist() == [20 + 1, 8 + 8]
+    assert layer_bounds(view).tolist() == [20 + 1, 8 + 8]
 
 
 @pytest.mark.exhaustive
@@ -58,8 +58,8 @@ def test_many_steps_are_merged_into_consecutive_parts(make):
     """With one expert per GPU a part's bound is its busiest expert."""
     in_turn = make(2, {"loads": [[[3, 0]], [[0, 3]]] * 2000}, "step_load").view
     in_halves = make(2, {"loads": [[[3, 0]]] * 2000 + [[[0, 3]]] * 2000}, "step_load").view
-    assert 6000 <= peaks.layer_bounds(in_turn)[0] < 7000
-    assert 11_900 < peaks.layer_bounds(in_halves)[0] <= 12_000
+    assert 6000 <= layer_bounds(in_turn)[0] < 7000
+    assert 11_900 < layer_bounds(in_halves)[0] <= 12_000
 
 
 def test_one_step_is_load(make):

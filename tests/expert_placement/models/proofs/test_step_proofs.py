@@ -10,7 +10,7 @@ import planner as pl
 from planner.models.expert_placement import check_certificate
 from planner.models.expert_placement.proofs import shared_replicas, step_packings
 from planner.models.expert_placement.proofs.certificate import PeakCertificate
-from planner.models.expert_placement.proofs.peaks import layer_bounds
+from planner.models.expert_placement.proofs.peaks.layers import layer_bounds
 from planner.models.expert_placement.proofs.shared_replicas import ReplicaDemand
 from planner.models.expert_placement.proofs.step_packings import placements_below
 from planner.solvers.contract import Run

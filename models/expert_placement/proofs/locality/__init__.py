@@ -1,0 +1,1 @@
+"""Bounds on traffic: `windows` and `fan_out` apply the `relaxations` of graph partitioning."""
