@@ -14,7 +14,7 @@ from repeats import ALL, repeated
 import planner as pl
 from planner.cli.comparison_view import comparison
 from planner.models.expert_placement.proofs.packings import is_lower_bound
-from planner.solvers.expert_placement.search.load.replica_layout import swap_ranges
+from planner.solvers.expert_placement.search.load.replica_layout.swap_ranges import swap_ranges
 
 RULES = ["nearest", "by_rank"]
 

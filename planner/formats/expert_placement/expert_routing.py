@@ -30,9 +30,9 @@ from planner.loading.data_files.tables import Row, TableError, find_separator, r
 from planner.loading.limits import CELL
 from planner.loading.words import choices, fold
 from planner.models.base.sidecar import SidecarContent
-from planner.models.expert_placement.input import labels
 from planner.models.expert_placement.input.arrays import from_archive
 from planner.models.expert_placement.input.fields import MAX_SIZE
+from planner.models.expert_placement.input.tables import labels
 from planner.models.expert_placement.input.tables.layouts import from_table
 
 FORMAT = Format(

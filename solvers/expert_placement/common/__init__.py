@@ -1,5 +1,6 @@
 """What searches, baselines and formulations share.
 
 `answers` wraps every method. `greedy` is EPLB's heuristic, `shares` divides tokens among replicas,
-`pins` repairs placements, and `symmetry` relabels interchangeable GPUs.
+`pins` repairs placements, and `symmetry` relabels interchangeable GPUs. `applicability` says
+which instances each method supports.
 """

@@ -21,11 +21,10 @@ from planner.solvers.engines.threads import blas_threads
 from planner.solvers.expert_placement.common.answers import answer_of, infeasible_answer
 from planner.solvers.expert_placement.common.pins import GroupAssignmentError, repair_pins
 from planner.solvers.expert_placement.common.symmetry import relabelled
-from planner.solvers.expert_placement.search.load.balance import (
-    counting_certificate,
-    quick_placement,
-)
-from planner.solvers.expert_placement.search.load.migration import plan_migration, repair_current
+from planner.solvers.expert_placement.search.load.balance import counting_certificate
+from planner.solvers.expert_placement.search.load.migration import plan_migration
+from planner.solvers.expert_placement.search.load.migration_start import repair_current
+from planner.solvers.expert_placement.search.load.stages.quick_start import quick_placement
 from planner.solvers.expert_placement.search.traffic.search import initial_affinity_placement
 from planner.solvers.rebalancing.search import QUICK
 

@@ -38,6 +38,8 @@ from planner.solvers.expert_placement.formulation.load_ilp import build_load_ilp
 from planner.solvers.expert_placement.formulation.scaled_program import has_integer_loads
 from planner.solvers.expert_placement.search.load import balance
 from planner.solvers.expert_placement.search.load.replica_duals import peak_certificate
+from planner.solvers.expert_placement.search.load.stages.finishing import finish_answer, with_shares
+from planner.solvers.expert_placement.search.load.stages.quick_start import quick_placement
 
 DEFAULT_SECONDS = 60.0
 """Seconds for all programs together if there is no time limit."""
@@ -95,7 +97,7 @@ def solve(view: View, run: Run) -> Answer:
 
     if not is_placed.all():
         return heuristic_answer
-    answer = balance.with_shares(view, relabelled(view, placed), bounds.certificate(), run)
+    answer = with_shares(view, relabelled(view, placed), bounds.certificate(), run)
 
     # A plan that was reported earlier is kept if it is closer to the bound.
     best_answer = run.better(answer, initial_proof.bound)
@@ -145,18 +147,18 @@ def _solve_heuristically(
     is then merely a placeholder.
     """
     try:
-        initial = balance.quick_placement(view, run)
+        initial = quick_placement(view, run)
         placed = balance.improve_placement(view, initial, balance.ITERATIONS, run)
     except GroupAssignmentError:
         return contiguous(view), Answer(certificate=proof, notes=(NO_GROUP_ASSIGNMENT,))
-    answer = balance.finish_answer(view, placed, proof, run)
+    answer = finish_answer(view, placed, proof, run)
     run.report("search", answer=answer, bound=proof.bound)
 
     # Under the objective `step_load`, a layer costs the sum of its peaks in the recorded steps. The
     # exact search for that objective cannot account for moves.
     if view.sums_steps and not view.counts_moves:
         placed = bounds.optimise_step_load(placed.copy())
-        answer = balance.finish_answer(view, placed, proof, run)
+        answer = finish_answer(view, placed, proof, run)
     bounds.try_to_prove(placed, list(range(view.layers)))
     return placed, answer
 

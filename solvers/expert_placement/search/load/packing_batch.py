@@ -16,7 +16,7 @@ from planner.models.expert_placement.replica_rules import Nearest, ReplicaRule
 from planner.models.expert_placement.view import BoolArray, holdings
 from planner.solvers.expert_placement.common.greedy import longest_first, replicate, take_by_row
 from planner.solvers.expert_placement.common.pins import repair_by_swaps
-from planner.solvers.expert_placement.search.load.replica_layout import pack_by_node
+from planner.solvers.expert_placement.search.load.replica_layout.node_packing import pack_by_node
 
 
 @dataclass(frozen=True, eq=False)

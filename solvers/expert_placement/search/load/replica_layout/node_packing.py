@@ -1,18 +1,12 @@
-"""Greedy replication, packing and share-preserving swaps under an engine's replica rule.
+"""Greedy packing of replicas onto nodes and GPUs, for equal shares under the rule `Nearest`.
 
 Placements [n, G, c] hold the expert in each of c slots of G GPUs, for n independent layers of E
-experts. An expert in several slots has several replicas. Each GPU, as a *rank*, sends tokens, and
-the serving engine's *replica rule* decides which replica gets them:
+experts. An expert in several slots has several replicas, each with a *share* of its tokens.
 
-- `Nearest`: a replica on the rank's own GPU, else the first one in its node, else any one.
-- `ByRank`: of r replicas in the order of their GPUs, rank i takes number i mod r.
-
-A replica's *share* of its expert's tokens therefore depends on where the other replicas are. The
-local search uses three functions to cope with that: `replications` proposes replica counts,
-`pack_by_node` lays replicas out for equal shares, and `swap_ranges` says which swaps keep them.
+Each GPU, as a *rank*, sends tokens. Under `Nearest` they go to a replica on the rank's own GPU,
+else to the first one in its node, else to any one. A replica's share therefore depends on where the
+other replicas are, and `pack_by_node` first places the experts for which that matters.
 """
-
-from collections.abc import Iterator
 
 import numpy as np
 
@@ -21,161 +15,11 @@ from planner.models.expert_placement.costs.loads import slot_loads
 from planner.models.expert_placement.costs.replicas import by_expert
 from planner.models.expert_placement.replica_rules import (
     Nearest,
-    ReplicaRule,
-    Replicas,
-    run_heads,
-    run_totals,
 )
 from planner.models.expert_placement.view import BoolArray
 
-# The last axis of `swap_ranges`.
-LOWEST = 0
-HIGHEST = 1
-
 FULL_GPU_SLOWDOWN = 2
 """When nodes are compared, a full GPU counts as this many times slower than any other GPU."""
-
-
-def swap_ranges(rule: ReplicaRule, placed: IntArray, ids: IntArray | None = None) -> IntArray:
-    """Return [n, G, c, 2]: the lowest and highest GPU that each replica can move to.
-
-    No share changes while all replicas of `placed` [n, G, c] stay in their ranges and none joins
-    another of its expert on a GPU. `ids` [n, E] are the experts' numbers in the model, if they
-    differ from those in `placed`.
-    """
-    # `replicas` lists the slots of all replicated experts, sorted by layer, expert and GPU. Its
-    # arrays, and the masks below, have one entry per replica.
-    replicas = Replicas(placed, ids)
-    last_gpu = placed.shape[1] - 1
-    if isinstance(rule, Nearest):
-        limits = _ranges_within_node(rule, replicas)
-        # Two replicas take equal shares anywhere if the nodes are equally large.
-        is_unrestricted = (replicas.count == 2) & (np.ptp(rule.node_sizes) == 0)
-    else:
-        limits = _ranges_keeping_order(replicas, last_gpu)
-        # The order does not matter if every replica serves equally many ranks.
-        has_unequal_share = rule.senders(replicas) * replicas.count != rule.ranks
-        is_unrestricted = _count_per_expert(replicas, has_unequal_share) == 0
-
-    ranges = np.tile([0, last_gpu], (placed.size, 1))
-    ranges[replicas.slot[~is_unrestricted]] = limits[~is_unrestricted]
-
-    # An expert with two replicas on one GPU does not move at all.
-    is_duplicate = ~replicas.first_in(replicas.gpu)
-    is_fixed = _count_per_expert(replicas, is_duplicate) > 0
-    ranges[replicas.slot[is_fixed]] = replicas.gpu[is_fixed, None]
-    return ranges.reshape(*placed.shape, 2)
-
-
-def _count_per_expert(replicas: Replicas, mask: BoolArray) -> FloatArray:
-    """Return, for each replica, for how many replicas of its expert the mask is true.
-
-    For replicas of the experts [3, 3, 3, 7, 7], the mask [1, 0, 1, 0, 0] gives [2, 2, 2, 0, 0].
-    """
-    return run_totals(replicas.is_first, mask)
-
-
-def _ranges_within_node(rule: Nearest, replicas: Replicas) -> IntArray:
-    """Return the ranges [replicas, 2] that keep each replica in its node.
-
-    An expert's first replica in a node is that node's *leader*. If the expert spans several nodes,
-    the leader also serves the node's ranks that have no replica, so it has to remain the first. For
-    example, with replicas on GPUs 2 and 5 of 8, the ranges are then 0 to 2 and 3 to 7.
-    """
-    node = rule.node[replicas.gpu]
-    lowest = np.searchsorted(rule.node, node)
-    highest = lowest + rule.node_sizes[node] - 1
-
-    # In the list of replicas, each leader is followed by its expert's other replicas in that node.
-    # For every replica in such a run, find the leader's GPU and the number of its followers.
-    is_leader = replicas.first_in(node)
-    leader_gpu = replicas.gpu[run_heads(is_leader)]
-    followers = run_totals(is_leader, ~is_leader)
-
-    spans_nodes = _count_per_expert(replicas, is_leader) > 1
-    order_matters = spans_nodes & (followers > 0)
-    lowest = np.where(order_matters & ~is_leader, leader_gpu + 1, lowest)
-    highest = np.where(order_matters & is_leader, replicas.gpu, highest)
-    return np.column_stack([lowest, highest])
-
-
-def _ranges_keeping_order(replicas: Replicas, last_gpu: int) -> IntArray:
-    """Return the ranges [replicas, 2] that end at the midpoints between an expert's replicas."""
-    gpu = replicas.gpu
-    previous_gpu = np.roll(gpu, 1)
-    next_gpu = np.roll(gpu, -1)
-    is_last = np.roll(replicas.is_first, -1)
-
-    lowest = np.where(replicas.is_first, 0, (previous_gpu + gpu) // 2 + 1)
-    highest = np.where(is_last, last_gpu, (gpu + next_gpu) // 2)
-    return np.column_stack([lowest, highest])
-
-
-def out_of_range(ranges: IntArray, target: IntArray) -> BoolArray:
-    """Return [m, c]: whether the GPUs `target` [m] are outside the `ranges` [m, c, 2]."""
-    is_below = target[:, None] < ranges[..., LOWEST]
-    return np.asarray(is_below | (target[:, None] > ranges[..., HIGHEST]))
-
-
-def replications(rule: ReplicaRule, weights: FloatArray, width: int) -> Iterator[IntArray]:
-    """Yield several choices [n, width] of each replica's expert, for the loads `weights` [n, E].
-
-    More replicas can raise an expert's largest share. Under `Nearest` with two nodes of 8 GPUs, 8
-    replicas in one node take 1/8 each. Of 9 replicas, some node has at most 4, and its first one
-    serves at least 5 of the 16 ranks. Each choice therefore replicates greedily, but skips some
-    replica counts.
-    """
-    # For each number of replicas from 1 to G, `largest_share` is a lower bound on the share of the
-    # heaviest replica, whatever the layout.
-    counts = np.arange(1, len(rule.node) + 1)
-    largest_share, _ = np.array([rule.share_bounds(count) for count in counts.tolist()]).T
-    best_with_fewer = np.minimum.accumulate(np.append(np.inf, largest_share[:-1]))
-
-    # Each mask selects the usable counts of one choice.
-    beats_smaller_counts = largest_share < best_with_fewer
-    allows_equal_shares = np.isclose(largest_share * counts, 1)
-    masks = [beats_smaller_counts, allows_equal_shares]
-    if isinstance(rule, Nearest):
-        fits_in_one_node = counts <= rule.node_sizes.max()
-        fits_one_per_node = counts <= len(rule.node_sizes)
-        masks += [fits_in_one_node, fits_one_per_node]
-
-    for is_usable in np.unique(masks, axis=0):
-        yield _replicate(weights, width, counts[is_usable], largest_share)
-
-
-def _replicate(
-    weights: FloatArray, width: int, usable_counts: IntArray, largest_share: FloatArray
-) -> IntArray:
-    """Return the expert of each replica [n, width], by greedy replication.
-
-    The expert with the heaviest replica repeatedly rises to the next of the `usable_counts`.
-    `largest_share` [G] is the share of an expert's heaviest replica for each count from 1 to G.
-    """
-    rows = np.arange(len(weights))
-    gpus = len(largest_share)
-    # `next_count[r]` is the next usable count above r. After the last, it is too large to fit.
-    next_index = np.searchsorted(usable_counts, np.arange(width + 1), side="right")
-    next_count = np.append(usable_counts, 2 * width)[next_index]
-
-    counts = np.ones(weights.shape, dtype=np.int64)
-    slots_left = width - counts.sum(axis=1)
-    while slots_left.any():
-        increase = next_count[counts] - counts
-        fits = increase <= slots_left[:, None]
-        heaviest_replica = weights * largest_share[np.minimum(counts, gpus) - 1]
-        busiest = np.where(fits, heaviest_replica, -1).argmax(axis=1)
-        can_increase = fits[rows, busiest]
-
-        # A slot that no such increase can use does the least harm with the lightest expert.
-        lightest = np.where(counts < gpus, weights, np.inf).argmin(axis=1)
-        expert = np.where(can_increase, busiest, lightest)
-        added = np.where(can_increase, increase[rows, busiest], np.minimum(slots_left, 1))
-        counts[rows, expert] += added
-        slots_left -= added
-
-    experts = np.tile(np.arange(weights.shape[1]), len(rows))
-    return experts.repeat(counts.ravel()).reshape(len(rows), width)
 
 
 def pack_by_node(

@@ -1,0 +1,1 @@
+"""Stages of `balance`: a `quick_start`, `regrouping` on the nodes, and `finishing`."""

@@ -1,0 +1,1 @@
+"""Stages of `search`: a `capped_start`, adding `replicas`, and `certification`."""
