@@ -28,12 +28,9 @@ from planner.models.flow_splitting.plans.hashing import all_hashed, sample_count
 from planner.models.flow_splitting.view import View
 from planner.models.topologies.fabrics.arrays import ArcNetwork
 from planner.solvers.contract import Answer, Run
-from planner.solvers.flow_splitting.baselines.ecmp_sampling import (
-    Sampler,
-    sample_plan,
-    spine_speeds,
-)
+from planner.solvers.flow_splitting.baselines.ecmp_sampling import Sampler, sample_plan
 from planner.solvers.flow_splitting.baselines.equal_split import best_igp, ecmp_plan
+from planner.solvers.flow_splitting.baselines.leaf_spine_hash import spine_speeds
 from planner.solvers.flow_splitting.common.answer import (
     answer_for,
     cannot_list,

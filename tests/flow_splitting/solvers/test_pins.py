@@ -18,7 +18,7 @@ from planner.solvers.flow_splitting import METHODS
 from planner.solvers.flow_splitting.common.flow_classes import group_flows
 from planner.solvers.flow_splitting.common.subflows import explicit_plan
 from planner.solvers.flow_splitting.methods import solve_with_fewest_changes
-from planner.solvers.flow_splitting.search.fabric.unsplittable import by_cpsat
+from planner.solvers.flow_splitting.search.fabric.unsplittable import cpsat_model
 
 FABRIC = {"kind": "leaf_spine", "leaves": 3, "spines": 3, "link_rate": 1}
 PAIR = [("leaf0", "leaf1", 3), ("leaf0", "leaf1", 2), ("leaf0", "leaf1", 1)]
@@ -146,9 +146,9 @@ def test_cp_sat_alone_keeps_pins(seed):
     """Its model gives the brute-force optimum; spines 0 and 1 are alike except for the pins."""
     instance, best = random_fabric(np.random.default_rng(seed), "whole")
     fabric, flows = instance.view.fabric, instance.view.steps[0].flows
-    whole = by_cpsat.build_model(group_flows(flows), fabric, 0.0)
+    whole = cpsat_model.build_model(group_flows(flows), fabric, 0.0)
     outcome = solve_cpsat(whole.model, run=Run(Budget(workers=1)))
-    parts = by_cpsat.read_subflows(whole, fabric, outcome.values)
+    parts = cpsat_model.read_subflows(whole, fabric, outcome.values)
     found = evaluate(instance, explicit_plan(fabric, [parts]))
     assert found.violations == ()
     assert found.objective.value == pytest.approx(best)
@@ -157,7 +157,7 @@ def test_cp_sat_alone_keeps_pins(seed):
 def test_pinned_spines_are_not_ordered():
     """Ordering like spines by their number of flows would forbid all flows on the last one."""
     instance = load(FABRIC, PAIR, {"*": "spine2"}, "whole")
-    whole = by_cpsat.build_model(
+    whole = cpsat_model.build_model(
         group_flows(instance.view.steps[0].flows), instance.view.fabric, 0.0
     )
     assert [spines.tolist() for spines in whole.identical_spines] == [[0, 1]]

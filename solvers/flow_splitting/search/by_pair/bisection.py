@@ -22,7 +22,7 @@ from planner.models.base.grouping import sum_by
 from planner.solvers.contract import Run
 from planner.solvers.flow_splitting.common.two_tier.load_problem import path_widths
 from planner.solvers.flow_splitting.search.by_pair.items import Items, LinkCapacity, SpineAmounts
-from planner.solvers.flow_splitting.search.by_pair.transport import GroupCapacity, divide_pairs
+from planner.solvers.flow_splitting.search.by_pair.pair_division import GroupCapacity, divide_pairs
 
 EXCHANGES = 12
 """Most rounds of `rebalance_spine_pairs`, per spine; a tuning value."""

@@ -1,47 +1,32 @@
-"""Divides leaf-pair demands between two groups of spines: Euler splits, then a transportation LP.
+"""A transportation LP that moves traffic between two groups of spines until every leaf fits both.
 
-This is one level of the recursive bisection in `bisection.py`. The decision is `taken[pair]`, the
-amount of each pair of leaves that the first group takes; the second group takes the rest.
+`taken[pair]` is the traffic of a pair of leaves that the first group takes; the second group takes
+the rest. The LP changes these amounts at a small cost, and its basic solutions split few pairs.
 
-1. Euler splits, which halve the edges at every vertex of a bipartite graph, assign entire pairs to
-   either group. That nearly balances every leaf.
-2. A transportation LP then moves pairs to the other group, fractionally where necessary, until no
-   leaf exceeds the capacity of either group. Its basic solutions split few pairs.
-
-In the LP, every leaf is two nodes: a sender, numbered as the leaf, and a receiver, numbered after
-all senders.
-
-`divide_proportionally` needs no LP, and serves for initial plans. It splits large pairs in
-proportion to the capacity of their paths, and assigns small ones by Euler splits.
+Every leaf is two *nodes*: a sender, numbered as the leaf, and a receiver, numbered after all
+senders. Each group will be bisected again, so the LP tries to leave slack for those deeper levels.
 """
 
 from dataclasses import dataclass
 
 import numpy as np
-from numpy.typing import NDArray
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.grouping import sum_by
 from planner.solvers.contract import Run
-from planner.solvers.flow_splitting.common.edge_colouring.euler_splits import DIGITS, take_fraction
-from planner.solvers.flow_splitting.search.by_pair.items import Items
 
-# These constants are tuning values.
+# The constants below are tuning values.
 CANDIDATES = (16, 96)
 """Sampled pairs per leaf in the first LPs; the last attempt uses all pairs."""
 USABLE_SLACK = 0.5
 """Share of a leaf's slack that is free to use; the rest is reserved for deeper levels."""
-MAX_UNSPLIT_SHARE = 0.02
-"""Without an LP, a pair stays unsplit up to this share of its path capacity in either group."""
-MIN_SPLIT_SHARE = 1e-3
-"""Without an LP, the smallest share of a pair that is split off."""
 
 _MOVE_COST = 1e-3
 _RESERVE_COST = 0.1
 _EXCESS_COST = 10.0
 """LP costs of moving traffic, of using the reserved slack, and of exceeding a capacity."""
 
-_ROUNDING = 1e-12
+ROUNDING = 1e-12
 """Relative error of floating-point arithmetic that is ignored."""
 _NO_EXCESS = 1e-9
 _SNAP_TOLERANCE = 1e-9
@@ -50,95 +35,7 @@ _OPTIONS = {"primal_feasibility_tolerance": 1e-9, "dual_feasibility_tolerance": 
 
 
 @dataclass(frozen=True, eq=False)
-class GroupCapacity:
-    """The capacity of a group of spines."""
-
-    up: FloatArray
-    """Capacity[leaf] of traffic from each leaf."""
-    down: FloatArray
-    """Capacity[leaf] of traffic to each leaf."""
-    width: FloatArray
-    """Capacity[pair] on the paths of each pair, if no other pair took any."""
-
-
-def divide_pairs(
-    pairs: Items,
-    first: GroupCapacity,
-    second: GroupCapacity,
-    run: Run,
-    *,
-    integral: bool,
-    skip_lp: bool,
-) -> FloatArray:
-    """Return how much of each pair the first group takes; the second takes the rest.
-
-    Parameters
-    ----------
-    pairs
-        Traffic of each pair of leaves. Each pair has a path in at least one group.
-    integral
-        Whether sizes and capacities are integers, so that the result must be integral.
-    skip_lp
-        Whether to do without an LP, as also happens once the run stops.
-    """
-    # Proportional shares are fractional, so integral data without an LP use the Euler splits below.
-    is_without_lp = skip_lp or run.stopping() is not None
-    if is_without_lp and not integral:
-        return divide_proportionally(pairs, first.width, second.width)
-
-    # Each pair starts at one of its two limits, so that it is split only if its paths force that.
-    # Euler splits choose the pairs that start at `max_taken`, such that at every leaf the first
-    # group gets about its `share` of the traffic that is free to go either way.
-    min_taken, max_taken = _pair_limits(pairs.size, first.width, second.width, integral=integral)
-    first_capacity = float(first.up.sum() + first.down.sum())
-    second_capacity = float(second.up.sum() + second.down.sum())
-    share = first_capacity / (first_capacity + second_capacity)
-    is_first = take_fraction(pairs.source, pairs.target, max_taken - min_taken, share)
-    taken = np.where(is_first, max_taken, min_taken)
-    if is_without_lp:
-        return taken
-
-    leaves = len(first.up)
-    sent = sum_by(pairs.source, pairs.size, leaves)
-    received = sum_by(pairs.target, pairs.size, leaves)
-    limits = _node_limits(
-        load=np.concatenate([sent, received]),
-        first=np.concatenate([first.up, first.down]),
-        second=np.concatenate([second.up, second.down]),
-        integral=integral,
-    )
-
-    # The LP may move each pair towards its other limit, `opposite`.
-    ends = np.stack([pairs.source, pairs.target + leaves])
-    opposite = np.where(is_first, min_taken, max_taken)
-    taken = _correct_imbalance(ends, taken, opposite, limits, run)
-    return np.asarray(np.rint(taken) if integral else taken)
-
-
-def _pair_limits(
-    size: FloatArray, first: FloatArray, second: FloatArray, *, integral: bool
-) -> tuple[FloatArray, FloatArray]:
-    """Return the least and the greatest amount of each pair that the first group may take.
-
-    `first` and `second` are the path capacities of each pair in the two groups. If a pair exceeds
-    their sum, both groups are overloaded by the same factor.
-    """
-    overload_factor = np.maximum(1.0, size / (first + second))
-    low = np.maximum(0.0, size - second * overload_factor)
-    high = np.minimum(size, first * overload_factor)
-    if integral:
-        low = np.ceil(low - _ROUNDING * size)
-        high = np.floor(high + _ROUNDING * size)
-
-    # Rounding must not send traffic to a group in which the pair has no path.
-    low[second == 0] = size[second == 0]
-    high = np.maximum(low, high)
-    low[first == 0] = high[first == 0] = 0.0
-    return low, high
-
-
-@dataclass(frozen=True, eq=False)
-class _NodeLimits:
+class NodeLimits:
     """Limits on the traffic of each node that the first group takes.
 
     Beyond a hard limit, one of the groups is overloaded. The soft limits are narrower, and leave
@@ -153,9 +50,9 @@ class _NodeLimits:
     """The capacity of both groups together."""
 
 
-def _node_limits(
+def node_limits(
     load: FloatArray, first: FloatArray, second: FloatArray, *, integral: bool
-) -> _NodeLimits:
+) -> NodeLimits:
     """Return the limits, given the total load of each node and its capacity in the two groups."""
     capacity = first + second
     proportional = np.divide(load * first, capacity, out=np.zeros_like(load), where=capacity > 0)
@@ -180,11 +77,11 @@ def _node_limits(
         hard_max = np.where(is_overloaded, np.ceil(hard_max), np.floor(hard_max))
         soft_min = np.clip(np.floor(soft_min), hard_min, hard_max)
         soft_max = np.clip(np.ceil(soft_max), hard_min, hard_max)
-    return _NodeLimits(hard_min, soft_min, soft_max, hard_max, capacity)
+    return NodeLimits(hard_min, soft_min, soft_max, hard_max, capacity)
 
 
-def _correct_imbalance(
-    ends: IntArray, taken: FloatArray, opposite: FloatArray, limits: _NodeLimits, run: Run
+def correct_imbalance(
+    ends: IntArray, taken: FloatArray, opposite: FloatArray, limits: NodeLimits, run: Run
 ) -> FloatArray:
     """Move each pair some way from `taken` to `opposite`, to bring all nodes within their limits.
 
@@ -193,7 +90,7 @@ def _correct_imbalance(
     sender, receiver = ends
     nodes = len(limits.capacity)
     load = sum_by(sender, taken, nodes) + sum_by(receiver, taken, nodes)
-    tolerance = _ROUNDING * limits.capacity
+    tolerance = ROUNDING * limits.capacity
     if ((load >= limits.soft_min - tolerance) & (load <= limits.soft_max + tolerance)).all():
         return taken
 
@@ -212,7 +109,7 @@ def _correct_imbalance(
 
 
 def _solve_transportation(
-    ends: IntArray, max_move: FloatArray, load: FloatArray, limits: _NodeLimits, run: Run
+    ends: IntArray, max_move: FloatArray, load: FloatArray, limits: NodeLimits, run: Run
 ) -> tuple[FloatArray, float]:
     """Return how far to move each pair, from 0 to the signed `max_move`, and the excess left.
 
@@ -285,40 +182,3 @@ def _sample_pairs(sender: IntArray, candidates: IntArray, per_leaf: int) -> IntA
     if len(candidates) <= sample_size:
         return candidates
     return np.random.default_rng(len(candidates)).choice(candidates, sample_size, replace=False)
-
-
-def divide_proportionally(pairs: Items, first: FloatArray, second: FloatArray) -> FloatArray:
-    """Return how much of each pair the first group takes; the second takes the rest.
-
-    `first` and `second` are the path capacities of each pair in the groups, not both zero.
-    """
-    share = first / (first + second)
-    is_split = (share > MIN_SPLIT_SHARE) & (share < 1 - MIN_SPLIT_SHARE)
-    is_split &= pairs.size > MAX_UNSPLIT_SHARE * np.minimum(first, second)
-
-    taken = share * pairs.size
-    unsplit = np.flatnonzero(~is_split)
-    is_first = _take_shares(pairs.select(unsplit), share[unsplit])
-    taken[unsplit] = np.where(is_first, pairs.size[unsplit], 0.0)
-    return taken
-
-
-def _take_shares(pairs: Items, share: FloatArray) -> NDArray[np.bool_]:
-    """Mark entire pairs for the first group, so that it takes about share[pair] on average.
-
-    Shares are rounded to multiples of 1 / 2^DIGITS. The pairs with the same rounded share are then
-    divided in that ratio by Euler splits.
-    """
-    denominator = 2**DIGITS
-    numerator = np.rint(share * denominator).astype(np.int64)
-    is_first = np.asarray(numerator == denominator)
-
-    # Pairs with the numerator 0 or `denominator` are decided already. Visit the other numerators
-    # that occur. The slice of their counts starts at the numerator 1, which the + 1 restores.
-    for value in np.flatnonzero(np.bincount(numerator)[1:denominator]) + 1:
-        members: IntArray = np.flatnonzero(numerator == value)
-        selected = take_fraction(
-            pairs.source[members], pairs.target[members], pairs.size[members], value / denominator
-        )
-        is_first[members[selected]] = True
-    return is_first

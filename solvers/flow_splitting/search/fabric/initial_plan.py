@@ -33,7 +33,7 @@ from planner.solvers.flow_splitting.search.fabric.round_robin import (
     route_round_robin,
     split_round_robin,
 )
-from planner.solvers.flow_splitting.search.fabric.tabu import minimise_time
+from planner.solvers.flow_splitting.search.fabric.tabu.search import minimise_time
 
 # The limits below are tuning values, which keep the refinement short.
 MAX_BISECTED_FLOWS = 100_000

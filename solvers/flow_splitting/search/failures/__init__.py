@@ -1,5 +1,5 @@
 """Routing after links fail.
 
 `fallback` gives what a deployed plan does by itself. `replan` finds a plan that is as fast as a new
-one and changes few subflows.
+one and changes few subflows, by `step_repair` and `change_bounds`.
 """

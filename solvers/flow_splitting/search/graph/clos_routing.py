@@ -18,24 +18,21 @@ from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.grouping import sum_by
 from planner.models.flow_splitting.plan import ExplicitPathsPlan
 from planner.solvers.contract import Run
-from planner.solvers.flow_splitting.common.heuristics.mcnaughton import NEGLIGIBLE
 from planner.solvers.flow_splitting.search.graph.clos import Clos
+from planner.solvers.flow_splitting.search.graph.clos_items import ClosItems
+from planner.solvers.flow_splitting.search.graph.clos_splitting import split_excess
 
-SLACK = 1e-11
-"""Relative excess over the time that counts as none: the time may be a rounded-down bound."""
 _OVERLOAD_TOLERANCE = 1e-9
 """Relative difference of two sums of overloads that is rounding error."""
 
 HOPS_WITHIN_POD = 2
 """Arcs of a path from a leaf to a switch above it, and down to another leaf."""
 
-# The limits below are tuning values.
+# The constants below are tuning values.
 PATIENCE = 2
 """Moves in a row without gain, per item, at which a repair ends."""
 RETRIES = 10
 """Further repairs after which equal splitting is tried again."""
-MAX_EQUAL_SUBFLOWS = 64
-"""Most equal subflows of a flow."""
 
 
 class ClosRouting:
@@ -48,22 +45,11 @@ class ClosRouting:
         self._clos = clos
         self._run = run
         self._rng = run.rng("clos routing")
-
-        _, _, flow_size = clos.flows.crossing
-        self._item_of_flow = clos.pair if by_pair else np.arange(len(flow_size))
-        self._size = sum_by(self._item_of_flow, flow_size, int(self._item_of_flow.max()) + 1)
-
-        # An item may take the paths from `_first_path` up to, but excluding, `_end_path`.
-        pair_of_item = np.arange(len(self._size)) if by_pair else clos.pair
-        self._first_path = clos.start[pair_of_item]
-        self._end_path = clos.start[pair_of_item + 1]
-        self._path = self._first_path.copy()
+        self._items = ClosItems(clos, time, by_pair=by_pair)
+        self._path = self._items.first_path.copy()
         """The current path of each item."""
         self._fixed_items: set[int] = set()
-
-        # Short paths are padded with arc -1, so a last entry stands for an arc that is never full.
-        self._capacity = np.append(clos.network.rate * time * (1 + SLACK), np.inf)
-        self._load = np.zeros(len(self._capacity))
+        self._load = np.zeros(len(self._items.capacity))
 
         self._fix_items_within_pods()
         self._place_greedily()
@@ -72,7 +58,7 @@ class ClosRouting:
     @property
     def path_of_flow(self) -> IntArray:
         """The row of `Clos.table` that each flow between two switches takes."""
-        return self._path[self._item_of_flow]
+        return self._path[self._items.of_flow]
 
     def unsplit_plan(self) -> ExplicitPathsPlan:
         """Return the plan with one path per flow, even if it misses the target time."""
@@ -86,11 +72,11 @@ class ClosRouting:
         `is_equal` asks for subflows of equal size. Returns `None` if the flows do not fit, or if
         an item comprises several flows.
         """
-        has_merged_flows = len(self._size) < len(self._item_of_flow)
+        has_merged_flows = len(self._items.size) < len(self._items.of_flow)
         if has_merged_flows:
             return None
 
-        plan = self._split_excess(is_equal=is_equal)
+        plan = split_excess(self._items, self._path, self._load, self._run, is_equal=is_equal)
         if not is_equal:
             return plan  # If free splitting fails, an LP takes over.
 
@@ -99,12 +85,8 @@ class ClosRouting:
             if plan is not None:
                 break
             self._repair()
-            plan = self._split_excess(is_equal=True)
+            plan = split_excess(self._items, self._path, self._load, self._run, is_equal=True)
         return plan
-
-    def _candidates(self, item: int) -> IntArray:
-        """Return arc[candidate, hop] of the paths that an item may take."""
-        return self._clos.table[self._first_path[item] : self._end_path[item]]
 
     def _fix_items_within_pods(self) -> None:
         """Fix items that stay in their pod on the middle switches that have lost uplinks.
@@ -122,12 +104,12 @@ class ClosRouting:
             return
 
         throughput = self._uplink_capacities()
-        hop_count = (table[self._first_path] >= 0).sum(axis=1)
+        hop_count = (table[self._items.first_path] >= 0).sum(axis=1)
         for item in np.flatnonzero(hop_count == HOPS_WITHIN_POD).tolist():
-            candidates = self._candidates(item)
-            size = self._size[item]
+            candidates = self._items.candidates(item)
+            size = self._items.size[item]
             middle_switch = self._clos.network.head[candidates[:, 0]]
-            fits = (self._load[candidates] + size <= self._capacity[candidates]).all(axis=1)
+            fits = (self._load[candidates] + size <= self._items.capacity[candidates]).all(axis=1)
 
             # Take the switch that is furthest below the highest throughput, if the item brings it
             # closer. An item of size 4 turns a deficit of 3 into -1, but one of 1 into -3.
@@ -136,7 +118,7 @@ class ClosRouting:
             if deficit.max() > size / 2:
                 best = int(deficit.argmax())
                 self._fixed_items.add(item)
-                self._path[item] = self._first_path[item] + best
+                self._path[item] = self._items.first_path[item] + best
                 self._load[candidates[best]] += size
                 throughput[middle_switch[best]] += size
 
@@ -148,23 +130,25 @@ class ClosRouting:
         # An uplink is the second arc of a path that is long enough to leave its pod.
         leaves_pod = table[:, HOPS_WITHIN_POD] >= 0
         uplinks = np.unique(table[leaves_pod, 1])
-        return sum_by(network.tail[uplinks], self._capacity[uplinks], network.nodes)
+        return sum_by(network.tail[uplinks], self._items.capacity[uplinks], network.nodes)
 
     def _place_greedily(self) -> None:
         """Place the items that are not fixed, largest first; after a stop, on their first paths."""
-        for item in np.argsort(-self._size, kind="stable").tolist():
+        for item in np.argsort(-self._items.size, kind="stable").tolist():
             if item in self._fixed_items:
                 continue
 
             if self._run.stopping() is None:
-                candidates = self._candidates(item)
-                load_with_item = self._load[candidates] + self._size[item]  # By [candidate, hop].
-                utilisation = load_with_item / self._capacity[candidates]
+                candidates = self._items.candidates(item)
+                load_with_item = (
+                    self._load[candidates] + self._items.size[item]
+                )  # By [candidate, hop].
+                utilisation = load_with_item / self._items.capacity[candidates]
 
                 # The busiest arc decides, and the sum breaks the ties of a common bottleneck.
                 best = np.lexsort((utilisation.sum(axis=1), utilisation.max(axis=1)))[0]
-                self._path[item] = self._first_path[item] + best
-            self._load[self._clos.table[self._path[item]]] += self._size[item]
+                self._path[item] = self._items.first_path[item] + best
+            self._load[self._clos.table[self._path[item]]] += self._items.size[item]
 
     def _repair(self) -> None:
         """Remove overloads: first those at the leaves, then those further up."""
@@ -190,7 +174,7 @@ class ClosRouting:
         """
         table = self._clos.table
         load = self._load
-        capacity = self._capacity
+        capacity = self._items.capacity
 
         # The movable items on each arc, in their order of arrival.
         items_on: defaultdict[int, list[int]] = defaultdict(list)
@@ -232,13 +216,13 @@ class ClosRouting:
 
     def _move(self, item: int, overloaded_arc: int, weight: FloatArray) -> list[int]:
         """Put an item on the path with the least weighted overload, and return that path's arcs."""
-        candidates = self._candidates(item)
-        size = self._size[item]
+        candidates = self._items.candidates(item)
+        size = self._items.size[item]
         load = self._load
         load[self._clos.table[self._path[item]]] -= size
 
         # Overloads are rounded up to multiples of the item's size, so that costs are integers.
-        overload = np.maximum(load[candidates] + size - self._capacity[candidates], 0.0)
+        overload = np.maximum(load[candidates] + size - self._items.capacity[candidates], 0.0)
         excess = np.ceil(overload / size)
         cost = (weight[candidates] * excess).sum(axis=1)
 
@@ -247,93 +231,6 @@ class ClosRouting:
         tie_break = (stay_penalty + self._rng.random(len(candidates))) / 2
         best = (cost + tie_break).argmin()
 
-        self._path[item] = self._first_path[item] + best
+        self._path[item] = self._items.first_path[item] + best
         load[candidates[best]] += size
         return list(candidates[best].tolist())
-
-    def _split_excess(self, *, is_equal: bool) -> ExplicitPathsPlan | None:
-        """Take items off the overloaded arcs, and split them over the free capacity."""
-        load = self._load.copy()
-        removed_items = self._remove_excess(load)
-
-        # The subflows of each item, as their size by path.
-        unsplit = zip(self._path.tolist(), self._size.tolist(), strict=True)
-        subflows = [{path: size} for path, size in unsplit]
-        split_item = self._split_equally if is_equal else self._split_freely
-        for item in removed_items:
-            subflows[item] = split_item(item, load)
-            if not subflows[item] or self._run.stopping() is not None:
-                return None
-
-        subflow_counts = []
-        paths: list[int] = []
-        sizes: list[float] = []
-        for item in self._item_of_flow.tolist():
-            subflow_counts.append(len(subflows[item]))
-            paths.extend(subflows[item].keys())
-            sizes.extend(subflows[item].values())
-
-        flow = np.repeat(self._clos.flows.crosses, subflow_counts)
-        return self._clos.plan(flow, np.array(sizes), self._clos.paths(np.array(paths)))
-
-    def _remove_excess(self, load: FloatArray) -> list[int]:
-        """Take items off load[arc] until no arc is overloaded, and return them."""
-        table = self._clos.table
-
-        # Items that cross the most overloads leave first, and among these the smallest.
-        is_overloaded = load > self._capacity
-        overloads_of_item = is_overloaded[table[self._path]].sum(axis=1)
-        ranking = np.lexsort((self._size, -overloads_of_item))
-        order = ranking[: np.count_nonzero(overloads_of_item)]  # Only the items with an overload.
-
-        removed_items = []
-        for item in order.tolist():
-            arcs = table[self._path[item]]
-            if (load[arcs] > self._capacity[arcs]).any():
-                load[arcs] -= self._size[item]
-                removed_items.append(item)
-        return removed_items
-
-    def _split_freely(self, item: int, load: FloatArray) -> dict[int, float]:
-        """Add an item to `load`, widest path first; return size by path, or {} if it fails."""
-        candidates = self._candidates(item)
-        negligible = NEGLIGIBLE * self._size[item]
-        remaining = self._size[item]
-
-        subflows = {}
-        while remaining > 0:
-            width = (self._capacity[candidates] / (1 + SLACK) - load[candidates]).min(axis=1)
-            widest = int(width.argmax())
-            if width[widest] < negligible:
-                return {}
-
-            # A remainder that is only rounding error stays in this subflow.
-            size = remaining if remaining < width[widest] + negligible else width[widest]
-            subflows[self._first_path[item] + widest] = size
-            load[candidates[widest]] += size
-            remaining -= size
-        return subflows
-
-    def _split_equally(self, item: int, load: FloatArray) -> dict[int, float]:
-        """Add an item to `load` in the fewest equal subflows; return size by path, or {}."""
-        candidates = self._candidates(item)
-        for count in range(1, min(MAX_EQUAL_SUBFLOWS, len(candidates)) + 1):
-            size = self._size[item] / count
-            trial_load = load.copy()
-
-            # Each subflow takes the least utilised path that the item does not use yet.
-            chosen: list[int] = []
-            while len(chosen) < count:
-                load_with_subflow = trial_load[candidates] + size  # By [candidate, hop].
-                utilisation = (load_with_subflow / self._capacity[candidates]).max(axis=1)
-                utilisation[chosen] = np.inf
-                if utilisation.min() > 1:
-                    break
-                best = int(utilisation.argmin())
-                chosen.append(best)
-                trial_load[candidates[best]] += size
-
-            if len(chosen) == count:
-                load[:] = trial_load
-                return {self._first_path[item] + candidate: size for candidate in chosen}
-        return {}

@@ -22,8 +22,8 @@ from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.grouping import sum_by
 from planner.solvers.contract import Run
 from planner.solvers.flow_splitting.common.trees import concatenate_paths
-from planner.solvers.flow_splitting.search.graph.column_generation import PathMaster
 from planner.solvers.flow_splitting.search.graph.demand import Commodities
+from planner.solvers.flow_splitting.search.graph.path_master import PathMaster
 from planner.solvers.flow_splitting.search.graph.paths_plan import PathFlows, all_paths
 
 COST_GAP = 1e-3

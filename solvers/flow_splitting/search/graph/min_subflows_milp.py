@@ -22,7 +22,7 @@ from planner.models.topologies.fabrics.arrays import ArcNetwork
 from planner.solvers.contract import Run
 from planner.solvers.flow_splitting.common.heuristics.mcnaughton import NEGLIGIBLE
 from planner.solvers.flow_splitting.common.trees import Paths
-from planner.solvers.flow_splitting.search.graph.column_generation import PathMaster
+from planner.solvers.flow_splitting.search.graph.path_master import PathMaster
 from planner.solvers.flow_splitting.search.graph.path_set import Path, PathSet
 from planner.solvers.flow_splitting.search.graph.paths_plan import utilisation
 

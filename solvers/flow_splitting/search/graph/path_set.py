@@ -14,7 +14,7 @@ from planner.models.flow_splitting.network.traffic import Flows
 from planner.models.flow_splitting.proofs.simple_paths import SimplePaths
 from planner.models.topologies.fabrics.arrays import ArcNetwork
 from planner.solvers.flow_splitting.common.trees import Paths
-from planner.solvers.flow_splitting.search.graph.column_generation import PathMaster
+from planner.solvers.flow_splitting.search.graph.path_master import PathMaster
 from planner.solvers.flow_splitting.search.graph.paths_plan import flow_paths
 
 # The limits below are tuning values.

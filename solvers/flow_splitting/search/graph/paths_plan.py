@@ -19,12 +19,12 @@ from planner.models.flow_splitting.plan import AggregatedArcsPlan, ExplicitPaths
 from planner.models.topologies.fabrics.arrays import ArcNetwork
 from planner.solvers.flow_splitting.common.heuristics.mcnaughton import NEGLIGIBLE, wrap_around
 from planner.solvers.flow_splitting.common.trees import Paths, Trees, concatenate_paths, spans
-from planner.solvers.flow_splitting.search.graph.column_generation import PathMaster
 from planner.solvers.flow_splitting.search.graph.demand import (
     Commodities,
     Demand,
     commodities_on_trees,
 )
+from planner.solvers.flow_splitting.search.graph.path_master import PathMaster
 
 
 class PathFlows(NamedTuple):

@@ -36,9 +36,9 @@ from planner.solvers.flow_splitting.common.search_state import (
 from planner.solvers.flow_splitting.common.trees import Paths
 from planner.solvers.flow_splitting.search.graph.clos import Clos, as_clos
 from planner.solvers.flow_splitting.search.graph.clos_routing import ClosRouting
-from planner.solvers.flow_splitting.search.graph.column_generation import PathMaster
 from planner.solvers.flow_splitting.search.graph.demand import demand_of
 from planner.solvers.flow_splitting.search.graph.equal_routing import EqualSplitRouting
+from planner.solvers.flow_splitting.search.graph.path_master import PathMaster
 from planner.solvers.flow_splitting.search.graph.paths_plan import tree_plan, utilisation
 from planner.solvers.flow_splitting.search.graph.rerouting import SinglePathRouting
 

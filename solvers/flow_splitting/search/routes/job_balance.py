@@ -21,10 +21,8 @@ from planner.models.flow_splitting.network.traffic import Step
 from planner.models.flow_splitting.plan import HASHED, ExplicitPlan, pinned_part
 from planner.models.flow_splitting.plans.listing import list_subflows
 from planner.solvers.flow_splitting.common.heuristics.construction import FIT_FACTOR
-from planner.solvers.flow_splitting.search.routes.per_target import (
-    PROGRESS_FACTOR,
-    DestinationRoutingSearch,
-)
+from planner.solvers.flow_splitting.search.routes.breakout import PROGRESS_FACTOR
+from planner.solvers.flow_splitting.search.routes.state import DestinationRoutingSearch
 
 # The limits in this block are tuning values.
 MAX_MOVES = 10_000

@@ -21,7 +21,7 @@ from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.flow_splitting.network.routes import NO_LINK
 from planner.models.flow_splitting.plan import HASHED
 from planner.solvers.flow_splitting.common.heuristics.construction import FIT_FACTOR
-from planner.solvers.flow_splitting.search.routes.per_target import DestinationRoutingSearch
+from planner.solvers.flow_splitting.search.routes.state import DestinationRoutingSearch
 
 SWEEPS = 12
 """Passes over the hashed groups in one phase; a tuning value."""

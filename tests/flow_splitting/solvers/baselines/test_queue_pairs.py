@@ -13,7 +13,8 @@ from repeats import ALL, all_but, repeated
 
 import planner as pl
 from planner.models.base.errors import CapabilityError
-from planner.solvers.flow_splitting.baselines import ecmp, ecmp_sampling, queue_pairs
+from planner.solvers.flow_splitting.baselines import ecmp, queue_pairs
+from planner.solvers.flow_splitting.baselines.leaf_spine_hash import hash_of
 from planner.solvers.flow_splitting.baselines.queue_pairs import tune_queue_pairs
 from planner.solvers.flow_splitting.common.queue_pairs import QUEUE_PAIR_COUNTS
 from planner.solvers.flow_splitting.reporting.link_failure import worst_failure
@@ -123,7 +124,7 @@ def test_dense_traffic_is_sampled_per_leaf():
     """Uplinks and downlinks are drawn independently, which leaves the mean as it is."""
     topology = FAILED | {"leaves": 66, "spines": 3, "hosts_per_leaf": 1, "nic_rate": "1 Gbit/s"}
     instance = load(topology, collective={"operation": "all_to_all", "size": "165 MB"})
-    assert ecmp_sampling.hash_of(instance.view.fabric, instance.view.steps[0]).is_dense
+    assert hash_of(instance.view.fabric, instance.view.steps[0]).is_dense
     flows = list(itertools.permutations(range(66), 2))
     expected = simulated(flows, two_tiers(3, failed={(0, 1)}), 1, draws=60)
     assert tune_queue_pairs(instance).times[1].mean == pytest.approx(expected, rel=0.03)

@@ -17,7 +17,8 @@ from planner.solvers.contract import Run
 from planner.solvers.flow_splitting.baselines.queue_pairs import tune_queue_pairs
 from planner.solvers.flow_splitting.search.routes import partial_pinning
 from planner.solvers.flow_splitting.search.routes.job_balance import balance_jobs
-from planner.solvers.flow_splitting.search.routes.per_target import DestinationRoutingSearch
+from planner.solvers.flow_splitting.search.routes.per_target import run_heuristics
+from planner.solvers.flow_splitting.search.routes.state import DestinationRoutingSearch
 
 FABRIC = {"kind": "leaf_spine", "leaves": 4, "spines": 4, "hosts_per_leaf": 8}
 FABRIC |= {"link_rate": "1 GB/s", "nic_rate": "1 GB/s"}
@@ -112,7 +113,7 @@ def crowded(seed):
     instance = load(*jobs, topology={"spines": 3, "nic_rate": "2 GB/s"}, routes="per_target")
     search = DestinationRoutingSearch(instance.view, Run())
     search.rounds_left = 10
-    return instance, search, search.improve()
+    return instance, search, run_heuristics(search)
 
 
 @repeated("seed", range(60), quick=3, in_ci=20)
@@ -152,7 +153,7 @@ def test_balanced_routes_are_valid_and_no_slower(seed):
     instance = load(*jobs, topology={"spines": 2, "parallel_links": 2, "nic_rate": "9 GB/s"})
     search = DestinationRoutingSearch(instance.view, Run())
     search.rounds_left = 10
-    before = search.improve()
+    before = run_heuristics(search)
     after = evaluate(instance, balance_jobs(search, before.plan))
     assert not after.violations
     assert after.objective.value <= before.objective * (1 + 1e-8)

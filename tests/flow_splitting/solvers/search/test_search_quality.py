@@ -12,20 +12,20 @@ from planner.models.flow_splitting import changes
 from planner.solvers.contract import Budget, Run
 from planner.solvers.flow_splitting.baselines import lpt
 from planner.solvers.flow_splitting.methods import solve_with_fewest_changes
-from planner.solvers.flow_splitting.search.failures import replan
+from planner.solvers.flow_splitting.search.failures import step_repair
 from planner.solvers.flow_splitting.search.graph import equal_paths, exact_paths
 from planner.solvers.flow_splitting.search.graph.state import start_search
 
 SIZE_LIMITS = (
-    "fabric.routing.MAX_MILP_CHOICES",
-    "fabric.equal.cpsat_model.MAX_VARIABLES",
+    "fabric.stages.exact.MAX_MILP_CHOICES",
+    "fabric.equal.cpsat_stages.MAX_VARIABLES",
     "graph.exact_paths.MAX_MILP_VARIABLES",
     "graph.equal_paths.MAX_VARIABLES",
     "routes.per_target.MAX_CPSAT_CHOICES",
     "by_pair.flow_lp.MAX_DIRECT_COLUMNS",
 )
 PATIENCE_LIMITS = (
-    "fabric.tabu.PATIENCE",
+    "fabric.tabu.search.PATIENCE",
     "graph.exact_paths.PATIENCE",
     "graph.equal_paths.PATIENCE",
 )
@@ -167,13 +167,13 @@ def test_search_is_no_worse(case, monkeypatch):
 
 @pytest.mark.parametrize(
     ("seed", "milp_choices", "changed"),
-    [(1, 0, 0), (2, replan.MAX_MILP_CHOICES, 6)],
+    [(1, 0, 0), (2, step_repair.MAX_MILP_CHOICES, 6)],
     ids=["try_heuristics", "solve_milp"],
 )
 def test_replanning_is_no_worse(seed, milp_choices, changed, monkeypatch):
     """Making a greedy plan optimal changes no more subflows than are pinned."""
     monkeypatch.setattr(Run, "remaining", lambda run: None)
-    monkeypatch.setattr(replan, "MAX_MILP_CHOICES", milp_choices)
+    monkeypatch.setattr(step_repair, "MAX_MILP_CHOICES", milp_choices)
     instance = seeded_instance("two_tier", "free", 8, seed)
     previous = lpt.solve(instance, Run()).plan
     answer = solve_with_fewest_changes(instance, Run(previous=previous))

@@ -11,75 +11,25 @@ subflows, and x(k, p) of those flows have a subflow on path p:
 A class with one value of k is called an option. Any solution can be realised: list the subflows of
 an option path by path and assign them to its flows cyclically, so that no flow gets a path twice
 (McNaughton's wrap-around rule). Sizes and rates are scaled to integers.
-
-The two search stages are `minimise_time_by_cpsat` and `minimise_subflows_by_cpsat`.
 """
 
-import itertools
 from collections import Counter, defaultdict
-from collections.abc import Callable
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any
 
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.base.grouping import rank_by
-from planner.models.base.rounding import lower
 from planner.models.flow_splitting.network.routes import Routed, Routes
 from planner.models.topologies.fabrics.arrays import Fabric
 from planner.solvers.engines.cp_model import load_cp_model
-from planner.solvers.engines.outcome import Outcome
-from planner.solvers.flow_splitting.common.fabric_state import FabricState
-from planner.solvers.flow_splitting.common.flow_classes import FlowClasses, group_flows
+from planner.solvers.flow_splitting.common.flow_classes import FlowClasses
 from planner.solvers.flow_splitting.common.integer_scaling import IntegerScale, find_scale
 from planner.solvers.flow_splitting.common.subflows import on_paths
+from planner.solvers.flow_splitting.search.fabric.equal.split_options import Path, SplitOptions
 
 if TYPE_CHECKING:
     from ortools.sat.python.cp_model import CpModel
-
-MAX_VARIABLES = 12_000
-"""Most variables of a model; a tuning value."""
-TIME_STAGE_SHARE, SUBFLOW_STAGE_SHARE = 0.7, 0.9
-"""Shares of the remaining time for minimising the time, and then the subflows; tuning values."""
-MAX_DETERMINISTIC_TIME = 20.0
-"""Deterministic time of CP-SAT for one search where the run has no time limit; a tuning value."""
-
-
-class Path(NamedTuple):
-    """A spine, and the parallel links (lanes) that lead up to it and down from it."""
-
-    spine: int
-    up_lane: int
-    down_lane: int
-
-
-@dataclass(frozen=True, eq=False)
-class SplitOptions:
-    """The options of all classes, sorted by class and then by number of subflows."""
-
-    classes: FlowClasses
-    paths: list[list[Path]]
-    """The working paths of each class."""
-    flow_class: IntArray
-    """Class[option]."""
-    subflows: IntArray
-    """The number of subflows per flow, k[option]."""
-
-    def as_list(self) -> list[tuple[int, int]]:
-        """Return the class and k of each option."""
-        return list(zip(self.flow_class.tolist(), self.subflows.tolist(), strict=True))
-
-    def subflow_classes(self) -> FlowClasses:
-        """Return a class per option, with the subflows that result if all its flows choose it."""
-        classes = self.classes
-        return FlowClasses(
-            source=classes.source[self.flow_class],
-            target=classes.target[self.flow_class],
-            size=classes.size[self.flow_class] / self.subflows,
-            count=classes.count[self.flow_class] * self.subflows,
-            flow=np.zeros(0, dtype=np.int64),  # These classes only set the scale; no members.
-        )
 
 
 @dataclass(frozen=True, eq=False)
@@ -97,107 +47,12 @@ class EqualSplitModel:
     """x(k, p), by option and path."""
 
 
-def minimise_time_by_cpsat(state: FabricState) -> None:
-    """Search a small step for its fastest equal splits."""
-    built = _build_if_small(state, lower_bound=state.bound)
-    if built is None:
-        return
-
-    def on_bound(bound: float) -> None:
-        # The bound holds only if equal splits are required; otherwise unequal ones may be faster.
-        # `unit` converts it to a time, `shrink` allows for rates that were rounded to integers, and
-        # `lower` rounds down by the error of 4 floating-point operations.
-        if state.view.splitting == "equal":
-            time = lower(bound * built.scale.unit * built.scale.shrink, 4)
-            state.submit_solver_bound(time, "CP-SAT")
-
-    built.model.minimize(built.time)
-    outcome = _solve(state, built, TIME_STAGE_SHARE, on_bound)
-    if outcome.bound is not None:
-        on_bound(outcome.bound)
-
-
-def minimise_subflows_by_cpsat(state: FabricState) -> None:
-    """Search a small step for the fewest subflows that keep its best time."""
-    # The best time is both the lower and the upper limit, which fixes the model's time.
-    built = _build_if_small(state, lower_bound=state.time)
-    if built is None:
-        return
-
-    built.model.minimize(subflow_objective(built))
-    # The objective is lexicographic, so any relative gap would ignore its lower ranks.
-    _solve(state, built, SUBFLOW_STAGE_SHARE, None, relative_gap_limit=0.0)
-
-
-def _build_if_small(state: FabricState, lower_bound: float) -> EqualSplitModel | None:
-    """Return the model of all plans as fast as the best one, or `None` if it is too large."""
-    classes = group_flows(state.flows)
-    if count_columns(classes, state.fabric) > MAX_VARIABLES:
-        return None
-    return build_model(split_options(classes, state.fabric), state.fabric, lower_bound, state.time)
-
-
-def _solve(
-    state: FabricState,
-    built: EqualSplitModel,
-    time_share: float,
-    on_bound: Callable[[float], None] | None,
-    **parameters: float,
-) -> Outcome:
-    """Solve from the incumbent within a share of the step's time, submitting every solution."""
-    from planner.solvers.engines.cpsat import solve_cpsat
-
-    add_hint(built, state.fabric, state.best)
-
-    remaining = state.run.remaining()
-    if remaining is None:
-        parameters["max_deterministic_time"] = MAX_DETERMINISTIC_TIME
-    else:
-        # `state.time_share` is this step's share among the steps that still await the stage.
-        parameters["max_time_in_seconds"] = remaining * time_share * state.time_share
-
-    def on_solution(values: FloatArray, *_: float | None) -> None:
-        state.submit_subflows(read_subflows(built, state.fabric, values))
-
-    outcome = solve_cpsat(
-        built.model, run=state.run, on_solution=on_solution, on_bound=on_bound, options=parameters
-    )
-    state.backends |= outcome.backends
-    state.is_deterministic &= state.run.budget.workers == 1
-    return outcome
-
-
 def count_columns(classes: FlowClasses, fabric: Fabric) -> int:
     """Return the number of variables n and x: P (P + 1) for each class with P paths."""
     up_lanes = (fabric.up > 0).sum(axis=2)  # Working links[leaf, spine].
     down_lanes = (fabric.down > 0).sum(axis=2)
     path_count = (up_lanes[classes.source] * down_lanes[classes.target]).sum(axis=1)
     return int((path_count * (path_count + 1)).sum())
-
-
-def split_options(classes: FlowClasses, fabric: Fabric) -> SplitOptions:
-    """Return the options of each class: from one subflow per flow to one on every path."""
-    paths_by_ends: dict[tuple[int, int], list[Path]] = {}
-    paths = []
-    for ends in zip(classes.source.tolist(), classes.target.tolist(), strict=True):
-        if ends not in paths_by_ends:
-            paths_by_ends[ends] = _working_paths(fabric, *ends)
-        paths.append(paths_by_ends[ends])
-
-    path_count = np.array([len(class_paths) for class_paths in paths], dtype=np.int64)
-    flow_class = np.repeat(np.arange(len(classes)), path_count)
-
-    # `rank_by` numbers the options of each class from 0, so k runs from 1 to its number of paths.
-    return SplitOptions(classes, paths, flow_class, subflows=rank_by(flow_class) + 1)
-
-
-def _working_paths(fabric: Fabric, source: int, target: int) -> list[Path]:
-    paths = []
-    for spine in range(fabric.spines):
-        up_lanes = np.flatnonzero(fabric.up[source, spine]).tolist()
-        down_lanes = np.flatnonzero(fabric.down[target, spine]).tolist()
-        paths += [Path(spine, up, down) for up, down in itertools.product(up_lanes, down_lanes)]
-    return paths
 
 
 def build_model(

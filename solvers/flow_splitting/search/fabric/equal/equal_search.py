@@ -26,14 +26,19 @@ from planner.solvers.flow_splitting.common.search_state import bound_by_enumerat
 from planner.solvers.flow_splitting.common.subflows import concatenate_by_flow, on_slots
 from planner.solvers.flow_splitting.common.two_tier.leaf_pairs import group_by_pair, pair_rates
 from planner.solvers.flow_splitting.search.by_pair.flow_lp import bound_by_flow_lp
-from planner.solvers.flow_splitting.search.fabric import routing
-from planner.solvers.flow_splitting.search.fabric.equal.cpsat_model import (
+from planner.solvers.flow_splitting.search.fabric.equal.cpsat_stages import (
     MAX_VARIABLES,
     minimise_subflows_by_cpsat,
     minimise_time_by_cpsat,
 )
 from planner.solvers.flow_splitting.search.fabric.equal.insertion import bisect_on_time
 from planner.solvers.flow_splitting.search.fabric.equal.reinsertion import reduce_subflows
+from planner.solvers.flow_splitting.search.fabric.stages.equal_splits import split_overflow_equally
+from planner.solvers.flow_splitting.search.fabric.stages.state import RoutingState, min_subflows
+from planner.solvers.flow_splitting.search.fabric.stages.unsplit import (
+    minimise_unsplit_time,
+    route_unsplit,
+)
 from planner.solvers.flow_splitting.search.symmetric import equal_parts
 
 MAX_CONSTRUCTED_SUBFLOWS = 5_000_000
@@ -66,7 +71,7 @@ def solve(instance: FlowSplitting, run: Run) -> Answer:
     if (infeasible := precheck(instance, refuses(instance))) is not None:
         return infeasible
 
-    search = routing.RoutingState.start_search(instance.view, run)
+    search = RoutingState.start_search(instance.view, run)
     search.report()
 
     # The constructions get a run of their own, so that their progress is not reported.
@@ -118,7 +123,7 @@ def reduce_subflows_by_reinsertion(state: FabricState) -> None:
         state.submit_subflows(subflows)
 
 
-def _may_improve(state: routing.RoutingState) -> bool:
+def _may_improve(state: RoutingState) -> bool:
     """Return whether the time or the number of subflows is above its lower bound."""
     if not state.is_closed:
         return True
@@ -127,21 +132,21 @@ def _may_improve(state: routing.RoutingState) -> bool:
     # `min_subflows` is a lower bound on the subflows of any solution that is as fast.
     subflows = len(state.best.flow)
     is_split = subflows > len(state.flows.crosses)
-    return is_split and subflows > routing.min_subflows(state) * (1 + SUBFLOW_GAP)
+    return is_split and subflows > min_subflows(state) * (1 + SUBFLOW_GAP)
 
 
-def _may_gain_unsplit(state: routing.RoutingState) -> bool:
+def _may_gain_unsplit(state: RoutingState) -> bool:
     """Return whether an unsplit routing might be faster, or as fast as a best one that splits."""
     if not state.is_closed:
         return True
 
     flow_count = len(state.flows.crosses)
     is_split = len(state.best.flow) > flow_count
-    return is_split and routing.min_subflows(state) == flow_count
+    return is_split and min_subflows(state) == flow_count
 
 
-START_STAGES = (routing.route_unsplit, routing.split_overflow_equally)
+START_STAGES = (route_unsplit, split_overflow_equally)
 INSERTION_STAGES = (bound_by_flow_lp, bisect_by_insertion)
-UNSPLIT_STAGES = (routing.minimise_unsplit_time,)
+UNSPLIT_STAGES = (minimise_unsplit_time,)
 EXACT_STAGES = (bound_by_enumeration, minimise_time_by_cpsat)
 SUBFLOW_STAGES = (reduce_subflows_by_reinsertion, minimise_subflows_by_cpsat)

@@ -24,6 +24,7 @@ from planner.solvers.flow_splitting.common.flow_classes import (
 )
 from planner.solvers.flow_splitting.common.search_state import bound_by_enumeration
 from planner.solvers.flow_splitting.search.fabric import routing
+from planner.solvers.flow_splitting.search.fabric.stages.state import RoutingState
 
 
 def refuses(instance: FlowSplitting, max_choices: int) -> str | None:
@@ -65,7 +66,7 @@ def _count_choices_up_to(fabric: Fabric, step: Step, max_choices: int) -> int:
 
 def solve_unsplittable(view: View, run: Run, exact_stage: Callable[[FabricState], None]) -> Answer:
     """Return the best plan of unsplittable flows; `exact_stage` solves one step's program."""
-    search = routing.RoutingState.start_search(view, run)
+    search = RoutingState.start_search(view, run)
     search.run_stages(routing.ROUTING_STAGES)
     submit_plan(search.states, run.previous)
     search.run_stages((bound_by_enumeration, exact_stage))

@@ -6,11 +6,11 @@ import pytest
 from planner.solvers.contract import Budget, Run
 from planner.solvers.flow_splitting.search.by_pair import rounding
 from planner.solvers.flow_splitting.search.by_pair.items import Items
-from planner.solvers.flow_splitting.search.by_pair.splittable_lp import solve
-from planner.solvers.flow_splitting.search.by_pair.transport import (
+from planner.solvers.flow_splitting.search.by_pair.pair_division import (
     MAX_UNSPLIT_SHARE,
     divide_proportionally,
 )
+from planner.solvers.flow_splitting.search.by_pair.splittable_lp import solve
 from planner.solvers.flow_splitting.search.fabric import initial_plan, round_robin
 
 

@@ -7,7 +7,8 @@ from repeats import ALL, repeated
 from planner.models.flow_splitting.network.routes import Routes
 from planner.solvers.contract import Budget, Run
 from planner.solvers.flow_splitting.common.heuristics.construction import random_routes
-from planner.solvers.flow_splitting.search.fabric import routing, tabu
+from planner.solvers.flow_splitting.search.fabric import routing
+from planner.solvers.flow_splitting.search.fabric.tabu.placement import Placement
 
 GAP = [
     (0, 1, 2), (2, 3, 2), (3, 0, 2), (3, 1, 2), (0, 3, 1),
@@ -103,7 +104,7 @@ def test_swaps_are_priced_as_they_turn_out(random_flows):
         times = routes.times(routes.loads(parts._replace(route=route)))
         return np.square(np.maximum(times / time - 1, 0)).sum()
 
-    state = tabu._Placement(routes, parts, time)
+    state = Placement(routes, parts, time)
     on, beside = state.subflows_near(int(state.utilisation.argmax()))
     change = state.swap_costs(on, beside).sum(axis=0)
     assert change.min() < 0

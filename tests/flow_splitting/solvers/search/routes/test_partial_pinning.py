@@ -17,7 +17,7 @@ from planner.models.flow_splitting.plans.hashing import random_bits
 from planner.models.flow_splitting.reporting.question import question_rows
 from planner.solvers.contract import Run
 from planner.solvers.flow_splitting.search.routes.link_packing import LinkPacking
-from planner.solvers.flow_splitting.search.routes.per_target import DestinationRoutingSearch
+from planner.solvers.flow_splitting.search.routes.state import DestinationRoutingSearch
 
 FAILED = {"cluster.fabrics.eth.failed_links": [["leaf2", "spine0"]]}
 

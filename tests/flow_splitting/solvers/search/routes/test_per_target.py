@@ -18,7 +18,7 @@ from planner.models.flow_splitting.variants.symmetry import canonical
 from planner.solvers.contract import Budget, Run
 from planner.solvers.flow_splitting import METHODS
 from planner.solvers.flow_splitting.search.fabric import routing as search
-from planner.solvers.flow_splitting.search.routes import per_target
+from planner.solvers.flow_splitting.search.routes import per_target, state
 
 FABRIC = {"kind": "leaf_spine", "leaves": 3, "spines": 2, "hosts_per_leaf": 2, "link_rate": 1}
 INCAST = [("host0", "host2", 1), ("host1", "host2", 1)]
@@ -108,7 +108,7 @@ def random_case(seed):
 @pytest.mark.parametrize("rounds", [0, 30])
 def test_the_optimum_is_that_of_brute_force(seed, rounds, judge, monkeypatch):
     """Without rounds of local search, CP-SAT has to find it."""
-    monkeypatch.setattr(per_target, "MAX_ROUNDS", rounds)
+    monkeypatch.setattr(state, "MAX_ROUNDS", rounds)
     instance, steps = random_case(seed)
     answer = search.solve(instance, Run(Budget(workers=1)))
     judge(instance, answer)
@@ -153,7 +153,7 @@ def test_steps_that_each_reach_their_bound_cannot_do_so_together():
     in_ci=ALL,
 )
 def test_local_search_keeps_one_next_hop(topology, judge, monkeypatch):
-    monkeypatch.setattr(per_target, "MAX_ROUNDS", 60)
+    monkeypatch.setattr(state, "MAX_ROUNDS", 60)
     monkeypatch.setattr(per_target, "MAX_CPSAT_CHOICES", 0)
     rng = np.random.default_rng(5)
     pairs = [rng.choice(16, 2, replace=False).tolist() for _ in range(120)]

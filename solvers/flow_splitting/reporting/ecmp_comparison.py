@@ -1,0 +1,119 @@
+"""Tuned ECMP as the baseline of a plan on a fabric.
+
+Tuned ECMP is ECMP with a well-chosen number of queue pairs per connection (`Tuning`). It is
+weighted (`is_weighted`) if hashing in proportion to the links' bandwidths is faster than a uniform
+hash, and `Tuning.plain` then holds the times of the uniform hash.
+
+A flow is pinned if the plan fixes its path; `instance.pin` holds the user's own pins. A plan may
+leave some flows to ECMP, with its own number of queue pairs (`uses_ecmp`). `summary` is the
+answer's `Headline`, of which a changed copy is returned.
+"""
+
+from dataclasses import replace
+
+from planner.models.base.readable import Aside, counted
+from planner.models.flow_splitting.evaluation.startup import stated_startup
+from planner.models.flow_splitting.instance import FlowSplitting
+from planner.models.flow_splitting.plan import FlowPlan, uses_ecmp
+from planner.solvers.flow_splitting.baselines.queue_pairs import (
+    NEGLIGIBLE_RATIO,
+    Tuning,
+    format_time,
+    tune_queue_pairs,
+    with_count_if_faster,
+)
+from planner.solvers.flow_splitting.reporting.advice import with_advice
+from planner.solvers.flow_splitting.reporting.deployment import SPRAYING, on_infiniband
+from planner.solvers.flow_splitting.reporting.flow_counts import pinned_flows
+from planner.solvers.flow_splitting.reporting.job_times import job_rows
+from planner.solvers.headline import Baseline, Headline, Outcome
+
+ONE_PORT = "each flow has only one port; to use all, add `--set workload.chooses_ports=false`"
+
+
+def against_ecmp(
+    instance: FlowSplitting, plan: FlowPlan, summary: Headline, outcome: Outcome
+) -> Headline:
+    """Return the summary with tuned ECMP as its baseline, and with the advice that follows."""
+    tuning = tune_queue_pairs(instance)
+    if tuning is not None and uses_ecmp(plan):
+        # The plan may use more queue pairs than tuned ECMP. If these speed up ECMP too, it gets
+        # the same number, so that the comparison shows only what the routes gain.
+        tuning = with_count_if_faster(instance, tuning, plan.queue_pairs)
+
+    rows = [*summary.details, *job_rows(instance, outcome, tuning)]
+
+    # On a fabric with planes, stock NCCL stripes each flow over all ports of its NIC. `under_nccl`
+    # is a different instance only if the plan chooses the ports instead, and then an unsplit flow
+    # uses just one of them.
+    overrides_nccl_ports = instance.under_nccl is not instance
+    if overrides_nccl_ports and instance.view.splitting == "whole":
+        rows.append(("planes", ONE_PORT))
+    if tuning is None:  # There are too many flows to sample ECMP.
+        return replace(summary, details=rows, is_too_large=True)
+
+    # `tuning.limit` says why larger numbers of queue pairs were not tried. That matters only if the
+    # chosen number is the largest one tried, which is the largest key of `tuning.times`.
+    if tuning.limit and tuning.count == max(tuning.times):
+        tried = f"No more than {counted(tuning.count, 'queue pair')} per connection"
+        rows.append(("tuning", Aside(f"{tried}: {tuning.limit}.")))
+    summary = replace(summary, details=rows)
+
+    # InfiniBand has no ECMP, so the random paths that were sampled stand for static routes.
+    if instance.is_infiniband:
+        static = Baseline(
+            name="random static routes",
+            short="static routes",
+            note="mean of many draws",
+            value=tuning.time,
+        )
+        return on_infiniband(replace(summary, baselines=[static]), outcome)
+
+    # A plan hashes uniformly. Without pins it is thus tuned ECMP itself, unless that has weights.
+    if uses_ecmp(plan) and not tuning.is_weighted and not pinned_flows(instance, plan):
+        return _as_tuned_ecmp(instance, summary, outcome, tuning)
+
+    summary = replace(summary, baselines=_ecmp_baselines(instance, tuning))
+    if outcome.options.get("method") in SPRAYING:
+        return replace(summary, exports=[])
+    return with_advice(instance, plan, summary, outcome, tuning)
+
+
+def _ecmp_baselines(instance: FlowSplitting, tuning: Tuning) -> list[Baseline]:
+    """Return tuned ECMP, and then the simpler settings that are no faster."""
+    name = "bandwidth-weighted ECMP" if tuning.is_weighted else "tuned ECMP"
+    if instance.pin:
+        name += " without `pin`"
+    note = f"{tuning.count} queue pairs" if tuning.count > 1 else "1 queue pair, NCCL's default"
+    tuned = Baseline(
+        name=name, short="tuned ECMP", note=note, method="ecmp_tuned", value=tuning.time
+    )
+
+    plain = tuning.plain
+    simpler_settings = {}  # The number of queue pairs, by name.
+    if tuning.is_weighted and plain.count > 1:
+        simpler_settings["unweighted ECMP"] = plain.count
+    if tuning.is_weighted or plain.count > 1:
+        simpler_settings["default ECMP"] = 1
+
+    baselines = [tuned]
+    for setting, count in simpler_settings.items():
+        time = plain.times[count].mean
+        if time >= tuning.time:
+            baselines.append(Baseline(name=setting, note=counted(count, "queue pair"), value=time))
+    return baselines
+
+
+def _as_tuned_ecmp(
+    instance: FlowSplitting, summary: Headline, outcome: Outcome, tuning: Tuning
+) -> Headline:
+    """Describe a plan that pins nothing; it has no baseline, since it is tuned ECMP itself."""
+    startup = stated_startup(instance, outcome.metrics)
+    default_time = tuning.times[1].mean + startup
+    plan_time = outcome.value + startup
+    gain = default_time / (plan_time or 1.0)
+    if gain < NEGLIGIBLE_RATIO:
+        return replace(summary, reason="the plan needs no routes")
+
+    remark = f"Default ECMP has 1 queue pair, and takes {format_time(instance, default_time)}."
+    return replace(summary, reason=f"{gain:.1f}x faster than default ECMP", remark=remark)

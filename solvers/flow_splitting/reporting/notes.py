@@ -1,0 +1,105 @@
+"""The notes on the plan and the bound in the table of a routing's answer, and the rows below it.
+
+A row is a (label, text). Only `planner explain` shows a text that is an `Aside`.
+
+A plan for which `uses_ecmp` holds leaves some flows to hashing, and its time is a mean over many
+hashes. A plan for which `is_one_sample` holds has the paths of a single random hash instead.
+"""
+
+from planner.models.base.readable import Aside
+from planner.models.flow_splitting.costs.nic_time import host_limit
+from planner.models.flow_splitting.evaluation.startup import STATED_STARTUP, stated_startup
+from planner.models.flow_splitting.evaluation.warnings import FULL_UTILISATION
+from planner.models.flow_splitting.input.workload import Limits
+from planner.models.flow_splitting.instance import FlowSplitting
+from planner.models.flow_splitting.plan import FlowPlan, uses_ecmp
+from planner.solvers.flow_splitting.baselines.queue_pairs import format_time
+from planner.solvers.flow_splitting.reporting.deployment import SPRAYING
+from planner.solvers.flow_splitting.reporting.figures import figures, is_one_sample, mean_transfer
+from planner.solvers.flow_splitting.reporting.flow_counts import local_flow_count
+from planner.solvers.headline import Outcome, joined
+
+
+def plan_note(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> str:
+    """Return the note on the plan's row: whether it is a sample or a mean, and what it covers."""
+    notes = []
+
+    # The figures are computed from the mean. Without any, the table shows the sample's own time.
+    if is_one_sample(plan, outcome) and not figures(instance, plan, outcome).figures:
+        mean = format_time(instance, mean_transfer(plan, outcome))
+        notes.append(f"one random sample; {mean} on average")
+    elif is_one_sample(plan, outcome) or uses_ecmp(plan):
+        notes.append("mean of many random hashes")
+    elif outcome.options.get("method") in SPRAYING:
+        notes.append("if spraying is ideal")
+
+    collectives = instance.workload.collectives
+    steps = sorted({collective.step for collective in collectives if collective.step is not None})
+    if steps:
+        notes.append(f"for step {joined(list(map(str, steps)))} of the collective alone")
+    if len(instance.workload.jobs) > 1:
+        notes.append("until all jobs are done")
+    return "; ".join(notes)
+
+
+def bound_note(instance: FlowSplitting, plan: FlowPlan) -> str:
+    """Return the note on the bound's row: the restrictions under which the bound holds.
+
+    A baseline need not keep them, and may then beat the bound.
+    """
+    view = instance.view
+    if uses_ecmp(plan):  # Hashed queue pairs spread a flow, so the bound must allow any split.
+        return "with perfect splitting"
+
+    restrictions = []
+    if view.splitting == "whole":
+        restrictions.append("one next hop per target" if view.per_target else "one path per flow")
+    if instance.pin:
+        restrictions.append("`pin`")
+    if instance.limits != Limits():
+        restrictions.append("`limits`")
+    return f"with {joined(restrictions)}" if restrictions else ""
+
+
+def time_rows(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> list[tuple[str, str]]:
+    """Return rows for the start-up time, and for a sample's own time if the table has the mean."""
+    rows = []
+    if startup := stated_startup(instance, outcome.metrics):
+        text = f"{format_time(instance, startup)} of the total time, under any routing"
+        is_notable = startup > STATED_STARTUP * outcome.value
+        rows.append(("start-up", text if is_notable else Aside(text)))
+
+    if is_one_sample(plan, outcome) and figures(instance, plan, outcome).figures:
+        sample = format_time(instance, outcome.value + startup)
+        rows.append(("sample", Aside(f"The stored paths are a random sample, and take {sample}.")))
+    return rows
+
+
+def overview(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> list[tuple[str, str]]:
+    """Return the count of subflows, and whether the links or the servers limit the time."""
+    view = instance.view
+    metrics = outcome.metrics
+    rows = []
+    if metrics["split_flows"] and metrics["parts"] is not None and not uses_ecmp(plan):
+        # The metric also counts the flows within a leaf, each of which is one subflow.
+        subflows = metrics["parts"] - local_flow_count(instance)
+        rows.append(("subflows", f"{subflows:,.0f} in all, each on one path"))
+
+    # A link can tie as the busiest without limiting the optimum; `explain` names those that do.
+    bottleneck = "the links between switches; `planner explain` names them"
+    if view.fabric is None:
+        bottleneck = f"the links, of which {metrics['busiest_link']} is among the busiest"
+
+    # `FULL_UTILISATION` is 1 plus a tolerance for rounding error.
+    is_limited_by_servers = (metrics["nic_time"] or 0.0) * FULL_UTILISATION >= outcome.value
+    if is_limited_by_servers:
+        remedy = "more spines" if view.fabric else "faster links between switches"
+        bottleneck = f"{host_limit(view, view.steps)}; {remedy} would not help"
+    rows.append(("bottleneck", bottleneck))
+
+    # A plan with one next hop per target is meant to be loaded into the switches as routes.
+    if view.per_target and outcome.method != "ecmp":
+        rows.append(("spraying", "if your switches spray packets, you do not need this plan"))
+    if view.fabric is not None:
+        rows.append(("flows", Aside("Exports list only the flows that leave their leaf.")))
+    return rows

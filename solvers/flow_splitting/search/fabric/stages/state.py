@@ -1,0 +1,118 @@
+"""The search state of one step on a fabric, which the stages of the method `routing` share.
+
+A step is a set of concurrent flows. Its state holds the best subflows and a lower bound on their
+time, and is *closed* once the time is within the allowed gap of the bound.
+
+The instance (`state.view`) restricts the plans in three ways. `splitting` says whether a flow may
+be split into any sizes (`free`), into equal sizes (`equal`), or not at all (`whole`). The budgets
+in `limits` cap the number of subflows, and `pins` fixes the spine of some flows.
+"""
+
+from dataclasses import replace
+
+from planner.models.base.rounding import CONTINUOUS
+from planner.models.flow_splitting.evaluation.budgets import overruns
+from planner.models.flow_splitting.network.routes import Routed
+from planner.models.flow_splitting.network.traffic import Step
+from planner.models.flow_splitting.proofs.bounds import subflow_bound
+from planner.models.flow_splitting.proofs.certificate import StepProof
+from planner.models.flow_splitting.view import View
+from planner.solvers.contract import Run
+from planner.solvers.flow_splitting.common.fabric_state import FabricState
+from planner.solvers.flow_splitting.common.heuristics.construction import (
+    FIT_FACTOR,
+    merge_subflows,
+    random_routes,
+    serves_every_flow,
+)
+
+SOLVER_SECONDS = 10.0
+"""Time for all steps' LPs, and again for their MILPs, without a time limit; a tuning value."""
+
+TARGET_FACTOR = 1 + 1e-8
+"""Factor by which rounding errors may make a time exceed its target."""
+
+
+class RoutingState(FabricState):
+    """The best solution of one step within the budgets, and the routings that stages start from.
+
+    The first solution puts every flow on a random path. Stages may ignore the budgets, since
+    `submit_subflows` rejects any solution that exceeds them.
+
+    Attributes
+    ----------
+    objective
+        The time of the busiest link under the `best` subflows.
+    bound
+        A lower bound on the time of the step, including the time that the hosts' NICs need.
+    time
+        The time of the step, which is the larger of `objective` and `bound`.
+    routes
+        The candidate paths: each of the flows in `routes.routed` has `routes.count` of them.
+    """
+
+    def __init__(self, view: View, step: Step, proof: StepProof, run: Run) -> None:
+        super().__init__(view, step, proof, run)
+
+        self.gap = _allowed_gap(view, run.budget.gap)
+
+        self.rng = run.rng("routing")
+        start = random_routes(self.routes, self.rng)
+        self.submit(start, self.routes.time(start))
+
+        self.coloured = start
+        """The unsplit routing by edge colouring; it may use failed links."""
+        self.unsplit = start
+        """The fastest unsplit routing."""
+        self.lp_start = start
+        """The start of the LP: the latest result of greedy repair, which may exceed the budgets."""
+        self.has_lp_bound = False
+
+    def submit_subflows(self, subflows: Routed | None) -> bool:
+        """Submit subflows that carry every flow within the budgets; return if they are kept."""
+        if subflows is None or not serves_every_flow(self.routes, subflows):
+            return False
+        if any(overruns(self.view.limits, self.flows, subflows.flow)):
+            return False
+
+        # A solution that is slower by more than rounding error is rejected before it is merged.
+        time = self.routes.time(subflows)
+        return time <= self.time * FIT_FACTOR and self.submit(merge_subflows(subflows), time)
+
+
+def _allowed_gap(view: View, requested_gap: float) -> float:
+    """Return the relative gap at which a step is closed."""
+    # Split flows can meet the bound exactly, whereas unsplit flows of many sizes only approach it.
+    asks_for_optimum = requested_gap <= CONTINUOUS  # The tolerance of LPs.
+    if asks_for_optimum and view.splitting != "whole":
+        return TARGET_FACTOR - 1
+    return requested_gap
+
+
+def min_subflows(state: RoutingState) -> int:
+    """Return a lower bound on the routed subflows of any plan as fast as the best solution."""
+    # `subflow_bound` counts every flow at least once, even one that uses no link of the fabric.
+    flows_without_path = len(state.flows) - len(state.routes.routed)
+    return subflow_bound(single_step_view(state), state.time) - flows_without_path
+
+
+def is_plain_leaf_spine(view: View) -> bool:
+    """Return whether the fabric has no core switches and no planes, and no flow is pinned."""
+    return not view.has_route_lengths
+
+
+def single_step_view(state: RoutingState) -> View:
+    """Return the instance in which the state's step runs alone and once."""
+    return replace(state.view, steps=(replace(state.step, repeat=1),))
+
+
+def limited_run(run: Run, share: float, seconds: float) -> Run:
+    """Return a sub-run with a `share` of the remaining time, or of `seconds` if it is unlimited."""
+    if run.remaining() is None:
+        return run.part(share, share * seconds)
+    return run.part(share)
+
+
+def solver_run(state: RoutingState) -> Run:
+    """Return a sub-run with one step's share of the time for LPs or MILPs."""
+    return limited_run(state.run, 1 / len(state.view.steps), SOLVER_SECONDS)

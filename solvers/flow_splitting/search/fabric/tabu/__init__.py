@@ -1,0 +1,1 @@
+"""Tabu search on the routes of subflows: the loop is in `search`, its moves in `placement`."""

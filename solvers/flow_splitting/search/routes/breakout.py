@@ -1,0 +1,171 @@
+"""Breakout local search (Morris 1993) on routes per target.
+
+Each round moves some groups off the links that exceed a goal time, and raises the weights of the
+links that are overloaded, so that the search leaves a local minimum.
+
+A *group* is the traffic of all steps from one leaf to one target, and takes one *route*, which is
+the number of a path. A route has one link in each *tier*, such as the uplinks and the downlinks.
+Groups with the same target that meet at a switch must leave it on the same link. An *entry* is a
+group together with a step in which it sends.
+"""
+
+import numpy as np
+
+from planner.models.base.arrays import BoolArray, FloatArray, IntArray
+from planner.models.base.grouping import rank_by
+from planner.models.flow_splitting.network.routes import NO_LINK
+from planner.solvers.flow_splitting.common.heuristics.construction import FIT_FACTOR
+from planner.solvers.flow_splitting.search.routes.state import DestinationRoutingSearch
+
+# The constants below are tuning values.
+PATIENCE = 50
+"""Rounds without progress after which local search gives up a goal time."""
+PROGRESS_FACTOR = 0.99
+"""A round makes progress if it lowers the cost by this factor."""
+CANDIDATES = 256
+"""Most groups whose moves a round evaluates."""
+PENALTY = 0.2
+"""Increase of an overloaded link's weight per round."""
+
+
+def tighten_each_step(search: DestinationRoutingSearch) -> None:
+    """Halve the gap of one step at a time, since not all steps may reach their bounds."""
+    largest_gap_first = np.argsort(search.repeat * (search.bound - search.times))
+    for step in largest_gap_first:
+        # Continue while the step is above its bound and the last descent has shortened it.
+        previous_time = np.inf
+        while (
+            search.bound[step] * FIT_FACTOR < search.times[step] < previous_time
+            and search.has_gap()
+        ):
+            previous_time = search.times[step]
+            goal_times = search.times.copy()
+            goal_times[step] = (previous_time + search.bound[step]) / 2
+            _descend(search, goal_times)
+
+
+def _descend(search: DestinationRoutingSearch, goal_times: FloatArray) -> None:
+    """Search from the best routes for some in which no link exceeds goal_times[step].
+
+    The cost is the sum over steps and links of repeat / goal time * excess time ** 2.
+    """
+    route = search.best_route.copy()
+
+    # A step with the goal 0 has no traffic. An infinite limit gives it the weight 0.
+    limit = np.where(goal_times > 0, goal_times, np.inf)[:, None]  # By [step, 1].
+    step_weight = search.repeat[:, None] / limit
+    link_weight = np.ones((len(limit), len(search.rate)))  # By [step, link].
+
+    cost_at_last_progress = np.inf
+    stalled_rounds = 0
+    while stalled_rounds < PATIENCE and search.rounds_left > 0 and search.run.stopping() is None:
+        link_time, links = search.submit(route)
+        is_overloaded = link_time > limit * FIT_FACTOR
+        if not is_overloaded.any():
+            return
+
+        excess = link_time - limit
+        cost = (step_weight * _squared_excess(excess)).sum()
+        if cost < PROGRESS_FACTOR * cost_at_last_progress:
+            cost_at_last_progress = cost
+            stalled_rounds = 0
+        else:
+            stalled_rounds += 1
+
+        link_weight[is_overloaded] += PENALTY
+
+        movers = _groups_on_overloaded_links(search, links, is_overloaded)
+        candidates = search.rng.permutation(movers)[:CANDIDATES]
+        _move(search, route, candidates, excess, step_weight * link_weight)
+        search.rounds_left -= 1
+
+
+def _groups_on_overloaded_links(
+    search: DestinationRoutingSearch, links: IntArray, is_overloaded: BoolArray
+) -> IntArray:
+    """Return each group once for every step in which it sends over an overloaded link.
+
+    The arguments are link[tier, group] and a mask by [step, link].
+    """
+    group, step = search.group_of_entry, search.step_of_entry
+    meets_overload = is_overloaded[step, links[:, group]].any(axis=0)  # By entry.
+    return np.asarray(group[meets_overload])
+
+
+def _move(
+    search: DestinationRoutingSearch,
+    route: IntArray,
+    groups: IntArray,
+    excess: FloatArray,
+    weight: FloatArray,
+) -> None:
+    """Move some of `groups` to their cheapest routes, changing route[group] in place.
+
+    `excess` is the time of a link above its goal time, and `weight` that of its square in the
+    cost. Both are by [step, link].
+    """
+    all_links = search.routes.every(search.first_flow[groups])  # By [tier, candidate, route].
+    cost = _route_costs(search, route, groups, all_links, excess, weight)
+    cost += 1e-12 * cost.max() * search.rng.random(cost.shape)  # Breaks ties.
+    cost[_barred_routes(search, route, groups, all_links)] = np.inf
+
+    # List the candidates that have a cheaper route, the greatest saving first.
+    current_cost = cost[np.arange(len(groups)), route[groups]]
+    change = cost.min(axis=1) - current_cost
+    improving_count = (change < 0).sum()
+    chosen = np.argsort(change)[:improving_count]
+
+    # So that the moves share no link, keep only the first of each sending leaf, and then only
+    # the first of each receiving leaf.
+    for leaf_of_flow in (search.routes.flows.source, search.routes.flows.target):
+        leaf = leaf_of_flow[search.first_flow[groups[chosen]]]
+        is_first_of_leaf = rank_by(leaf) == 0
+        chosen = chosen[is_first_of_leaf]
+    route[groups[chosen]] = cost[chosen].argmin(axis=1)
+
+
+def _barred_routes(
+    search: DestinationRoutingSearch, route: IntArray, groups: IntArray, all_links: IntArray
+) -> BoolArray:
+    """Return by [candidate, route] whether a link is down, or contradicts another group."""
+    # For each of `all_links`, look up the next hop that other groups have fixed at its switch.
+    next_hop = search.next_hops_of_others(route, groups)
+    candidate = np.arange(len(groups))[:, None]
+    required_link = next_hop[candidate, search.switch_of_link[all_links]]
+
+    has_conflict = (required_link != NO_LINK) & (required_link != all_links)
+    is_down = search.routes.rate[all_links] == 0
+    return np.asarray((is_down | has_conflict).any(axis=0))
+
+
+def _route_costs(
+    search: DestinationRoutingSearch,
+    route: IntArray,
+    groups: IntArray,
+    all_links: IntArray,
+    excess: FloatArray,
+    weight: FloatArray,
+) -> FloatArray:
+    """Return the cost[candidate, route] that each of `groups` adds if it is reinserted."""
+    # List the entries of these candidates. Links and times are by [tier, entry, route].
+    candidate, step = np.nonzero(search.size[groups])
+    group = groups[candidate]
+    links = all_links[:, candidate]
+    current_links = all_links[:, candidate, route[group], None]
+
+    own_time = search.size[group, step, None] / search.rate[links]
+
+    # Take the group off its current links, and then add it to the links of each route.
+    time_removed = np.where(links == current_links, own_time, 0.0)
+    without_group = excess[step[:, None], links] - time_removed
+    added_square = _squared_excess(without_group + own_time) - _squared_excess(without_group)
+    entry_cost = (weight[step[:, None], links] * added_square).sum(axis=0)
+
+    # Sum over the entries of each candidate, which are consecutive.
+    first_entry = np.searchsorted(candidate, np.arange(len(groups)))
+    cost: FloatArray = np.add.reduceat(entry_cost, first_entry)
+    return cost
+
+
+def _squared_excess(excess: FloatArray) -> FloatArray:
+    return np.square(np.maximum(excess, 0.0))

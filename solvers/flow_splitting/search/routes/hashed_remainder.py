@@ -1,0 +1,157 @@
+"""Plans whose pinned routes fill each link up to a level, while ECMP hashes the other flows.
+
+A pinned target has one fixed next hop in a switch's table. Any other flow is divided among several
+connections (queue pairs), each of which ECMP hashes to a path. The time of such a plan is a mean
+over sampled hashes. `hash_remainder` tries plain ECMP, and one plan for each of a few *levels*. A
+level is the time for which pinned flows may occupy a link.
+
+One level is the lower bound on the time for splittable flows. With equal flows, it pins as many as
+divide evenly among the spines (seven of eight on seven spines), as Ethereal does (arXiv
+2407.00550). The samples serve only to choose among these few plans, so no plan is fitted to them.
+"""
+
+import math
+from collections.abc import Iterator
+
+import numpy as np
+
+from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.flow_splitting.instance import FlowSplitting
+from planner.models.flow_splitting.network.routes import Routes
+from planner.models.flow_splitting.plan import HASHED, ExplicitPlan, uses_ecmp
+from planner.models.flow_splitting.plans.hashing import all_hashed, sample_count
+from planner.models.flow_splitting.view import View
+from planner.solvers.contract import Answer, Run
+from planner.solvers.flow_splitting.common.answer import simple_proofs
+from planner.solvers.flow_splitting.common.ecmp_times import hashed_answer
+from planner.solvers.flow_splitting.common.queue_pairs import usable_counts
+from planner.solvers.flow_splitting.search.routes.link_packing import LinkPacking
+from planner.solvers.flow_splitting.search.routes.state import DestinationRoutingSearch
+
+NOISE_FACTOR = 1.005
+"""Ratio by which two sampled times must differ for one to be *measurably* faster."""
+
+# The constants below are tuning values.
+LEVELS = (1.0, 0.9, 0.75, 0.5)
+"""The levels, as shares of the bound for splittable flows."""
+BELOW_PINNED = 0.95
+"""A further level, as a share of the fully pinned time. It helps if the bound is far below that."""
+
+
+def time_of(answer: Answer) -> float:
+    """Return the completion time of an answer that has a plan."""
+    assert answer.objective is not None
+    return answer.objective
+
+
+def hash_remainder(
+    instance: FlowSplitting, search: DestinationRoutingSearch, best: Answer
+) -> Answer:
+    """Return the fastest plan with hashed flows, or `best` if none is measurably faster."""
+    view = instance.view
+    run = search.run
+    step_bound = np.array([proof.value for proof in simple_proofs(view)])
+    splittable_bound = search.repeat @ step_bound
+    good_enough = NOISE_FACTOR * splittable_bound  # No plan is measurably faster than this.
+    if time_of(best) <= good_enough:
+        return best
+
+    queue_pair_counts, _ = usable_counts(instance)  # The numbers of queue pairs worth trying.
+
+    def try_plan(plan: ExplicitPlan) -> float:
+        """Return the time of a plan, and keep it if it is the best."""
+        nonlocal best
+        sampled_plan = _with_most_queue_pairs(view, plan, queue_pair_counts)
+        if sampled_plan is None:
+            return math.inf
+
+        answer = hashed_answer(instance, sampled_plan)
+        if time_of(answer) * NOISE_FACTOR < time_of(best):
+            best = answer
+            run.report("hashing the remainder", answer=best)
+        return time_of(answer)
+
+    plain_ecmp = all_hashed(view, queue_pairs=1)
+    try_plan(plain_ecmp)
+
+    # As the level is lowered, the time first falls, and then rises towards that of plain ECMP.
+    plans = _plans_by_level(search, step_bound, plain_ecmp)
+    previous_time = math.inf
+    while time_of(best) > good_enough:
+        plan = next(plans, None)
+        if plan is None:
+            break
+        time = try_plan(plan)
+        if time > NOISE_FACTOR * previous_time:
+            break
+        previous_time = time
+
+    # With several jobs, fewer queue pairs could slow a shorter one without changing the objective.
+    if len(instance.workload.jobs) > 1:
+        return best
+    return _with_fewer_queue_pairs(instance, best, run)
+
+
+def _with_most_queue_pairs(
+    view: View, plan: ExplicitPlan, counts: tuple[int, ...]
+) -> ExplicitPlan | None:
+    """Return the plan with the largest of the rising `counts` that is small enough to sample.
+
+    More queue pairs never slow a plan. `None` means that the plan hashes too many flows.
+    """
+    for count in reversed(counts):
+        candidate = plan.model_copy(update={"queue_pairs": count})
+        if sample_count(view, candidate):
+            return candidate
+    return None
+
+
+def _with_fewer_queue_pairs(instance: FlowSplitting, best: Answer, run: Run) -> Answer:
+    """Halve the queue pairs of a plan for as long as it is not measurably slower than at first."""
+    max_time = NOISE_FACTOR * time_of(best)
+    while uses_ecmp(best.plan) and best.plan.queue_pairs > 1 and run.stopping() is None:
+        halved = best.plan.model_copy(update={"queue_pairs": best.plan.queue_pairs // 2})
+        answer = hashed_answer(instance, halved)
+        if time_of(answer) > max_time:
+            break
+        best = answer
+    return best
+
+
+def _plans_by_level(
+    search: DestinationRoutingSearch, step_bound: FloatArray, plain_ecmp: ExplicitPlan
+) -> Iterator[ExplicitPlan]:
+    """Yield the distinct plans that pin some flows and hash others, from the highest level down."""
+    # Each level is a time[step].
+    fully_pinned_times = search.times
+    levels = [np.maximum(BELOW_PINNED * fully_pinned_times, step_bound)]
+    levels += [share * step_bound for share in LEVELS]
+
+    seen_starts = set()
+    for level in levels:
+        if search.run.stopping():
+            return
+
+        # The packing starts with the routes of the fully pinned plan that fit within the level.
+        packing = LinkPacking(search, level)
+        start = packing.route.tobytes()
+        if start in seen_starts:
+            continue
+        seen_starts.add(start)
+
+        # It then pins further groups of flows. A group has one source leaf and one target.
+        route_of_group = packing.improve()
+        route = route_of_group[search.group_of_flow[search.routes.routed]]
+        is_hashed = route == HASHED
+        if is_hashed.any() and not is_hashed.all():
+            yield _with_routes(plain_ecmp, search.routes, route)
+
+
+def _with_routes(plain_ecmp: ExplicitPlan, routes: Routes, route: IntArray) -> ExplicitPlan:
+    """Return the plan in which each flow takes route[flow], or is left to ECMP if `HASHED`."""
+    # `HASHED` is negative and cannot be decoded, so route 0 stands in for it.
+    up_lane, spine, _, down_lane = routes.choices(route.clip(0))
+    columns = {"spine": np.where(route == HASHED, HASHED, spine)}
+    if routes.fabric.lanes > 1:
+        columns |= {"up_lane": up_lane, "down_lane": down_lane}
+    return plain_ecmp.model_copy(update=columns)

@@ -1,0 +1,222 @@
+"""The state of a search for routes per target: the groups of flows, and their best routes.
+
+A switch has one next hop per target, in all steps of the workload. The completion time is the sum
+over the steps of their repeats times the time of their busiest link.
+
+A *group* is the traffic of all steps from one leaf to one target, and takes one route. A *route* is
+the number of a path: a spine, with one of the parallel links (*lanes*) up to it and one down from
+it. A route has one link in each *tier*, such as the uplinks and the downlinks. Groups with the same
+target that meet at a switch must leave it on the same link.
+"""
+
+import numpy as np
+
+from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.base.grouping import rank_by, sum_by
+from planner.models.base.rounding import COMBINATORIAL, CONTINUOUS
+from planner.models.flow_splitting.network.routes import NO_LINK, NO_PATH, Routed, Routes
+from planner.models.flow_splitting.network.traffic import Flows, Pins
+from planner.models.flow_splitting.plan import HASHED
+from planner.models.flow_splitting.plans.next_hops import link_tails, targets
+from planner.models.flow_splitting.view import View
+from planner.solvers.contract import Answer, Run
+from planner.solvers.flow_splitting.common.answer import certificate_for, simple_proofs
+from planner.solvers.flow_splitting.common.heuristics.construction import FIT_FACTOR, rehash_broken
+from planner.solvers.flow_splitting.common.subflows import explicit_plan
+from planner.solvers.flow_splitting.search.routes.initial_routes import mod_k_routes
+
+UPLINKS, DOWNLINKS = 0, 1
+"""The first two tiers. Multi-port NICs add two more, for their ports up and down."""
+
+MAX_ROUNDS = 500
+"""Most rounds of local search, if the run has no time limit; a tuning value."""
+
+
+class DestinationRoutingSearch:
+    """The state of the search for a route per group, which starts from the mod-k routes.
+
+    Attributes
+    ----------
+    routes
+        The numbering of routes and links, for the flows of all steps in one list. Real links come
+        after two placeholders: `NO_LINK` for a skipped tier, and `NO_PATH` for an invalid route.
+    group_of_flow, step_of_flow
+        The group and the step of each flow in that list.
+    first_flow, target
+        By group: a flow that stands for it, and its target.
+    size
+        Bytes[group, step].
+    group_of_entry, step_of_entry
+        An *entry* is a group together with a step in which it sends.
+    switch_of_link, rate
+        By link: the switch that sends on it, and its rate, which is infinite if the link is down.
+    repeat, bound
+        By step: how often it runs, and a lower bound on its time.
+    best_route, times
+        The best route[group] so far, and the time[step] that it takes.
+    rounds_left
+        The rounds of local search that may still run.
+    """
+
+    def __init__(self, view: View, run: Run) -> None:
+        assert view.fabric is not None
+        self.view = view
+        self.run = run
+        self.rng = run.rng("per target")
+        self.rounds_left = MAX_ROUNDS if run.remaining() is None else np.inf
+
+        step_flows = [step.flows for step in view.steps]
+        step_count = len(step_flows)
+        flows = _concatenate_flows(step_flows, view.pins)
+        self.step_of_flow = np.repeat(np.arange(step_count), list(map(len, step_flows)))
+        self.repeat = np.array([step.repeat for step in view.steps])
+        # This search leaves no target to ECMP, so it may use the bounds for unsplit flows.
+        self.bound = np.array([proof.value for proof in simple_proofs(view.fully_pinned)])
+
+        routes = self.routes = Routes(view.fabric, flows, keeps_pins=True)
+        self.switch_of_link = link_tails(routes)
+        self.rate = np.where(routes.rate > 0, routes.rate, np.inf)
+
+        self.first_flow, self.group_of_flow = _group_flows(routes)
+        self.group_count = len(self.first_flow)
+        self.target = targets(routes)[self.first_flow]
+
+        # `cell` is the flat index of [group, step] for each flow that needs a route.
+        cell = (self.group_of_flow * step_count + self.step_of_flow)[routes.routed]
+        self.size = sum_by(cell, flows.size[routes.routed], self.group_count, step_count)
+
+        self.group_of_entry, self.step_of_entry = np.nonzero(self.size)
+
+        self.best_route = np.zeros_like(self.first_flow)
+        self.times = np.full(step_count, np.inf)
+        self.submit_start(mod_k_routes(routes))
+
+    @property
+    def total_time(self) -> float:
+        """The completion time of the best routes."""
+        return float(self.repeat @ self.times)
+
+    @property
+    def total_bound(self) -> float:
+        """A lower bound on the completion time of any routes."""
+        return float(self.repeat @ self.bound)
+
+    def answer(self) -> Answer:
+        """Return the best plan, with the closed-form bounds."""
+        routed = self.routes.routed
+        subflows = Routed(
+            flow=rank_by(self.step_of_flow)[routed],  # A plan numbers the flows within each step.
+            route=self.best_route[self.group_of_flow[routed]],
+            size=self.routes.flows.size[routed],
+        )
+        plan = explicit_plan(self.routes.fabric, [subflows])
+        plan = plan.model_copy(update={"step": self.step_of_flow[routed]})
+
+        certificate = certificate_for(self.view, simple_proofs(self.view), at=self.total_time)
+        return Answer(plan=plan, objective=self.total_time, certificate=certificate)
+
+    def links_of_all_routes(self, group: int) -> IntArray:
+        """Return link[tier, route] of a group."""
+        return self.routes.every(self.first_flow[[group]])[:, 0]
+
+    def next_hops_of_others(self, route: IntArray, groups: IntArray) -> IntArray:
+        """Return the next hops that other groups with the same target fix, under route[group].
+
+        The result is link[position in `groups`, switch], or `NO_LINK` where no next hop is fixed.
+        A group whose route is `HASHED` is left to ECMP, and fixes none.
+        """
+        # The peers are the groups that fix next hops towards any of these targets.
+        peers = np.flatnonzero(np.isin(self.target, self.target[groups]) & (route != HASHED))
+        peer_links = self.routes.links(self.first_flow[peers], route[peers])  # By [tier, peer].
+
+        # Each of `groups` must follow the links of every other peer with its own target.
+        has_same_target = self.target[groups[:, None]] == self.target[peers]
+        position, peer = np.nonzero(has_same_target & (groups[:, None] != peers))
+        links = peer_links[:, peer]
+
+        # An extra last column takes the placeholder links, whose switch is -1.
+        switch_count = self.switch_of_link.max() + 1
+        next_hop = np.full((len(groups), switch_count + 1), NO_LINK)
+        next_hop[position, self.switch_of_link[links]] = links
+        return next_hop
+
+    def has_gap(self) -> bool:
+        """Return whether the best routes exceed the bound by more than the requested gap."""
+        # A requested gap of at most `CONTINUOUS`, the tolerance of LPs, asks for the optimum. No LP
+        # is involved here, so the tighter tolerance `COMBINATORIAL` is used then.
+        gap = self.run.budget.gap if self.run.budget.gap > CONTINUOUS else COMBINATORIAL
+        return self.total_time > self.total_bound * (1 + gap)
+
+    def submit_start(self, route_of_flow: IntArray) -> None:
+        """Submit the route of each group's first flow, moved off failed links and conflicts."""
+        subflows = Routed(self.first_flow, route_of_flow[self.first_flow], self.size.sum(axis=1))
+        route = rehash_broken(self.routes, subflows, self.rng).route
+
+        # Groups with one target must leave a leaf on the same link, so they copy one whole route.
+        route = route[self._leaders(route, UPLINKS)]
+
+        # At a spine they need to share only the lane down, which is the last digit of a route.
+        _, _, _, down_lanes = self.routes.shape
+        down_lane = route % down_lanes
+        route = route - down_lane + down_lane[self._leaders(route, DOWNLINKS)]
+
+        self.submit(route)
+
+    def _leaders(self, route: IntArray, tier: int) -> IntArray:
+        """Return for each group the first one with the same target and the same switch in a tier.
+
+        A group whose route has no real link in this tier is its own leader.
+        """
+        link = self.routes.links(self.first_flow, route)[tier]
+        target_and_switch = self.target * len(self.switch_of_link) + self.switch_of_link[link]
+        unique_negative = -1 - self.first_flow
+        key = np.where(link > NO_PATH, target_and_switch, unique_negative)
+
+        _, first_with_key, key_index = np.unique(key, return_index=True, return_inverse=True)
+        return np.asarray(first_with_key[key_index])
+
+    def submit(self, route: IntArray) -> tuple[FloatArray, IntArray]:
+        """Keep route[group] if faster; return busy time[step, link] and link[tier, group]."""
+        links = self.routes.links(self.first_flow, route)
+
+        # Each entry loads one link in every tier.
+        group, step = self.group_of_entry, self.step_of_entry
+        cell = step * len(self.rate) + links[:, group]  # Flat [step, link], by [tier, entry].
+        size_per_tier = np.tile(self.size[group, step], len(links))
+        link_time = sum_by(cell.ravel(), size_per_tier, len(self.bound), len(self.rate)) / self.rate
+
+        # A step is no faster than its bound, so nothing is gained by links that finish earlier.
+        times = np.maximum(link_time.max(axis=1), self.bound)
+        if self.repeat @ times * FIT_FACTOR < self.total_time:
+            self.best_route = route.copy()
+            self.times = times
+        return link_time, links
+
+
+def _group_flows(routes: Routes) -> tuple[IntArray, IntArray]:
+    """Return the first flow of each group, and the group of each flow.
+
+    Some fabrics consist of parallel networks (*planes*), in each of which a NIC has a port. A NIC
+    then chooses its port as a switch chooses its next hop, so a group starts at a NIC instead of a
+    leaf. A flow that names only its leaf has no such NIC, and forms a group of its own.
+    """
+    flows = routes.flows
+    has_planes = routes.fabric.is_tiered
+    is_own_group = has_planes & (flows.source_host < 0)
+
+    # `commodities` groups the flows by their sender and by this key.
+    key = np.where(is_own_group, np.arange(len(flows)), targets(routes))
+    return routes.commodities(key)
+
+
+def _concatenate_flows(step_flows: list[Flows], pins: Pins | None) -> Flows:
+    """Return the flows of all steps as one list, with the hosts whose NICs carry them."""
+    senders, receivers = zip(*(flows.nics for flows in step_flows), strict=True)
+    return Flows(
+        source=np.concatenate([flows.source for flows in step_flows]),
+        target=np.concatenate([flows.target for flows in step_flows]),
+        size=np.concatenate([flows.size for flows in step_flows]),
+        source_host=np.concatenate(senders),
+        target_host=np.concatenate(receivers),
+        pins=pins,
+    )
