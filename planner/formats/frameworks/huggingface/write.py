@@ -45,7 +45,7 @@ class TrainerJob:
     """
 
     def __init__(self, launch: Launch, options: Options) -> None:
-        from planner.models.heterogeneous_training.evaluation.accuracy import trains_in_fp16
+        from planner.models.heterogeneous_training.evaluation.conditions import trains_in_fp16
 
         self.layout = launch.costs.layouts[0]
         self.recipe = self.layout.recipe
