@@ -33,16 +33,15 @@ from planner.models.hierarchical_sharding.proofs.certificate import (
 )
 from planner.models.hierarchical_sharding.proofs.infeasible import (
     excludes_all,
-    is_too_big,
     memory_reason,
     policy_reasons,
-    smallest_memory,
 )
 from planner.models.hierarchical_sharding.proofs.lagrangian import (
     buffer_cases,
     min_allowed_memory,
     mixed_bound,
 )
+from planner.models.hierarchical_sharding.proofs.memory_bound import is_too_big, smallest_memory
 from planner.models.hierarchical_sharding.view import View
 
 CLAIMS = {

@@ -11,12 +11,13 @@ from dataclasses import dataclass
 import numpy as np
 
 from planner.models.base.arrays import IntArray
-from planner.models.hierarchical_sharding.evaluate import PER_MICROBATCH, shares_of
+from planner.models.hierarchical_sharding.evaluate import shares_of
 from planner.models.hierarchical_sharding.evaluation.accounting import (
     CollectiveCall,
     CostAccumulator,
 )
 from planner.models.hierarchical_sharding.evaluation.groups import rank_lists
+from planner.models.hierarchical_sharding.evaluation.step_time import PER_MICROBATCH
 from planner.models.hierarchical_sharding.instance import HierarchicalSharding
 from planner.models.hierarchical_sharding.plan import ShardingPlan
 

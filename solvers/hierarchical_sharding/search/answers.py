@@ -26,15 +26,14 @@ from planner.models.hierarchical_sharding.proofs.certificate import (
 )
 from planner.models.hierarchical_sharding.proofs.infeasible import (
     excludes_all,
-    is_too_big,
     memory_reason,
     policy_reasons,
-    smallest_memory,
 )
 from planner.models.hierarchical_sharding.proofs.lagrangian import (
     min_allowed_memory,
     min_state_bytes,
 )
+from planner.models.hierarchical_sharding.proofs.memory_bound import is_too_big, smallest_memory
 from planner.models.hierarchical_sharding.view import View
 from planner.solvers.contract import Answer, Run
 from planner.solvers.hierarchical_sharding.common.branches import branches_of

@@ -6,7 +6,7 @@ import pytest
 
 import planner as pl
 from planner.models.base.errors import InputError
-from planner.models.hierarchical_sharding.proofs.infeasible import smallest_memory
+from planner.models.hierarchical_sharding.proofs.memory_bound import smallest_memory
 from planner.solvers.hierarchical_sharding.common.uniform_optimum import find_optimum
 
 CLASSES = [

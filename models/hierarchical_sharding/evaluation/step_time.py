@@ -1,0 +1,126 @@
+"""The time of an optimizer step, from the times of its collectives and of its compute.
+
+Every micro-batch all-gathers parameters (`forward`, `backward`) and reduce-scatters `gradients`.
+Once per step, `sync` reduces the gradients between replicas, and `update` all-gathers the new
+parameters. These times are combined with the compute times of the plan's schedule (its micro-batch
+size and recomputation) according to `training.overlap`:
+
+- `none`: compute and collectives add up.
+- `prefetch`: each pass overlaps with its own collectives.
+- `all`: `sync` and `update` can overlap with a pass too.
+
+A `Share` is some layers of one class with their sharding.
+"""
+
+from collections.abc import Mapping
+from typing import NamedTuple
+
+from planner.models.hierarchical_sharding.evaluation.accounting import PlanCosts
+from planner.models.hierarchical_sharding.frameworks.peak_memory import zero_stage
+from planner.models.hierarchical_sharding.frameworks.rules import megatron_terms
+from planner.models.hierarchical_sharding.hierarchy.divisors import as_batch, vectors_of
+from planner.models.hierarchical_sharding.input.training import Schedule
+from planner.models.hierarchical_sharding.plan import Sharding, Share
+from planner.models.hierarchical_sharding.view import View
+
+PER_MICROBATCH = ("forward", "backward", "gradients")
+"""Collectives that run in every micro-batch."""
+_ONCE_PER_STEP = ("sync", "update")
+
+
+class _Traits(NamedTuple):
+    """The properties of a sharding that affect the step time, apart from its collectives."""
+
+    overlaps_update: bool
+    """Whether its framework hides `update` behind a forward pass even for unsharded parameters."""
+    has_concurrent_rings: bool
+    """Whether its rings inside and between shard groups share no level of the network."""
+    margin: float
+    """The fraction that is added to the step time, if only Megatron-FSDP can run the plan."""
+
+
+def _traits_of(view: View, share: Share) -> _Traits:
+    # The functions below serve searches too, so they take an array of plans; here it has one.
+    layer = next(layer for layer in view.layers if layer.name == share.layer)
+    vectors = vectors_of(layer.fanout)
+    plans = as_batch(vectors, share.sharding)
+    overlaps_update, margin = megatron_terms(view, vectors, plans, share.sharding.keep)
+    return _Traits(overlaps_update.item(), vectors.has_rings_apart(plans).item(), margin.item())
+
+
+def time_metrics(
+    view: View, schedule: Schedule, costs: PlanCosts, share: Share
+) -> dict[str, float]:
+    """Return the time metrics, in seconds per optimizer step.
+
+    Any `share` of the plan will do: the rules that read it apply only to uniform plans.
+    """
+    traits = _traits_of(view, share)
+    microbatches = schedule.microbatches
+    compute = microbatches * (schedule.forward + schedule.backward)
+    repeated = {name: microbatches * costs.seconds[name] for name in PER_MICROBATCH}
+    once = {name: costs.seconds[name] for name in _ONCE_PER_STEP}
+    communication = sum(repeated.values()) + sum(once.values())
+
+    step = compute + communication
+    exposed = _exposed_fraction(view, share.sharding)
+    if exposed is not None:  # `overlap: all`
+        step -= (1 - exposed) * _overlapped_seconds(view, schedule, costs.seconds, traits)
+    elif view.overlap:  # `overlap: prefetch`
+        step = microbatches * _prefetched_passes(schedule, costs.seconds) + sum(once.values())
+
+    times = {"communication_time": communication, "compute_time": compute}
+    optimizer = view.optimizer_time * costs.updated
+    if optimizer:
+        times["optimizer_time"] = optimizer
+    times["step_time"] = (step + optimizer) * (1 + traits.margin)
+    return times | {f"{name}_time": value for name, value in (repeated | once).items()}
+
+
+def _prefetched_passes(schedule: Schedule, seconds: Mapping[str, float]) -> float:
+    """Return a micro-batch's seconds if each pass takes the longer of compute and collectives."""
+    forward = max(schedule.forward, seconds["forward"])
+    backward = max(schedule.backward, seconds["backward"] + seconds["gradients"])
+    return forward + backward
+
+
+def _overlapped_seconds(
+    view: View, schedule: Schedule, seconds: Mapping[str, float], traits: _Traits
+) -> float:
+    """Return the communication time of a step that runs during compute, under `overlap: all`."""
+    # The first forward pass also hides `update`, if parameters are gathered layer by layer or the
+    # framework overlaps it.
+    gathers_parameters = bool(seconds["forward"])
+    update = seconds["update"] if gathers_parameters or traits.overlaps_update else 0.0
+    in_forward = view.hidden_seconds(
+        schedule.forward,
+        schedule.microbatches,
+        per_microbatch=seconds["forward"],
+        once=update,
+        rings_apart=traits.has_concurrent_rings,
+    )
+
+    # The last backward pass also hides `sync`.
+    in_backward = view.hidden_seconds(
+        schedule.backward,
+        schedule.microbatches,
+        per_microbatch=seconds["backward"] + seconds["gradients"],
+        once=seconds["sync"],
+        rings_apart=traits.has_concurrent_rings,
+    )
+    return float(in_forward + in_backward)
+
+
+def _exposed_fraction(view: View, sharding: Sharding) -> float | None:
+    """Return the fraction of the overlapped time that still lengthens the step.
+
+    It is `None` except under `overlap: all`.
+    """
+    if view.exposed is None:
+        return None
+
+    # The lowest ZeRO stages may send their gradients in buckets, with fractions of their own.
+    stage = zero_stage(sharding)
+    if view.buckets and stage < view.bucket_stages:
+        return view.buckets.exposed[stage]
+    return view.exposed

@@ -1,0 +1,1 @@
+"""The parts of `expand`: the `hardware`, the optimizer `step`, and its `overlap` with compute."""

@@ -1,0 +1,156 @@
+"""Derives the bandwidth hierarchy (`topology`) and the memory limit from a described cluster.
+
+A `Pool` is a set of identical nodes, and its `Tiers` are the links inside and between its NVLink
+domains. Each tier becomes one level of the hierarchy. A *calibration* is the set of efficiency
+constants of a GPU, which turn the peak rates of its links into achieved ones.
+
+The functions write into an `Expansion`; `given` holds the fields that the user wrote.
+"""
+
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+from planner.models.base.quantities import DURATION, RATE, SIZE
+from planner.models.costs.pricing import allocatable_bytes
+from planner.models.descriptions.cluster import Cluster, Pool
+from planner.models.descriptions.expansion import (
+    Expansion,
+    Network,
+    common_path,
+    given_at,
+    quantity,
+    switches_of,
+)
+from planner.models.descriptions.hardware import Calibration
+from planner.models.descriptions.job import Job
+from planner.models.descriptions.shipped import completed, validation_notes
+from planner.models.descriptions.tiers import Tiers, tiers_of
+
+
+def add_cluster(
+    expansion: Expansion, cluster: Cluster, job: Job, given: Mapping[str, Any]
+) -> Tiers:
+    """Add the hardware of a cluster, and return its tiers."""
+    # Flat rings price oversubscribed switches one by one. Other algorithms cannot, so for them
+    # `tiers_of` reduces the rate of the whole network instead.
+    prices_switches = uses_flat_rings(given)
+    tiers = tiers_of(cluster, by_phase=prices_switches)
+
+    _add_machine(expansion, tiers, job, given)
+    expansion.sources["limits.memory"] = common_path(cluster, "gpu.memory")
+    if prices_switches:
+        _add_switches(expansion, cluster, tiers)
+    return tiers
+
+
+def uses_flat_rings(given: Mapping[str, Any]) -> bool:
+    """Return whether collectives run as flat rings, which is the default."""
+    return given_at(given, "training.collectives") in (None, "flat_ring")
+
+
+def framework_calibration(pool: Pool, job: Job) -> Calibration:
+    """Return the efficiency constants of the pool's GPU under the job's framework."""
+    return completed(pool.calibration, pool.gpu, job.effective_framework)
+
+
+def _add_machine(expansion: Expansion, tiers: Tiers, job: Job, given: Mapping[str, Any]) -> None:
+    """Add the levels of the cluster with their achieved bandwidths, and the memory limit."""
+    pool = tiers.pool
+    calibration = _link_calibration(pool, job)
+
+    levels: list[dict[str, Any]] = [
+        {
+            "name": tier.name,
+            "fanout": tier.size,
+            "unit_bandwidth": quantity(tier.unit_bandwidth, RATE),
+            "efficiency": calibration.link_efficiency,
+        }
+        for tier in tiers.inner
+    ]
+    # If there is a second inner level, it joins the packages of GPUs with several dies.
+    has_package_mesh = len(levels) > 1 and pool.gpu.link == "mesh" and tiers.inner[1].size > 1
+    if has_package_mesh:
+        levels[1]["efficiency"] = list(_mesh_curves(tiers, calibration.link_efficiency))
+    if tiers.network is not None:
+        levels.append(_network_level(tiers, tiers.network, calibration.network_efficiency))
+
+    expansion.fields["topology"] = {"kind": "hierarchy", "levels": levels}
+    add_memory(expansion, pool, job)
+    if given_at(given, "topology.kind") != "torus":
+        expansion.fields["training"]["collectives"] = "flat_ring"  # As NCCL runs them.
+
+    expansion.sources |= {"topology": "cluster", "limits": "cluster"}
+    expansion.uses.add("cluster")
+    expansion.notes += tiers.notes
+
+
+def _link_calibration(pool: Pool, job: Job) -> Calibration:
+    """Return the calibration that gives the efficiencies of the links."""
+    default_calibration = pool.fit
+    if not job.sequence:  # No framework's step is estimated without a sequence length.
+        return default_calibration
+    if job.framework:
+        return framework_calibration(pool, job)
+
+    # For a GPU with few published runs (Frontier's), the latency of the ring steps is fitted
+    # together with the default calibration, so the two are kept together.
+    has_few_runs = bool(validation_notes(pool.gpu))
+    return default_calibration if has_few_runs else framework_calibration(pool, job)
+
+
+def _network_level(tiers: Tiers, network: Network, network_efficiency: float) -> dict[str, Any]:
+    """Return the outermost level of `topology`, whose NICs connect the NVLink domains."""
+    nic = network.nic.under_nccl()
+    efficiency = nic.model_dump(mode="json")["efficiency"]
+    latency = nic.one_way_latency
+
+    # Measured curves include the losses of the software, but a single number does not.
+    is_single_number = isinstance(efficiency, float)
+    if is_single_number:
+        efficiency *= network_efficiency
+        latency *= nic.fsdp_latency_factor  # The time of a ring step of FSDP.
+
+    return {
+        "name": tiers.outer_name,
+        "fanout": tiers.domains,
+        "unit_bandwidth": quantity(network.node_bandwidth * tiers.nodes_per_domain, RATE),
+        "latency": quantity(latency, DURATION),
+        "efficiency": efficiency,
+    }
+
+
+def _add_switches(expansion: Expansion, cluster: Cluster, tiers: Tiers) -> None:
+    """Attach the switches of the cluster's fabric, if it has any, to the outermost level."""
+    if not tiers.network:
+        return
+    switches = switches_of(cluster, tiers.pool, tiers.network.nic)
+    if switches:
+        expansion.fields["topology"]["levels"][-1]["switches"] = switches
+
+
+def _mesh_curves(tiers: Tiers, link_efficiency: float) -> Iterator[dict[str, Any]]:
+    """Yield a constant efficiency curve for each size of a group of whole packages.
+
+    In a full mesh of n GPUs, a group of j can use only (j - 1) / (n - 1) of each GPU's links.
+    """
+    dies = tiers.inner[0].size
+    gpus = tiers.gpus_per_domain
+    for group in range(2 * dies, gpus + 1, dies):
+        efficiency = link_efficiency * (group - 1) / (gpus - 1)
+        yield {"group": group, "points": [{"size": "1 B", "efficiency": efficiency}]}
+
+
+def add_memory(expansion: Expansion, pool: Pool, job: Job) -> None:
+    """Limit the memory to the job's share of a GPU, and to what the allocator can provide."""
+    limit = pool.gpu.memory * job.memory_share
+
+    # The allocator reserves more than the tensors need, which may lower the limit further. A user
+    # who has raised the share has chosen a smaller safety margin instead.
+    has_raised_share = job.memory_share > Job().memory_share
+    if job.sequence and not has_raised_share:
+        allocatable = allocatable_bytes(pool.gpu.memory, framework_calibration(pool, job))
+        if allocatable > 0:  # It is negative for a tiny GPU.
+            limit = min(limit, allocatable)
+
+    expansion.fields["limits"] = {"memory": quantity(limit, SIZE)}
+    expansion.uses.add("job.memory_share")

@@ -1,0 +1,110 @@
+"""Derives how the collectives of a step overlap with compute, from the job and its framework.
+
+- `training.overlap` is `all` if every collective may overlap, or `prefetch` if only those of each
+  micro-batch do.
+- `training.buckets` describes the ZeRO stages that send their gradients in buckets.
+
+A `Pool` is a set of identical nodes, and its `Tiers` are its links. The functions write into an
+`Expansion`; `given` holds the fields that the user wrote.
+"""
+
+from collections.abc import Mapping
+from typing import Any
+
+from planner.models.base.quantities import DURATION
+from planner.models.costs.setting import constants_of
+from planner.models.costs.state import bucket_count
+from planner.models.descriptions.cluster import Pool
+from planner.models.descriptions.expansion import (
+    Expansion,
+    given_at,
+    quantity,
+)
+from planner.models.descriptions.job import Job
+from planner.models.descriptions.tiers import Tiers
+from planner.models.descriptions.transformer import Transformer
+from planner.models.hierarchical_sharding.input.derived.hardware import framework_calibration
+
+
+def overrides_overlap(given: Mapping[str, Any]) -> bool:
+    """Return whether the user's `training.overlap` replaces the default overlap."""
+    overlap = given_at(given, "training.overlap")
+    if overlap is None:
+        return False
+
+    # Since schema version 2, writing `all` only restates the default.
+    return bool(overlap != "all" or given.get("schema_version") == 1)
+
+
+def add_overlap(
+    expansion: Expansion,
+    pool: Pool | None,
+    model: Transformer | None,
+    job: Job,
+    given: Mapping[str, Any],
+) -> None:
+    """Overlap all collectives with compute where possible, or else only prefetch, on request."""
+    requests_overlap = job.overlap_gradients
+
+    # Full overlap is calibrated, and needs both the GPU and the model.
+    if pool is None or model is None:
+        if requests_overlap:
+            _add_prefetch(expansion)
+        return
+
+    # The search of mixed plans, with a sharding per layer, does not support full overlap.
+    if given_at(given, "policy.mixed") is True:
+        if requests_overlap:
+            _add_prefetch(expansion)
+        else:
+            expansion.notes.append("With `policy.mixed`, no collective overlaps with compute.")
+        return
+
+    if not _forbids_overlap(job):
+        # `exposed` is the share of the overlapped time that still lengthens the step.
+        exposed = framework_calibration(pool, job).sharding_exposed
+        expansion.fields["training"] |= {"overlap": "all", "exposed": exposed}
+
+
+def _add_prefetch(expansion: Expansion) -> None:
+    expansion.fields["training"]["overlap"] = "prefetch"
+    expansion.notes.append(
+        "`job.overlap_gradients` overlaps the collectives of each micro-batch with its "
+        "compute. Those at the end of the step (`sync`, `update`) still count in full."
+    )
+
+
+def _forbids_overlap(job: Job) -> bool:
+    """Return whether the user has written `overlap_gradients: false`, rather than omitted it."""
+    return not job.overlap_gradients and "overlap_gradients" in job.model_fields_set
+
+
+def add_buckets(expansion: Expansion, tiers: Tiers, model: Transformer, job: Job) -> None:
+    """Describe the ZeRO stages that send gradients in buckets, not layer by layer as FSDP does.
+
+    These are stages 0 and 1 in Megatron-LM, and 0 to 2 in DeepSpeed. TorchTitan has none.
+    """
+    pool = tiers.pool
+    framework = job.effective_framework
+    if framework == "torchtitan":
+        return
+
+    # For each such stage from 0: the share of overlapped time that still lengthens the step.
+    constants = constants_of(framework_calibration(pool, job))
+    exposed = [constants.gradients_exposed, constants.optimizer_exposed]
+    if framework == "deepspeed":
+        # At stages 0 and 1, DeepSpeed reduces after the backward pass, so nothing is hidden.
+        exposed = [1.0, 1.0, constants.optimizer_exposed]
+
+    # Without overlap, the gradients are sent in one call. With it, the buckets that are sent during
+    # the backward pass add a call each.
+    count = 1.0
+    if not _forbids_overlap(job):
+        gradient_bytes = job.gradient_bytes * model.parameters
+        count += bucket_count(constants, framework, gradient_bytes, pool.gpus)
+    buckets = {"count": count, "exposed": exposed}
+
+    # Where FSDP's ring steps are slower than the NIC's latency, buckets still pay only the latter.
+    if tiers.network and tiers.network.nic.fsdp_latency_factor > 1:
+        buckets["latency"] = quantity(tiers.network.nic.one_way_latency, DURATION)
+    expansion.fields["training"]["buckets"] = buckets

@@ -1,0 +1,159 @@
+"""Derives the optimizer step: the sequences per GPU, their compute times and their activations.
+
+The step is estimated from a model and a `Pool` of identical nodes. The pool comes from a described
+`cluster`, or from a machine of the catalog that `topology` names. Nothing is estimated if the user
+describes the step explicitly.
+
+The functions write into an `Expansion`; `given` holds the fields that the user wrote.
+"""
+
+from collections.abc import Mapping
+from typing import Any
+
+from pydantic import TypeAdapter, ValidationError
+
+from planner.models.descriptions.cluster import Cluster, Pool, cluster_fields_of
+from planner.models.descriptions.expansion import (
+    Expansion,
+    ExpansionError,
+    given_at,
+    job_value,
+)
+from planner.models.descriptions.job import Job
+from planner.models.descriptions.shipped import lacks_bf16
+from planner.models.descriptions.tables import table
+from planner.models.descriptions.tiers import Tiers
+from planner.models.descriptions.transformer import Transformer
+from planner.models.hierarchical_sharding.input.derived.hardware import add_memory, uses_flat_rings
+from planner.models.hierarchical_sharding.input.derived.overlap import add_buckets
+from planner.models.hierarchical_sharding.input.estimate import LIBRARIES, estimated_step
+from planner.models.topologies.hierarchy import Machine, NamedCluster
+
+_EXPLICIT_STEP_FIELDS = ("schedules", "microbatches", "activations", "forward", "backward")
+"""Fields of `training` that describe the step in place of `batch`."""
+_ESTIMATE_FIELDS = ("optimizer", "speedups", "caveats", "expected_error", "fsdp_error", "slow_end")
+"""Fields of `training.batch` that belong to an estimated time, not to a measured one."""
+
+
+def has_explicit_step(given: Mapping[str, Any]) -> bool:
+    """Return whether the user describes the optimizer step, so that nothing is estimated."""
+    has_other_form = any(
+        given_at(given, f"training.{name}") is not None for name in _EXPLICIT_STEP_FIELDS
+    )
+    required = ("sequences", "activations", "forward", "backward")
+    has_batch = all(given_at(given, f"training.batch.{name}") is not None for name in required)
+    return has_other_form or has_batch
+
+
+def named_pool(job: Job, given: Mapping[str, Any]) -> Pool | None:
+    """Return the nodes of the machine that `topology` names, if the job has a batch to run."""
+    name = str(given_at(given, "topology.cluster"))
+    # Only the catalog entries with a `pool` describe their nodes and GPUs.
+    if "pool" not in table("clusters").get(name, ()) or not (job.sequence and job.global_batch):
+        return None
+    return Cluster.model_validate(cluster_fields_of(name)).pools[0]
+
+
+def add_step_on_cluster(
+    expansion: Expansion, tiers: Tiers, model: Transformer, job: Job, given: Mapping[str, Any]
+) -> None:
+    """Add the estimated step on a described `cluster`."""
+    _add_batch(expansion, tiers.pool, model, job, given)
+
+    if uses_flat_rings(given):
+        # There are separate rings inside and between shard groups, as in HSDP.
+        expansion.fields["training"]["hybrid_rings"] = True
+        add_buckets(expansion, tiers, model, job)
+
+
+def add_step_on_named_machine(
+    expansion: Expansion, pool: Pool, model: Transformer, job: Job, given: Mapping[str, Any]
+) -> None:
+    """Add the estimated step on a machine that `topology` names; it pads any batch to fit."""
+    add_memory(expansion, pool, job)
+    expansion.notes.append(
+        f"`topology` has peak link rates; `cluster: {pool.name}` has the achieved ones."
+    )
+    _add_batch(expansion, pool, model, job.model_copy(update={"pad": True}), given)
+
+
+def unestimated_notes(model: Transformer | None, job: Job, given: Mapping[str, Any]) -> list[str]:
+    """Return why the model and the job's batch do not decide the step, and what to change."""
+    if model is not None and given_at(given, "training.batch.forward") is not None:
+        return [
+            "Compute times and activations come from `training.batch` and do not change with "
+            "`model`."
+        ]
+    if job.global_batch is None:
+        return []
+
+    if has_explicit_step(given):
+        fix = "remove `training`, whose step replaces it"
+    elif model is None:
+        fix = "name the model, as in `model: llama-2-13b`, or give its `{file: config.json}`"
+    else:
+        fix = "describe the GPUs with `cluster` instead of `topology`"
+    return [f"To plan for the batch of `job`, {fix}."]
+
+
+def _add_batch(
+    expansion: Expansion, pool: Pool, model: Transformer, job: Job, given: Mapping[str, Any]
+) -> None:
+    """Add the estimated compute times and activations, and minimise the step time by default."""
+    sequence = job_value(job, "sequence", "4096")
+    # `given` is not validated yet. If its count is unusable, the loader reports that later.
+    sequences = given_at(given, "training.batch.sequences")
+    if not isinstance(sequences, int) or not 0 < sequences < 2**31:
+        sequences = _sequences(expansion, job, _given_devices(given) or pool.gpus)
+
+    if lacks_bf16(pool.gpu.name) and "flash_attention" not in job.model_fields_set:
+        job = job.model_copy(update={"flash_attention": False})
+        expansion.notes.append(f"FlashAttention is off, because {pool.gpu.name} cannot run it.")
+
+    step, notes = estimated_step(model, pool, job, sequence, sequences)
+    if given_at(given, "training.batch.forward") is not None:
+        for name in _ESTIMATE_FIELDS:
+            step["batch"].pop(name, None)
+    expansion.fields["training"] |= step
+    if "objective" not in given:
+        # Communication alone would not see what recomputation costs.
+        expansion.fields["objective"] = "step_time"
+
+    if job.framework in LIBRARIES:
+        expansion.uses |= {"job.loss", "job.loss_chunks"}
+    expansion.sources |= {"training": "job", "training.batch.sequences": "job.global_batch"}
+    expansion.sources["training.activations"] = "job.sequence"
+    expansion.uses |= {"job.sequence", "job.flash_attention", "job.step_time", "job.framework"}
+    expansion.notes += notes
+
+
+def _sequences(expansion: Expansion, job: Job, gpus: int) -> int:
+    """Return the sequences of one GPU per step."""
+    global_batch: int = job_value(job, "global_batch", str(gpus))
+    sequences = -(-global_batch // gpus)  # Rounded up.
+    padded = sequences * gpus
+
+    if padded != global_batch:
+        if not job.pad:
+            raise ExpansionError(
+                "job.global_batch",
+                f"{global_batch:,} sequences cannot be divided evenly among {gpus:,} GPUs",
+                f"Write {padded}, set `job.pad: true`, or select fewer `nodes`. "
+                "`heterogeneous_training` can split a sequence over several GPUs.",
+            )
+        expansion.notes.append(f"The batch is padded from {global_batch:,} to {padded:,}.")
+
+    expansion.uses |= {"job.global_batch", "job.pad"}
+    return sequences
+
+
+def _given_devices(given: Mapping[str, Any]) -> int | None:
+    """Return the devices of a valid `topology` that the user wrote."""
+    topology = given.get("topology")
+    if not isinstance(topology, Mapping):
+        return None
+    try:
+        machine: Machine = TypeAdapter(Machine).validate_python({"kind": "hierarchy", **topology})
+        return (machine.machine() if isinstance(machine, NamedCluster) else machine).devices
+    except (ValidationError, KeyError):
+        return None  # The loader reports the error.
