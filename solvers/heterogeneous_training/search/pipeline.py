@@ -11,7 +11,7 @@ from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.reporting.hints import hints
 from planner.solvers.contract import Answer, Run
 from planner.solvers.heterogeneous_training.search.layouts import method as layout_method
-from planner.solvers.heterogeneous_training.search.layouts.alternatives import (
+from planner.solvers.heterogeneous_training.search.layouts.final_choice import (
     choose_plan,
     prefer_measured,
 )

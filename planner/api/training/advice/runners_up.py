@@ -13,10 +13,10 @@ from planner.results.result import Result
 from planner.solvers.contract import Run
 from planner.solvers.heterogeneous_training.search.layouts.alternatives import (
     Alternatives,
-    Complexity,
     TimedPlan,
 )
 from planner.solvers.heterogeneous_training.search.layouts.narrowing import narrowed
+from planner.solvers.heterogeneous_training.search.layouts.simplicity import Complexity
 from planner.solvers.heterogeneous_training.search.pipeline import chain
 
 _TIE = 0.001

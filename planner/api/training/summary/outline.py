@@ -43,10 +43,10 @@ from planner.results.outline import Outline, Row, Section, under
 from planner.results.performance import headline_parts
 from planner.results.proof import proof_rows
 from planner.solvers.heterogeneous_training.search.layouts.alternatives import (
-    KEPT_MEASURED,
     RUNNER_UP_MARGIN,
     SIMPLICITY_MARGIN,
 )
+from planner.solvers.heterogeneous_training.search.layouts.final_choice import KEPT_MEASURED
 from planner.solvers.heterogeneous_training.search.layouts.parameters import OUT_OF_SCOPE_MARGIN
 
 if TYPE_CHECKING:

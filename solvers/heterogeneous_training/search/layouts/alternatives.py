@@ -20,41 +20,37 @@ is over.
 import heapq
 import math
 from dataclasses import replace
-from functools import partial
-from itertools import groupby
-from typing import NamedTuple, Self
+from typing import NamedTuple
 
 import numpy as np
 
-from planner.models.base.errors import StoppedError
 from planner.models.heterogeneous_training.costs.degrees import Degrees, Kind
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.proofs.effort import STEPS_PER_SECOND
-from planner.models.heterogeneous_training.reporting.hints import idle_gpus
 from planner.models.heterogeneous_training.search_space.pipeline import Candidate
-from planner.models.heterogeneous_training.view import View
-from planner.solvers.contract import Answer, Run
+from planner.solvers.contract import Run
+from planner.solvers.heterogeneous_training.search.layouts.candidates import by_time
 from planner.solvers.heterogeneous_training.search.layouts.method import (
     collecting_search,
     search_within,
 )
 from planner.solvers.heterogeneous_training.search.layouts.narrowing import narrowed
-from planner.solvers.heterogeneous_training.search.layouts.search import LayoutSearch, by_time
+from planner.solvers.heterogeneous_training.search.layouts.search import LayoutSearch
+from planner.solvers.heterogeneous_training.search.layouts.simplicity import (
+    ALTERNATIVE_GAP,
+    Complexity,
+    SimplePlanSearch,
+)
 
 RUNNERS_UP = 3
 RUNNER_UP_MARGIN = 0.25
 """Share by which a runner-up may be slower than the fastest plan."""
 SIMPLICITY_MARGIN = 0.02
 """Share by which the simplest plan may usually be slower; far below the error of a prediction."""
-KEPT_MEASURED = "This plan has run, and no untried one is clearly faster (`search.untried_margin`)."
 
 _FIRST_MARGIN = 0.08
 """Most runners-up lie within this margin, for which far fewer configurations need a bound."""
-_KIND_GAP = 0.005
-"""The gap at which the search within a kind stops."""
-_TIME_SHARE = 0.5
-"""Share of the remaining time for finding the simplest plan; verification needs the rest."""
 _KINDS_SEARCHED = 2 * RUNNERS_UP
 """The most kinds that are searched, besides those of measured plans."""
 _STEPS = STEPS_PER_SECOND / 4
@@ -66,30 +62,6 @@ class TimedPlan(NamedTuple):
 
     time: float
     plan: PipelinePlan
-
-
-def parallelism_count(view: View, degrees: Degrees) -> int:
-    """Return how many of TP, PP, interleaving, CP, EP and FSDP a configuration uses."""
-    tensor = max(*degrees.tensors, degrees.expert_tensor)
-    sizes = tensor, degrees.stages, degrees.interleave, degrees.context, degrees.expert
-    count = len([size for size in sizes if size > 1])
-    if Kind.of(view.given, degrees).is_fsdp:
-        count += 1
-    return count
-
-
-class Complexity(NamedTuple):
-    """Orders plans, the simplest first."""
-
-    parallelisms: int
-    has_idle_gpus: bool
-
-    @classmethod
-    def of(cls, instance: HeterogeneousTraining, plan: PipelinePlan) -> Self:
-        """Return the complexity of a plan."""
-        has_idle_gpus = bool(idle_gpus(instance, plan))
-        parallelisms = parallelism_count(instance.view, Degrees.of(plan))
-        return cls(parallelisms, has_idle_gpus)
 
 
 class Alternatives:
@@ -113,7 +85,7 @@ class Alternatives:
         self.instance = instance
         self.view = instance.view
         self.run = run.part()
-        self.run.budget = replace(self.run.budget, gap=_KIND_GAP)
+        self.run.budget = replace(self.run.budget, gap=ALTERNATIVE_GAP)
         self._given = given
 
         self._shortlist(_FIRST_MARGIN)
@@ -163,7 +135,11 @@ class Alternatives:
         if margin > self._list_margin:
             self._shortlist(RUNNER_UP_MARGIN)
 
-        self._search_simple_plans(cutoff=self.fastest.time * (1 + margin))
+        cutoff = self.fastest.time * (1 + margin)
+        close_configs = [degrees for degrees, bound in self._bounds.items() if bound < cutoff]
+        simple_search = SimplePlanSearch(self._search, self._candidates, self._effort)
+        if simple := simple_search.find(close_configs, cutoff, self.fastest.plan):
+            self._plans.append(TimedPlan(simple.time, simple.plan()))
 
         cutoff = self.fastest.time * (1 + margin)  # That search may have found a faster plan.
         close_plans = [timed for timed in self._plans if timed.time <= cutoff]
@@ -224,7 +200,7 @@ class Alternatives:
         best = None
         time_to_beat = min(entry_time, self._listed_below)
         for degrees, bound in self._bounds.items():
-            if bound * (1 + _KIND_GAP) >= time_to_beat or self._kinds[degrees] in excluded:
+            if bound * (1 + ALTERNATIVE_GAP) >= time_to_beat or self._kinds[degrees] in excluded:
                 continue
 
             # Building candidates takes effort. On the last chance to fill the ranking, it goes on
@@ -274,77 +250,3 @@ class Alternatives:
         best = TimedPlan(search.objective, plan)
         self._plans.append(best)
         return best
-
-    def _search_simple_plans(self, cutoff: float) -> None:
-        """Add to `_plans` a plan within `cutoff` with the fewest parallelisms, if one is found."""
-        count_of = partial(parallelism_count, self.view)
-        count_of_fastest = count_of(Degrees.of(self.fastest.plan))
-        close_configs = [degrees for degrees, bound in self._bounds.items() if bound < cutoff]
-
-        for count, configs in groupby(sorted(close_configs, key=count_of), count_of):
-            if count > count_of_fastest:
-                return
-            if self._find_simplest_below(list(configs), cutoff):
-                return
-
-    def _find_simplest_below(self, configs: list[Degrees], cutoff: float) -> bool:
-        """Simulate candidates, the simplest first, and store the first that meets the cutoff.
-
-        Returns whether there is such a plan.
-        """
-        search = self._search
-        step_limit = search.steps + self._effort
-        promising = []
-        for degrees in configs:
-            if search.steps > step_limit:
-                break
-            for candidate in self._candidates(degrees):
-                if candidate.time < cutoff * (1 + _KIND_GAP):
-                    promising.append(candidate)
-        promising.sort(key=lambda entry: (Complexity.of(self.instance, entry.plan()), entry.time))
-
-        # The search simulates only what promises to beat its `objective`, and stores the fastest
-        # simulated plan of each configuration in `simulated`.
-        search.objective = cutoff
-        step_limit = search.steps + 2 * self._effort
-        for candidate in promising:
-            if search.steps > step_limit:
-                break
-
-            search.simulated.clear()  # So that it will hold only this candidate's result.
-            search.improve_and_submit(candidate)
-            improved = search.simulated.get(candidate.pipeline.degrees)
-            if improved and improved.time <= cutoff:
-                self._plans.append(TimedPlan(improved.time, improved.plan()))
-                return True
-        return False
-
-
-def choose_plan(search: LayoutSearch) -> Answer:
-    """Return a finished search's answer, with the simplest plan if the instance asks for that."""
-    margin = search.view.search.simplest_within
-    if search.solution is None or not margin:
-        return search.answer()
-
-    fastest = TimedPlan(search.objective, search.solution)
-    run = search.run.part(_TIME_SHARE)
-    try:
-        time, plan = Alternatives(search.instance, fastest, run, is_optimal=False).simplest(margin)
-    except StoppedError:
-        search.stopped_by = search.run.stopping() or "time"
-        return search.answer()
-    return replace(search.answer(), plan=plan, objective=time)
-
-
-def prefer_measured(search: LayoutSearch, answer: Answer) -> Answer:
-    """Replace an answer's untried plan by a measured one, unless it is clearly faster than that."""
-    if not isinstance(answer.plan, PipelinePlan) or answer.objective is None:
-        return answer
-
-    # `preferred` chooses a (time, plan) pair: the answer's, or that of the fastest measured plan.
-    # As a rule, a plan that has never run must win by a margin.
-    time, plan = search.view.corrections.preferred((answer.objective, answer.plan), search.measured)
-    notes = list(answer.notes)
-    if time > answer.objective:
-        notes.append(KEPT_MEASURED)
-    return replace(answer, plan=plan, objective=time, notes=tuple(notes))

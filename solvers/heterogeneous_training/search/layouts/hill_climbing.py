@@ -16,11 +16,15 @@ from planner.models.heterogeneous_training.costs.degrees import Degrees
 from planner.models.heterogeneous_training.search_space.pipeline import Candidate
 from planner.solvers.heterogeneous_training.common.proof import TIE
 from planner.solvers.heterogeneous_training.search.layouts import parameters
-from planner.solvers.heterogeneous_training.search.layouts.arrangement import (
+from planner.solvers.heterogeneous_training.search.layouts.arrangements.arranger import (
     allows_stage_count,
     arrangement_of,
 )
-from planner.solvers.heterogeneous_training.search.layouts.search import LayoutSearch, by_time
+from planner.solvers.heterogeneous_training.search.layouts.arrangements.moves import (
+    random_neighbour,
+)
+from planner.solvers.heterogeneous_training.search.layouts.candidates import by_time, candidate_on
+from planner.solvers.heterogeneous_training.search.layouts.search import LayoutSearch
 
 _MOVE_STEPS = 60
 """The effort that is counted for drawing a move."""
@@ -78,20 +82,20 @@ def climb(
     arranger = search.arranger(degrees)
     current = arrangement_of(start.pipeline.places)
     # Rebuild the start, so that its time is estimated in the same way as those of its neighbours.
-    best = search.candidate_on(arranger, current) or start
+    best = candidate_on(search, arranger, current) or start
 
     seen = {current}
     failed_moves = 0  # Consecutive moves that led to a known or an invalid arrangement.
     while search.steps < step_limit and failed_moves < parameters.MAX_FAILED_MOVES:
-        neighbour = arranger.random_neighbour(current, rng)
+        neighbour = random_neighbour(arranger, current, rng)
         if neighbour and rng.random() < parameters.SECOND_MOVE_PROBABILITY:
-            neighbour = arranger.random_neighbour(neighbour, rng)
+            neighbour = random_neighbour(arranger, neighbour, rng)
         search.spend(_MOVE_STEPS)
 
         candidate = None
         if neighbour not in seen and allows_stage_count(search.view, degrees, len(neighbour)):
             seen.add(neighbour)
-            candidate = search.candidate_on(arranger, neighbour)
+            candidate = candidate_on(search, arranger, neighbour)
         if candidate is None:
             failed_moves += 1
             continue

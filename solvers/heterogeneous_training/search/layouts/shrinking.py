@@ -23,12 +23,13 @@ from planner.models.heterogeneous_training.search_space.placements import (
 )
 from planner.models.heterogeneous_training.view import View
 from planner.solvers.heterogeneous_training.search.layouts import parameters
-from planner.solvers.heterogeneous_training.search.layouts.arrangement import (
+from planner.solvers.heterogeneous_training.search.layouts.arrangements.arranger import (
     allows_stage_count,
     arrangement_of,
 )
+from planner.solvers.heterogeneous_training.search.layouts.candidates import by_time, candidate_on
 from planner.solvers.heterogeneous_training.search.layouts.hill_climbing import climb
-from planner.solvers.heterogeneous_training.search.layouts.search import LayoutSearch, by_time
+from planner.solvers.heterogeneous_training.search.layouts.search import LayoutSearch
 
 
 def double_replicas(search: LayoutSearch) -> None:
@@ -90,7 +91,7 @@ def _without_one_cluster(search: LayoutSearch, start: Candidate) -> Iterator[Can
             remaining = tuple(stage for stage in stages if dropped not in dict(stage.parts))
             if not allows_stage_count(search.view, arranger.degrees, len(remaining)):
                 continue
-            if candidate := search.candidate_on(arranger, remaining):
+            if candidate := candidate_on(search, arranger, remaining):
                 yield candidate
 
 

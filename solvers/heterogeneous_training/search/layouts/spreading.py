@@ -19,9 +19,10 @@ from planner.models.heterogeneous_training.simulation.pacing import (
     time_with_free_links,
 )
 from planner.solvers.heterogeneous_training.search.layouts import best_first, parameters
+from planner.solvers.heterogeneous_training.search.layouts.candidates import by_time
 from planner.solvers.heterogeneous_training.search.layouts.certificates import certify_period_bound
 from planner.solvers.heterogeneous_training.search.layouts.hill_climbing import climb_placements
-from planner.solvers.heterogeneous_training.search.layouts.search import LayoutSearch, by_time
+from planner.solvers.heterogeneous_training.search.layouts.search import LayoutSearch
 from planner.solvers.heterogeneous_training.search.layouts.shrinking import (
     double_replicas,
     eliminate_clusters,

@@ -13,7 +13,8 @@ from planner.models.heterogeneous_training.simulation.iteration import Iteration
 from planner.models.heterogeneous_training.simulation.pacing import pacing_links
 from planner.solvers.contract import Run
 from planner.solvers.heterogeneous_training.search.layouts import best_first, method, shrinking
-from planner.solvers.heterogeneous_training.search.layouts.arrangement import Allocation
+from planner.solvers.heterogeneous_training.search.layouts.arrangements.arranger import Allocation
+from planner.solvers.heterogeneous_training.search.layouts.candidates import candidate_on
 from planner.solvers.heterogeneous_training.search.layouts.one_cluster import try_single_clusters
 from planner.solvers.heterogeneous_training.search.layouts.search import LayoutSearch
 
@@ -49,7 +50,7 @@ def started_on_every_site(instance, micro_batch=1):
     count = len(instance.clusters)
     degrees = Degrees.of(chain([1] * count, micro_batch=micro_batch))
     stages = tuple(Allocation(1, ((site, 1),)) for site in range(count))
-    search.improve_and_submit(search.candidate_on(search.arranger(degrees), stages))
+    search.improve_and_submit(candidate_on(search, search.arranger(degrees), stages))
     return search
 
 
@@ -109,7 +110,7 @@ def test_an_idle_gpu_in_a_used_node_is_no_reason_for_a_slower_plan():
     def candidate(sites_of_stages):
         degrees = Degrees.of(chain([1] * len(sites_of_stages)))
         stages = tuple(Allocation(1, ((site, 1),)) for site in sites_of_stages)
-        return search.candidate_on(search.arranger(degrees), stages)
+        return candidate_on(search, search.arranger(degrees), stages)
 
     search.improve_and_submit(candidate([0, 0, 0, 1, 1, 1]))
     smaller = candidate([0, 0, 0, 1, 1])._replace(time=1.004 * search.objective)

@@ -1,0 +1,197 @@
+"""Greedy construction of initial arrangements of pipeline stages on clusters.
+
+An *arrangement* says, in pipeline order, how many data-parallel replicas of each stage lie in each
+cluster. A *pure* stage lies in one cluster, and a *mixed* one in several. The construction takes
+stages from the clusters that can process the most layers, and tries several orders of these.
+
+The `arranger` holds the configuration (the parallelism degrees) and the clusters, the fastest
+first. `tensor` is always a TP degree, which is the number of GPUs of one replica.
+"""
+
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from itertools import combinations, combinations_with_replacement, groupby, permutations
+
+import numpy as np
+
+from planner.models.heterogeneous_training.costs.places import Part, Place
+from planner.models.heterogeneous_training.search_space.stage_costs import (
+    BACKWARD,
+    FORWARD,
+    OVERHEAD,
+    SYNC,
+)
+from planner.solvers.heterogeneous_training.search.layouts import parameters
+from planner.solvers.heterogeneous_training.search.layouts.arrangements.arranger import (
+    Allocation,
+    Arrangement,
+    Arranger,
+)
+
+
+def initial_arrangements(arranger: Arranger, seconds: float) -> list[Arrangement]:
+    """Return distinct greedy arrangements, for an expected iteration time of `seconds`."""
+    arrangements: list[Arrangement] = []
+    for tensor in arranger.degrees.tensors:
+        arrangements += _with_common_tensor(arranger, tensor, seconds)
+    # A configuration has several TP degrees if its stages may differ in theirs. The
+    # combinations of these are enumerated only for a few clusters.
+    if len(arranger.degrees.tensors) > 1 and _has_few_clusters(arranger):
+        arrangements += _with_tensor_per_cluster(arranger)
+
+    complete = (stages for stages in arrangements if len(stages) == arranger.degrees.stages)
+    return list(dict.fromkeys(complete))
+
+
+def _has_few_clusters(arranger: Arranger) -> bool:
+    """Return whether the clusters are few enough to try all their orders."""
+    return len(arranger.clusters) <= parameters.MAX_PERMUTED_CLUSTERS
+
+
+def _with_common_tensor(arranger: Arranger, tensor: int, seconds: float) -> Iterator[Arrangement]:
+    """Yield arrangements with one TP degree; some may have too few stages."""
+    stage_count = arranger.degrees.stages
+    if len(arranger.clusters) == 1:
+        yield (arranger.pure_stage(tensor, arranger.clusters[0]),) * stage_count
+        return
+
+    capacity, sync_time = {}, {}
+    for cluster in arranger.clusters:
+        capacity[cluster], sync_time[cluster] = _layer_capacity(arranger, tensor, cluster, seconds)
+    by_capacity = sorted(arranger.clusters, key=lambda cluster: -capacity[cluster])
+
+    # Clusters that synchronise slowly suit the last stages. These end their backward passes
+    # first, and can synchronise while the others still compute.
+    by_sync = sorted(arranger.clusters, key=lambda cluster: sync_time[cluster])
+
+    # If some clusters cannot reach each other, fill the clusters along connected routes.
+    for route in _routes(arranger, by_capacity):
+        for stages in _fillings(arranger, tensor, route):
+            yield tuple(stages[:stage_count])
+
+    choices = _greedy_choices(arranger, tensor, by_capacity)
+    yield from _in_several_orders(arranger, choices, [by_sync, by_capacity])
+
+    # Give every stage the same mix of clusters. Each replica's whole pipeline then lies in one
+    # cluster, so that no activations are sent between clusters.
+    if arranger.view.may_mix:
+        gpus_per_stage = arranger.usable_gpus() // stage_count
+        yield (arranger.mixed_stage(tensor, by_capacity, gpus_per_stage),) * stage_count
+
+
+def _layer_capacity(
+    arranger: Arranger, tensor: int, cluster: int, seconds: float
+) -> tuple[float, float]:
+    """Estimate the layers that a pure stage can process in `seconds`, and their sync time."""
+    stage = arranger.factory.stage(
+        arranger.degrees, Place(tensor, (Part(cluster, 0, arranger.replicas),))
+    )
+    if stage is None:
+        return 0.0, np.inf
+
+    # Take the costs [part of the model, metric] of the first recomputation in the only cluster.
+    # The rows before `OVERHEAD` are the kinds of layer, such as dense and MoE.
+    part_costs = stage.parts[0, 0]
+    layer = part_costs[:OVERHEAD].mean(axis=0)
+
+    # A layer computes once per micro-batch, and synchronises its gradients once per iteration.
+    # The tuning value `SYNC_WEIGHT` exceeds 1, which penalises clusters with slow networks.
+    batches = arranger.view.batches(arranger.degrees.data, arranger.degrees.micro_batch)
+    compute_time = batches * (layer[FORWARD] + layer[BACKWARD])
+    layers = seconds / (compute_time + parameters.SYNC_WEIGHT * layer[SYNC])
+    return layers, layers * layer[SYNC]
+
+
+def _routes(arranger: Arranger, best_first: Sequence[int]) -> Iterator[list[int]]:
+    """Yield greedy paths of connected clusters, unless all clusters reach each other."""
+    hop = arranger.view.network.hop  # `None` for clusters without a link.
+    if all(map(hop, combinations(arranger.clusters, 2))):
+        return
+
+    covered: set[int] = set()
+    for start in best_first:
+        if start in covered:
+            continue
+
+        route = [start]
+        while True:
+            unvisited = [cluster for cluster in best_first if cluster not in route]
+            reachable = [cluster for cluster in unvisited if hop((route[-1], cluster))]
+            if not reachable:
+                break
+            route.append(reachable[0])
+
+        covered.update(route)
+        yield route
+
+
+def _fillings(arranger: Arranger, tensor: int, order: Sequence[int]) -> list[list[Allocation]]:
+    """Return the *fillings* of the clusters: lists of all the stages that they can hold.
+
+    The first has only pure stages. If mixing is allowed, a second has mixed stages too.
+    """
+    fillings = [arranger.available_stages(tensor, order, may_mix=False)]
+    if arranger.view.may_mix:
+        fillings.append(arranger.available_stages(tensor, order, may_mix=True))
+    return fillings
+
+
+def _greedy_choices(
+    arranger: Arranger, tensor: int, best_first: Sequence[int]
+) -> list[list[Allocation]]:
+    """Return the stages of one pipeline from each filling, with the best stage first."""
+    fillings = _fillings(arranger, tensor, best_first)
+    if arranger.view.search.every_cluster:
+        fillings = [_one_of_each_first(stages) for stages in fillings]
+    return [stages[: arranger.degrees.stages] for stages in fillings]
+
+
+def _one_of_each_first(stages: list[Allocation]) -> list[Allocation]:
+    """Reorder stages so that a short prefix has every cluster: AAABB becomes ABAAB."""
+    distinct = list(dict.fromkeys(stages))
+    repetitions = Counter(stages) - Counter(distinct)
+    return distinct + list(repetitions.elements())
+
+
+def _in_several_orders(
+    arranger: Arranger, choices: list[list[Allocation]], promising_orders: list[Sequence[int]]
+) -> Iterator[Arrangement]:
+    """Yield each choice of stages in the promising orders of clusters, or in all orders."""
+    orders = list(promising_orders)
+    if _has_few_clusters(arranger):
+        orders += permutations(arranger.clusters)
+    for order in dict.fromkeys(map(tuple, orders)):
+        for stages in choices:
+            yield _sort_by_cluster(stages, order)
+
+    # The last stage has the output layer, which may cost as much as several layers. So if not
+    # all orders were tried, also move the best stage to the end.
+    if not _has_few_clusters(arranger):
+        for stages in choices:
+            yield (*stages[1:], *stages[:1])
+
+
+def _sort_by_cluster(stages: list[Allocation], order: Sequence[int]) -> Arrangement:
+    """Sort stages by an order of the clusters; a mixed stage lies between its clusters."""
+
+    def mean_position(stage: Allocation) -> float:
+        return sum(order.index(cluster) for cluster, _ in stage.parts) / len(stage.parts)
+
+    # The parts within each stage follow the same order.
+    reordered: list[Allocation] = []
+    for (tensor, parts), run in groupby(stages):
+        sorted_parts = tuple(sorted(parts, key=lambda part: order.index(part[0])))
+        reordered += [Allocation(tensor, sorted_parts)] * len(list(run))
+    return tuple(sorted(reordered, key=mean_position))
+
+
+def _with_tensor_per_cluster(arranger: Arranger) -> Iterator[Arrangement]:
+    """Yield arrangements that fill the fastest clusters, each with one tensor degree."""
+    # Only sorted assignments are tried. With the TP degrees (2, 4) and two clusters, the faster
+    # and the slower cluster get (2, 2), (2, 4) and (4, 4).
+    for tensors in combinations_with_replacement(arranger.degrees.tensors, len(arranger.clusters)):
+        supply: list[Allocation] = []
+        for cluster, tensor in zip(arranger.clusters, tensors, strict=True):
+            count = arranger.view.usable[cluster] // (tensor * arranger.replicas)
+            supply += [arranger.pure_stage(tensor, cluster)] * count
+        yield tuple(supply[: arranger.degrees.stages])

@@ -1,0 +1,161 @@
+"""The state of the layout search: its best plan, its lower bound and its effort.
+
+A *configuration* (`Degrees`) is a choice of parallelism degrees. A `Candidate` adds the GPUs and
+the layers of each pipeline stage, and has a time that is first estimated and later simulated.
+
+The *period bound* comes from a relaxation, and holds for every placement. The *exhaustion*
+enumerates plans and gives a stronger bound, but only for the plans *in scope*: those whose stages
+take consecutive GPUs of one cluster after another. The search prefers such plans.
+
+Times are seconds per iteration. Effort is counted in *steps*, so that answers do not depend on the
+machine: the argument of `spend` estimates the microseconds of some work.
+"""
+
+import math
+
+from planner.models.heterogeneous_training.costs.degrees import Degrees
+from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
+from planner.models.heterogeneous_training.instance import HeterogeneousTraining
+from planner.models.heterogeneous_training.proofs.certificate import (
+    ExhaustionCertificate,
+    PeriodCertificate,
+)
+from planner.models.heterogeneous_training.proofs.layouts.exhaustion import COST_MODEL_STEPS
+from planner.models.heterogeneous_training.proofs.layouts.table import FamilyTable
+from planner.models.heterogeneous_training.proofs.measured_plans import measured_plans
+from planner.models.heterogeneous_training.search_space.factory import PipelineFactory
+from planner.models.heterogeneous_training.search_space.pipeline import (
+    Candidate,
+)
+from planner.models.heterogeneous_training.search_space.placements import is_contiguous_placement
+from planner.models.heterogeneous_training.simulation.iteration import Iteration
+from planner.solvers.contract import Run
+from planner.solvers.heterogeneous_training.common.pipeline_search import PipelineSearch
+from planner.solvers.heterogeneous_training.search.layouts import parameters
+
+
+class LayoutState(PipelineSearch):
+    """The best plan so far, its bound, and the effort that has been spent.
+
+    From its base classes, it has the best plan as `solution` and its time as `objective`, the
+    lower `bound`, and the `target`. That is `objective` less the requested gap, so a configuration
+    whose bound reaches it need not be searched.
+
+    Parameters
+    ----------
+    cutoff
+        Only plans below this time are wanted. It is the initial `objective`.
+    is_collecting
+        If true, the objective stays at the cutoff, and good plans accumulate in `simulated`.
+    """
+
+    table: FamilyTable
+    """All configurations and their lower bounds; the first phase of the search sets it."""
+
+    def __init__(
+        self,
+        instance: HeterogeneousTraining,
+        run: Run,
+        cutoff: float = math.inf,
+        *,
+        is_collecting: bool = False,
+    ) -> None:
+        super().__init__(instance, run)
+        self.objective = cutoff
+        self.is_collecting = is_collecting
+        self.cluster_count = max(len(self.view.alive), 1)
+        self.factory = PipelineFactory(self.view)
+
+        self.best_in_scope = True
+        """Whether the best plan is in scope."""
+        self.simulated: dict[Degrees, Candidate] = {}
+        """The fastest simulated plan of each configuration."""
+        self.measured = list(measured_plans(instance))
+        """The time and plan of each feasible run that the user has measured."""
+
+        self._period_certificate: PeriodCertificate | None = None
+        """The last certificate that is valid for every placement."""
+        self._steps = 0
+
+    @property
+    def cutoff(self) -> float:
+        """The time from which no plan can replace the best one, even if it is in scope."""
+        return self.objective * (1 + parameters.OUT_OF_SCOPE_MARGIN)
+
+    @property
+    def steps(self) -> int:
+        """The effort so far."""
+        return self._steps + COST_MODEL_STEPS * self.factory.cost_model_calls
+
+    @property
+    def has_cutoff(self) -> bool:
+        """Whether there is a time to beat: that of a plan, or one that the caller has set."""
+        return self.objective < math.inf
+
+    def spend(self, steps: int) -> None:
+        """Count effort, and raise `StoppedError` if the search must stop."""
+        self._steps += steps
+        self.tick()
+
+    def submit(self, solution: PipelinePlan, objective: float, *, in_scope: bool = True) -> bool:
+        """Keep and report a plan if it is the best so far; return whether it is."""
+        objective = self.corrected(solution, objective)
+        if objective >= self._time_to_beat(in_scope) * (1 - self.tolerance / 2):
+            return False
+
+        self.solution = solution
+        self.objective = objective
+        self.best_in_scope = in_scope
+        if not in_scope and self._period_certificate:
+            # The exhaustion does not cover this plan, so fall back on the period bound.
+            self.certify(self._period_certificate)
+        self.report("search")
+        return True
+
+    def _time_to_beat(self, in_scope: bool) -> float:
+        """Return the time below which a new plan, in scope or not, replaces the best one."""
+        if self.solution is None or in_scope == self.best_in_scope:
+            return self.objective
+
+        # Of the two plans, the one in scope has the stronger bound, and may be slightly slower.
+        allowance = 1 + parameters.OUT_OF_SCOPE_MARGIN
+        return self.objective * allowance if in_scope else self.objective / allowance
+
+    def corrected(self, plan: PipelinePlan, seconds: float) -> float:
+        """Return the time that counts for a plan whose candidate took `seconds`.
+
+        A candidate is always timed as an untried plan, but a plan that the user has run keeps its
+        measured time. So if there are measured runs, the evaluator times the plan again.
+        """
+        return Iteration(self.view, plan).time if self.view.corrections.ran else seconds
+
+    def submit_measured(self) -> None:
+        """Submit the plans that the user has measured."""
+        for seconds, plan in self.measured:
+            in_scope = is_contiguous_placement(self.view, self.view.places(plan))
+            self.submit(plan, seconds, in_scope=in_scope)
+
+    def certify(self, certificate: PeriodCertificate | ExhaustionCertificate) -> None:
+        """Take the bound of a certificate; one without a value proves infeasibility."""
+        self.certificate = certificate
+        if isinstance(certificate, PeriodCertificate):
+            self._period_certificate = certificate
+
+        # A certificate covers predicted times only, and a measured plan may be faster.
+        predicted_bound = math.inf if certificate.value is None else certificate.value
+        self.bound = min([predicted_bound, *(seconds for seconds, _ in self.measured)])
+
+    def simulate(self, candidate: Candidate) -> Candidate:
+        """Return a candidate with its simulated time in place of the estimate."""
+        costs = candidate.pipeline.stage_costs(candidate.layers[None])
+        return candidate._replace(time=float(candidate.pipeline.simulate(costs, self.tick)[0]))
+
+    def record(self, candidate: Candidate) -> None:
+        """Record a simulated plan that fits into memory, and submit it."""
+        time, pipeline, _ = candidate
+        if pipeline.degrees not in self.simulated or time < self.simulated[pipeline.degrees].time:
+            self.simulated[pipeline.degrees] = candidate
+
+        if time < self.cutoff and not self.is_collecting:
+            in_scope = is_contiguous_placement(self.view, pipeline.places)
+            self.submit(candidate.plan(), time, in_scope=in_scope)
