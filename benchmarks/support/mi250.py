@@ -12,12 +12,8 @@ from planner.formats.options import Options
 from planner.models.base.arrays import FloatArray
 from planner.models.descriptions.hardware import Calibration
 from planner.models.descriptions.shipped import SHARES, shipped_table
-from planner.solvers.heterogeneous_training.calibration.constants import (
-    Factor,
-    Measurement,
-    Regression,
-    Sample,
-)
+from planner.solvers.heterogeneous_training.calibration.measurement import Measurement
+from planner.solvers.heterogeneous_training.calibration.regression import Factor, Regression, Sample
 
 RUNS = ROOT / "benchmarks/data/mi250x_runs.csv"
 GPUS = ("MI250X-GCD", "MI250-GCD")

@@ -18,13 +18,9 @@ from planner.models.descriptions.hardware import Calibration
 from planner.models.descriptions.shipped import family_of
 from planner.models.descriptions.tables import forget_tables
 from planner.models.heterogeneous_training.evaluation.accuracy import KINDS
-from planner.solvers.heterogeneous_training.calibration.constants import (
-    Factor,
-    Measurement,
-    Regression,
-    Sample,
-    folds_of,
-)
+from planner.solvers.heterogeneous_training.calibration.constants import folds_of
+from planner.solvers.heterogeneous_training.calibration.measurement import Measurement
+from planner.solvers.heterogeneous_training.calibration.regression import Factor, Regression, Sample
 
 TABLE = ROOT / "models/descriptions/training_constants.toml"
 FILES = {

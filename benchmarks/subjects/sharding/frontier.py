@@ -30,7 +30,7 @@ No external data is needed: the published runs are in `benchmarks/data/mi250x_ru
 import planner as pl
 from benchmarks.support import mi250
 from benchmarks.support.driver import table
-from planner.solvers.heterogeneous_training.calibration.constants import Measurement
+from planner.solvers.heterogeneous_training.calibration.measurement import Measurement
 
 MICROBATCHES = (1, 4, 16)
 FITTED_MICROBATCHES = 4

@@ -27,12 +27,8 @@ from planner.models.descriptions.shipped import family_of, shipped_table
 from planner.models.descriptions.tables import forget_tables
 from planner.models.heterogeneous_training.evaluation.accuracy import expected_error
 from planner.models.heterogeneous_training.simulation.iteration import Iteration
-from planner.solvers.heterogeneous_training.calibration.constants import (
-    Factor,
-    Measurement,
-    Regression,
-    Sample,
-)
+from planner.solvers.heterogeneous_training.calibration.measurement import Measurement
+from planner.solvers.heterogeneous_training.calibration.regression import Factor, Regression, Sample
 
 RUNS = DATA / "fine_tuning_runs/runs.csv"
 CHECKS = ROOT / "benchmarks/data/fine_tuning_checks.csv"

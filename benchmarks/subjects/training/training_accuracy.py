@@ -29,12 +29,8 @@ from planner.models.costs.pricing import OUTSIDE_ALLOCATOR, reserved_bytes
 from planner.models.descriptions.shipped import shipped_table
 from planner.models.heterogeneous_training.evaluation.accuracy import KINDS
 from planner.models.heterogeneous_training.simulation.iteration import Iteration
-from planner.solvers.heterogeneous_training.calibration.constants import (
-    FOLDS,
-    Regression,
-    calibrate,
-    folds_of,
-)
+from planner.solvers.heterogeneous_training.calibration.constants import FOLDS, calibrate, folds_of
+from planner.solvers.heterogeneous_training.calibration.regression import Regression
 
 OWN_RUNS = 4
 

@@ -24,7 +24,7 @@ from planner.formats.heterogeneous_training.run_rows import read_runs
 from planner.formats.heterogeneous_training.training_runs import FORMAT
 from planner.formats.options import Options
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
-from planner.solvers.heterogeneous_training.calibration.constants import Measurement
+from planner.solvers.heterogeneous_training.calibration.measurement import Measurement
 
 RUNS = (
     "dgxc/llama-3.1-70b/H100/1",

@@ -31,7 +31,7 @@ from planner.models.heterogeneous_training.costs.degrees import Degrees, Kind
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.reporting.measured_on import measured_on
 from planner.models.heterogeneous_training.simulation.iteration import Iteration
-from planner.solvers.heterogeneous_training.calibration.constants import Measurement
+from planner.solvers.heterogeneous_training.calibration.measurement import Measurement
 
 TABLES = DATA / "training_runs/sweep.csv", DATA / "training_runs/runs.csv"
 MIXED = DATA / "mixed_runs/runs.jsonl"

@@ -20,7 +20,7 @@ from planner.results import shown
 from planner.results.instance import instance_of
 from planner.results.messages import range_remark, warnings_of
 from planner.results.outline import KeyMetric, Outline, Row, Section, under
-from planner.solvers.heterogeneous_training.reporting.headline import trainer_settings
+from planner.solvers.heterogeneous_training.reporting.decision import trainer_settings
 
 if TYPE_CHECKING:
     from planner.api.training.diagnosis_record import Diagnosis, Proposal

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from planner.models.descriptions.transformer import Transformer
     from planner.models.heterogeneous_training import Instance
     from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
-    from planner.solvers.heterogeneous_training.calibration.constants import Measurement
+    from planner.solvers.heterogeneous_training.calibration.measurement import Measurement
 
 Columns = Mapping[str, tuple[str, ...]]
 """Columns with their other names."""
@@ -292,7 +292,7 @@ def _with_degrees(row: Mapping[str, Any]) -> dict[str, Any]:
 
 def _run(row: Mapping[str, Any]) -> "Measurement":
     from planner.models.heterogeneous_training import evaluate
-    from planner.solvers.heterogeneous_training.calibration.constants import Measurement
+    from planner.solvers.heterogeneous_training.calibration.measurement import Measurement
 
     gpus = row["tensor"] * row.get("context", 1) * row["pipeline"] * row["data"]
     if row.get("gpus", gpus) != gpus:

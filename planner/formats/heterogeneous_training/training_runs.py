@@ -17,7 +17,8 @@ from planner.formats.yaml_writer import InstanceData
 from planner.models.base.readable import counted
 
 if TYPE_CHECKING:
-    from planner.solvers.heterogeneous_training.calibration.constants import Fit, Measurement
+    from planner.solvers.heterogeneous_training.calibration.constants import Fit
+    from planner.solvers.heterogeneous_training.calibration.measurement import Measurement
 
 KEPT_RUNS = 64
 """The most runs that become `measurements`, so that the file stays readable."""

@@ -1,1 +1,4 @@
-"""Fits to measured runs: the cost model's `constants` (by a `surrogate`), and `pool_speeds`."""
+"""Fits to measured runs: the cost model's `constants`, and `pool_speeds`.
+
+`constants` runs a `regression` on each `measurement`, with `least_squares` on a `surrogate`.
+"""

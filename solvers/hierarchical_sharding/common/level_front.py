@@ -26,7 +26,8 @@ from planner.models.hierarchical_sharding.costs.uniform import Variant, variants
 from planner.models.hierarchical_sharding.hierarchy.divisors import batch_of, vectors_of
 from planner.models.hierarchical_sharding.plan import UniformPlan
 from planner.models.hierarchical_sharding.view import View
-from planner.solvers.hierarchical_sharding.common.level_dp import Bits, LevelDP, bit_choices
+from planner.solvers.hierarchical_sharding.common.level_costs import Bits, bit_choices
+from planner.solvers.hierarchical_sharding.common.level_dp import LevelDP
 
 
 class LevelSpace:

@@ -17,7 +17,7 @@ from planner.models.heterogeneous_training.view import View
 from planner.results import shown
 from planner.results.outline import Row, under
 from planner.results.result import Result
-from planner.solvers.heterogeneous_training.reporting.headline import trainer_settings
+from planner.solvers.heterogeneous_training.reporting.decision import trainer_settings
 
 GIB = 2**30
 

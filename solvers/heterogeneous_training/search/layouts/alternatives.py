@@ -30,6 +30,7 @@ from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.proofs.effort import STEPS_PER_SECOND
 from planner.models.heterogeneous_training.search_space.pipeline import Candidate
 from planner.solvers.contract import Run
+from planner.solvers.heterogeneous_training.search.layouts import parameters
 from planner.solvers.heterogeneous_training.search.layouts.candidates import by_time
 from planner.solvers.heterogeneous_training.search.layouts.method import (
     collecting_search,
@@ -38,7 +39,6 @@ from planner.solvers.heterogeneous_training.search.layouts.method import (
 from planner.solvers.heterogeneous_training.search.layouts.narrowing import narrowed
 from planner.solvers.heterogeneous_training.search.layouts.search import LayoutSearch
 from planner.solvers.heterogeneous_training.search.layouts.simplicity import (
-    ALTERNATIVE_GAP,
     Complexity,
     SimplePlanSearch,
 )
@@ -85,7 +85,7 @@ class Alternatives:
         self.instance = instance
         self.view = instance.view
         self.run = run.part()
-        self.run.budget = replace(self.run.budget, gap=ALTERNATIVE_GAP)
+        self.run.budget = replace(self.run.budget, gap=parameters.ALTERNATIVE_GAP)
         self._given = given
 
         self._shortlist(_FIRST_MARGIN)
@@ -200,7 +200,10 @@ class Alternatives:
         best = None
         time_to_beat = min(entry_time, self._listed_below)
         for degrees, bound in self._bounds.items():
-            if bound * (1 + ALTERNATIVE_GAP) >= time_to_beat or self._kinds[degrees] in excluded:
+            if (
+                bound * (1 + parameters.ALTERNATIVE_GAP) >= time_to_beat
+                or self._kinds[degrees] in excluded
+            ):
                 continue
 
             # Building candidates takes effort. On the last chance to fill the ranking, it goes on

@@ -108,3 +108,7 @@ MAX_BACKOFF = 0.3  # From this backoff on, the configuration keeps its period bo
 CONFIRMATION_FACTOR = 1.5
 # An exhaustion that leaves a gap is reported only if it exceeds this multiple of the period bound.
 MIN_EXHAUSTION_GAIN = 1.02
+
+# Runners-up and simpler plans.
+ALTERNATIVE_GAP = 0.005
+"""The gap at which a search for an alternative plan stops."""

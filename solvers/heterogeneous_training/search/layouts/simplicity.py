@@ -20,10 +20,8 @@ from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.reporting.hints import idle_gpus
 from planner.models.heterogeneous_training.search_space.pipeline import Candidate
 from planner.models.heterogeneous_training.view import View
+from planner.solvers.heterogeneous_training.search.layouts import parameters
 from planner.solvers.heterogeneous_training.search.layouts.search import LayoutSearch
-
-ALTERNATIVE_GAP = 0.005
-"""The gap at which a search for an alternative plan stops; a tuning value."""
 
 
 def parallelism_count(view: View, degrees: Degrees) -> int:
@@ -84,7 +82,7 @@ class SimplePlanSearch:
             if search.steps > step_limit:
                 break
             for candidate in self.candidates(degrees):
-                if candidate.time < cutoff * (1 + ALTERNATIVE_GAP):
+                if candidate.time < cutoff * (1 + parameters.ALTERNATIVE_GAP):
                     promising.append(candidate)
         promising.sort(key=lambda entry: (Complexity.of(search.instance, entry.plan()), entry.time))
 

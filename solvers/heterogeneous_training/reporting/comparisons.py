@@ -1,0 +1,119 @@
+"""Chooses the baselines that a training plan's headline compares it with.
+
+There are up to three: the newer GPUs alone, the best single *pool* (a cluster of identical nodes),
+and the best even split of the layers. An `Outcome` holds the step times of the baselines that have
+already been solved.
+"""
+
+import math
+from collections.abc import Callable
+from functools import cache, partial
+
+from planner.models.base.artefacts import Plan
+from planner.models.heterogeneous_training.evaluate import evaluate
+from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
+from planner.models.heterogeneous_training.instance import HeterogeneousTraining
+from planner.solvers.contract import Run
+from planner.solvers.headline import Baseline, Outcome
+from planner.solvers.heterogeneous_training.baselines.entries import single_cluster, uniform
+from planner.solvers.heterogeneous_training.baselines.layouts import Uniform
+from planner.solvers.heterogeneous_training.baselines.profiles import best_pool_plan
+from planner.solvers.heterogeneous_training.methods import (
+    WITH_FLASH_ATTENTION,
+)
+
+# The largest job for which a headline plans an even split; these are tuning values.
+_EVEN_SPLIT_MAX_GPUS = 32
+_EVEN_SPLIT_MAX_CLUSTERS = 2
+_EVEN_SPLIT_MAX_BATCH = 1_024
+
+
+def baselines_for(
+    instance: HeterogeneousTraining, plan: PipelinePlan, outcome: Outcome
+) -> tuple[list[Baseline], bool]:
+    """Return the baselines to compare with, and whether there are none as the job is too large.
+
+    A baseline's `plan` is a function, so that its search runs only if the comparison is shown.
+    """
+    baselines = []
+
+    # A plan that gives up FlashAttention to use older GPUs is compared with the one that keeps it.
+    if time_on_newer_gpus := outcome.baselines.get(WITH_FLASH_ATTENTION):
+        baselines.append(Baseline(name="the newer GPUs alone", value=time_on_newer_gpus))
+
+    layers = [stage.layers for stage in plan.stages]
+    used_pools = {host.cluster for stage in plan.stages for host in stage.hosts}
+    is_even = max(layers) - min(layers) <= 1
+    if is_even and len(used_pools) == 1:  # The plan is itself an even split on one pool.
+        return baselines, False
+
+    # The best even split often uses a single pool too, and then has the same time as the best pool.
+    # The pool is listed first, so that it is the one that the answer names in such a tie.
+    compares_pools = len(used_pools) > 1 and not instance.search.every_cluster
+    pool_plan = cache(partial(_plan_on_one_pool, instance))
+    if compares_pools:
+        best_pool = Baseline(
+            name="the best pool alone",
+            short="best pool",
+            note=lambda: _pool_of(pool_plan()),
+            method="single_cluster",
+            plan=pool_plan,
+        )
+        baselines.append(best_pool)
+
+    has_layer_split = not instance.view.training.uses_trainer  # The Trainer has no pipeline.
+    if has_layer_split and _is_quick_to_split_evenly(instance):
+        name = "the best even layer split"
+        if instance.search.is_pinned:
+            name += " at these degrees"
+
+        # Without a `plan`, the method `uniform` runs in full. The search of cost model 2
+        # (`prices_layouts`) takes a cutoff, so it skips the splits that the best pool beats.
+        even_plan = None
+        if compares_pools and instance.view.costs.prices_layouts:
+            even_plan = partial(_even_split_faster_than, instance, pool_plan)
+        baselines.append(Baseline(name=name, short="even split", method="uniform", plan=even_plan))
+
+    # If an even split exists but there is no baseline, the split was left out for the job's size.
+    is_too_large = has_layer_split and not baselines
+    return baselines, is_too_large
+
+
+def _pool_of(plan: Plan | None) -> str:
+    """Return the name of the pool of a plan that uses only one."""
+    if not isinstance(plan, PipelinePlan):
+        return ""
+    return f"the pool `{plan.stages[0].hosts[0].cluster}`"
+
+
+def _even_split_faster_than(
+    instance: HeterogeneousTraining, best_pool: Callable[[], Plan | None]
+) -> Plan | None:
+    """Return the best even split; `None` if it cannot beat the plan that `best_pool` returns."""
+    rival = best_pool()
+    if not isinstance(rival, PipelinePlan):
+        return uniform(instance, Run()).plan
+
+    cutoff = evaluate(instance, rival).objective.value or math.inf
+    return Uniform(instance, Run(), cutoff).solve().solution
+
+
+def _plan_on_one_pool(instance: HeterogeneousTraining) -> Plan | None:
+    """Return the best feasible plan found inside any one pool, or `None`."""
+    if not instance.view.costs.prices_layouts:  # Per-layer costs have a brief search of their own.
+        return best_pool_plan(instance)
+
+    # If the baseline finds no plan, it returns an arbitrary infeasible one.
+    plan = single_cluster(instance, Run()).plan
+    is_feasible = isinstance(plan, PipelinePlan) and not evaluate(instance, plan).violations
+    return plan if is_feasible else None
+
+
+def _is_quick_to_split_evenly(instance: HeterogeneousTraining) -> bool:
+    """Return whether the baseline `uniform` is fast enough for a headline."""
+    view = instance.view
+    return (
+        view.gpus <= _EVEN_SPLIT_MAX_GPUS
+        and len(view.alive) <= _EVEN_SPLIT_MAX_CLUSTERS
+        and view.training.global_batch <= _EVEN_SPLIT_MAX_BATCH
+    )

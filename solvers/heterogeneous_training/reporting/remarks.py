@@ -1,0 +1,134 @@
+"""The remarks of a training plan's headline, and its details on the network.
+
+Each function returns its sentences, or an empty string if it has nothing to say. An `Outcome` holds
+the plan's step time as `value`, its metrics, and the step times of the baselines that have already
+been solved. A *pool* is a cluster of identical nodes. A *spread* stage takes its GPUs from several
+nodes in turn, in order to use more NICs.
+"""
+
+import math
+
+from planner.models.heterogeneous_training.input.machines import needs_fp16
+from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
+from planner.models.heterogeneous_training.instance import HeterogeneousTraining
+from planner.models.heterogeneous_training.search_space.placements import used_nodes
+from planner.models.heterogeneous_training.simulation.iteration import Iteration
+from planner.models.heterogeneous_training.simulation.pacing import border_nodes, pacing_links
+from planner.models.heterogeneous_training.simulation.transports import SOCKET
+from planner.solvers.headline import Outcome, joined
+from planner.solvers.heterogeneous_training.methods import (
+    WITH_FLASH_ATTENTION,
+    WITHOUT_FLASH_ATTENTION,
+)
+
+WIDE_GAP = 1.1
+"""Ratio of the step time to its bound from which the gap is explained; a tuning value."""
+NO_BASELINE = "The plan is one of the usual layouts, so there is no separate baseline."
+
+
+def no_baseline_remark(instance: HeterogeneousTraining, plan: PipelinePlan) -> str:
+    """Return why the table has no baseline, and that pools which stay idle gained nothing."""
+    used_pools = {host.cluster for stage in plan.stages for host in stage.hosts}
+    has_idle_pool = any(pool.nodes and pool.name not in used_pools for pool in instance.clusters)
+    if len(used_pools) > 1 or not has_idle_pool:
+        return NO_BASELINE
+
+    (name,) = used_pools
+    return f"There is no gain over using `{name}` alone: no faster plan with other pools was found."
+
+
+def weak_bound_remark(plan: PipelinePlan, outcome: Outcome) -> str:
+    """Return why a plan with spread stages has a wide gap; only a relaxation bounds such plans."""
+    has_wide_gap = outcome.bound is not None and outcome.value > WIDE_GAP * outcome.bound
+    if not (plan.spread and has_wide_gap):
+        return ""
+    return (
+        "Only a weak bound is known for stages that are spread over nodes, so the best possible "
+        "may be far out of reach."
+    )
+
+
+def measurement_remark(outcome: Outcome) -> str:
+    """Return how trial runs have changed the predicted time."""
+    source = outcome.metrics.get("time_source")
+    ratio = outcome.metrics.get("time_ratio")
+    if source == "measured":
+        return f"The measured step takes {ratio:.2f} times as long as predicted."
+    if source:
+        return f"This plan has not been run; the measured runs scale its time by {ratio:.2f}."
+    return ""
+
+
+def flash_attention_remark(instance: HeterogeneousTraining, outcome: Outcome) -> str:
+    """Return why GPUs without FlashAttention stay idle, or why the job does not use it.
+
+    With `attention_by_gpu`, only the newer GPUs can run it, and the job is solved twice: with it on
+    those GPUs alone, and without it on all. The faster variant gives the plan, and the step time of
+    the other, if known, is in `outcome.baselines`.
+    """
+    job = instance.view.training
+    if not job.attention_by_gpu:
+        return ""
+
+    # The GPUs that need fp16 (V100, T4) are those that cannot run FlashAttention.
+    old_pools = [pool for pool in instance.clusters if needs_fp16([pool])]
+    old_gpus = joined([f"{pool.gpus:,} {pool.gpu.name}" for pool in old_pools])
+
+    if not job.flash_attention:
+        remark = f"FlashAttention is off, because the {old_gpus} cannot run it."
+        time_on_newer_gpus = outcome.baselines.get(WITH_FLASH_ATTENTION) or math.inf
+        expected_error = outcome.metrics.get("expected_error") or 0
+        if time_on_newer_gpus < (1 + expected_error) * outcome.value:
+            remark += " Their gain is within the expected error, so consider leaving them out."
+        return remark
+
+    comparison = ""
+    if time_without := outcome.baselines.get(WITHOUT_FLASH_ATTENTION):
+        comparison = f", and without it a step takes {time_without:.3g} s, not {outcome.value:.3g}"
+    return f"The {old_gpus} stay idle: they cannot run FlashAttention{comparison}."
+
+
+def spreading_detail(iteration: Iteration) -> str:
+    """Return over how many nodes the stages of each pool are spread, and why."""
+    view = iteration.view
+    nodes = used_nodes(view, iteration.places)
+    pools = [f"{len(nodes[view.index[name]])} nodes of `{name}`" for name in iteration.plan.spread]
+    if not pools:
+        return ""
+
+    senders = len(border_nodes(iteration))
+    return (
+        f"Stages are spread over {joined(pools)}, so that the traffic between pools uses the NICs "
+        f"of {senders} nodes."
+    )
+
+
+def slow_link_detail(iteration: Iteration, step_time: float) -> str:
+    """Return which links between pools set the pace of the pipeline, if any do."""
+    links = pacing_links(iteration, step_time)
+    if not links:
+        return ""
+
+    share = f"{100 * max(link.seconds for link in links) / step_time:.0f} % of the step"
+    # An interleaved pipeline crosses a link in both directions.
+    pairs = dict.fromkeys(tuple(sorted((link.sender, link.receiver))) for link in links)
+    if len(pairs) == 1:
+        ((a, b),) = pairs
+        cause = f"The link between `{a}` and `{b}` slows the pipeline: its sends take {share}."
+    else:
+        names = joined([f"`{a}`-`{b}`" for a, b in pairs])
+        cause = f"The links {names} slow the pipeline: the sends on each take {share}."
+    return f"{cause} To see what faster links gain, solve again with them."
+
+
+def socket_detail(iteration: Iteration) -> str:
+    """Return which transfers use TCP sockets in a job that also has RDMA."""
+    transports = iteration.transports
+    networks_by_traffic = {"activations": transports.sends, "gradients": transports.reductions}
+    over_tcp = [traffic for traffic, networks in networks_by_traffic.items() if SOCKET in networks]
+
+    # `is_mixed` says that the pools are joined by several NCCL networks. With a conflict, NCCL
+    # cannot be configured to use the networks that the plan assumes, so nothing is claimed.
+    if not transports.is_mixed or not over_tcp or any(transports.conflicts()):
+        return ""
+    return f"Between pools, {joined(over_tcp)} travel over TCP."
