@@ -74,7 +74,7 @@ METHODS = (
         proves="bounded",
         summary="Partition search with bottleneck matchings: scattered devices; exact for few "
         "regions.",
-        entry=f"{_PACKAGE}.search.grid.annealing:solve",
+        entry=f"{_PACKAGE}.search.grid.method:solve",
         uses_seed=True,
         refuses=lambda instance: None if instance.scattered else "it needs `scattered` devices",
         fits=lambda instance: "the devices are given by a matrix",
@@ -84,7 +84,7 @@ METHODS = (
         name="graph",
         proves="exact",
         summary="Dynamic programming: the cuts of a layer graph, with a knapsack per stage.",
-        entry=f"{_PACKAGE}.search.graph:solve",
+        entry=f"{_PACKAGE}.search.graph.bisection:solve",
         refuses=lambda instance: None if instance.graph else "it needs a `graph`",
         fits=lambda instance: "the layers are given as a graph",
         wins_on="two_towers",

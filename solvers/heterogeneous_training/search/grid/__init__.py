@@ -1,1 +1,1 @@
-"""The search for scattered devices: `annealing`, and the exact `mixes` for few regions."""
+"""The `method` for scattered devices: `annealing` with `moves`, and `mixes` for few regions."""

@@ -6,37 +6,25 @@ between each two consecutive rows. Devices lie in *regions*, within which they a
 
 An *arrangement* lists the region of each grid position, row after row, and then those of the spare
 devices. Several arrangements, the *walks*, start from nearest-neighbour tours of the regions and
-are annealed together, as one array `[walk, position]`. After each round, a bottleneck matching
-reconnects consecutive rows optimally, and the best walks start the next round. With few regions,
-the dynamic program of `mixes` finds the optimum instead.
+are annealed together, as one array `[walk, position]`. A *round* is one cooling from hot to cold.
+A bottleneck matching reconnects consecutive rows optimally.
 """
 
-import contextlib
-import math
-from collections.abc import Callable, Iterator
-from dataclasses import replace
-from functools import partial
-from itertools import count
+from collections.abc import Iterator
 
 import numpy as np
 from scipy.optimize import linear_sum_assignment
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.base.errors import StoppedError
 from planner.models.heterogeneous_training.costs.grid import device_regions, pair_costs
 from planner.models.heterogeneous_training.input.machines import Scattered
-from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.plan import GridPlan
-from planner.models.heterogeneous_training.proofs.certificate import WorkCertificate
-from planner.models.heterogeneous_training.proofs.grids.neighbour_bound import neighbour_bound
-from planner.solvers.contract import Answer, Part, Run
-from planner.solvers.heterogeneous_training.common.proof import WorkBoundIncumbent, certify_bound
-from planner.solvers.heterogeneous_training.search.grid.mixes import best_mixes_below
+from planner.solvers.contract import Part
+from planner.solvers.heterogeneous_training.search.grid.moves import RandomMoves
 
 # All of these are tuning values.
-_WALKS = 24
-_SURVIVORS = 4
-"""The best walks, from which all start in the next round."""
+WALKS = 24
+"""The number of arrangements that are annealed together."""
 _REPORT_INTERVAL = 256
 """Steps between two reports of the best plan."""
 _RECORD_INTERVAL = 16
@@ -51,16 +39,6 @@ _STEPS_PER_DEVICE_PAIR = 6
 _MAX_STEPS = 24_000
 _MAX_EXCHANGES = 50_000_000
 """Three limits on a round. The last counts the gradient exchanges that one walk evaluates."""
-_MIN_ROUND_SECONDS = 0.2
-"""Seconds that must be left to start a further round."""
-_TIME_SHARE = 0.6
-"""Share of the remaining time for one round of annealing, or one run of the dynamic program."""
-
-_ROUNDING = 1e-10
-"""Relative difference below which two times count as equal."""
-
-_Move = Callable[[IntArray, np.random.Generator], IntArray]
-"""Returns a random neighbour of each arrangement."""
 
 
 def _bottleneck_matching(costs: FloatArray) -> IntArray:
@@ -78,73 +56,7 @@ def _bottleneck_matching(costs: FloatArray) -> IntArray:
         costs = np.where(is_too_costly, np.inf, costs)
 
 
-class _RandomMoves:
-    """The moves of the annealing, each of which is drawn independently for every walk.
-
-    A move is a permutation: position i takes the device from position `source[walk, i]`. Random
-    values have the shape `[walk, 1]`, so that they broadcast over the positions.
-    """
-
-    def __init__(self, stages: int, width: int, devices: int) -> None:
-        self.stages = stages
-        self.width = width
-        self.size = stages * width
-        self.positions = np.arange(devices)
-        self.row, self.column = np.divmod(self.positions, width)
-        """The place of each position. Spare devices are in rows below the grid."""
-
-    def cycle(self) -> tuple[_Move, ...]:
-        """Return the moves that successive steps take in turn."""
-        return (
-            partial(self.reverse_rows, in_one_column=False),
-            self.swap_devices,
-            self.swap_pipeline_ends,
-            self.swap_devices,
-            partial(self.reverse_rows, in_one_column=True),
-            self.swap_devices,
-            self.swap_pipeline_ends,
-            self.swap_devices,
-        )
-
-    def swap_devices(self, arrangements: IntArray, rng: np.random.Generator) -> IntArray:
-        """Swap a device of the grid with any device, which may be a spare one."""
-        # Every move begins by drawing two grid positions; this one uses only the first.
-        in_grid, _ = rng.integers(self.size, size=(2, len(arrangements), 1))
-        anywhere = rng.integers(len(self.positions), size=in_grid.shape)
-
-        source = np.where(self.positions == anywhere, in_grid, self.positions)
-        source = np.where(self.positions == in_grid, anywhere, source)
-        return np.take_along_axis(arrangements, source, 1)
-
-    def swap_pipeline_ends(self, arrangements: IntArray, rng: np.random.Generator) -> IntArray:
-        """Swap two columns a and b, from some row down to the last."""
-        first, second = rng.integers(self.size, size=(2, len(arrangements), 1))
-        top_row, column_a = np.divmod(np.minimum(first, second), self.width)
-        column_b = np.maximum(first, second) % self.width
-
-        in_columns = (self.column == column_a) | (self.column == column_b)
-        is_moved = (top_row <= self.row) & (self.row < self.stages) & in_columns
-        opposite_column = column_a + column_b - self.column  # This maps a to b, and b to a.
-        source = np.where(is_moved, self.row * self.width + opposite_column, self.positions)
-        return np.take_along_axis(arrangements, source, 1)
-
-    def reverse_rows(
-        self, arrangements: IntArray, rng: np.random.Generator, *, in_one_column: bool
-    ) -> IntArray:
-        """Reverse a range of rows, either in one column or in all."""
-        first, second = rng.integers(self.size, size=(2, len(arrangements), 1))
-        top_row, chosen_column = np.divmod(np.minimum(first, second), self.width)
-        bottom_row = np.maximum(first, second) // self.width
-
-        is_moved = (top_row <= self.row) & (self.row <= bottom_row)
-        if in_one_column:
-            is_moved &= self.column == chosen_column
-        mirrored_row = top_row + bottom_row - self.row
-        source = np.where(is_moved, mirrored_row * self.width + self.column, self.positions)
-        return np.take_along_axis(arrangements, source, 1)
-
-
-class _GridAnnealer:
+class GridAnnealer:
     """Evaluates, matches and anneals the arrangements of one instance."""
 
     def __init__(self, scattered: Scattered) -> None:
@@ -155,7 +67,7 @@ class _GridAnnealer:
         self.stages = scattered.stages
         self.width = scattered.replicas
         self.size = self.stages * self.width
-        self.moves = _RandomMoves(self.stages, self.width, len(self.region_of)).cycle()
+        self.moves = RandomMoves(self.stages, self.width, len(self.region_of)).cycle()
 
     def times(self, arrangements: IntArray, smoothing: float = 0.0) -> FloatArray:
         """Return the objective of each arrangement, in seconds.
@@ -190,7 +102,7 @@ class _GridAnnealer:
         """Return nearest-neighbour tours of the regions, laid along rows or along columns."""
         device_counts = np.bincount(self.region_of, minlength=len(self.send))
         arrangements = []
-        for walk in range(_WALKS):
+        for walk in range(WALKS):
             tour = self._nearest_neighbour_tour(rng)
             arrangement = np.repeat(tour, device_counts[tour])
             if walk % 2:  # Fill columns first, so that pipelines rather than stages stay local.
@@ -263,78 +175,3 @@ class _GridAnnealer:
         grid = best[: self.size].reshape(self.stages, -1)
         regions = tuple(tuple(self.region_names[region] for region in row) for row in grid)
         return GridPlan(regions=regions), float(self.times(best[None])[0])
-
-
-def solve(instance: HeterogeneousTraining, run: Run) -> Answer:
-    """Return the best grid found, which is proved optimal if the dynamic program finishes."""
-    scattered = instance.scattered
-    assert scattered is not None
-    bound = neighbour_bound(scattered)
-    if math.isinf(bound):
-        return Answer(certificate=WorkCertificate(value=None), infeasible=True)
-
-    annealer = _GridAnnealer(scattered)
-    incumbent = WorkBoundIncumbent(bound, run)
-    arrangements = annealer.starts(run.rng("starts"))
-    rng = run.rng("annealing")
-
-    # A `part` of a run has a share of its remaining time, and records whether a limit ended it.
-    search_run = run.part()
-
-    for round_index in count():
-        previous_objective = incumbent.objective
-        round_run = search_run.part(_TIME_SHARE)
-
-        # Round 0 does not anneal, since the starting tours or the dynamic program may suffice.
-        if round_index > 0:
-            for _ in annealer.anneal(arrangements, rng, round_run):
-                incumbent.submit(*annealer.best_plan(arrangements))
-        arrangements = np.array([annealer.matched(arrangement) for arrangement in arrangements])
-        incumbent.submit(*annealer.best_plan(arrangements))
-
-        if incumbent.objective <= bound * (1 + _ROUNDING):
-            break
-        if _solve_exactly(scattered, annealer, incumbent, search_run):
-            break
-        if round_index == 0:
-            continue
-
-        # A round that ran to its end without a gain gives no reason to expect one from the next.
-        has_stalled = incumbent.objective == previous_objective and round_run.ended_by is None
-        is_within_gap = incumbent.objective <= bound * (1 + run.budget.gap)
-        if has_stalled or is_within_gap:
-            break
-
-        # Further rounds run only under a time limit, while enough of it is left.
-        if run.remaining() is None or search_run.lacks(_MIN_ROUND_SECONDS):
-            break
-
-        survivors = annealer.times(arrangements).argsort()[:_SURVIVORS]
-        arrangements = arrangements[np.resize(survivors, _WALKS)]
-
-    answer = replace(incumbent.answer(), stopped_by=search_run.ended_by)
-    return certify_bound(instance, answer, bound, incumbent.bound, run)
-
-
-def _solve_exactly(
-    scattered: Scattered, annealer: _GridAnnealer, incumbent: WorkBoundIncumbent, run: Part
-) -> bool:
-    """Improve `incumbent` and its bound by the dynamic program; return whether that finished.
-
-    A better plan prunes more, so a later attempt may finish where an earlier one did not.
-    """
-    with contextlib.suppress(StoppedError):
-        run.check()
-        cutoff = incumbent.objective * (1 - _ROUNDING)
-        outcome = best_mixes_below(scattered, cutoff, run.part(_TIME_SHARE).check)
-        if outcome is None:  # The program is too large.
-            return False
-
-        # `mixes[stage, region]` counts devices. It is `None` if no grid beats the cutoff.
-        optimum, mixes = outcome
-        incumbent.bound = optimum * (1 - _ROUNDING)
-        if mixes is not None:
-            rows = [np.repeat(np.arange(len(mix)), mix) for mix in mixes]
-            incumbent.submit(*annealer.best_plan(np.concatenate(rows)[None]))
-        return True
-    return False

@@ -15,8 +15,8 @@ from benchmarks.subjects.training.heterogeneous_training import site
 from planner.models.heterogeneous_training import check_certificate, evaluate
 from planner.solvers.contract import Run
 from planner.solvers.heterogeneous_training.baselines.profiles import best_pool_plan
-from planner.solvers.heterogeneous_training.search import graph
-from planner.solvers.heterogeneous_training.search.grid import annealing as grid
+from planner.solvers.heterogeneous_training.search.graph import bisection as graph
+from planner.solvers.heterogeneous_training.search.grid import method as grid
 from planner.solvers.heterogeneous_training.search.layouts.narrowing import on_clusters
 from planner.solvers.heterogeneous_training.search.pipeline import chain
 
