@@ -1,19 +1,20 @@
 """Entry points of the four baseline methods.
 
 Each baseline is implemented twice. `layouts` serves cost model 2 (`prices_layouts` is true), which
-computes the costs of a layer from the `model`. `profiles` serves tables of per-layer costs, which
-are measured or come from cost model 1.
+computes the costs of a layer from the `model`. `profiles` and `profile_rules` serve tables of
+per-layer costs, which are measured or come from cost model 1.
 """
 
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.solvers.contract import Answer, Run
+from planner.solvers.heterogeneous_training.baselines import profile_rules
 from planner.solvers.heterogeneous_training.baselines import profiles as profile_baselines
+from planner.solvers.heterogeneous_training.baselines.answer import baseline_answer
 from planner.solvers.heterogeneous_training.baselines.layouts import (
     ClosedForm,
     Holmes,
     Uniform,
 )
-from planner.solvers.heterogeneous_training.baselines.profiles import baseline_answer
 from planner.solvers.heterogeneous_training.search.layouts.one_cluster import in_one_cluster
 
 
@@ -21,14 +22,14 @@ def holmes(instance: HeterogeneousTraining, run: Run) -> Answer:
     """Return the best plan with layers in proportion to the speed of each cluster."""
     if instance.view.costs.prices_layouts:
         return baseline_answer(Holmes(instance, run).solve())
-    return profile_baselines.holmes(instance, run)
+    return profile_rules.holmes(instance, run)
 
 
 def uniform(instance: HeterogeneousTraining, run: Run) -> Answer:
     """Return the best plan with equally many layers on every stage."""
     if instance.view.costs.prices_layouts:
         return baseline_answer(Uniform(instance, run).solve())
-    return profile_baselines.uniform(instance, run)
+    return profile_rules.uniform(instance, run)
 
 
 def closed_form(instance: HeterogeneousTraining, run: Run) -> Answer:
