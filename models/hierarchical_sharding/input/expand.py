@@ -17,11 +17,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from planner.models.descriptions.cluster import Cluster
-from planner.models.descriptions.expansion import (
-    Expansion,
-    ExpansionError,
-    given_at,
-)
+from planner.models.descriptions.expansion import Expansion, ExpansionError, given_at
 from planner.models.descriptions.job import MEGATRON_FSDP_MARGIN, Job
 from planner.models.descriptions.transformer import Transformer
 from planner.models.hierarchical_sharding.input.derived.hardware import add_cluster

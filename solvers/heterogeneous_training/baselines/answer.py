@@ -5,9 +5,7 @@ from dataclasses import replace
 from planner.models.heterogeneous_training.input.pipeline_plan import Host, PipelinePlan, Stage
 from planner.solvers.contract import Answer
 from planner.solvers.heterogeneous_training.search.layouts.search import LayoutSearch
-from planner.solvers.heterogeneous_training.search.profiles.state import (
-    ProfileSearch,
-)
+from planner.solvers.heterogeneous_training.search.profiles.state import ProfileSearch
 
 
 def baseline_answer(

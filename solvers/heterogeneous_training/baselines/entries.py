@@ -10,11 +10,7 @@ from planner.solvers.contract import Answer, Run
 from planner.solvers.heterogeneous_training.baselines import profile_rules
 from planner.solvers.heterogeneous_training.baselines import profiles as profile_baselines
 from planner.solvers.heterogeneous_training.baselines.answer import baseline_answer
-from planner.solvers.heterogeneous_training.baselines.layouts import (
-    ClosedForm,
-    Holmes,
-    Uniform,
-)
+from planner.solvers.heterogeneous_training.baselines.layouts import ClosedForm, Holmes, Uniform
 from planner.solvers.heterogeneous_training.search.layouts.one_cluster import in_one_cluster
 
 

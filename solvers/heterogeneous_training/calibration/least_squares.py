@@ -18,6 +18,7 @@ NOISE = 0.03
 """Relative error up to which the loss is quadratic; beyond it, the loss is linear."""
 OUTLIER = 0.2
 """Relative error beyond which the loss grows only logarithmically."""
+
 # Tuning values of the minimisation.
 _MAX_ITERATIONS = 25
 _REWEIGHTINGS = 5

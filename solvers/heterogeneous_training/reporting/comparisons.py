@@ -18,9 +18,7 @@ from planner.solvers.headline import Baseline, Outcome
 from planner.solvers.heterogeneous_training.baselines.entries import single_cluster, uniform
 from planner.solvers.heterogeneous_training.baselines.layouts import Uniform
 from planner.solvers.heterogeneous_training.baselines.profiles import best_pool_plan
-from planner.solvers.heterogeneous_training.methods import (
-    WITH_FLASH_ATTENTION,
-)
+from planner.solvers.heterogeneous_training.methods import WITH_FLASH_ATTENTION
 
 # The largest job for which a headline plans an even split; these are tuning values.
 _EVEN_SPLIT_MAX_GPUS = 32

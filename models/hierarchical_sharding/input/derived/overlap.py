@@ -15,11 +15,7 @@ from planner.models.base.quantities import DURATION
 from planner.models.costs.setting import constants_of
 from planner.models.costs.state import bucket_count
 from planner.models.descriptions.cluster import Pool
-from planner.models.descriptions.expansion import (
-    Expansion,
-    given_at,
-    quantity,
-)
+from planner.models.descriptions.expansion import Expansion, given_at, quantity
 from planner.models.descriptions.job import Job
 from planner.models.descriptions.tiers import Tiers
 from planner.models.descriptions.transformer import Transformer

@@ -13,12 +13,7 @@ from typing import Any
 from pydantic import TypeAdapter, ValidationError
 
 from planner.models.descriptions.cluster import Cluster, Pool, cluster_fields_of
-from planner.models.descriptions.expansion import (
-    Expansion,
-    ExpansionError,
-    given_at,
-    job_value,
-)
+from planner.models.descriptions.expansion import Expansion, ExpansionError, given_at, job_value
 from planner.models.descriptions.job import Job
 from planner.models.descriptions.shipped import lacks_bf16
 from planner.models.descriptions.tables import table

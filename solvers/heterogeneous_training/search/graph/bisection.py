@@ -13,9 +13,7 @@ import math
 from dataclasses import replace
 
 from planner.models.base.errors import StoppedError
-from planner.models.heterogeneous_training.costs.graph import (
-    graph_bound,
-)
+from planner.models.heterogeneous_training.costs.graph import graph_bound
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.solvers.contract import Answer, Run
 from planner.solvers.heterogeneous_training.common.proof import (

@@ -18,6 +18,7 @@ from planner.solvers.contract import Run
 from planner.solvers.heterogeneous_training.search.graph.stage_variants import Names, StageVariants
 
 Cuts = list[frozenset[str]]
+
 _COARSE_BLOCKS = (8, 16, 32)  # Tuning values.
 """The first searches divide the layers into this many blocks, and cut only between blocks."""
 

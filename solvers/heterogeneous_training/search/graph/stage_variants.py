@@ -11,10 +11,7 @@ import functools
 import math
 from operator import itemgetter
 
-from planner.models.heterogeneous_training.costs.graph import (
-    layer_seconds,
-    sync_seconds,
-)
+from planner.models.heterogeneous_training.costs.graph import layer_seconds, sync_seconds
 from planner.models.heterogeneous_training.input.graph_fields import LayerGraph, Variant
 from planner.solvers.contract import Run
 

@@ -110,5 +110,4 @@ CONFIRMATION_FACTOR = 1.5
 MIN_EXHAUSTION_GAIN = 1.02
 
 # Runners-up and simpler plans.
-ALTERNATIVE_GAP = 0.005
-"""The gap at which a search for an alternative plan stops."""
+ALTERNATIVE_GAP = 0.005  # The gap at which a search for such a plan stops.

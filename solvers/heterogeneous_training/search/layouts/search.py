@@ -21,14 +21,10 @@ import numpy as np
 from planner.models.heterogeneous_training.costs.degrees import Degrees
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.models.heterogeneous_training.search_space.families import Configurations
-from planner.models.heterogeneous_training.search_space.pipeline import (
-    Candidate,
-)
+from planner.models.heterogeneous_training.search_space.pipeline import Candidate
 from planner.solvers.contract import Run
 from planner.solvers.heterogeneous_training.search.layouts import parameters
-from planner.solvers.heterogeneous_training.search.layouts.arrangements.arranger import (
-    Arranger,
-)
+from planner.solvers.heterogeneous_training.search.layouts.arrangements.arranger import Arranger
 from planner.solvers.heterogeneous_training.search.layouts.arrangements.greedy import (
     initial_arrangements,
 )

@@ -24,9 +24,7 @@ from planner.models.heterogeneous_training.proofs.layouts.exhaustion import COST
 from planner.models.heterogeneous_training.proofs.layouts.table import FamilyTable
 from planner.models.heterogeneous_training.proofs.measured_plans import measured_plans
 from planner.models.heterogeneous_training.search_space.factory import PipelineFactory
-from planner.models.heterogeneous_training.search_space.pipeline import (
-    Candidate,
-)
+from planner.models.heterogeneous_training.search_space.pipeline import Candidate
 from planner.models.heterogeneous_training.search_space.placements import is_contiguous_placement
 from planner.models.heterogeneous_training.simulation.iteration import Iteration
 from planner.solvers.contract import Run

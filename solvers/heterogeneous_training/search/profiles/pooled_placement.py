@@ -13,9 +13,7 @@ from collections.abc import Sequence
 from itertools import product
 
 from planner.models.heterogeneous_training.input.pipeline_plan import Host, PipelinePlan, Stage
-from planner.models.heterogeneous_training.proofs.profiles.pooled.labelling import (
-    PooledPipeline,
-)
+from planner.models.heterogeneous_training.proofs.profiles.pooled.labelling import PooledPipeline
 from planner.models.heterogeneous_training.proofs.profiles.pooled.pools import (
     Pool,
     Pools,

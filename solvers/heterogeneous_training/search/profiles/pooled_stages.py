@@ -31,9 +31,7 @@ from planner.models.heterogeneous_training.proofs.profiles.pooled.labelling impo
     bounds_factory,
     search_labels,
 )
-from planner.models.heterogeneous_training.proofs.profiles.pooled.pools import (
-    Pools,
-)
+from planner.models.heterogeneous_training.proofs.profiles.pooled.pools import Pools
 from planner.models.heterogeneous_training.proofs.profiles.pooled.prefixes import PrefixBounds
 from planner.models.heterogeneous_training.proofs.profiles.work_bound import family_groups, group_of
 from planner.models.heterogeneous_training.simulation.iteration import Iteration
