@@ -13,7 +13,7 @@ import pytest
 from repeats import ALL, repeated
 
 import planner as pl
-from planner.models.flow_splitting.evaluation import fluid
+from planner.models.flow_splitting.evaluation.simulation import event_loop
 from planner.models.flow_splitting.input.collectives import tree_messages
 from planner.pictures.flow_splitting import pictures
 from planner.solvers.flow_splitting.baselines.wcmp import apportion
@@ -103,7 +103,9 @@ def sharing(seed, count, links):
     path = 1 + rng.integers(links, size=(3, count)) + links * np.arange(3)[:, None]
     path[2, ::2] = 0
     rate = np.append(np.inf, rng.integers(1, 4, 3 * links))
-    return fluid.FluidSimulation(np.arange(count), rng.integers(1, count, count) * 1.0, path, rate)
+    return event_loop.FluidSimulation(
+        np.arange(count), rng.integers(1, count, count) * 1.0, path, rate
+    )
 
 
 @repeated("seed", range(10), quick=1, in_ci=ALL)
@@ -129,10 +131,10 @@ def test_fluid_times_equal_filling_in_fractions(seed):
 def test_batched_fluid_times_say_so_and_stay_close(monkeypatch):
     shared = sharing(0, 500, 10)
     exact = shared.ends(shared.flow)
-    shared.precision = fluid.FINE._replace(exact_subflows=0)
+    shared.precision = event_loop.FINE._replace(exact_subflows=0)
     assert shared.ends(shared.flow) == pytest.approx(exact, rel=0.02)
     assert not shared.is_exact
-    monkeypatch.setattr(fluid, "MIN_BANDED_SUBFLOWS", 100)
+    monkeypatch.setattr(event_loop, "MIN_BANDED_SUBFLOWS", 100)
     banded = shared.ends(shared.flow)
     assert np.abs(banded / exact - 1).mean() < 0.005
     assert banded.max() == pytest.approx(exact.max(), rel=1e-3)

@@ -26,12 +26,8 @@ from planner.models.flow_splitting.proofs.certificate import (
     BoundsCertificate,
     UnreachableCertificate,
 )
-from planner.models.flow_splitting.reporting.bottleneck import (
-    TOLERANCE,
-    Cause,
-    find_cause,
-    format_time,
-)
+from planner.models.flow_splitting.reporting.bottleneck.cause import Cause, format_time
+from planner.models.flow_splitting.reporting.bottleneck.diagnosis import TOLERANCE, find_cause
 from planner.models.flow_splitting.view import View
 from planner.models.topologies.fabrics.leaf_spine import LeafSpine
 

@@ -12,6 +12,7 @@ from benchmarks.support.hashing import seeded_planes
 from planner.api.answer import answer_of
 from planner.models.flow_splitting.evaluate import evaluate
 from planner.models.flow_splitting.evaluation import fluid
+from planner.models.flow_splitting.evaluation.simulation.event_loop import FINE
 from planner.models.flow_splitting.plans.hashing import all_hashed
 from planner.solvers.contract import Run
 from planner.solvers.flow_splitting.baselines.queue_pairs import tune_queue_pairs
@@ -166,7 +167,7 @@ def test_coarse_batches_err_less_than_the_samples_of_a_hash_differ(seed):
     fine = []
     for sample in fluid.simulated_samples(instance, plan):
         (simulation,) = fluid.step_simulations(instance, plan, sample)
-        simulation.precision = fluid.FINE
+        simulation.precision = FINE
         ends = simulation.ends(np.arange(len(simulation.flow)))
         fine.append([ends[owner == each].max() for each in np.unique(owner)])
     error = abs(fluid.job_times(instance, plan) - np.mean(fine, axis=0))

@@ -1,0 +1,93 @@
+"""Sets up the fluid simulation of one step: the links of every subflow, and their rates.
+
+A step is a set of concurrent flows, and a subflow is the part of a flow that takes one path. Paths
+are stored as links[hop, subflow], where a hop is a position on the path. Link 0 pads short paths.
+
+A plan gives the hops within the network. The NICs (hosts) at both ends are added as further hops,
+and so are, on a fabric, the scale-up links within a server (NVLink).
+"""
+
+import numpy as np
+
+from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.base.grouping import rank_by
+from planner.models.flow_splitting.evaluation.simulation.event_loop import (
+    FluidSimulation,
+    Precision,
+)
+from planner.models.flow_splitting.instance import FlowSplitting
+from planner.models.flow_splitting.network.routes import Routed, Routes
+from planner.models.flow_splitting.plan import ExplicitPathsPlan
+from planner.models.flow_splitting.plans.graph_plans import plan_of_step
+from planner.models.flow_splitting.view import View
+from planner.models.topologies.fabrics.servers import scale_up_rate
+
+
+def simulation_on_fabric(
+    instance: FlowSplitting, routes: Routes, subflows: Routed, precision: Precision
+) -> FluidSimulation:
+    """Return the simulation of one step on a Clos fabric."""
+    fabric, flows = routes.fabric, routes.flows
+
+    # Flows that use no fabric link are not in the plan, but they still load their hosts. They are
+    # given the route 0, on which a flow within one leaf has only padding links.
+    local = np.setdiff1d(np.arange(len(flows)), routes.routed)
+    flow = np.append(subflows.flow, local)
+    size = np.append(subflows.size, flows.size[local])
+    links = routes.links(flow, np.append(subflows.route, np.zeros_like(local)))
+    rate = routes.rate
+
+    host_count = len(fabric.host_leaf)
+    if fabric.nic_rates is not None:
+        nic_rates = np.full(host_count, fabric.nic_rates)
+        for host in flows.nics:  # The sending host[flow], then the receiving one.
+            links, rate = _with_host_hop(links, rate, host[flow], nic_rates)
+
+    server_rate = scale_up_rate(instance.topology)
+    if np.isfinite(server_rate):
+        nic_count = len(instance.topology.host_names()) or 1
+        for host in flows.scale_up():  # The sender[flow] over NVLink, then the receiver.
+            # With several planes, port p of NIC n may be a host of its own, p * nic_count + n.
+            # All ports of a NIC share the scale-up link of one GPU.
+            gpu = np.where(host < 0, -1, host % nic_count)
+            links, rate = _with_host_hop(links, rate, gpu[flow], np.full(host_count, server_rate))
+    return FluidSimulation(flow, size, links, rate, precision)
+
+
+def simulation_on_graph(
+    view: View, plan: ExplicitPathsPlan, step: int, precision: Precision
+) -> FluidSimulation:
+    """Return the simulation of one step on a graph."""
+    step_plan = plan_of_step(plan, step)
+    flows = view.steps[step].flows
+    assert view.network is not None
+    assert isinstance(step_plan, ExplicitPathsPlan)
+
+    # Flows within one switch are not in the plan, but they still load their NICs.
+    local = np.flatnonzero(flows.source == flows.target)
+    flow = np.append(step_plan.flow, local)
+    size = np.append(step_plan.size, flows.size[local])
+
+    # Spread the concatenated paths over links[hop, subflow]. Arc a is link a + 1, as 0 is padding.
+    hops = np.diff(step_plan.path_start)
+    subflow = np.repeat(np.arange(len(hops)), hops)
+    links = np.zeros((hops.max(initial=0), len(flow)), dtype=np.int64)
+    position_on_path = rank_by(subflow)
+    links[position_on_path, subflow] = step_plan.arcs + 1
+    rate = np.append(np.inf, view.network.rate)
+
+    if view.hosts is not None:
+        for host in flows.nics:
+            links, rate = _with_host_hop(links, rate, host[flow], view.hosts.nic)
+    return FluidSimulation(flow, size, links, rate, precision)
+
+
+def _with_host_hop(
+    links: IntArray, rate: FloatArray, host: IntArray, host_rate: FloatArray
+) -> tuple[IntArray, FloatArray]:
+    """Return `links` and `rate` with one more hop, over a new link for every host.
+
+    Each subflow uses the link of host[subflow], or none where that is -1.
+    """
+    hop = np.where(host < 0, 0, len(rate) + host)
+    return np.vstack([links, hop]), np.append(rate, host_rate)

@@ -1,0 +1,114 @@
+"""Max-min fair speeds by progressive filling (Bertsekas and Gallager, Data Networks, 6.5.2).
+
+Subflows share links of limited capacity. Their speeds are max-min fair if none can be raised
+without lowering one that is no larger. `fair_speeds` is exact, and `banded_speeds` is an
+approximation for many subflows.
+
+A subflow follows one path. Paths are stored as links[hop, subflow], where a hop is a position on
+the path.
+"""
+
+import numpy as np
+
+from planner.models.base.arrays import FloatArray, IntArray
+
+SHARE_TIE = 1 + 1e-12
+"""Fair shares within this factor count as equal."""
+
+
+def link_sums(links: IntArray, speed: FloatArray, link_count: int) -> FloatArray:
+    """Return the total speed[link] of subflows with the given links[hop, subflow]."""
+    sums = np.bincount(links.ravel(), np.tile(speed, len(links)), link_count)
+    return sums.astype(np.float64, copy=False)
+
+
+def fair_speeds(links: IntArray, capacity: FloatArray) -> FloatArray:
+    """Return the max-min fair speed of each subflow, given links[hop, subflow] and capacity[link].
+
+    A link's *fair share* is its unassigned capacity divided by its subflows without a speed. A link
+    is a bottleneck if none of these subflows has a smaller fair share elsewhere. Each round
+    saturates all bottlenecks and fixes the speeds of their subflows.
+    """
+    speed = np.empty(links.shape[1])
+    active = np.arange(links.shape[1])  # The subflows without a speed.
+    residual = capacity.copy()
+    users = np.bincount(links.ravel(), minlength=len(capacity))  # Active subflows on each link.
+
+    while len(active):
+        fair_shares = (residual / np.maximum(users, 1)).take(links)  # [hop, subflow]
+        min_share = fair_shares.min(axis=0)
+
+        # The hops at which a subflow has its smallest share, as flat indices into [hop, subflow].
+        limiting_hops = np.flatnonzero(fair_shares <= min_share * SHARE_TIE)
+        limiting_links = links.take(limiting_hops)
+        limited_users = np.bincount(limiting_links, minlength=len(capacity))  # [link]
+        is_bottleneck = limited_users == users  # The link limits every one of its subflows.
+
+        # Fix the subflows on bottlenecks. A flat index is hop * len(active) + subflow.
+        bottleneck_hops = limiting_hops[is_bottleneck[limiting_links]]
+        is_fixed = np.zeros(len(active), dtype=bool)
+        is_fixed[bottleneck_hops % len(active)] = True
+        fixed_speed = min_share[is_fixed]
+        speed[active[is_fixed]] = fixed_speed
+
+        fixed_links = links.compress(is_fixed, axis=1)
+        residual -= link_sums(fixed_links, fixed_speed, len(capacity))
+        users -= np.bincount(fixed_links.ravel(), minlength=len(capacity))
+        active = active[~is_fixed]
+        links = links.compress(~is_fixed, axis=1)
+    return speed
+
+
+def banded_speeds(links: IntArray, capacity: FloatArray, band: float) -> FloatArray:
+    """Approximate `fair_speeds`: a round saturates links within `band` of the least share."""
+    speed = np.zeros(links.shape[1])  # 0 until a subflow's speed is fixed.
+    residual = capacity.copy()
+    users = np.bincount(links.ravel(), minlength=len(capacity))  # Unfixed subflows on each link.
+    subflows_by_link = _SubflowsByLink(links, users)
+
+    while True:
+        fair_share = np.where(users, residual, np.inf) / users.clip(1)
+        min_share = fair_share.min()
+        if not np.isfinite(min_share):
+            break
+
+        saturated = np.flatnonzero(fair_share <= min_share * band)
+        subflows = subflows_by_link.without_speed(saturated, speed)
+
+        fixed_links = links.take(subflows, axis=1)
+        speed[subflows] = fair_share[fixed_links].min(axis=0)
+        np.subtract.at(residual, fixed_links.ravel(), np.tile(speed[subflows], len(links)))
+        np.subtract.at(users, fixed_links.ravel(), 1)
+    return speed
+
+
+class _SubflowsByLink:
+    """An index of the subflows on each link, given links[hop, subflow] and their count[link]."""
+
+    def __init__(self, links: IntArray, count: IntArray) -> None:
+        subflow_count = links.shape[1]
+        narrow_type = np.min_scalar_type(len(count))  # It lets numpy use radix sort.
+        hops_by_link = np.argsort(links.ravel().astype(narrow_type), kind="stable")
+
+        # `_subflows` lists the subflows link by link. The slice of a link has `_count[link]`
+        # entries, and ends before `_end[link]`.
+        self._subflows = hops_by_link % subflow_count
+        self._count = count.copy()
+        self._end = np.cumsum(count)
+        self._position_of = np.empty(subflow_count, dtype=np.int64)
+
+    def without_speed(self, chosen_links: IntArray, speed: FloatArray) -> IntArray:
+        """Return the subflows on any of the chosen links whose speed is still 0, once each."""
+        # Concatenate the slices of the links. For the slices 2:4 and 7:8, the positions [0, 1, 2]
+        # of the result are shifted by [2, 2, 5] to the indices [2, 3, 7].
+        count = self._count[chosen_links]
+        shift = np.repeat(self._end[chosen_links] - np.cumsum(count), count)
+        subflows = self._subflows[shift + np.arange(len(shift))]
+        subflows = subflows[speed[subflows] == 0]
+
+        # A subflow on two of the links occurs twice, but `_position_of` stores only one of its
+        # positions. Keeping just that one removes the duplicates without sorting.
+        position = np.arange(len(subflows))
+        self._position_of[subflows] = position
+        distinct: IntArray = subflows[self._position_of[subflows] == position]
+        return distinct

@@ -1,0 +1,1 @@
+"""Bottleneck analysis: the links that determine the time of a step; start at `diagnosis.py`."""

@@ -1,0 +1,96 @@
+"""Completes the description of a bottleneck with the failed and degraded links at its ends.
+
+An *end* is a leaf of a fabric or a node of a graph. If such links exist, the field to change is the
+one that lists them. Otherwise it is the field that sets the rates of the links.
+"""
+
+from collections.abc import Iterable, Iterator
+
+import numpy as np
+
+from planner.models.flow_splitting.evaluation.labels import Labels
+from planner.models.flow_splitting.instance import FlowSplitting
+from planner.models.flow_splitting.reporting.bottleneck.cause import MAX_NAMED, Cause, format_names
+from planner.models.flow_splitting.view import View
+from planner.models.topologies.fabrics.arrays import compile_fabric
+from planner.models.topologies.fabrics.graph import Graph
+from planner.models.topologies.fabrics.leaf_spine import LeafSpine
+from planner.models.topologies.fabrics.planes import unfold_planes
+
+DirectedEnd = tuple[str, int]
+"""A direction, `out` or `in`, and the number of a leaf or node."""
+
+
+def with_degraded_links(
+    instance: FlowSplitting, where: str, message: str, ends: Iterable[DirectedEnd]
+) -> Cause:
+    """Return a cause that names the links of `ends` that are down or slower than planned."""
+    # A link that is down in both directions is reported once.
+    degraded = dict.fromkeys(_degraded_links(instance, ends))
+    if not degraded:
+        return Cause(_rate_field(instance), where, f"{message}.")
+
+    # `failed_links` sorts before `link_overrides`, so a failure takes precedence.
+    field = min(field for field, _ in degraded)
+    damage = "; ".join(description for _, description in degraded)
+    return Cause(field, where, f"{message}. {damage[0].upper()}{damage[1:]}.")
+
+
+def _rate_field(instance: FlowSplitting) -> str:
+    """Return the field that says how fast links are."""
+    if not isinstance(instance.topology, LeafSpine):
+        return "topology.links" if instance.topology.links else "topology.arcs"
+    return "topology.spine_groups" if instance.topology.spine_groups else "topology.link_rate"
+
+
+def _degraded_links(
+    instance: FlowSplitting, ends: Iterable[DirectedEnd]
+) -> Iterator[tuple[str, str]]:
+    """Yield the instance field and a description of the failed or degraded links at `ends`."""
+    if isinstance(instance.topology, Graph):
+        return _failed_graph_links(instance.topology, Labels(instance), ends)
+    return _degraded_fabric_links(instance.view, instance.topology, Labels(instance), ends)
+
+
+def _failed_graph_links(
+    graph: Graph, labels: Labels, ends: Iterable[DirectedEnd]
+) -> Iterator[tuple[str, str]]:
+    names = {labels.ends[end] for _, end in ends}
+    for edge in graph.failed_links:
+        if names & {edge.a, edge.b}:
+            down = "down" if edge.links is None else "partly down"
+            yield "topology.failed_links", f"the link between {edge.a} and {edge.b} is {down}"
+
+
+def _degraded_fabric_links(
+    view: View, topology: LeafSpine, labels: Labels, ends: Iterable[DirectedEnd]
+) -> Iterator[tuple[str, str]]:
+    """Find the links that are slower than designed, because they failed or have an override."""
+    fabric = view.fabric
+    assert fabric is not None
+
+    # Build two variants in the same way as `fabric`, so that their links can be compared.
+    to_fabric = unfold_planes if view.is_striped else compile_fabric
+    without_failures = to_fabric(topology.model_copy(update={"failed_links": ()}))
+    as_designed = to_fabric(topology.model_copy(update={"failed_links": (), "link_overrides": ()}))
+
+    # These are [leaf, spine]. Both are the same in either direction, so the uplinks suffice.
+    has_failed = fabric.up_total < without_failures.up_total
+    designed_rate = as_designed.up_total
+
+    for direction, leaf in ends:
+        rate = fabric.up_total[leaf] if direction == "out" else fabric.down_total[leaf]
+        spines_by_state: dict[tuple[str, str], list[str]] = {}
+        for spine in np.flatnonzero(rate < designed_rate[leaf]).tolist():
+            if has_failed[leaf, spine]:
+                state = ("topology.failed_links", "partly down" if rate[spine] > 0 else "down")
+            else:
+                state = ("topology.link_overrides", "slower than the others")
+            spines_by_state.setdefault(state, []).append(labels.spine_above(leaf, spine))
+
+        for (field, condition), spines in spines_by_state.items():
+            between = f"{labels.ends[leaf]} and {format_names(spines[:MAX_NAMED], len(spines))}"
+            if len(spines) == 1:
+                yield field, f"the link between {between} is {condition}"
+            else:
+                yield field, f"the links between {between} are {condition}"

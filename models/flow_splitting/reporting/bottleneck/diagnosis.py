@@ -1,0 +1,90 @@
+"""Finds the leaf, pair of leaves or cut that determines the time of a step.
+
+A step is a set of concurrent flows, and a cut is a set of links that some of them cannot avoid. A
+cut explains a time if this traffic divided by its capacity nearly reaches that time. `find_cause`
+tries these cuts, simplest first:
+
+1. the outgoing or incoming links of one *end*, which is a leaf of a fabric or a node of a graph;
+2. the paths between one pair of leaves;
+3. on fat-trees and multi-plane fabrics, the links of a pod or a host;
+4. the links with a positive *length*, which is their dual variable in the certificate's flow LP.
+"""
+
+from dataclasses import replace
+
+from planner.models.flow_splitting.instance import FlowSplitting
+from planner.models.flow_splitting.network.traffic import Step
+from planner.models.flow_splitting.proofs.bounds import arc_metric_bound
+from planner.models.flow_splitting.proofs.certificate import (
+    ArcMetricProof,
+    BudgetProof,
+    MetricProof,
+    StepProof,
+)
+from planner.models.flow_splitting.reporting.bottleneck.cause import Cause
+from planner.models.flow_splitting.reporting.bottleneck.cuts import dual_cut_cause, tier_cause
+from planner.models.flow_splitting.reporting.bottleneck.ends import (
+    DirectionLoads,
+    pair_cause,
+    single_end_cause,
+    tied_ends_cause,
+)
+from planner.models.flow_splitting.view import View
+
+TOLERANCE = 0.02
+"""Relative amount by which a cut's bound may fall short of the time that it explains."""
+METRIC_TOLERANCE = 1e-6
+"""The tolerance if the certificate has link lengths, whose cut then explains the time better."""
+
+
+def find_cause(
+    instance: FlowSplitting, step: Step, proof: StepProof | None, time: float
+) -> Cause | None:
+    """Return the bottleneck that forces a step to take `time`, or `None` if none is found.
+
+    `time` is the largest load / rate of a link, and `proof` the step's entry in the certificate.
+    """
+    if isinstance(proof, BudgetProof) and proof.value >= time * (1 - TOLERANCE):
+        return Cause("limits", "parts", "A faster plan needs more subflows than `limits` allow.")
+
+    # A cut explains the time if its bound reaches `threshold`. A certificate has lengths only if
+    # they prove more than a single leaf or pair does, so a simpler cut must then be almost exact.
+    has_lengths = isinstance(proof, MetricProof | ArcMetricProof)
+    threshold = time * (1 - (METRIC_TOLERANCE if has_lengths else TOLERANCE))
+
+    both_directions = [DirectionLoads(instance, step, direction) for direction in ("out", "in")]
+    longest_time = max(float(loads.time.max(initial=0.0)) for loads in both_directions)
+    if longest_time < threshold:
+        return _wider_cut_cause(instance, step, proof, threshold)
+
+    # The links of one end explain the time. List all ends that tie for the longest time.
+    slowest = [(loads, end) for loads in both_directions for end in loads.ends_taking(longest_time)]
+    if len({end for _, end in slowest}) == 1:
+        loads, end = slowest[0]
+        return single_end_cause(instance, loads, end)
+
+    # Several ends tie, as the sender and the receiver of one dominant pair do.
+    tied_ends = [(loads.direction, end) for loads, end in slowest]
+    return pair_cause(instance, step, threshold) or tied_ends_cause(instance, tied_ends)
+
+
+def _wider_cut_cause(
+    instance: FlowSplitting, step: Step, proof: StepProof | None, threshold: float
+) -> Cause | None:
+    """Describe the bottleneck where no single leaf or node needs the time `threshold`."""
+    cause = (
+        pair_cause(instance, step, threshold)
+        or tier_cause(instance, step, proof, threshold)
+        or dual_cut_cause(instance, proof)
+    )
+    if cause is not None and _needs_pins(instance.view, step, proof):
+        return Cause("pin", cause.where, f"{cause.message} Pinned flows cannot avoid the links.")
+    return cause
+
+
+def _needs_pins(view: View, step: Step, proof: StepProof | None) -> bool:
+    """Return whether the lengths of a proof would prove less if the user had fixed no paths."""
+    if view.pins is None or not isinstance(proof, ArcMetricProof):
+        return False
+    unpinned = replace(step, traffic=replace(step.flows, pins=None))
+    return arc_metric_bound(view, unpinned, proof.length) < proof.value * (1 - METRIC_TOLERANCE)
