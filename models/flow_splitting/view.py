@@ -1,24 +1,14 @@
 """Compiles a topology and a workload into the arrays that evaluators, bounds and solvers use.
 
-`compile_view` works in three stages:
+`compile_view` works in three stages, whose modules are in `network/`:
 
-1. `network.workload_steps` turns every form of workload into a tuple of distinct steps. A step is a
-   set of concurrent flows with a number of repeats.
-2. Each flow is mapped to the switches at which it enters and leaves the network.
-3. Traffic within a server is taken off the network. It uses the scale-up links (NVLink) instead,
-   whose time is a lower bound on that of the step.
+1. The workload becomes a tuple of distinct steps: sets of concurrent flows, each with its repeats.
+2. On a graph with hosts, each flow is mapped to the vertices at which it enters and leaves.
+3. Traffic within a server is taken off the network, and uses the scale-up links (NVLink) instead.
 
 The network is either a fabric (leaves and spines) or a general graph. A host is one NIC, so a
-server with eight NICs has eight hosts, which are also called its ports. A flow records both the
-switch and the host at each of its ends. The host is -1 if the user named only the switch.
-
-The traffic of a step is either listed flow by flow (`Flows`), or is an implicit all-to-all
-(`AllPairs`), which lists only its ranks.
-
-On a graph, no path may lead through a host. A host with a single cable is therefore folded into its
-switch, and the cable's rate becomes its NIC rate. Any other host becomes two vertices, of which one
-only sends and one only receives. The user's graph is said to have nodes, and the resulting network
-vertices.
+server with eight NICs has eight hosts. On a graph, no path may lead through a host. It is therefore
+folded into its switch, or becomes two vertices, of which one only sends and one only receives.
 """
 
 from dataclasses import dataclass, replace
@@ -27,15 +17,12 @@ from typing import Literal
 import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.flow_splitting.input.ranks import (
-    runs_per_nic,
-)
-from planner.models.flow_splitting.input.workload import (
-    Limits,
-    Workload,
-)
+from planner.models.flow_splitting.input.ranks import runs_per_nic
+from planner.models.flow_splitting.input.workload import Limits, Workload
+from planner.models.flow_splitting.network.host_graph import map_to_host_graph
+from planner.models.flow_splitting.network.scale_up import map_to_rails, separate_intra_server
 from planner.models.flow_splitting.network.striping import Striping
-from planner.models.flow_splitting.network.traffic import AllPairs, Flows, Pins, Step
+from planner.models.flow_splitting.network.traffic import Flows, Pins, Step
 from planner.models.flow_splitting.network.workload_steps import compile_steps
 from planner.models.topologies.fabrics.arrays import (
     ArcNetwork,
@@ -46,17 +33,8 @@ from planner.models.topologies.fabrics.arrays import (
 from planner.models.topologies.fabrics.graph import Graph
 from planner.models.topologies.fabrics.hosts import HostNetwork, compile_hosts
 from planner.models.topologies.fabrics.leaf_spine import LeafSpine
-from planner.models.topologies.fabrics.rails import RailMap, compile_rails
-from planner.models.topologies.fabrics.servers import (
-    host_domains,
-    scale_up_rate,
-)
-
-FEW_PAIRS = 1_000
-"""Flows up to which all-pairs traffic on a graph is listed, so that its plan has subflows."""
-MANY_PAIRS = 1_000_000
-"""Flows above which all-pairs traffic stays implicit even if a server spans several leaves. The
-flows within such a server (under 1 % with 8 NICs, 7 % with 72) then count as load on the fabric."""
+from planner.models.topologies.fabrics.rails import compile_rails
+from planner.models.topologies.fabrics.servers import host_domains, scale_up_rate
 
 
 @dataclass(frozen=True, eq=False)
@@ -164,7 +142,7 @@ def compile_view(
 
         # The fluid simulation and restrictions on splitting need the paths of every single flow.
         is_listed = workload.fluid or workload.splitting != "free"
-        steps = tuple(_map_to_host_graph(step, hosts, is_listed=is_listed) for step in steps)
+        steps = tuple(map_to_host_graph(step, hosts, is_listed=is_listed) for step in steps)
     elif isinstance(topology, Graph):
         network = compile_network(topology)
 
@@ -174,13 +152,13 @@ def compile_view(
         rails = compile_rails(topology, hosts)
         if workload.collective and runs_per_nic(workload.collective):
             rails = replace(rails, forward=False)  # Each ring or tree has its own NIC.
-        steps = tuple(_map_to_rails(step, rails, scale_up_rate(topology)) for step in steps)
+        steps = tuple(map_to_rails(step, rails, scale_up_rate(topology)) for step in steps)
     elif topology.domains or any(collective.per_nic for collective in workload.collectives):
         # Without rails, servers are taken into account only if the topology has NVLink domains,
         # each of which counts as one server, or if a collective has NCCL's traffic (`per_nic`).
         server = host_domains(topology)
         steps = tuple(
-            _separate_intra_server(step, server, scale_up_rate(topology)) for step in steps
+            separate_intra_server(step, server, scale_up_rate(topology)) for step in steps
         )
 
     # A switch with one next hop per target cannot split a flow, and unsplit flows need no budget.
@@ -212,91 +190,3 @@ def with_stripes(view: View, topology: LeafSpine) -> View:
             return view
         steps.append(striped)
     return replace(view, fabric=striping.fabric, steps=tuple(steps), is_striped=True)
-
-
-def _map_to_host_graph(step: Step, hosts: HostNetwork, *, is_listed: bool) -> Step:
-    """Return the step with the ends of its flows mapped to vertices of `hosts.network`.
-
-    `is_listed` forces all-pairs traffic to be listed flow by flow.
-    """
-    # An implicit all-to-all has a single switch per rank, so each rank must send and receive at the
-    # same vertex. `start` and `end` give these two vertices[node], which are equal for a host that
-    # is folded into its switch.
-    traffic = step.traffic
-    if isinstance(traffic, AllPairs) and not is_listed and len(traffic) > FEW_PAIRS:
-        node = hosts.node[traffic.host]
-        if (hosts.start[node] == hosts.end[node]).all():
-            return replace(step, traffic=replace(traffic, leaf=hosts.start[node]))
-
-    # Each end of a flow is given as a host or, where the host is -1, as a node of the graph.
-    flows = step.flows
-    source_node = np.where(flows.source_host < 0, flows.source, hosts.node[flows.source_host])
-    target_node = np.where(flows.target_host < 0, flows.target, hosts.node[flows.target_host])
-
-    host_of_node = np.full(len(hosts.start), -1)
-    host_of_node[hosts.node] = np.arange(len(hosts.node))
-    flows = replace(
-        flows,
-        source=hosts.start[source_node],
-        target=hosts.end[target_node],
-        source_host=host_of_node[source_node],
-        target_host=host_of_node[target_node],
-    )
-    return replace(step, traffic=flows)
-
-
-def _map_to_rails(step: Step, rails: RailMap, rate: float) -> Step:
-    """Return the step with every flow starting at its relay's leaf; `rate` is the scale-up rate.
-
-    A flow's relay is the host of the sending server to which it is first handed over the scale-up
-    links, or else the sender itself. It is -1 for a flow that starts at a leaf.
-    """
-    flows = step.flows
-    relay = rails.relays(flows.source_host, flows.target_host, flows.target)
-    has_relay = relay >= 0
-    source = np.where(has_relay, rails.leaf[relay], flows.source)
-
-    # A flow that is handed directly to its target never enters the fabric.
-    is_inside = has_relay & (relay == flows.target_host)
-    source = np.where(is_inside, flows.target, source)
-    return _with_scale_up(step, replace(flows, source=source, relay=relay), rate)
-
-
-def _separate_intra_server(step: Step, server: IntArray, rate: float) -> Step:
-    """Return the step with the flows within a server taken off the NICs and the fabric.
-
-    `server` is server[host], and `rate` is the scale-up rate.
-    """
-    # All-pairs traffic can stay implicit if each server lies below a single leaf, because its
-    # internal flows then load no fabric link anyway.
-    traffic = step.traffic
-    if isinstance(traffic, AllPairs):
-        rank_server = server[traffic.host]
-        traffic = replace(traffic, server=rank_server)
-        server_leaf_pairs = np.unique(np.column_stack([rank_server, traffic.leaf]), axis=0)
-        spans_leaves = len(server_leaf_pairs) > len(np.unique(rank_server))
-        if not spans_leaves or len(traffic) > MANY_PAIRS:
-            # A rank of the fullest server sends one flow to each other rank of that server.
-            bytes_inside = (traffic.ranks_in_server().max() - 1) * traffic.size
-            return replace(step, traffic=traffic, scale_up_time=float(bytes_inside / rate))
-
-    flows = step.flows
-    sender, receiver = flows.source_host, flows.target_host
-    is_inside = (sender >= 0) & (receiver >= 0) & (server[sender] == server[receiver])
-    if not is_inside.any():
-        return step
-
-    # An internal flow is handed directly to its receiver, and so starts at its target switch.
-    source = np.where(is_inside, flows.target, flows.source)
-    relay = np.where(is_inside, receiver, sender)
-    return _with_scale_up(step, replace(flows, source=source, relay=relay), rate)
-
-
-def _with_scale_up(step: Step, flows: Flows, rate: float) -> Step:
-    """Return the step with these flows, and the time of their busiest scale-up link."""
-    # `scale_up` gives the sending and the receiving host[flow] of the transfer within a server, or
-    # -1 for a flow without one. Adding 1 collects those flows in bin 0, which is dropped.
-    sent, received = (np.bincount(host + 1, flows.size)[1:] for host in flows.scale_up())
-    max_load = max(sent.max(initial=0), received.max(initial=0))
-    scale_up_time = max(step.scale_up_time, float(max_load / rate))
-    return replace(step, traffic=flows, scale_up_time=scale_up_time)

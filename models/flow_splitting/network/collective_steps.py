@@ -1,0 +1,109 @@
+"""The steps of a collective as NCCL runs it: one for each distinct phase of its algorithm.
+
+A step is a set of concurrent flows between hosts. A host is one NIC, so a server with eight NICs
+has eight hosts, which are also called its ports.
+
+A *channel* is one of NCCL's copies of a ring or tree, and the *members* are the participants
+between which it crosses the network: servers, or single NICs.
+
+A step also records the number of connections per flow, which ECMP hashes independently, and the
+time that it needs on the scale-up links (NVLink) within a server.
+"""
+
+import numpy as np
+
+from planner.models.base.arrays import IntArray
+from planner.models.flow_splitting.input.collectives import (
+    Phase,
+    algorithm_ranks,
+    distinct_phases,
+    tree_messages,
+)
+from planner.models.flow_splitting.input.ranks import (
+    channel_ports,
+    host_switches,
+    rank_hosts,
+    rank_ports,
+    runs_per_nic,
+)
+from planner.models.flow_splitting.input.workload import Collective
+from planner.models.flow_splitting.network.traffic import AllPairs, Flows, Step
+from planner.models.topologies.fabrics.graph import Graph
+from planner.models.topologies.fabrics.leaf_spine import LeafSpine
+from planner.models.topologies.fabrics.servers import scale_up_rate
+
+RING_CONNECTIONS = 2
+"""The connections of a flow in a ring, since NCCL duplicates every ring."""
+
+
+def collective_steps(
+    collective: Collective, topology: LeafSpine | Graph, gpus_per_nic: float
+) -> tuple[Step, ...]:
+    """Return one step for each distinct phase of a collective.
+
+    `gpus_per_nic` GPUs send through each NIC. It is below 1 if a GPU has several NICs.
+    """
+    hosts = rank_hosts(collective, topology)
+    leaf = host_switches(topology)
+    ports, nics_per_member = _ports_by_channel(collective, topology, hosts)
+    members, channels = ports.shape
+    connections = _collective_connections(collective, gpus_per_nic)
+
+    # A channel passes through all n GPUs of a member, and only the last of them sends to another
+    # member. On average, the share (n - 1) / n of a GPU's bytes thus uses the scale-up links.
+    gpus_per_member = nics_per_member * max(gpus_per_nic, 1)
+    scale_up_share = 1 - 1 / gpus_per_member
+
+    def all_pairs_step(phase: Phase) -> Step:
+        """Return the step in which each GPU sends `phase.size` bytes to every other NIC."""
+        pairs = AllPairs(hosts, leaf[hosts], phase.size * gpus_per_nic)
+        return Step(phase.label, phase.times, pairs, connections=connections)
+
+    def message_step(phase: Phase) -> Step:
+        """Return the step in which members send messages of `phase.size` bytes to each other."""
+        scale_up_bytes = scale_up_share * phase.size
+        if phase.pattern == "trees":
+            sender, receiver = tree_messages(members)
+            scale_up_bytes *= 4  # Two trees, each up and down the chain of a server's GPUs.
+        else:
+            sender = np.arange(members)
+            receiver = phase.targets(members)
+
+        # Each message is divided equally among the channels.
+        source = ports[sender].ravel()
+        target = ports[receiver].ravel()
+        sizes = np.full(len(source), phase.size / channels)
+        flows = Flows(leaf[source], leaf[target], sizes, source, target)
+        scale_up_time = scale_up_bytes / scale_up_rate(topology)
+        return Step(phase.label, phase.times, flows, scale_up_time, connections)
+
+    # The number of ranks only sets the sizes and repeats of the messages.
+    ranks = algorithm_ranks(collective, len(hosts), gpus_per_nic)
+    return tuple(
+        all_pairs_step(phase) if phase.pattern == "all_pairs" else message_step(phase)
+        for phase in distinct_phases(collective, ranks)
+    )
+
+
+def _ports_by_channel(
+    collective: Collective, topology: LeafSpine | Graph, hosts: IntArray
+) -> tuple[IntArray, int]:
+    """Return the sending host[member, channel], and the most NICs that one member has."""
+    if runs_per_nic(collective):
+        servers = rank_ports(collective, topology)
+        if len(servers) > 1:
+            # Each server is a member, with a channel per NIC: 4 servers with 8 NICs give (4, 8).
+            return channel_ports(servers, topology), max(map(len, servers))
+
+    # Each NIC is a member of the only channel: the same servers give the shape (32, 1).
+    return hosts[:, None], 1
+
+
+def _collective_connections(collective: Collective, gpus_per_nic: float) -> int:
+    """Return the connections that NCCL opens for each flow of a collective."""
+    if collective.algorithm == "ring":
+        return RING_CONNECTIONS
+    if collective.algorithm == "direct":
+        # Each pair of the GPUs behind two NICs has its own connection.
+        return max(1, round(gpus_per_nic**2))
+    return 1
