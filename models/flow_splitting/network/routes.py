@@ -9,8 +9,8 @@ A tier is one direction of one layer of links. Tiers 0 and 1 are the uplinks and
 leaves. The core links (up, down) and the hosts' ports (up, down) follow if the fabric has them. A
 path uses at most one link of each tier, so paths are arrays link[tier, ...].
 
-Within a tier, the links are grouped by their lower side, which is called their end: a leaf, a pod
-or a host. A flow is pinned if the user has fixed its spine.
+Every link has an *end*: the leaf, pod or host at its lower side. Within a tier, the links of one
+end have consecutive numbers. A flow is pinned if the user has fixed its spine.
 """
 
 import math
@@ -26,6 +26,9 @@ from planner.models.topologies.fabrics.arrays import Fabric
 
 NO_LINK, NO_PATH = 0, 1
 """Placeholder links: for a tier that a path skips, and for a route that a flow cannot take."""
+
+LEAF_UP, LEAF_DOWN, CORE_UP, CORE_DOWN = range(4)
+"""The first tiers; the last two of these have this meaning only on a fabric with core switches."""
 
 BLOCK_SIZE = 200_000
 """Paths processed at a time, which bounds the memory."""
@@ -75,7 +78,7 @@ class Routes:
         self.tiers = [fabric.up, fabric.down]
         """By tier: rate[end, ...] of its links, whose lower end is a leaf, a pod or a host."""
         self.ends = _crossing_ends(flows.source, flows.target)
-        """By tier: the end[flow] at which a flow must use a link, or -1 if it may skip the tier."""
+        """By tier: the end[flow] whose links a flow needs on every route, or else -1."""
         if fabric.core is not None:
             self.tiers += [fabric.core] * 2
             self.ends += _crossing_ends(fabric.pod(flows.source), fabric.pod(flows.target))
@@ -93,7 +96,8 @@ class Routes:
 
     def number(self, up: IntArray, spine: IntArray, core: IntArray, down: IntArray) -> IntArray:
         """Return the routes with the given uplink lane, spine, core switch and downlink lane."""
-        down_choice = down % self._down_lanes  # Always 0 where a path cannot change its lane.
+        # Where a path cannot change its lane, there is one choice downwards, and this gives 0.
+        down_choice = down % self._down_lanes
         return np.asarray(np.ravel_multi_index((up, spine, core, down_choice), self.shape))
 
     def choices(self, route: IntArray) -> tuple[IntArray, IntArray, IntArray, IntArray]:
@@ -109,42 +113,55 @@ class Routes:
         A tier that the path skips has `NO_LINK`. A route that the flow cannot take has `NO_PATH`
         in tier 0.
         """
-        fabric = self.fabric
         up, spine, core, down = self.choices(route)
         source, target = self.flows.source[flow], self.flows.target[flow]
 
-        # A flow within a leaf needs a spine only to change planes.
+        # `self.ends` holds for every route, except that a flow within a leaf may go up to a spine
+        # to change its lane. The two tiers of the leaves therefore depend on the route.
         uses_spine = (source != target) | (up != down)
-        ends = [np.where(uses_spine, source, -1), np.where(uses_spine, target, -1)]
-        ends += [end[flow] for end in self.ends[2:]]  # Pods and hosts do not depend on the route.
+        path_ends = [np.where(uses_spine, source, -1), np.where(uses_spine, target, -1)]
+        path_ends += [end[flow] for end in self.ends[LEAF_DOWN + 1 :]]
 
         # A path that skips the spine or the core would have one route number for each such switch.
         # Only the route with the switch 0 is valid, so that each path has exactly one number.
         is_invalid = ~uses_spine & (spine > 0)
-        if fabric.core is not None:
-            stays_in_pod = ends[2] < 0
+        if self.fabric.core is not None:
+            stays_in_pod = path_ends[CORE_UP] < 0
             is_invalid |= stays_in_pod & (core > 0)
         if self._pinned_spine is not None:
             pinned_spine = self._pinned_spine[flow]
             is_invalid |= (pinned_spine >= 0) & (pinned_spine != spine)
 
-        # A link's number is the first link of its end plus an offset. `offsets[tier]` is the
-        # C-order index of (spine, lane) at a leaf, of (spine, core, plane) at a pod, and the plane
-        # at a host.
-        offsets = [spine * fabric.lanes + up, spine * fabric.lanes + down]
-        if fabric.core is not None:
-            planes = fabric.core.shape[3]
-            core_plane = up % planes  # Always 0 unless each plane has its own core switches.
-            offsets += [(spine * self.cores + core) * planes + core_plane] * 2
-        offsets += [up, down]  # The hosts' ports; unused on a fabric without planes.
-
-        links = np.empty((len(ends), *uses_spine.shape), dtype=np.int64)
-        for tier, (end, rates) in enumerate(zip(ends, self.tiers, strict=True)):
+        offsets = self._offsets(up, spine, core, down)
+        links = np.empty((len(path_ends), *uses_spine.shape), dtype=np.int64)
+        for tier, (end, rates) in enumerate(zip(path_ends, self.tiers, strict=True)):
             links_per_end = rates[0].size
             first_link_of_end = self.first[tier] + end * links_per_end
             links[tier] = np.where(end < 0, NO_LINK, first_link_of_end + offsets[tier])
-        links[0, is_invalid] = NO_PATH
+        links[LEAF_UP, is_invalid] = NO_PATH
         return links
+
+    def _offsets(
+        self, up: IntArray, spine: IntArray, core: IntArray, down: IntArray
+    ) -> list[IntArray]:
+        """Return, for each tier, the position of a path's link among the links of its end.
+
+        With two lanes, a leaf's links go to the spines 0, 0, 1, 1, ..., so lane 0 to spine 1 has
+        the offset 2.
+        """
+        fabric = self.fabric
+        offsets = [spine * fabric.lanes + up, spine * fabric.lanes + down]  # [spine, lane]
+
+        if fabric.core is not None:  # A pod's links are [spine, core, plane].
+            core_offset = spine * self.cores + core
+            core_planes = fabric.core.shape[3]
+            if core_planes > 1:  # Each plane has its own core switches.
+                core_offset = core_offset * core_planes + up
+            offsets += [core_offset, core_offset]
+
+        if fabric.port is not None:  # A host has one port in each plane.
+            offsets += [up, down]
+        return offsets
 
     def every(self, flow: IntArray) -> IntArray:
         """Return link[tier, flow, route] of all routes."""
@@ -184,7 +201,8 @@ class Routes:
         Parameters
         ----------
         by_target
-            A number[flow] that replaces the flow's target in the grouping.
+            A number[flow] that replaces the flow's target in the grouping, such as the address by
+            which switches forward it.
         among
             The flows to group; by default, all that use a link.
 
@@ -198,17 +216,17 @@ class Routes:
 
         source, target = self.flows.source, self.flows.target
         if self.fabric.port is not None:
-            # Paths include the ports, so an end is a NIC. NICs are numbered after the leaves.
+            # Paths include the ports, so they join NICs. These are numbered after the leaves.
             sender, receiver = self.flows.nics
             source = np.where(sender < 0, source, self.fabric.leaves + sender)
             target = np.where(receiver < 0, target, self.fabric.leaves + receiver)
         if by_target is not None:
             target = by_target
 
-        # Encode (source, target, pinned spine) as one integer. An unpinned flow has the spine -1.
-        key = (source * (target.max() + 1) + target)[among]
+        key = _pair_key(source, target, target.max() + 1)[among]
         if self._pinned_spine is not None:
-            key = key * (self.fabric.spines + 1) + self._pinned_spine[among] + 1
+            pin = self._pinned_spine[among] + 1  # 0 for a flow that is not pinned.
+            key = _pair_key(key, pin, self.fabric.spines + 1)
 
         _, first, group = np.unique(key, return_index=True, return_inverse=True)
         group_of_flow = np.full(len(self.flows), -1)
@@ -232,6 +250,11 @@ class Routes:
         # With all lengths 0, a distance is 0 if there is a working path, and otherwise infinite.
         distance = self.distances(suspects, np.zeros(len(self.rate)))
         return np.asarray(suspects[np.isinf(distance)])
+
+
+def _pair_key(first: IntArray, second: IntArray, base: int | np.int64) -> IntArray:
+    """Return one integer per pair, given that `second` < `base`; (3, 7) in base 10 gives 37."""
+    return np.asarray(first * base + second)
 
 
 def _crossing_ends(source: IntArray, target: IntArray) -> list[IntArray]:

@@ -1,0 +1,101 @@
+"""Remarks on other plans than the chosen one: simpler, runnable, or faster with custom code.
+
+A *standard* plan is a published one, such as ZeRO-2 or HSDP. `EXPORTED` maps the frameworks for
+which the planner writes configuration files to their display names; a plan that no framework runs
+needs custom code. A secondary copy (hpZ) is a second, more local sharding of the parameters for the
+backward pass. An `Aside` is a detail that the short answer leaves out.
+"""
+
+import math
+from dataclasses import replace
+
+from planner.models.base.quantities import DURATION
+from planner.models.base.readable import Aside, readable
+from planner.models.hierarchical_sharding.costs.uniform import uniform_plan_count
+from planner.models.hierarchical_sharding.evaluate import evaluate
+from planner.models.hierarchical_sharding.input.training import EXPORTED
+from planner.models.hierarchical_sharding.instance import HierarchicalSharding
+from planner.models.hierarchical_sharding.plan import Sharding, ShardingPlan
+from planner.models.hierarchical_sharding.view import TIE, View
+from planner.solvers.hierarchical_sharding.baselines.fixed import fitting_plan
+from planner.solvers.hierarchical_sharding.common.uniform_optimum import find_optimum
+from planner.solvers.hierarchical_sharding.reporting.names import STANDARD_NAMES, standard_name
+from planner.solvers.hierarchical_sharding.reporting.verdict import framework_optimum
+
+NEGLIGIBLE = 0.01
+"""Relative time difference within which a standard plan is suggested."""
+MAX_COMPARED = 5_000_000
+"""Up to this many plans, finding the unrestricted optimum takes under a second."""
+
+
+def runnable_remark(view: View) -> str:
+    """Return a sentence on the fastest plan that any exported framework runs."""
+    optima = {words: framework_optimum(view, name) for name, words in EXPORTED.items()}
+    times = {words: best.time for words, best in optima.items() if not isinstance(best, str)}
+    if not times:
+        return "No supported framework runs a uniform plan that fits."
+
+    name = min(times, key=times.__getitem__)
+    time = readable(times[name], DURATION)
+    return f"The best plan that a supported framework runs takes {time} per step ({name})."
+
+
+def simpler_remark(instance: HierarchicalSharding, chosen: set[Sharding], time: float) -> str:
+    """Return a sentence on the first standard plan that is almost as fast, if there is one."""
+    if standard_name(instance.view, chosen):
+        return ""
+
+    for method in STANDARD_NAMES:
+        standard = fitting_plan(instance, method)
+        evaluation = evaluate(instance, standard)
+        is_as_fast = abs((evaluation.objective.value or 0) - time) <= NEGLIGIBLE * time
+        if evaluation.violations or not is_as_fast:
+            continue
+
+        claim = _opening_words(method, standard, chosen)
+        return f"{claim} within {100 * NEGLIGIBLE:g} %: `--method {method}`."
+    return ""
+
+
+def _opening_words(method: str, standard: ShardingPlan, chosen: set[Sharding]) -> str:
+    """Name a standard plan, and call it simpler unless the chosen plan is of the same kind."""
+    uses_hpz = any(sharding.secondary != sharding.parameters for sharding in chosen)
+    if method == "hpz" and uses_hpz:
+        return f"Standard hpZ, {math.prod(standard.sharding.secondary):,}-way, is"
+
+    is_hsdp = all(map(_shards_all_states_alike, chosen))
+    if method == "mics" and is_hsdp:
+        return f"Standard HSDP, {math.prod(standard.sharding.parameters):,}-way, is"
+    return f"{STANDARD_NAMES[method]} is simpler and"
+
+
+def _shards_all_states_alike(sharding: Sharding) -> bool:
+    # The secondary copy has the fewest shards, and the optimizer state the most.
+    return sharding.secondary == sharding.optimizer
+
+
+def custom_code_remark(instance: HierarchicalSharding, plan: ShardingPlan) -> str:
+    """Return a sentence on whether a plan that needs custom code would beat this one."""
+    view = instance.view
+    time = _time_without_margin(instance, plan)
+    unrestricted = replace(view, frameworks=("any",))
+    if view.mixed or uniform_plan_count(unrestricted) > MAX_COMPARED:
+        return Aside("`policy.frameworks: [any]` also tries shardings that need custom code.")
+
+    optimum = find_optimum(unrestricted)
+    if optimum is None or optimum.best is None or optimum.time >= time * (1 - TIE):
+        return Aside("No sharding is faster, even with custom code.")
+    if optimum.time >= time * (1 - NEGLIGIBLE):
+        return Aside(f"No sharding is over {100 * NEGLIGIBLE:g} % faster, even with custom code.")
+    best = readable(optimum.time, DURATION)
+    return f"With no limit on frameworks (`policy.frameworks: [any]`), a step takes {best}."
+
+
+def _time_without_margin(instance: HierarchicalSharding, plan: ShardingPlan) -> float:
+    """Return a plan's time in a form that can be compared with those of unrestricted plans.
+
+    The policy may add a margin to the time of plans that only Megatron-FSDP runs. Plans without a
+    limit on frameworks do not pay that margin, so it is removed here.
+    """
+    policy = instance.policy.model_copy(update={"megatron_fsdp_margin": 0.0})
+    return evaluate(instance.model_copy(update={"policy": policy}), plan).objective.value or 0.0

@@ -1,0 +1,83 @@
+"""Words for a plan's shardings: a standard name such as ZeRO-2, or how widely states are sharded.
+
+The states are the parameters, the gradients and the optimizer state. Each has a degree of sharding
+at every level of the cluster, and their product is its number of shards. A secondary copy (hpZ) is
+a second, more local sharding of the parameters for the backward pass. `shardings` is the set of
+those that the plan's layers use.
+"""
+
+import math
+
+from planner.models.hierarchical_sharding.plan import Sharding
+from planner.models.hierarchical_sharding.reporting.levels import device_count, group_words
+from planner.models.hierarchical_sharding.view import View
+from planner.solvers.headline import joined
+from planner.solvers.hierarchical_sharding.baselines.fixed import sharding_of
+
+# The standard shardings by method name, in the order in which they are recognised or suggested.
+STANDARD_NAMES = {
+    "ddp": "DDP",
+    "zero1": "ZeRO-1",
+    "zero2": "ZeRO-2",
+    "zero3": "ZeRO-3 (FSDP)",
+    "shard_grad_op": "FSDP without resharding after forward (SHARD_GRAD_OP)",
+    "hpz": "ZeRO-3 with a secondary parameter shard (ZeRO++ hpZ)",
+    "mics": "hybrid sharding (HSDP, MiCS)",
+}
+_ABBREVIATIONS = {
+    "ddp": "DDP",
+    "zero1": "ZeRO-1",
+    "zero2": "ZeRO-2",
+    "zero3": "ZeRO-3",
+    "mics": "HSDP",
+}
+
+
+def standard_name(view: View, shardings: set[Sharding]) -> str | None:
+    """Return the baseline that has the plan's only sharding, ignoring bit widths."""
+    bits = next(iter(shardings)).bits
+    for name in STANDARD_NAMES:
+        standard = sharding_of(name, view.layers[0].fanout).model_copy(update={"bits": bits})
+        if shardings == {standard}:
+            return name
+    return None
+
+
+def decision_words(view: View, shardings: set[Sharding]) -> str:
+    """Return the sharding's standard name, or else how widely each state is sharded."""
+    devices = device_count(view.machine, view.machine.devices)
+    if len(shardings) > 1:
+        return f"Mix {len(shardings)} shardings across the layers on {devices}"
+    if name := standard_name(view, shardings):
+        return f"Use {STANDARD_NAMES[name]} on {devices}"
+
+    (sharding,) = shardings
+    states = {
+        "parameters": sharding.parameters,
+        "gradients": sharding.gradients,
+        "optimizer states": sharding.optimizer,
+    }
+    by_group: dict[str, list[str]] = {}
+    for state, degrees in states.items():
+        if math.prod(degrees) > 1:
+            by_group.setdefault(group_words(view.machine, degrees), []).append(state)
+    if not by_group:
+        return f"Replicate all state on {devices}"
+
+    decision = "Shard " + ", ".join(f"{joined(names)} {group}" for group, names in by_group.items())
+    return decision if sharding.secondary == sharding.parameters else f"{decision}, with hpZ"
+
+
+def short_label(view: View, shardings: set[Sharding]) -> str:
+    """Return a plan in a few words, such as `ZeRO-2` or `params/grads/opt 8/8/64-way`."""
+    if len(shardings) > 1:
+        return f"{len(shardings)} shardings"
+    if name := standard_name(view, shardings):
+        return _ABBREVIATIONS.get(name, name)
+
+    (sharding,) = shardings
+    states = (sharding.parameters, sharding.gradients, sharding.optimizer)
+    label = "params/grads/opt {}/{}/{}-way".format(*map(math.prod, states))
+    if sharding.secondary != sharding.parameters:
+        label += f", hpZ over {math.prod(sharding.secondary)}"
+    return label
