@@ -22,7 +22,8 @@ from planner.models.flow_splitting.evaluation.steps import rows_by_step
 from planner.models.flow_splitting.evaluation.subflows import count_subflows
 from planner.models.flow_splitting.network.routes import Routes
 from planner.models.flow_splitting.plan import HASHED, ExplicitPlan
-from planner.models.flow_splitting.plans.hashing import Forwarding, forwarding, sample_count
+from planner.models.flow_splitting.plans.ecmp_step import Forwarding
+from planner.models.flow_splitting.plans.hashing import forwarding, sample_count
 from planner.models.flow_splitting.plans.next_hops import targets
 
 

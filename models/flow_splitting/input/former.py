@@ -3,6 +3,9 @@
 Each is set only where it can matter, so that other instances keep their digests.
 """
 
+from collections.abc import Mapping
+from typing import Any
+
 from planner.models.base.former import switched_on
 from planner.models.flow_splitting.input.workload import Startup, Workload
 from planner.models.topologies.fabrics.graph import Graph
@@ -36,3 +39,12 @@ def corrected_workload(
     if has_latency and schema_version == 1:  # Such files reproduce simulations.
         return workload
     return workload.model_copy(update={"startup": Startup()})
+
+
+def is_version_1(given: Mapping[str, Any]) -> bool:
+    """Return whether the user's file has schema version 1.
+
+    Fewer fields are derived for such files, because a new field would change the digest by which
+    their stored results identify the instance.
+    """
+    return bool(given.get("schema_version") == 1)

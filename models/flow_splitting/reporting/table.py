@@ -1,9 +1,8 @@
 """A plan as a lazily built table of subflows with their endpoints, sizes and paths.
 
 Plans may have millions of rows, so each kind of plan has a row builder that makes the columns only
-for the rows that are requested. A rule plan stores no rows at all: its rows are the flows that
-leave their leaf, step by step, and their spines are computed from the rule. The columns `uplink`
-and `downlink` give the lane, which is one of the parallel links or the plane.
+for the rows that are requested. The columns `uplink` and `downlink` give the lane, which is one of
+the parallel links or the plane.
 """
 
 from collections.abc import Callable
@@ -13,12 +12,11 @@ import numpy as np
 from numpy.typing import NDArray
 
 from planner.models.base.arrays import IntArray
-from planner.models.base.grouping import rank_by
 from planner.models.base.table import Column, Table, pick
 from planner.models.flow_splitting.evaluation.labels import Labels
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.network.routes import Routes
-from planner.models.flow_splitting.network.traffic import AllPairs, Flows, Traffic
+from planner.models.flow_splitting.network.traffic import AllPairs
 from planner.models.flow_splitting.plan import (
     HASHED,
     HASHED_NAME,
@@ -27,12 +25,11 @@ from planner.models.flow_splitting.plan import (
     ExplicitPathsPlan,
     ExplicitPlan,
     FlowPlan,
-    Rule,
     RulePlan,
     TieredPlan,
 )
 from planner.models.flow_splitting.plans.graph_plans import step_column
-from planner.models.flow_splitting.plans.rules import rule_spines
+from planner.models.flow_splitting.plans.rule_rows import RuleRows, count_crossing
 from planner.models.flow_splitting.reporting.metrics import size_unit
 from planner.models.topologies.fabrics.arrays import ArcNetwork, Fabric
 
@@ -65,9 +62,9 @@ def table(instance: FlowSplitting, plan: FlowPlan) -> Table:
         entity = "flows" if plan.queue_pairs else "subflows"
         return Table(entity, len(plan.size), make, _within_racks(instance))
     if isinstance(plan, RulePlan) and view.fabric is not None:
-        step_ends = np.cumsum([_count_crossing(step.traffic) for step in view.steps])
-        make = _rule_rows(instance, view.fabric, plan, labels, step_ends)
-        return Table("flows", int(step_ends[-1]), make, _within_racks(instance))
+        rule_rows = RuleRows(view.fabric, view.steps, plan)
+        make = _rule_rows(instance, rule_rows, labels)
+        return Table("flows", rule_rows.count, make, _within_racks(instance))
     return Table("subflows", 0, lambda _: [])
 
 
@@ -85,7 +82,7 @@ def _within_racks(instance: FlowSplitting) -> str:
     if view.fabric is not None and view.fabric.port is not None:
         # Only a fabric with planes has `port`. There, these flows choose a port, and so have rows.
         return ""
-    local = sum(len(step.traffic) - _count_crossing(step.traffic) for step in view.steps)
+    local = sum(len(step.traffic) - count_crossing(step.traffic) for step in view.steps)
     return f"Flows within a rack count as subflows but have no row: {local:,}" if local else ""
 
 
@@ -178,98 +175,14 @@ def _arc_rows(
     return make
 
 
-def _rule_rows(
-    instance: FlowSplitting, fabric: Fabric, plan: RulePlan, labels: Labels, step_ends: IntArray
-) -> RowBuilder:
-    """Return the row builder of a rule plan; the rows of step s end before `step_ends[s]`."""
-    steps = instance.view.steps
-    step_starts = np.append(0, step_ends[:-1])
-
+def _rule_rows(instance: FlowSplitting, rule_rows: RuleRows, labels: Labels) -> RowBuilder:
     def make(rows: IntArray) -> list[Column]:
-        step = np.searchsorted(step_ends, rows, side="right")
-        flow = np.zeros_like(rows)
-        spine = np.zeros_like(rows)
-        size = np.zeros(len(rows))
-
-        for number in np.unique(step).tolist():
-            traffic = steps[number].traffic
-            rule = plan.rules[number]
-            in_step = step == number
-            index = rows[in_step] - step_starts[number]  # Among the flows that leave their leaf.
-
-            if isinstance(traffic, Flows):
-                flow[in_step] = traffic.crosses[index]
-                spine[in_step] = rule_spines(rule, fabric, traffic)[index]
-                size[in_step] = traffic.size[flow[in_step]]
-            else:
-                source, target = _crossing_ranks(traffic, fabric.leaves, index)
-                # Flow numbers skip the pair of a rank with itself.
-                position = np.where(target > source, target - 1, target)
-                flow[in_step] = source * (len(traffic.host) - 1) + position
-                spine[in_step] = _pair_spines(rule, fabric, traffic, source, target)
-                size[in_step] = traffic.size
-
+        step, flow, spine, size = rule_rows.take(rows)
         columns = _flow_columns(instance, labels, step, flow)
         columns.append(Column("size", size, size_unit(instance)))
         return [*columns, Column("spine", pick(labels.spines, spine))]
 
     return make
-
-
-def _count_crossing(traffic: Traffic) -> int:
-    """Return how many flows leave their leaf."""
-    if isinstance(traffic, Flows):
-        return len(traffic.crosses)
-    # All ordered pairs of ranks, minus those within each leaf.
-    return int(len(traffic.host) ** 2 - (np.bincount(traffic.leaf) ** 2).sum())
-
-
-def _crossing_ranks(traffic: AllPairs, leaves: int, index: IntArray) -> tuple[IntArray, IntArray]:
-    """Return the source and target ranks of flows, given their index among inter-leaf flows."""
-    # These flows are ordered by source, and each source has one for every rank on another leaf.
-    flows_per_source = len(traffic.host) - traffic.ranks_per_leaf(leaves)[traffic.leaf]
-    source_ends = np.cumsum(flows_per_source)
-    source = np.searchsorted(source_ends, index, side="right")
-    source_starts = source_ends - flows_per_source
-    index_in_source = index - source_starts[source]
-
-    target = np.zeros_like(source)
-    for leaf in np.unique(traffic.leaf[source]).tolist():
-        from_leaf = traffic.leaf[source] == leaf
-        remote_ranks = np.flatnonzero(traffic.leaf != leaf)
-        target[from_leaf] = remote_ranks[index_in_source[from_leaf]]
-    return source, target
-
-
-def _pair_spines(
-    rule: Rule, fabric: Fabric, traffic: AllPairs, source: IntArray, target: IntArray
-) -> IntArray:
-    """Return the spine that a rule gives each flow from a `source` rank to a `target` rank.
-
-    This agrees with `rule_spines`, but does not list the other flows of the all-to-all.
-    """
-    spines = rule.spines or fabric.spines
-    if rule.rule in ("source_index", "target_index"):
-        rank = source if rule.rule == "source_index" else target
-        return np.asarray(fabric.host_place[traffic.host[rank]] % spines)
-
-    # Under `rotation`, flow t of the n from leaf i to leaf j takes the spine
-    # (t + n ((j - i) mod L)) mod s, where s is the number of spines. Here i and j count only the L
-    # leaves that have ranks. Before the reduction mod s, the flows that one leaf sends thus have
-    # consecutive numbers, as do those that it receives, which spreads them evenly over the spines.
-    ranks_per_leaf = traffic.ranks_per_leaf(fabric.leaves)
-    leaf_index = np.cumsum(ranks_per_leaf > 0) - 1
-    i = leaf_index[traffic.leaf[source]]
-    j = leaf_index[traffic.leaf[target]]
-    used_leaves = int(np.count_nonzero(ranks_per_leaf))
-
-    # A pair's flows are ordered by source and then by target. All these leaves have equally many
-    # ranks, so n is the square of that number.
-    index_in_leaf = rank_by(traffic.leaf)
-    ranks_on_target_leaf = ranks_per_leaf[traffic.leaf[target]]
-    t = index_in_leaf[source] * ranks_on_target_leaf + index_in_leaf[target]
-    n = int(ranks_per_leaf.max()) ** 2
-    return np.asarray((t + n * ((j - i) % used_leaves)) % spines)
 
 
 def _step_columns(instance: FlowSplitting, step: IntArray) -> list[Column]:

@@ -22,7 +22,7 @@ from planner.models.base.arrays import IntArray
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.network.traffic import AllPairs, Flows, Step, Traffic
 from planner.models.flow_splitting.plan import HASHED, AggregatedPlan, ExplicitPlan, FlowPlan
-from planner.models.flow_splitting.plans.hashing import mixed
+from planner.models.flow_splitting.plans.splitmix import mixed
 from planner.models.flow_splitting.proofs.certificate import BoundsCertificate, MetricProof
 from planner.models.topologies.fabrics.arrays import Fabric
 

@@ -20,7 +20,7 @@ from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.network.routes import Routes
 from planner.models.flow_splitting.network.traffic import PerFlow
 from planner.models.flow_splitting.plan import pinned_part, uses_ecmp
-from planner.models.flow_splitting.plans.hashing import Forwarding
+from planner.models.flow_splitting.plans.ecmp_step import Forwarding
 from planner.models.flow_splitting.plans.listing import FabricPlan, list_subflows
 from planner.models.flow_splitting.plans.next_hops import next_hops
 from planner.models.flow_splitting.view import View

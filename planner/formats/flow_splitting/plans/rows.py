@@ -21,7 +21,8 @@ from planner.models.flow_splitting.plan import (
     RulePlan,
     uses_ecmp,
 )
-from planner.models.flow_splitting.plans.hashing import Forwarding, forwarding
+from planner.models.flow_splitting.plans.ecmp_step import Forwarding
+from planner.models.flow_splitting.plans.hashing import forwarding
 from planner.models.flow_splitting.plans.listing import ListedSubflows, list_subflows
 
 

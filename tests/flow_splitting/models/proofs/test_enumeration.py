@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from planner.models.base.errors import SpentError
 from planner.models.flow_splitting import check_certificate
-from planner.models.flow_splitting.proofs import enumeration, simple_paths
+from planner.models.flow_splitting.proofs import enumeration, routing_choices, simple_paths
 from planner.models.flow_splitting.proofs.certificate import BoundsCertificate, EnumerationProof
 from planner.models.flow_splitting.proofs.enumeration import step_bound, step_optimum
 from planner.models.flow_splitting.proofs.simple_paths import SimplePaths
@@ -84,8 +84,8 @@ def test_forged_enumeration_of_a_trap_ends(build):
     ("module", "limit", "value"),
     [
         (simple_paths, "MAX_STEPS", 3),
-        (enumeration, "MAX_PATHS", 4),
-        (enumeration, "MAX_CHOICE_ENTRIES", 20),
+        (routing_choices, "MAX_PATHS", 4),
+        (routing_choices, "MAX_CHOICE_ENTRIES", 20),
         (enumeration, "MAX_STATE_ENTRIES", 20),
         (enumeration, "MAX_WORK", 20),
     ],

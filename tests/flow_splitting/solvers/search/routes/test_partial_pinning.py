@@ -13,7 +13,7 @@ from repeats import repeated
 import planner as pl
 from benchmarks.support.hashing import deployed, mean_time, seeded
 from planner.models.flow_splitting.plan import ExplicitPlan
-from planner.models.flow_splitting.plans.hashing import random_bits
+from planner.models.flow_splitting.plans.splitmix import random_bits
 from planner.models.flow_splitting.reporting.question import question_rows
 from planner.solvers.contract import Run
 from planner.solvers.flow_splitting.search.routes.link_packing import LinkPacking
