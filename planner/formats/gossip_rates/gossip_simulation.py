@@ -5,6 +5,7 @@ exact one. In further runs each exchange keeps both workers busy, and a call to 
 lost or waits.
 """
 
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -55,6 +56,8 @@ def write(result: "Result", instance: "GossipRates", path: Path, options: Option
         raise CapabilityError(
             "the rates leave the network disconnected, so gossip does not converge"
         ) from None
+    except ArithmeticError as error:
+        raise CapabilityError(f"the exact rate cannot be computed: {error}") from None
     values = {
         "unit": found.view.unit,
         "seed": seed,
@@ -77,16 +80,19 @@ def _decay(found: "Planned", replicas: int, seed: int) -> dict[str, Any]:
     nodes, ends, rate = found.view.nodes, found.ends, found.rate
     figures, exact = constants(nodes, ends, rate), plain_decay(nodes, ends, rate)
     drawn = simulate_poisson(ends, rate, exact, replicas=replicas, seed=seed)
-    moderate = nodes <= 40
+
+    # The accelerated rate stays unknown if the graph is large, or the eigensolver fails.
+    accelerated_rate = None
+    if nodes <= 40:
+        with suppress(ArithmeticError):
+            accelerated_rate = accelerated_decay(nodes, ends, rate, figures).rate
     return {
         "guaranteed_rate": 1 / (2 * figures.chi1),
         "mean_square_rate": exact.rate,
         "drawn_rate": drawn.rate,
         "drawn_band_95": [drawn.low, drawn.high],
         "accelerated_guaranteed_rate": figures.guaranteed_rate,
-        "accelerated_mean_square_rate": (
-            accelerated_decay(nodes, ends, rate, figures).rate if moderate else None
-        ),
+        "accelerated_mean_square_rate": accelerated_rate,
     }
 
 

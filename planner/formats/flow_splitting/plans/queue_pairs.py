@@ -22,6 +22,7 @@ from planner.models.base.errors import CapabilityError
 from planner.models.flow_splitting.evaluation.labels import Labels
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.network.routes import Routes
+from planner.models.flow_splitting.network.traffic import AllPairs, Step
 from planner.results.result import Result
 
 HCCL_PORTS, HCCL_LINES = 32, 131_072
@@ -78,11 +79,17 @@ def host_queue_pairs(result: Result, instance: FlowSplitting) -> Iterable[PartRo
     """Return the queue pairs; raises `CapabilityError` unless all join hosts over Ethernet."""
     if instance.is_infiniband:
         raise CapabilityError("InfiniBand has no UDP ports; plan a `rank_placement` instead")
-    if instance.view.fabric is None or any(
-        min(s.flows.source_host.min(), s.flows.target_host.min()) < 0 for s in instance.view.steps
-    ):
+    if instance.view.fabric is None or not all(map(_joins_hosts, instance.view.steps)):
         raise CapabilityError("source ports apply only to flows between the hosts of a fabric")
     return queue_pairs(instance, result.plan)
+
+
+def _joins_hosts(step: Step) -> bool:
+    """Return whether all flows of a step start and end at hosts, and none at a leaf as a whole."""
+    traffic = step.traffic
+    if isinstance(traffic, AllPairs):  # Its ranks are hosts, and its flows may be too many to list.
+        return True
+    return bool(min(traffic.source_host.min(), traffic.target_host.min()) >= 0)
 
 
 def write_source_ports(

@@ -34,7 +34,6 @@ from planner.models.heterogeneous_training.proofs.profiles.pooled.labelling impo
 )
 from planner.models.heterogeneous_training.proofs.profiles.pooled.pools import Pools
 from planner.models.heterogeneous_training.proofs.profiles.pooled.prefixes import PrefixBounds
-from planner.models.heterogeneous_training.proofs.profiles.pooled.stage_kinds import Pool, StageKind
 from planner.models.heterogeneous_training.simulation.iteration import Iteration
 from planner.models.heterogeneous_training.view import View
 from planner.solvers.heterogeneous_training.common.proof import CHECK_STEPS, TIE
