@@ -88,7 +88,7 @@ def _damped_step(
         row_weights = (weights * _robust_weights(errors + slopes @ step)).ravel()
         curvature = (jacobian.T * row_weights) @ jacobian + np.diag((1 + damping) * precision)
         gradient = jacobian.T @ (row_weights * errors.ravel()) + precision * logs
-        step = -np.linalg.solve(curvature, gradient)
+        step = -np.asarray(np.linalg.solve(curvature, gradient), np.float64)
     return step
 
 

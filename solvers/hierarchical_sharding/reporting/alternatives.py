@@ -15,7 +15,7 @@ from planner.models.hierarchical_sharding.costs.uniform import uniform_plan_coun
 from planner.models.hierarchical_sharding.evaluate import evaluate
 from planner.models.hierarchical_sharding.input.training import EXPORTED
 from planner.models.hierarchical_sharding.instance import HierarchicalSharding
-from planner.models.hierarchical_sharding.plan import Sharding, ShardingPlan
+from planner.models.hierarchical_sharding.plan import Sharding, ShardingPlan, UniformPlan
 from planner.models.hierarchical_sharding.view import TIE, View
 from planner.solvers.hierarchical_sharding.baselines.fixed import fitting_plan
 from planner.solvers.hierarchical_sharding.common.uniform_optimum import find_optimum
@@ -57,7 +57,7 @@ def simpler_remark(instance: HierarchicalSharding, chosen: set[Sharding], time: 
     return ""
 
 
-def _opening_words(method: str, standard: ShardingPlan, chosen: set[Sharding]) -> str:
+def _opening_words(method: str, standard: UniformPlan, chosen: set[Sharding]) -> str:
     """Name a standard plan, and call it simpler unless the chosen plan is of the same kind."""
     uses_hpz = any(sharding.secondary != sharding.parameters for sharding in chosen)
     if method == "hpz" and uses_hpz:

@@ -76,7 +76,7 @@ class Fronts:
 
         In a 3 x 3 block at the offset 4, element (1, 2) lies at 4 + 1 * 3 + 2 = 9.
         """
-        return self.offset[supernode] + row * self.size[supernode] + column
+        return np.asarray(self.offset[supernode] + row * self.size[supernode] + column)
 
     def by_depth(self) -> Iterator[list[IntArray]]:
         """Yield the batches of each level, roots first. A batch has supernodes of one shape."""

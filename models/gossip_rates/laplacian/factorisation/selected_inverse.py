@@ -125,7 +125,7 @@ def _gather_from_parents(fronts: Fronts, batch: IntArray, parent_level: FloatArr
     # Find where each of these rows begins in the parent's block, and take the same columns from it.
     parent = fronts.parent[batch]
     row_offset = fronts.buffer_index(parent[:, None], row=in_parent, column=0)
-    return parent_level[row_offset[:, :, None] + in_parent[:, None, :]]
+    return np.asarray(parent_level[row_offset[:, :, None] + in_parent[:, None, :]])
 
 
 def _invert_diagonal_blocks(block: FloatArray, pivot: FloatArray) -> tuple[FloatArray, FloatArray]:
