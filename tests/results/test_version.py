@@ -22,6 +22,14 @@ def test_the_source_the_package_and_the_changelog_name_one_version():
     assert pl.__version__ == project["version"] == sections[0]
 
 
+def test_the_opening_of_the_changelog_and_each_release_lead_to_the_upgrade_steps():
+    """`planner verify` sends the users of other versions to the changelog."""
+    opening, *releases = (ROOT / "CHANGELOG.md").read_text("utf-8").split("\n## ")
+    assert "(docs/guides/upgrading.md)" in opening
+    for release in releases:
+        assert "(docs/guides/upgrading.md#" in release, release.splitlines()[0]
+
+
 def test_a_result_and_its_report_name_the_build(solved, tmp_path):
     result = pl.Result.load(solved().save(tmp_path / "result.json")[0])
     assert result.provenance.planner == pl.__version__
