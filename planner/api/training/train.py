@@ -12,8 +12,10 @@ from planner.api.request import AUTO, request
 from planner.api.solve import solve_loaded
 from planner.api.sources import InstanceSource, PlanSource
 from planner.api.training.advice.fewest_gpus import enlarged, enough
-from planner.api.training.advice.remedies import Change, remedies, solved, speedups
+from planner.api.training.advice.remedies import remedies, solved
 from planner.api.training.advice.runners_up import ranking_fields
+from planner.api.training.advice.speedups import speedups
+from planner.api.training.advice.variants import Change
 from planner.api.training.question import (
     ClusterSource,
     ModelSource,

@@ -7,7 +7,7 @@ import yaml
 from launch_plans import job, pipeline
 
 import planner as pl
-from planner.api.training.advice.remedies import TENSOR_OVERLAP, _features
+from planner.api.training.advice.speedups import TENSOR_OVERLAP, _features
 
 GATHER = "--overlap-param-gather"
 LATENT = {"architecture": "deepseek-v3", "prediction_layers": 0}

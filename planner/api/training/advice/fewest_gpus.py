@@ -1,7 +1,14 @@
-"""How many GPUs a job needs that does not fit on those that were given."""
+"""Exponential search for the fewest GPUs on which a training job fits into memory.
+
+A cluster consists of *pools*, which are groups of identical nodes. Only the pool with the most
+memory per GPU is enlarged. The search starts at the size that just holds the model's weights,
+gradients and optimizer state, doubles it until a plan is found, and then bisects. A plan may leave
+GPUs idle, so a job that fits on some GPUs also fits on more.
+"""
 
 import math
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import replace
 
 from planner.api.training.question import Question
@@ -11,6 +18,7 @@ from planner.loading.shared.gpus import read_gpus
 from planner.loading.validation.notes import without_notes
 from planner.models.base.errors import InputError, StoppedError
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
+from planner.models.heterogeneous_training.view import View
 from planner.solvers.contract import Run
 from planner.solvers.heterogeneous_training.search.layouts.method import quick_search
 from planner.solvers.heterogeneous_training.search.layouts.narrowing import varied
@@ -18,78 +26,107 @@ from planner.solvers.heterogeneous_training.search.layouts.narrowing import vari
 MOST_GPUS = 32_768
 """Larger pools are not tried."""
 DOUBLINGS = 6
-"""Of the least pool that holds the model's state, before the search gives up."""
+"""How often the starting size is doubled before the search gives up; a tuning value."""
 
 
 def enough(question: Question, instance: HeterogeneousTraining, run: Run) -> Enough | None:
     """Return the fewest GPUs with which a plan was found, or `None`.
 
-    The pool with the most memory per GPU grows: by single GPUs up to one node if it was given as
-    `gpus`, and by whole nodes beyond. GPUs may idle, so more of them never fit less.
+    `instance` is that of `question`, and has no plan that fits.
     """
     view = instance.view
-    at = max(range(len(view.clusters)), key=lambda at: (view.memory[at], view.clusters[at].gpus))
-    pool = view.clusters[at]
-    kinds = list(question.gpus) if question.has_usual_nodes else []
-    grown = next((x for x in kinds if x.name == pool.gpu.name), None)
-    per_node, has = (grown.per_node, grown.number) if grown else (pool.gpus_per_node, pool.gpus)
+    pool_index = max(
+        range(len(view.clusters)),
+        key=lambda index: (view.memory[index], view.clusters[index].gpus),
+    )
+    pool = view.clusters[pool_index]
 
-    def resized(gpus: int) -> Question:
-        return question.on([x._replace(number=gpus) if x is grown else x for x in kinds])
+    # If the nodes were built from `--gpus` alone, its entry for this pool is raised, such as
+    # `H100:4`. Otherwise `entry` is `None`, and the pool gets more of its own nodes.
+    entries = list(question.gpus) if question.has_usual_nodes else []
+    entry = next((given for given in entries if given.name == pool.gpu.name), None)
+    per_node = entry.per_node if entry else pool.gpus_per_node
+    given_gpus = entry.number if entry else pool.gpus
+
+    def with_raised_entry(gpus: int) -> Question:
+        raised = [given._replace(number=gpus) if given is entry else given for given in entries]
+        return question.on(raised)
 
     def fits(gpus: int) -> bool:
-        if grown:
+        if entry:
             with without_notes():
-                larger = resized(gpus).instance()
+                larger = with_raised_entry(gpus).instance()
         else:
             pools = list(instance.clusters)
-            pools[at] = pool.model_copy(update={"nodes": gpus // per_node, "hosts": ()})
+            pools[pool_index] = pool.model_copy(update={"nodes": gpus // per_node, "hosts": ()})
             larger = varied(instance, clusters=tuple(pools)).corrected()
         return quick_search(larger, run, steps=0).solution is not None
 
-    training = view.training
-    state_bytes = training.parameter_bytes + training.gradient_bytes + training.optimizer_bytes
-    memory = sum(each.gpus * limit for each, limit in zip(view.clusters, view.memory, strict=True))
-    # Frozen or offloaded state takes less; the search then starts at the given GPUs.
-    state = 0 if training.fine_tuning_options else view.transformer.parameters * state_bytes
-    lacking = max(state - memory, 0)
-    least = max(has + 1, math.ceil(has + lacking / view.memory[at]))
-    gpus = _first(fits, least, per_node - 1) if grown else None
-    if gpus is None:
-        least_nodes = math.ceil(least / per_node)
-        most_nodes = min(least_nodes << DOUBLINGS, MOST_GPUS // per_node)
-        nodes = _first(lambda nodes: fits(nodes * per_node), least_nodes, most_nodes)
+    gpus_for_state = math.ceil(given_gpus + _missing_bytes(view) / view.memory[pool_index])
+    min_gpus = max(given_gpus + 1, gpus_for_state)
+
+    # Only `--gpus` can ask for a part of a node. Try such sizes first, and then whole nodes.
+    pool_gpus = _first_that_fits(fits, min_gpus, per_node - 1) if entry else None
+    if pool_gpus is None:
+        min_nodes = math.ceil(min_gpus / per_node)
+        max_nodes = min(min_nodes * 2**DOUBLINGS, MOST_GPUS // per_node)
+        nodes = _first_that_fits(lambda nodes: fits(nodes * per_node), min_nodes, max_nodes)
         if nodes is None:
             return None
-        gpus = nodes * per_node
+        pool_gpus = nodes * per_node
+
     return Enough(
-        gpus=view.gpus - has + gpus,
+        gpus=view.gpus - given_gpus + pool_gpus,
         pool=pool.name,
-        nodes=math.ceil(gpus / per_node),
-        argument=",".join(map(str, resized(gpus).gpus)) if grown else None,
+        nodes=math.ceil(pool_gpus / per_node),
+        argument=",".join(map(str, with_raised_entry(pool_gpus).gpus)) if entry else None,
     )
+
+
+def _missing_bytes(view: View) -> float:
+    """Return by how much weights, gradients and optimizer state exceed the memory of all GPUs."""
+    training = view.training
+    if training.fine_tuning_options:
+        return 0  # Frozen or offloaded state takes less than the formula below says.
+
+    per_parameter = training.parameter_bytes + training.gradient_bytes + training.optimizer_bytes
+    state_bytes = view.transformer.parameters * per_parameter
+    memory = sum(pool.gpus * limit for pool, limit in zip(view.clusters, view.memory, strict=True))
+    return max(state_bytes - memory, 0)
 
 
 def enlarged(question: Question, instance: HeterogeneousTraining, enough: Enough) -> Question:
     """Return the question on the GPUs that are enough."""
     if enough.argument is not None:
         return question.on(read_gpus(enough.argument))
+
+    # A cluster that is given by name, or with a count of `nodes`, selects nodes of a site.
     cluster = for_change(instance)["cluster"]
     selects_nodes = isinstance(cluster, str) or "nodes" in cluster
     path = "cluster.nodes" if selects_nodes else f"cluster.pools[{enough.pool}].nodes"
     return replace(question, overrides=[*question.changes, (path, enough.nodes)])
 
 
-def _first(fits: Callable[[int], bool], least: int, most: int) -> int | None:
-    """Return the lowest number in a range that fits, or the lowest one seen before a stop."""
-    found, too_few, trial = None, least - 1, least
-    try:
-        while too_few < most and (found is None or found - too_few > 1):
-            if fits(trial):
-                found = trial
+def _first_that_fits(fits: Callable[[int], bool], low: int, high: int) -> int | None:
+    """Return the smallest size from `low` to `high` that fits, or `None`.
+
+    If the search is stopped, the result is the smallest such size so far.
+    """
+    smallest_fit = None
+    too_small = low - 1
+    size = low
+    # A pool beyond the limits of an instance raises `InputError`.
+    with suppress(StoppedError, InputError):
+        while too_small < high:
+            if fits(size):
+                smallest_fit = size
             else:
-                too_few = trial
-            trial = min(2 * trial, most) if found is None else (too_few + found) // 2
-    except (StoppedError, InputError):  # The latter: a pool beyond the limits of an instance.
-        pass
-    return found
+                too_small = size
+
+            if smallest_fit is None:
+                size = min(2 * size, high)
+            elif smallest_fit - too_small > 1:
+                size = (too_small + smallest_fit) // 2
+            else:
+                break
+    return smallest_fit

@@ -1,4 +1,10 @@
-"""The plans that are ranked beside a result's own: the fastest, the simplest and the runners-up."""
+"""The plans that are ranked beside a result's own: the fastest, the simplest and runners-up.
+
+Plans are of one *kind* if they have the same tensor, pipeline and expert parallelism and the same
+use of FSDP. A runner-up is the best plan of another kind, so that it shows another strategy, and
+not only another micro-batch size. `Alternatives` does the searching; this module decides what to
+ask of it.
+"""
 
 from dataclasses import replace
 from typing import Any
@@ -21,32 +27,56 @@ from planner.solvers.heterogeneous_training.search.pipeline import chain
 
 _TIE = 0.001
 """Share of the step time below which a faster plan of the result's own kind is not listed."""
+_OPTIMISING_METHOD = "chain"
+"""The name of the method that optimises over all layouts, as opposed to the baselines."""
 
 
 def ranking_fields(instance: HeterogeneousTraining, result: Result, run: Run) -> dict[str, Any]:
-    """Return `fastest`, `simplest` and `runners_up` of a summary; raises `StoppedError`."""
+    """Return `fastest`, `simplest` and `runners_up` of a summary; raises `StoppedError`.
+
+    The first two are left out unless they differ from the result's plan. Without a feasible plan,
+    all three are.
+    """
     if not isinstance(result.plan, PipelinePlan) or result.value is None or result.violations:
         return {}
     run = run.part()
     run.budget = replace(run.budget, is_default_effort=run.remaining() is None)
     fields: dict[str, Any] = {}
-    best, is_optimal = TimedPlan(result.value, result.plan), result.is_optimal
+
+    # With `simplest_within`, the result may have given up some speed for a simpler layout.
+    best = TimedPlan(result.value, result.plan)
+    is_optimal = result.is_optimal
     if instance.search.simplest_within and not is_optimal:
-        answer = chain(narrowed(instance, {"simplest_within": None}), run.part())
-        run.check()
-        fastest = judge(instance, answer, Circumstances(method="chain"))
+        fastest = _solve_for_speed(instance, run)
         if isinstance(fastest.plan, PipelinePlan) and fastest.value and fastest.plan != best.plan:
             fields["fastest"] = fastest
-            best, is_optimal = TimedPlan(fastest.value, fastest.plan), fastest.is_optimal
-    others = Alternatives(instance, best, run, is_optimal=is_optimal and not is_narrowed(result))
-    # First, so that it is the plan which the search chooses for `simplest_within`.
-    simplest = others.simplest()
+            best = TimedPlan(fastest.value, fastest.plan)
+            is_optimal = fastest.is_optimal
+
+    # A narrowed result was solved for its own degrees only, so its proof says nothing of others.
+    search = Alternatives(instance, best, run, is_optimal=is_optimal and not is_narrowed(result))
+
+    # Ask for the simplest plan first, as `simplest_within` does, so that both find the same plan.
+    simplest = search.simplest()
     if Complexity.of(instance, simplest.plan) < Complexity.of(instance, result.plan):
         fields["simplest"] = RunnerUp(plan=simplest.plan, step_time=simplest.time)
-    if result.method != "chain" or is_narrowed(result):
-        others.runners_up()  # No search has ruled out a faster plan of its own kind.
-    found = others.runners_up(result.plan, best.plan)
-    if others.fastest.time < best.time * (1 - _TIE) and others.fastest not in found:
-        found.insert(0, others.fastest)
-    table_of(instance.view).release_costs()  # Further advice searches other instances.
-    return fields | {"runners_up": tuple(RunnerUp(plan=x.plan, step_time=x.time) for x in found)}
+
+    # If no full search has run, the result's own kind may hold a faster plan. A call that excludes
+    # no kind looks for that plan, and leaves it in `search.fastest`.
+    if result.method != _OPTIMISING_METHOD or is_narrowed(result):
+        search.runners_up()
+
+    runners_up = search.runners_up(result.plan, best.plan)  # These two kinds are excluded.
+    if search.fastest.time < best.time * (1 - _TIE) and search.fastest not in runners_up:
+        runners_up.insert(0, search.fastest)
+    fields["runners_up"] = tuple(RunnerUp(plan=plan, step_time=time) for time, plan in runners_up)
+
+    table_of(instance.view).release_costs()  # Free the cache: further advice uses other instances.
+    return fields
+
+
+def _solve_for_speed(instance: HeterogeneousTraining, run: Run) -> Result:
+    """Return the verified result of the instance without its preference for simple plans."""
+    answer = chain(narrowed(instance, {"simplest_within": None}), run.part())
+    run.check()
+    return judge(instance, answer, Circumstances(method=_OPTIMISING_METHOD))

@@ -1,0 +1,219 @@
+"""Switched-off features of a training framework that would make a job faster.
+
+Such features are overlapped communication, CUDA graphs, faster dispatchers for a mixture of
+experts, and fused kernels. `speedups` works in two steps:
+
+1. It solves the job with each feature alone, and reports those that gain more than the expected
+   error of the prediction.
+2. It solves the job with all features, and drops those that add little. It reports the rest as one
+   change, if that beats every single feature.
+"""
+
+from collections.abc import Iterator
+from functools import reduce
+from typing import cast
+
+from planner.api.training.advice.variants import (
+    FUSED_KERNELS,
+    FUSED_LOSS,
+    SEARCH_STEPS,
+    Change,
+    as_remedy,
+    briefly_solved,
+    missing_fusions,
+    valid_instance,
+    verified,
+)
+from planner.api.training.question import Question
+from planner.api.training.summary.records import Remedy
+from planner.formats.frameworks.megatron.job import ignores_tensor_overlap
+from planner.models.costs.uncertainty import SCALED_ERROR
+from planner.models.heterogeneous_training.evaluate import evaluate
+from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
+from planner.models.heterogeneous_training.instance import HeterogeneousTraining
+from planner.models.heterogeneous_training.simulation.iteration import Iteration
+from planner.results.result import Result
+from planner.results.shown import expected_error
+from planner.solvers.contract import Run
+from planner.solvers.heterogeneous_training.search.layouts.method import quick_search
+from planner.solvers.heterogeneous_training.search.layouts.narrowing import (
+    competitive_fields,
+    narrowed,
+    varied,
+)
+
+_LEAST_GAIN = 0.01
+"""Share of the step time that a feature must save to be part of a combination; a tuning value."""
+
+TENSOR_OVERLAP = Change("overlapped TP", {"overlap_tensor": True})
+EXPERT_OVERLAP = Change("overlapped all-to-all", {"overlap_experts": True})
+DEEPEP = Change("DeepEP", {"dispatcher": "deepep"})
+CUDA_GRAPHS = Change("CUDA graphs", {"cuda_graphs": "partial"})
+
+# These three are offered only in a combination.
+HYBRIDEP = Change("HybridEP", {"dispatcher": "hybridep"})
+FULL_GRAPHS = Change("full CUDA graphs", {"cuda_graphs": "full"})
+"""With a mixture of experts, Megatron-LM allows them only under HybridEP."""
+BF16_GRADIENTS = Change("16-bit gradients", {"gradient_bytes": 2}, changes_training=True)
+
+_ALWAYS_SEARCHED = (DEEPEP, FUSED_LOSS, FUSED_KERNELS)
+"""These may pay off only in another layout. Any other feature must help the present layout."""
+
+
+def speedups(
+    question: Question, instance: HeterogeneousTraining, result: Result, run: Run
+) -> Iterator[Remedy]:
+    """Yield the features that gain more than the expected error, and then a combination.
+
+    `result` has the plan for `instance`, which is that of `question`. Raises `StoppedError` when
+    the run is over.
+    """
+    error = expected_error(result.metrics)
+    if error is None:
+        return
+    if instance.measurements:
+        # A measured plan has a small error, but a variant has that of a plan which has not run.
+        error = max(error, SCALED_ERROR)
+
+    plan = cast("PipelinePlan", result.plan)
+    seconds = cast("float", result.value)
+    single_cutoff = seconds / (1 + error)
+    combination_cutoff = single_cutoff
+
+    # 1. Each feature alone.
+    for feature in _features(instance):
+        run.check()
+        search_fields = {}
+        if feature not in _ALWAYS_SEARCHED:
+            seconds_with_feature = Iteration(_with_features(instance, [feature]).view, plan).time
+            if seconds / seconds_with_feature < 1 + error / 2:
+                continue
+            # Skip the recomputations and shardings whose lower bounds exceed the present time.
+            search_fields = competitive_fields(instance, seconds, run)
+
+        changed = question.with_job(feature.job)
+        variant = _comparable_instance(changed, instance)
+        if variant is None:
+            continue
+        faster = briefly_solved(variant, run, single_cutoff, **search_fields)
+        if remedy := as_remedy(changed, feature, faster):
+            remedy_seconds = cast("float", remedy.result.value)
+            combination_cutoff = min(combination_cutoff, remedy_seconds * (1 - _LEAST_GAIN))
+            yield remedy
+
+    # 2. The first combination for which a launch file can be written.
+    competitive = narrowed(instance, competitive_fields(instance, seconds, run))
+    for features in _combinations(instance):
+        remedy = _combined(question, competitive, features, run, combination_cutoff)
+        if remedy is None:
+            return  # The next combination is a subset of this one.
+        if not remedy.launch_refusal:
+            yield remedy
+            return
+
+
+def _features(instance: HeterogeneousTraining) -> Iterator[Change]:
+    """Yield the features of the job's framework that are switched off."""
+    training = instance.view.training
+    model = instance.view.transformer
+    if training.uses_trainer:
+        yield from missing_fusions(training)
+        return
+
+    is_overlap_ignored = instance.launch_format == "megatron" and ignores_tensor_overlap(model)
+    if not training.overlap_tensor and not is_overlap_ignored:
+        yield TENSOR_OVERLAP
+    if training.cuda_graphs == "none":
+        yield CUDA_GRAPHS
+    if model.moe_layers:
+        if training.dispatcher == "alltoall":
+            yield DEEPEP
+        if not training.overlap_experts:
+            yield EXPERT_OVERLAP
+
+
+def _combinations(instance: HeterogeneousTraining) -> Iterator[list[Change]]:
+    """Yield all features together, then without the CUDA graphs that some layouts cannot use."""
+    training = instance.view.training
+    features = [feature for feature in _features(instance) if feature != CUDA_GRAPHS]
+
+    if training.effective_framework == "megatron":
+        if training.gradient_bytes > 2:
+            features.append(BF16_GRADIENTS)
+
+        # HybridEP is made for NVLink between nodes.
+        pools = instance.view.clusters
+        nvlink_spans_nodes = all(pool.gpus_per_domain > pool.gpus_per_node for pool in pools)
+        if nvlink_spans_nodes and DEEPEP in features:
+            features[features.index(DEEPEP)] = HYBRIDEP
+
+        if training.cuda_graphs == "none":
+            has_hybridep = HYBRIDEP in features or training.dispatcher == "hybridep"
+            yield [*features, FULL_GRAPHS if has_hybridep else CUDA_GRAPHS]
+
+    yield features
+
+
+def _combined(
+    question: Question,
+    instance: HeterogeneousTraining,
+    features: list[Change],
+    run: Run,
+    cutoff: float,
+) -> Remedy | None:
+    """Return a plan below `cutoff` seconds with those of several features that it needs."""
+    if len(features) < 2:
+        return None
+    search = quick_search(_with_features(instance, features), run, SEARCH_STEPS, cutoff)
+    plan = search.solution
+    if plan is None:
+        return None
+
+    max_seconds = min(cutoff, search.objective * (1 + _LEAST_GAIN))
+    needed = _needed_features(instance, plan, features, max_seconds)
+    if not needed:
+        return None
+
+    # The search has run on a copy that was not validated, so load the changed job properly.
+    change = reduce(Change.plus, needed)
+    changed = question.with_job(change.job)
+    variant = _comparable_instance(changed, instance)
+    if variant is None or evaluate(variant, plan).violations:
+        return None
+    return as_remedy(changed, change, verified(variant, plan))
+
+
+def _needed_features(
+    instance: HeterogeneousTraining, plan: PipelinePlan, features: list[Change], max_seconds: float
+) -> list[Change]:
+    """Drop features, the last first, as long as the plan stays feasible and below `max_seconds`."""
+    needed = features
+    for feature in reversed(features):
+        others = [other for other in needed if other != feature]
+        without = evaluate(_with_features(instance, others), plan)
+        is_prerequisite = feature == HYBRIDEP and FULL_GRAPHS in others
+        if is_prerequisite or without.violations:
+            continue
+        if (without.objective.value or 0) < max_seconds:
+            needed = others
+    return needed
+
+
+def _with_features(instance: HeterogeneousTraining, changes: list[Change]) -> HeterogeneousTraining:
+    """Return a copy of the instance with some features on, without validation."""
+    fields = {name: value for change in changes for name, value in change.job.items()}
+    return varied(instance, training=instance.view.training.model_copy(update=fields))
+
+
+def _comparable_instance(
+    question: Question, present: HeterogeneousTraining
+) -> HeterogeneousTraining | None:
+    """Return the instance of a variant, or `None` if it is invalid.
+
+    It reserves as much memory for uneven expert load as the present instance. Otherwise a feature
+    would be credited with the gain from a smaller reserve.
+    """
+    variant = valid_instance(question)
+    if variant is None:
+        return None
+    return variant._with_expert_load(present.view.training.effective_expert_load)
