@@ -86,11 +86,11 @@ def enough(question: Question, instance: HeterogeneousTraining, run: Run) -> Eno
 def _missing_bytes(view: View) -> float:
     """Return by how much weights, gradients and optimizer state exceed the memory of all GPUs."""
     training = view.training
-    if training.fine_tuning_options:
-        return 0  # Frozen or offloaded state takes less than the formula below says.
+    state_bytes = 0.0  # With fine-tuning options, frozen or offloaded state may take very little.
+    if not training.fine_tuning_options:
+        per_weight = training.parameter_bytes + training.gradient_bytes + training.optimizer_bytes
+        state_bytes = view.transformer.parameters * per_weight
 
-    per_parameter = training.parameter_bytes + training.gradient_bytes + training.optimizer_bytes
-    state_bytes = view.transformer.parameters * per_parameter
     memory = sum(pool.gpus * limit for pool, limit in zip(view.clusters, view.memory, strict=True))
     return max(state_bytes - memory, 0)
 

@@ -1,0 +1,211 @@
+"""Evaluation of the parallel layout that a user's training script, YAML file or log describes.
+
+The layout is evaluated twice:
+
+1. As the cost model predicts it, on an instance that allows exactly this layout.
+2. On an instance that also allows other layouts, and whose predictions are corrected by measured
+   runs. These are the runs that the user gives, and the file itself if it is a log. Proposals are
+   compared with this second result.
+"""
+
+import math
+import re
+from collections.abc import Mapping
+from contextlib import suppress
+from dataclasses import replace
+from itertools import islice, permutations
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from planner.api.evaluate import evaluate
+from planner.api.sources import InstanceSource
+from planner.api.training.diagnosing.overrides import (
+    OverrideList,
+    overrides_of,
+    preferred_sharding,
+)
+from planner.api.training.diagnosis_text import training_instance
+from planner.api.training.question import (
+    Question,
+)
+from planner.api.training.repair import admitted
+from planner.formats.accounting import note
+from planner.formats.frameworks import reading
+from planner.formats.frameworks.configuration import Configuration, Remark, Supplied
+from planner.loading import load_instance
+from planner.loading.validation.notes import without_notes
+from planner.models.base.errors import InputError
+from planner.models.descriptions.transformer import Transformer
+from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
+from planner.models.heterogeneous_training.instance import HeterogeneousTraining
+from planner.results.result import Result
+from planner.solvers.heterogeneous_training.search.layouts.narrowing import pinned_fields
+
+_RECOMMENDED_ONLY = re.compile(
+    r"search\b|(job|training)\.(?!memory_share|expert_load|global_batch|sequence)"
+)
+"""Matches the paths of overrides that leave the file's own layout alone: all of `search`, and all
+fields of the job except the four that are listed."""
+_POOL_ORDERS = 24
+"""The most orders of the pools that are tried, which are all orders of four pools."""
+_ORDER_MARGIN = 0.1
+"""The user's order of the pools stays unless another is closer to the log by this share."""
+
+
+class FileLayout(NamedTuple):
+    """A file on the user's GPUs, and its evaluations."""
+
+    configuration: Configuration
+    job: dict[str, Any]
+    """The file's fields of `job`, with its global batch."""
+    plan: PipelinePlan
+    remarks: tuple[Remark, ...]
+    """What had to be assumed, stayed unknown or is not priced."""
+    current: Result
+    """The first evaluation: the bare prediction."""
+    corrected: Result
+    """The second evaluation; the same as the first if the layout cannot even start."""
+    editable_instance: HeterogeneousTraining
+    """The file's job with the measured runs, and with all layouts that edits can express."""
+    default_instance: HeterogeneousTraining
+    """The job before its batch is known. It gives the pools and the default search space."""
+    measurements: OverrideList
+    """The override that adds the measured runs; empty if there are none."""
+    logged_seconds: float | None
+    """The step time in a log of these very GPUs; infinite if the run ran out of memory."""
+    has_all_overrides: bool
+    """Whether all of the user's overrides apply to the file, and none only to the new plan."""
+
+
+def evaluate_file(
+    configuration: Configuration,
+    model: Transformer,
+    asked: Question,
+    *,
+    path: Path,
+    supplied: Supplied,
+    measurements: InstanceSource | Result | None,
+) -> FileLayout:
+    """Place a configuration on the GPUs of the question `asked`, and evaluate its layout.
+
+    `configuration` was read from `path` with the values `supplied`. `measurements` are as for
+    `train`.
+    """
+    earlier_runs = asked.with_measurements(measurements).data.get("measurements", [])
+    shared_overrides = [
+        (field, value) for field, value in asked.changes if not _RECOMMENDED_ONLY.match(field)
+    ]
+    question = replace(asked, overrides=shared_overrides)
+
+    # Some defaults of a file depend on the number of GPUs, which only a loaded instance tells.
+    with without_notes():
+        default_instance = question.instance()
+    pool_gpus = {pool.name: pool.gpus for pool in default_instance.clusters}
+    configuration = reading.for_gpus(configuration, path, supplied, sum(pool_gpus.values()))
+
+    # 1. The bare prediction.
+    (job, plan, remarks), current = _best_placement(configuration, model, pool_gpus, question)
+    question = question.with_job(job)
+
+    # A layout that lacks only memory can start, and so its log is a measurement.
+    logged_seconds = _logged_seconds(configuration, current)
+    can_start = all(violation.code == "memory-over-limit" for violation in current.violations)
+    logged_runs = _as_measurements(current, logged_seconds) if logged_seconds and can_start else []
+    runs = [run for run in earlier_runs if run not in logged_runs] + logged_runs
+    runs_override: OverrideList = [("measurements", runs)] if runs else []
+
+    # 2. The corrected prediction.
+    question = replace(question, overrides=question.changes + runs_override)
+    editable_instance = _editable_instance(question, configuration, plan)
+    corrected = admitted(editable_instance, plan) if can_start else current
+
+    return FileLayout(
+        configuration=configuration,
+        job=job,
+        plan=plan,
+        remarks=remarks,
+        current=current,
+        corrected=corrected,
+        editable_instance=editable_instance,
+        default_instance=default_instance,
+        measurements=runs_override,
+        logged_seconds=logged_seconds,
+        has_all_overrides=shared_overrides == asked.changes,
+    )
+
+
+def _best_placement(
+    configuration: Configuration,
+    model: Transformer,
+    pool_gpus: Mapping[str, int],
+    question: Question,
+) -> tuple[reading.Placed, Result]:
+    """Return the file's plan and its prediction.
+
+    A file does not say in which order its ranks fill the pools. Take the user's order, unless
+    another explains the logged step time clearly better.
+    """
+    logged = configuration.step_time
+    orders = islice(permutations(pool_gpus.items()), _POOL_ORDERS if logged else 1)
+    placements = [reading.place(configuration, model, dict(order)) for order in orders]
+    results = [_predicted(question.with_job(placed.job), placed.plan) for placed in placements]
+
+    errors = [
+        abs(math.log(logged / result.value)) if result.value and logged else math.inf
+        for result in results
+    ]
+    max_error = min(errors) + _ORDER_MARGIN
+    best = next(index for index, error in enumerate(errors) if error <= max_error)
+    return placements[best], results[best]
+
+
+def _predicted(question: Question, plan: PipelinePlan) -> Result:
+    """Return the result of a plan, also of one that the default search leaves out."""
+    only_this_layout = overrides_of("search", pinned_fields(plan))
+    if plan.spread:
+        only_this_layout.append(("search.spread_stages", True))
+
+    with without_notes():
+        try:
+            instance = replace(question, overrides=question.changes + only_this_layout).instance()
+        except InputError:  # The layout is impossible, and the evaluator says why.
+            instance = question.instance()
+    return evaluate(instance, plan)
+
+
+def _logged_seconds(configuration: Configuration, current: Result) -> float | None:
+    """Return the logged step time, if it can be compared with the prediction `current`."""
+    if not current.value:
+        return None
+    if configuration.gpus in (None, current.metrics.get("gpus")):
+        return configuration.step_time
+
+    if configuration.step_time:
+        note(f"The logged run had {configuration.gpus} GPUs, so it corrects no prediction here.")
+    return None
+
+
+def _as_measurements(current: Result, seconds: float) -> list[Any]:
+    """Return the field `measurements` for a logged run; it is empty if the time is impossible.
+
+    Loading the run stores the prediction for the file's job with it. The run thus stays valid when
+    the search changes that job.
+    """
+    outcome = {"out_of_memory": True} if math.isinf(seconds) else {"step_time": f"{seconds} s"}
+    run = {"plan": current.data()["plan"], **outcome}
+    with without_notes(), suppress(InputError):
+        instance = load_instance(training_instance(current), overrides={"measurements": [run]})
+        return list(instance.data()["measurements"])
+
+    note(f"A step of {seconds:g} s is impossible for this job, so it corrects no prediction.")
+    return []
+
+
+def _editable_instance(
+    question: Question, configuration: Configuration, plan: PipelinePlan
+) -> HeterogeneousTraining:
+    """Return the file's job, with all layouts that edits of the file can express."""
+    sharding, must_keep_sharding = preferred_sharding(configuration, plan)
+    search = overrides_of("search", sharding if must_keep_sharding else configuration.search)
+    with without_notes():
+        return replace(question, overrides=question.changes + search).instance()

@@ -1,0 +1,132 @@
+"""Choice of the plan to recommend for the job in a user's training configuration.
+
+The fastest plan is not always the best advice, so `recommend` solves up to three times:
+
+1. Find the fastest plan that edits of the file can express.
+2. Another sharding takes many edits. Prefer a plan with the sharding that takes the fewest, if its
+   loss is within the error of the prediction.
+3. A file may leave facts open, such as the mean sample length. If the plan could then be worse than
+   the file's own, take the plan that has the least such *regret* (see `Caution`).
+
+Each solve returns a `Draft`, which is a summary of `train` without its advice.
+"""
+
+import math
+from collections.abc import Mapping
+from contextlib import suppress
+from functools import partial
+from typing import Any, cast
+
+from planner.api.training.caution import Caution
+from planner.api.training.diagnosing.file_layout import FileLayout
+from planner.api.training.diagnosing.overrides import (
+    OverrideList,
+    overrides_of,
+    preferred_sharding,
+    sharding_fields,
+)
+from planner.api.training.diagnosis_text import error_of, training_instance
+from planner.api.training.repair import admitted
+from planner.api.training.train import Draft
+from planner.formats.frameworks.configuration import Configuration
+from planner.loading.validation.notes import without_notes
+from planner.models.base.errors import InputError
+from planner.models.heterogeneous_training.input.machines import needs_fp16
+from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
+from planner.solvers.contract import Run
+from planner.solvers.heterogeneous_training.search.layouts.narrowing import pinned_fields
+
+
+def job_overrides(own: FileLayout, job: Mapping[str, Any]) -> OverrideList:
+    """Return the overrides under which a better plan than the file's `own` is sought.
+
+    They set the fields `job`, turn on the switches that leave the trained model alone, restrict the
+    search to what the file's program can express, and add the measured runs.
+    """
+    configuration = own.configuration
+    defaults = own.default_instance.view
+
+    fields = {**job, **configuration.improvements}
+    if "adapter" in job:  # `--lora` changes only the rank of the file's adapter.
+        fields["adapter"] = configuration.job.get("adapter", {}) | job["adapter"]
+    if needs_fp16(defaults.clusters):  # Such GPUs are also too old for FlashAttention 2.
+        fields["flash_attention"] = False
+    overrides = overrides_of("job", fields) + overrides_of("search", configuration.search)
+
+    # The search must be able to keep the file's micro-batch.
+    if own.plan.micro_batch not in defaults.micro_batches:
+        overrides.append(("search.micro_batch", [*defaults.micro_batches, own.plan.micro_batch]))
+    return overrides + own.measurements
+
+
+def recommend(
+    solve: partial[Draft],
+    configuration: Configuration,
+    *,
+    file_overrides: OverrideList,
+    user_overrides: OverrideList,
+    caution: Caution,
+    run: Run,
+) -> Draft:
+    """Return the fastest plan, or one that takes fewer edits or depends less on what is unknown.
+
+    `solve` is `solve_draft` with all arguments but `overrides`. `file_overrides` come from
+    `job_overrides`. The `user_overrides` are applied after them, and so take precedence.
+    """
+    sharding, must_keep_sharding = preferred_sharding(configuration, caution.plan)
+
+    # 1. The fastest plan. If nothing fits the file's sharding, accept the side effects of another.
+    draft = solve(overrides=file_overrides + user_overrides)
+    if draft.result.is_infeasible and configuration.sharded_job:
+        file_overrides = [
+            (path, value) for path, value in file_overrides if path != "search.sharding"
+        ]
+        file_overrides += overrides_of("job", configuration.sharded_job)
+        must_keep_sharding = False
+        draft = solve(overrides=file_overrides + user_overrides)
+
+    fastest_seconds = draft.result.value
+    if draft.result.stopped_by or not fastest_seconds:
+        return draft
+
+    # 2. The sharding that takes the fewest edits.
+    if sharding_fields(cast("PipelinePlan", draft.result.plan)) != sharding:
+        overrides = file_overrides + overrides_of("search", sharding) + user_overrides
+        if must_keep_sharding:
+            draft = _solve_restricted(solve, overrides, run) or draft
+        else:
+            slack = 1 if solve.keywords.get("fastest") else 1 + error_of(draft.result)
+            if fewer_edits := _solve_restricted(solve, overrides, run, fastest_seconds * slack):
+                draft = _on_wider_instance(fewer_edits, draft)
+
+    # 3. The plan of least regret.
+    chosen = draft.summary.result
+    if caution.regret(chosen) > 1:
+        if safest_plan := caution.safest(chosen):
+            only_that_plan = overrides_of("search", pinned_fields(safest_plan))
+            overrides = file_overrides + user_overrides + only_that_plan
+            if safest := _solve_restricted(solve, overrides, run):
+                draft = _on_wider_instance(safest, draft)
+    return draft
+
+
+def _solve_restricted(
+    solve: partial[Draft], overrides: OverrideList, run: Run, max_seconds: float = math.inf
+) -> Draft | None:
+    """Return the draft under these overrides, if it has a step of at most `max_seconds`."""
+    # The user's own overrides may contradict the restriction, which raises `InputError`.
+    with suppress(InputError), without_notes():
+        draft = solve(overrides=overrides, time_limit=run.remaining(), save_instance=None)
+        if draft.result.value and draft.result.value <= max_seconds:
+            return draft
+    return None
+
+
+def _on_wider_instance(restricted: Draft, wider: Draft) -> Draft:
+    """Return a draft whose summary shows the plan of `restricted` on the instance of `wider`."""
+    plan = cast("PipelinePlan", restricted.result.plan)
+    if plan == wider.result.plan:
+        return wider
+
+    result = admitted(training_instance(wider.summary.result), plan)
+    return restricted._replace(summary=restricted.summary.model_copy(update={"result": result}))
