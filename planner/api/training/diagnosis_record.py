@@ -1,8 +1,9 @@
-"""What `diagnose` returns."""
+"""The records that `diagnose` returns: a `Diagnosis`, and the `Proposal`s in it."""
 
 from html import escape
 
 from planner.api.training import diagnosis_text
+from planner.api.training.diagnosing.verdict import verdict
 from planner.api.training.summary.records import TrainingSummary
 from planner.formats.frameworks.configuration import Change, Remark
 from planner.models.base.record import Record
@@ -59,17 +60,18 @@ class Diagnosis(Record):
     @property
     def verdict(self) -> str:
         """The answer in a few sentences, after what it depends on."""
-        return diagnosis_text.verdict(self)
+        return verdict(self)
 
     @property
     def result(self) -> Result:
         """The plan to run, with the verdict, the changes and the remarks among its notes."""
-        is_kept = self.recommended is None and not self.corrected.violations
-        result = self.corrected if is_kept else self.summary.result
+        keeps_own_layout = self.recommended is None and not self.corrected.violations
+        result = self.corrected if keeps_own_layout else self.summary.result
         changes = self.recommended.changes if self.recommended else self.assumed_settings
+
         notes = [*result.provenance.notes, self.verdict]
-        notes += [f"Change: {each}" for each in changes or ()]
-        notes += [f"{each.kind.capitalize()}: {each}" for each in self.remarks]
+        notes += [f"Change: {change}" for change in changes or ()]
+        notes += [f"{remark.kind.capitalize()}: {remark}" for remark in self.remarks]
         provenance = result.provenance.model_copy(update={"notes": tuple(notes)})
         return result.model_copy(update={"provenance": provenance}).sealed()
 

@@ -1,0 +1,242 @@
+"""The verdict on a user's training configuration: whether it runs, and what changes would gain.
+
+A `Diagnosis` has two results for the file's layout. `current` is the bare prediction, and
+`corrected` also takes measured runs into account, such as the file's own log. They can disagree: a
+run may have worked although it is predicted not to fit, or the reverse. Its `remarks` list what the
+reader of the file had to assume, and its `assumed_settings` are edits that the prediction takes for
+granted.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import TYPE_CHECKING, cast
+
+from planner.api.training.diagnosis_text import USUAL_ERROR, error_of, training_instance
+from planner.api.training.summary.words import GIB, figure
+from planner.formats.frameworks.configuration import FULL_LENGTH, NO_LAUNCHER, UNKNOWN
+from planner.formats.frameworks.megatron.read import OVERLAPPED_GATHER
+from planner.models.base.readable import counted
+from planner.models.heterogeneous_training.simulation.iteration import Iteration
+
+if TYPE_CHECKING:
+    from planner.api.training.diagnosis_record import Diagnosis, Proposal
+    from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
+    from planner.models.heterogeneous_training.simulation.placed_plan import StageCosts
+    from planner.results.result import Result
+
+_MEMORY_ERROR = 0.1
+"""Share of a predicted peak within which a run may fit after all."""
+_OFFLOADED_ACTIVATIONS = "activations are priced on the GPU"
+"""A part of the remark on a file that offloads activations, which the cost model does not."""
+
+
+def verdict(diagnosis: Diagnosis) -> str:
+    """Return what makes the prediction uncertain, whether the layout runs, and what others gain."""
+    doubts = [
+        f"{' and '.join(remark.affects).capitalize()} may differ: {remark}."
+        for remark in diagnosis.remarks
+        if remark.affects
+    ]
+    sentences = [*_premises(diagnosis), *doubts]
+
+    # A doubt about the fit replaces the judgement, unless that is about an edited file.
+    doubtful_fit = _doubtful_fit(diagnosis)
+    if doubtful_fit:
+        sentences.append(doubtful_fit)
+    if not doubtful_fit or diagnosis.assumed_settings:
+        judgement = _judgement(diagnosis)
+        sentences.append(f"As priced, {judgement}" if doubts else judgement)
+
+    sentences += _setting_reasons(diagnosis)
+    return " ".join(sentences)
+
+
+def _premises(diagnosis: Diagnosis) -> Iterator[str]:
+    """Yield the remarks that say which job is judged, as sentences."""
+    may_fit = not diagnosis.current.violations or not diagnosis.corrected.violations
+    shows_times = diagnosis.recommended or diagnosis.remedies or may_fit
+    for remark in diagnosis.remarks:
+        is_about_times = remark.text == FULL_LENGTH
+        if remark.is_premise and (shows_times or not is_about_times):
+            yield f"{remark.text[0].upper()}{remark.text[1:]}."
+
+
+def _setting_reasons(diagnosis: Diagnosis) -> Iterator[str]:
+    """Yield why some of the assumed settings matter."""
+    if any("sync_each_batch" in change.setting for change in diagnosis.assumed_settings):
+        yield "Without `sync_each_batch`, FSDP2 also holds all gradients unsharded."
+
+    for change in diagnosis.assumed_settings:
+        is_removal = change.new is None
+        if change.name == OVERLAPPED_GATHER and is_removal:
+            yield (
+                f"Its {OVERLAPPED_GATHER} makes the stages gather their parameters one after "
+                "another, as they are not interleaved. The prediction omits that delay."
+            )
+
+
+def _doubtful_fit(diagnosis: Diagnosis) -> str | None:
+    """Return a warning if the layout fits, but not with the known errors of its memory."""
+    current = diagnosis.current
+    if current.violations or diagnosis.corrected.violations:
+        return None
+
+    # A remark may say that a run needs a multiple of some part of the predicted memory.
+    factors = [pair for remark in diagnosis.remarks for pair in remark.memory_factors]
+    peak = figure(current, "peak_memory")
+    worst_peak = peak + sum((factor - 1) * figure(current, metric) for metric, factor in factors)
+    if worst_peak == peak:
+        return None
+    excess = worst_peak - _stages(current)[0].memory_limit
+    if excess <= 0:
+        return None
+
+    warning = (
+        f"{diagnosis.file} may not fit: it is priced at {peak / GIB:.1f} GiB, but may need "
+        f"{worst_peak / GIB:.1f}, {excess / GIB:.1f} above the safe limit. Try a few steps first."
+    )
+    if diagnosis.recommended and not diagnosis.assumed_settings:
+        warning += " The changes below do not remove that doubt."
+    return warning
+
+
+def _judgement(diagnosis: Diagnosis) -> str:
+    """Return whether the file's layout runs, and how it compares with the recommended one."""
+    subject = _subject(diagnosis)
+    best = diagnosis.recommended
+    if diagnosis.corrected.violations:
+        return _infeasible_words(subject, diagnosis)
+
+    if diagnosis.current.violations:  # Only a measured run shows that the layout fits.
+        advice = "Measure the changes below first." if best else "No faster layout was found."
+        return (
+            f"By the prediction, {subject} {_failure(diagnosis)}. It ran "
+            f"nevertheless: check the GPU type, and that the log lists all arguments. {advice}"
+        )
+
+    if best is not None:
+        return _gain_words(subject, diagnosis, best)
+    if any("time" in remark.affects for remark in diagnosis.remarks):
+        return f"{subject} fits. No change for speed is proposed."
+    return f"{subject} fits, and no clearly faster layout was found."
+
+
+def _subject(diagnosis: Diagnosis) -> str:
+    """Return the file's name, with the settings that were added to it or left out."""
+    subject = diagnosis.file
+    assumed = diagnosis.assumed_settings
+    if assumed and training_instance(diagnosis.current).view.training.uses_trainer:
+        # A setting whose value is a whole mapping is only named.
+        settings = [change.name if "{" in change.setting else change.setting for change in assumed]
+        subject += f" with `{'` and `'.join(settings)}`"
+
+    unknown = [remark for remark in diagnosis.remarks if remark.text.endswith(UNKNOWN)]
+    if unknown:
+        subject += f", read without {counted(len(unknown), UNKNOWN)},"
+    return subject
+
+
+def _infeasible_words(subject: str, diagnosis: Diagnosis) -> str:
+    """Return why the file's layout is infeasible, and whether a change helps."""
+    problem = f"{subject} {_failure(diagnosis)}."
+    if diagnosis.ran_out_of_memory:
+        problem = f"{subject} ran out of GPU memory."
+    elif diagnosis.logged_step_time:
+        problem = f"By the prediction, {problem} The log shows that it ran nevertheless."
+
+    hint = ""
+    if "full length" in problem:  # `_failure` has made that a condition.
+        hint = " If no sample is that long, give `--sequence`."
+
+    if best := diagnosis.recommended:
+        outcome = "should fit" if diagnosis.ran_out_of_memory else "fits"
+        if best.slowdown:
+            outcome += f", but {best.slowdown}"
+        return f"{problem}{hint} With the changes below, it {outcome}."
+    if any(remark.is_premise and remark.text == NO_LAUNCHER for remark in diagnosis.remarks):
+        return f"With DDP, {problem} No change is proposed until the launcher is known."
+    if offloading_decides(diagnosis):
+        return f"{problem} Offloading may make it fit, so no change is proposed."
+    is_proved = diagnosis.summary.result.is_infeasible
+    return f"{problem}{hint} No other layout {'fits' if is_proved else 'was found'}."
+
+
+def _gain_words(subject: str, diagnosis: Diagnosis, best: Proposal) -> str:
+    """Return how much faster the recommended plan is than a file's feasible layout."""
+    own = diagnosis.corrected
+    ratio = figure(best.result, "tokens_per_second") / figure(own, "tokens_per_second")
+    error = max(error_of(own), error_of(best.result))
+
+    logged = diagnosis.logged_step_time
+    predicted = diagnosis.current.value
+    if logged and predicted and logged * (1 + 2 * USUAL_ERROR) < predicted:
+        return (
+            f"{subject} fits, and ran much faster than predicted, so no gain can be stated. "
+            "Measure the changes below before you make them."
+        )
+    if ratio < 1:
+        return f"{subject} fits. The job that you ask for is {100 * (1 - ratio):.0f} % slower."
+    if ratio < 1 + error:
+        return (
+            f"{subject} fits. The predicted gain of {100 * (ratio - 1):.0f} % is uncertain, as the "
+            f"model's error is {100 * error:.0f} %. Measure before you change it."
+        )
+    gain = f"{ratio:.1f} times as fast" if ratio >= 2 else f"{100 * (ratio - 1):.0f} % faster"
+    return f"{subject} fits, but would train about {gain} with the changes below."
+
+
+def _failure(diagnosis: Diagnosis) -> str:
+    """Return the violated rule or the lack of memory, as the predicate of a sentence."""
+    current = diagnosis.current
+    violations = current.violations or diagnosis.corrected.violations
+    for violation in violations:
+        if violation.code != "memory-over-limit":
+            return f"cannot run: {violation.where}"
+
+    excess_gib = max(violation.amount or 0 for violation in violations) / GIB
+    peak_gib = figure(current, "peak_memory") / GIB
+    fails = "does not fit" if excess_gib > _MEMORY_ERROR * peak_gib else "may run out of memory"
+    stages = _stages(current)
+    if stages[0].peak_moment == "loading":
+        return f"{fails} while transformers 5.27 loads the model, which takes {peak_gib:.1f} GiB"
+
+    # Activations and logits are predicted for the longest sequence, and shrink with shorter ones.
+    sizes = stages[0].breakdown
+    if sizes and _may_have_short_samples(diagnosis):
+        if excess_gib * GIB < sizes.activations + sizes.logits:
+            fails += " if samples reach the full length"
+
+    # A stage's `headroom` is the memory that uneven routing to experts adds.
+    if load := training_instance(current).view.training.expert_load:
+        fails += f" at an expert load of {load:g}"
+        peak_gib = max(stage.memory + stage.headroom for stage in stages) / GIB
+    return f"{fails}: it needs {peak_gib:.1f} GiB, {excess_gib:.1f} above the safe limit"
+
+
+def _may_have_short_samples(diagnosis: Diagnosis) -> bool:
+    """Return whether the mean sample length is unknown, or is given for unpacked samples."""
+    job = training_instance(diagnosis.current).view.training
+    lacks_mean = any(remark.text == FULL_LENGTH for remark in diagnosis.remarks)
+    return lacks_mean or bool(job.mean_sequence and not job.packing)
+
+
+def offloading_decides(diagnosis: Diagnosis) -> bool:
+    """Return whether a file exceeds the memory by less than the activations that it offloads."""
+    excesses = [
+        violation.amount or 0
+        for violation in diagnosis.current.violations
+        if violation.code == "memory-over-limit"
+    ]
+    is_offloaded = any(_OFFLOADED_ACTIVATIONS in remark.text for remark in diagnosis.remarks)
+    if not excesses or not is_offloaded:
+        return False
+
+    sizes = _stages(diagnosis.current)[0].breakdown
+    return sizes is not None and max(excesses) < sizes.activations
+
+
+def _stages(result: Result) -> list[StageCosts]:
+    """Return the time and memory of each pipeline stage of a result's plan."""
+    plan = cast("PipelinePlan", result.plan)
+    return Iteration(training_instance(result).view, plan, simulate=False).stages
