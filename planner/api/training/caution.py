@@ -1,8 +1,19 @@
-"""Minimax choice of edits: no plan is proposed that is worse for some value of what is unknown."""
+"""Minimax regret: no edit of a user's file is proposed that could make its job worse.
+
+A training configuration may leave facts open, so a new plan is compared with the file's own in
+several *scenarios*:
+
+- If the mean sample length is unknown or samples are padded, the step times are compared for each
+  plausible length and variation of the samples.
+- If the file's reader doubts the predicted memory, the peak memory is compared too.
+
+A plan's *regret* is the largest ratio of its value to the file's over these scenarios, and at least
+1. A regret of 1 thus means that the plan is never worse.
+"""
 
 from collections.abc import Sequence
 from itertools import product
-from typing import cast
+from typing import NamedTuple, cast
 
 from planner.api.training.diagnosis_record import Diagnosis, Proposal
 from planner.api.training.diagnosis_text import error_of, training_instance
@@ -18,99 +29,167 @@ from planner.solvers.heterogeneous_training.search.layouts.narrowing import narr
 MEAN_LENGTHS = (32, 128, 512, 2048, 8192)
 """Tokens per sample at which plans are compared if the mean is unknown."""
 _NEGLIGIBLE = 0.005
+"""A loss of time up to this share is not mentioned."""
+_RATIO_DIGITS = 6
+"""Ratios are rounded, so that rounding errors do not count as regret."""
+
+
+class _Scenarios(NamedTuple):
+    """The variants of one job in which plans are compared."""
+
+    as_given: View
+    with_short_samples: list[View]
 
 
 class Caution:
-    """Compares plans with the file's own, in the figures that its remarks leave uncertain."""
+    """Compares plans with the file's own, in the scenarios that the remarks on the file leave open.
+
+    Attributes
+    ----------
+    plan
+        The file's own plan.
+    doubts
+        Which of `"time"` and `"memory"` may be off by more than the usual error of a prediction.
+    """
 
     def __init__(self, current: Result, remarks: Sequence[Remark]) -> None:
         self.plan = cast("PipelinePlan", current.plan)
-        self.doubts = {quantity for each in remarks for quantity in each.affects}
-        self.lacks_mean = any(each.text == FULL_LENGTH for each in remarks)
-        self.own = self._figures(self._views(current), self.plan) if current.value else {}
+        self.doubts = {quantity for remark in remarks for quantity in remark.affects}
+        self._lacks_mean = any(remark.text == FULL_LENGTH for remark in remarks)
+
+        # The file's value in each scenario; there are none if its layout has no step time.
+        self._file_values: dict[str, float] = {}
+        if current.value:
+            self._file_values = self._values(self._scenarios(current), self.plan)
 
     def regret(self, result: Result) -> float:
-        """Return the largest ratio of such a figure to the file's, and at least 1."""
-        if not (self.own and result.value):
+        """Return the regret of a result's plan; 1 if there is nothing to compare."""
+        if not self._file_values or not result.value:
             return 1.0
-        return self._regret(self._views(result), cast("PipelinePlan", result.plan))
+        return self._regret(self._scenarios(result), cast("PipelinePlan", result.plan))
 
     def slowdown(self, result: Result) -> str:
         """Return the largest loss of time against the file, and the samples that cause it."""
-        times = _times(self._views(result), cast("PipelinePlan", result.plan))
-        losses = [(times[x] / self.own[x] - 1, x) for x in times if x in self.own]
+        times = _step_times(self._scenarios(result), cast("PipelinePlan", result.plan))
+        losses = [
+            (seconds / self._file_values[samples] - 1, samples)
+            for samples, seconds in times.items()
+            if samples in self._file_values
+        ]
         loss, samples = max(losses, default=(0, ""))
         return f"a step takes {100 * loss:.0f} % longer if {samples}" if loss > _NEGLIGIBLE else ""
 
     def allows_speedup(self, proposal: Proposal) -> bool:
         """Return whether a gain depends neither on what is unknown nor on the user's code."""
-        edits_code = any(str(each.file).endswith(".py") for each in proposal.changes or ())
+        edits_code = any(str(change.file).endswith(".py") for change in proposal.changes or ())
         return not edits_code and "time" not in self.doubts and self.regret(proposal.result) == 1
 
     def safest(self, result: Result) -> PipelinePlan | None:
-        """Return the fastest plan of least regret for a result's job, in the file's degrees."""
-        instance, views = training_instance(result), self._views(result)
-        view, ranked = instance.view, {}
+        """Return the fastest plan of least regret for a result's job, or `None` if none fits.
+
+        It differs from the file's plan only in micro-batch, recomputation and sharding.
+        """
+        instance = training_instance(result)
+        scenarios = self._scenarios(result)
+        view = instance.view
+
+        plans_by_rank = {}
         choices = product(view.micro_batches, view.recomputes, view.ranges.shardings)
         for micro_batch, recompute, sharding in choices:
-            stages = tuple(x.model_copy(update={"recompute": recompute}) for x in self.plan.stages)
+            stages = tuple(
+                stage.model_copy(update={"recompute": recompute}) for stage in self.plan.stages
+            )
             plan = self.plan.model_copy(update={"micro_batch": micro_batch, "stages": stages})
-            margin = 1.0
+            penalty = 1.0
             if sharding != plan.sharding:  # It takes many edits, so it must be clearly faster.
                 plan = plan.model_copy(update={"sharding": sharding, "shard_group": None})
-                margin += error_of(result)
-            found = evaluate(instance, plan)
-            if found.objective.value and not found.violations:
-                ranked[self._regret(views, plan), margin * found.objective.value] = plan
-        return ranked[min(ranked)] if ranked else None
+                penalty += error_of(result)
 
-    def _views(self, result: Result) -> list[View]:
-        """Return the job of a result, followed by its variants with shorter samples."""
+            evaluation = evaluate(instance, plan)
+            seconds = evaluation.objective.value
+            if seconds and not evaluation.violations:
+                rank = self._regret(scenarios, plan), penalty * seconds
+                plans_by_rank[rank] = plan
+        return plans_by_rank[min(plans_by_rank)] if plans_by_rank else None
+
+    def _scenarios(self, result: Result) -> _Scenarios:
+        """Return the job of a result, and its variants with shorter samples."""
         view = training_instance(result).view
-        own = view.training
-        lengths = [x for x in MEAN_LENGTHS if self.lacks_mean and x < view.prices.sequence]
-        lengths += [own.mean_sequence] if own.mean_sequence and not own.packing else []
-        # The default variation is a guess, so a plan must not rely on the padding that it saves.
-        spreads = {own.sequence_variation}
-        spreads |= {0.0} if own.sequence_variation == Recipe().sequence_variation else set()
-        jobs = (
-            own.model_copy(update={"mean_sequence": mean, "sequence_variation": spread})
-            for mean, spread in product(lengths, sorted(spreads))
-        )
-        return [view, *(view.with_fields(training=job, measurements=()) for job in jobs)]
+        job = view.training
 
-    def _figures(self, views: Sequence[View], plan: PipelinePlan) -> dict[str, float]:
-        figures = _times(views, plan)
+        means: list[int] = []
+        if self._lacks_mean:
+            means += [mean for mean in MEAN_LENGTHS if mean < view.prices.sequence]
+        if job.mean_sequence and not job.packing:
+            means.append(job.mean_sequence)
+
+        # A batch is padded to its longest sample, so varying lengths favour small micro-batches.
+        # The default variation is a guess, so a plan must also hold up with equal lengths.
+        variations = {job.sequence_variation}
+        if job.sequence_variation == Recipe().sequence_variation:
+            variations.add(0.0)
+
+        with_short_samples = []
+        for mean, variation in product(means, sorted(variations)):
+            variant = job.model_copy(
+                update={"mean_sequence": mean, "sequence_variation": variation}
+            )
+            with_short_samples.append(view.with_fields(training=variant, measurements=()))
+        return _Scenarios(view, with_short_samples)
+
+    def _values(self, scenarios: _Scenarios, plan: PipelinePlan) -> dict[str, float]:
+        """Return the seconds or bytes of a plan, by the name of each scenario."""
+        values = _step_times(scenarios, plan)
         if "memory" in self.doubts:
-            figures["memory"] = max(stage.memory for stage in Iteration(views[0], plan).stages)
-        return figures
+            stages = Iteration(scenarios.as_given, plan).stages
+            values["memory"] = max(stage.memory for stage in stages)
+        return values
 
-    def _regret(self, views: Sequence[View], plan: PipelinePlan) -> float:
-        new = self._figures(views, plan)
-        return max([1.0, *(round(new[x] / self.own[x], 6) for x in new if x in self.own)])
+    def _regret(self, scenarios: _Scenarios, plan: PipelinePlan) -> float:
+        ratios = [
+            round(value / self._file_values[name], _RATIO_DIGITS)
+            for name, value in self._values(scenarios, plan).items()
+            if name in self._file_values
+        ]
+        return max([1.0, *ratios])
 
 
-def _times(views: Sequence[View], plan: PipelinePlan) -> dict[str, float]:
-    """Return the seconds per step of a job's variants, by a description of their samples."""
+def _step_times(scenarios: _Scenarios, plan: PipelinePlan) -> dict[str, float]:
+    """Return the seconds per step with short samples, by a description of those samples."""
     times = {}
-    for view in views[1:]:
+    for view in scenarios.with_short_samples:
         samples = "samples average" if view.training.sequence_variation else "all samples have"
         times[f"{samples} {view.training.mean_sequence:,.0f} tokens"] = Iteration(view, plan).time
     return times
 
 
-def unless_launcher_decides(found: Diagnosis) -> Diagnosis:
-    """Withdraw all edits of a file if its unknown launcher may shard it, and so make it fit."""
-    others = [each for each in found.remarks if each.text != NO_LAUNCHER]
+def unless_launcher_decides(diagnosis: Diagnosis) -> Diagnosis:
+    """Withdraw all edits of a file if its unknown launcher may shard it, and so make it fit.
+
+    Without a known launcher, the file was evaluated without sharding.
+    """
     # The other programs start their own processes, and usually have the sharding in the file.
-    is_unknown = len(others) < len(found.remarks) and found.program.startswith(("TRL", "Trainer"))
-    if not (is_unknown and found.corrected.violations):
-        return found
-    plan, own = found.summary.result.plan, cast("PipelinePlan", found.current.plan)
-    fits_unsharded = isinstance(plan, PipelinePlan) and plan.effective_sharding == "none"
-    sharded = own.model_copy(update={"sharding": "parameters"})
-    instance = narrowed(training_instance(found.current), {"sharding": ("parameters",)})
-    needs_edits = fits_unsharded and evaluate(instance, sharded).violations
-    remarks = (Remark(kind="assumed", text=NO_LAUNCHER, is_premise=True), *others)
-    edits = {} if needs_edits else {"recommended": None, "repair": None, "remedies": ()}
-    return found.model_copy(update={"remarks": remarks, **edits})
+    relies_on_launcher = diagnosis.program.startswith(("TRL", "Trainer"))
+    lacks_launcher = any(remark.text == NO_LAUNCHER for remark in diagnosis.remarks)
+    if not (relies_on_launcher and lacks_launcher and diagnosis.corrected.violations):
+        return diagnosis
+
+    # The assumption becomes a premise, with which the verdict starts.
+    premise = Remark(kind="assumed", text=NO_LAUNCHER, is_premise=True)
+    others = [remark for remark in diagnosis.remarks if remark.text != NO_LAUNCHER]
+    update: dict[str, object] = {"remarks": (premise, *others)}
+    if not _edits_suit_any_launcher(diagnosis):
+        update |= {"recommended": None, "repair": None, "remedies": ()}
+    return diagnosis.model_copy(update=update)
+
+
+def _edits_suit_any_launcher(diagnosis: Diagnosis) -> bool:
+    """Return whether the new plan fits unsharded, while the file fails even if fully sharded."""
+    new_plan = diagnosis.summary.result.plan
+    if not isinstance(new_plan, PipelinePlan) or new_plan.effective_sharding != "none":
+        return False
+
+    file_plan = cast("PipelinePlan", diagnosis.current.plan)
+    fully_sharded = file_plan.model_copy(update={"sharding": "parameters"})
+    instance = narrowed(training_instance(diagnosis.current), {"sharding": ("parameters",)})
+    return bool(evaluate(instance, fully_sharded).violations)

@@ -1,4 +1,8 @@
-"""Reads results of earlier versions of `train`, which pinned their instance to the chosen plan."""
+"""Support for stored results of `train` whose instance is narrowed to the chosen plan.
+
+In such a result, `search` allows only the degrees of the plan, and a note in the provenance says
+so. Earlier releases wrote them. To search for alternatives, those restrictions must be lifted.
+"""
 
 from planner.models.heterogeneous_training.input.expand import MOST_CHUNKS
 from planner.models.heterogeneous_training.input.fields import SHARED_CHOICES, Limits
@@ -19,17 +23,22 @@ def pinned_paths(result: Result, instance: HeterogeneousTraining) -> list[str]:
     """Return the paths of the fields that `train` added to the user's question."""
     if not (is_narrowed(result) and isinstance(result.plan, PipelinePlan)):
         return []
-    paths = [*(f"search.{name}" for name in pinned_fields(result.plan)), "training.loss_chunks"]
-    if len(instance.view.alive) > 1 and len(result.plan.stages) > 1:
+
+    paths = [f"search.{name}" for name in pinned_fields(result.plan)]
+    paths.append("training.loss_chunks")
+    has_several_pools = len(instance.view.alive) > 1
+    if has_several_pools and len(result.plan.stages) > 1:
         paths.append("limits.memory_share")
     return paths
 
 
 def unpinned(instance: HeterogeneousTraining) -> HeterogeneousTraining:
     """Return a narrowed instance with free degrees and the usual share of memory."""
-    free = dict.fromkeys([*SHARED_CHOICES, "tensor", "recompute", "shard_group"])
+    # `None` leaves a choice free; `interleave` needs a list of its values.
+    unrestricted = dict.fromkeys([*SHARED_CHOICES, "tensor", "recompute", "shard_group"])
     chunks = tuple(range(1, MOST_CHUNKS + 1))
-    search = instance.search.model_copy(update=free | {"interleave": chunks})
+    search = instance.search.model_copy(update=unrestricted | {"interleave": chunks})
+
     share = max(instance.limits.memory_share, Limits().memory_share)
     limits = instance.limits.model_copy(update={"memory_share": share})
     return varied(instance, search=search, limits=limits)

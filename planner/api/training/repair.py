@@ -1,4 +1,9 @@
-"""Neighbourhood search for the smallest change that makes the layout of a file feasible."""
+"""Neighbourhood search for the smallest change that makes the layout of a user's file feasible.
+
+The search fixes every choice of the layout to the file's value, except one or two, such as the
+micro-batch or the tensor-parallel degree. It does so through the instance's `search`, which lists
+the allowed values of each choice.
+"""
 
 from contextlib import suppress
 from itertools import combinations
@@ -19,9 +24,9 @@ from planner.solvers.contract import Run
 from planner.solvers.heterogeneous_training.search.layouts.method import quick_search
 from planner.solvers.heterogeneous_training.search.layouts.narrowing import narrowed, pinned_fields
 
+_SINGLE_SETTINGS = (("micro_batch",), ("recompute",))
 _CHOICES = (
-    ("micro_batch",),
-    ("recompute",),
+    *_SINGLE_SETTINGS,
     ("sharding", "shard_group"),
     ("expert", "expert_tensor"),
     ("tensor", "expert_tensor", "data", "shard_group"),
@@ -32,51 +37,79 @@ _CHOICES = (
 
 
 def admitted(instance: HeterogeneousTraining, plan: PipelinePlan) -> Result:
-    """Return the result of a plan on an open search, which is widened where it lacks the plan."""
-    view, result = instance.view, evaluate(instance, plan)
+    """Return the result of a plan, on the instance with its `search` widened to allow that plan."""
+    view = instance.view
+    result = evaluate(instance, plan)
     allowed = open_choices(view) | {"tensor": view.tensors, "interleave": view.search.interleave}
     allowed |= {"context": view.ranges.contexts, "expert_tensor": view.ranges.expert_tensors}
-    wider: dict[str, object] = {
-        f"search.{name}": list(dict.fromkeys([*allowed.get(name, ()), *values]))
-        for name, values in pinned_fields(plan).items()
-        if any(each.constraint == f"search.{name}" for each in result.violations)
-    }
+
+    # Add the plan's values to each list that excludes them.
+    violated = {violation.constraint for violation in result.violations}
+    wider: dict[str, object] = {}
+    for name, plan_values in pinned_fields(plan).items():
+        if f"search.{name}" in violated:
+            wider[f"search.{name}"] = list(dict.fromkeys([*allowed.get(name, ()), *plan_values]))
     if plan.spread and not view.search.spread_stages:
         wider["search.spread_stages"] = True
+
+    if not wider:
+        return result
     with without_notes():
-        return evaluate(instance, plan, overrides=wider) if wider else result
+        return evaluate(instance, plan, overrides=wider)
 
 
 def find_repair(
-    found: Configuration, job: HeterogeneousTraining, caution: Caution, run: Run, *, may_slow: bool
+    configuration: Configuration,
+    instance: HeterogeneousTraining,
+    caution: Caution,
+    run: Run,
+    *,
+    may_slow: bool,
 ) -> Result | None:
-    """Return a small change that fits: batch or checkpointing, else a fused loss, else sharding."""
-    repair = _smallest_repair(job, caution.plan, run)
+    """Return a feasible plan that takes few edits of a file, or `None`.
+
+    In the order of preference, it is another layout with the same sharding, the file's layout with
+    fused kernels, or a layout with another sharding. Unless `may_slow`, a new layout must not be
+    worse than the file's for any value of what the file leaves open (a regret of 1).
+    """
+    file_plan = caution.plan
+    repair = _nearest_feasible(instance, file_plan, run)
     if repair and not may_slow and caution.regret(repair) > 1:
         repair = None
-    is_simple = repair and cast("PipelinePlan", repair.plan).sharding == caution.plan.sharding
-    if is_simple or found.improvements.get("loss") != "fused":
+    if repair and cast("PipelinePlan", repair.plan).sharding == file_plan.sharding:
         return repair
-    with without_notes():
-        job = load_instance(job, overrides={"job.loss": "fused", "job.kernels": "fused"})
-    fused = admitted(job, caution.plan)
-    return repair if fused.violations else fused
+
+    can_fuse_loss = configuration.improvements.get("loss") == "fused"
+    if can_fuse_loss:
+        with without_notes():
+            fused = load_instance(instance, overrides={"job.loss": "fused", "job.kernels": "fused"})
+        fused_result = admitted(fused, file_plan)
+        if not fused_result.violations:
+            return fused_result
+    return repair
 
 
-def _smallest_repair(
+def _nearest_feasible(
     instance: HeterogeneousTraining, plan: PipelinePlan, run: Run
 ) -> Result | None:
     """Return the fastest feasible plan that differs in one of the `_CHOICES`, or else in two."""
-    pinned = pinned_fields(plan)
-    rounds = [combinations(_CHOICES, count) for count in (1, 2)]
-    if instance.view.training.uses_trainer:  # Sharding takes more edits than both other choices.
-        rounds[:0] = [combinations(_CHOICES[:2], count) for count in (1, 2)]
-    with held(run.stop), suppress(StoppedError):
-        for alternatives in rounds:
-            found = []
-            for choices in alternatives:
-                kept = {name: tuple(pinned[name]) for name in set(pinned).difference(*choices)}
-                found.append(quick_search(narrowed(instance, kept), run, steps=0))
-            if feasible := {each.objective: each.solution for each in found if each.solution}:
-                return admitted(instance, feasible[min(feasible)])
+    neighbourhoods = [combinations(_CHOICES, count) for count in (1, 2)]
+    if instance.view.training.uses_trainer:
+        # With Hugging Face's Trainer, sharding takes more edits than both these choices together.
+        cheaper = [combinations(_SINGLE_SETTINGS, count) for count in (1, 2)]
+        neighbourhoods = cheaper + neighbourhoods
+
+    plan_values = pinned_fields(plan)
+    with held(run.stop), suppress(StoppedError):  # Ctrl-C ends only this search.
+        for neighbourhood in neighbourhoods:
+            plans_by_seconds = {}
+            for freed_choices in neighbourhood:
+                fixed_names = set(plan_values).difference(*freed_choices)
+                fixed = {name: tuple(plan_values[name]) for name in fixed_names}
+                search = quick_search(narrowed(instance, fixed), run, steps=0)
+                if search.solution:
+                    plans_by_seconds[search.objective] = search.solution
+
+            if plans_by_seconds:
+                return admitted(instance, plans_by_seconds[min(plans_by_seconds)])
     return None
