@@ -164,14 +164,14 @@ def _compare(
             configuration, own.editable_instance, caution, run, may_slow=has_regret
         )
 
+    best_seconds = best.value or math.inf
     if own.corrected.violations or not is_same_job:
         # The file is no alternative, so any plan is shown, even a slower one.
-        is_recommended = bool(best.value)
+        is_recommended = best_seconds < math.inf
     elif has_regret or "time" in caution.doubts:
         is_recommended = False
     else:
-        cutoff = (1 - _TIE) * cast("float", own.corrected.value)
-        is_recommended = (best.value or math.inf) < cutoff
+        is_recommended = best_seconds < (1 - _TIE) * cast("float", own.corrected.value)
 
     ran_out_of_memory = own.logged_seconds == math.inf
     logged = None if ran_out_of_memory else own.logged_seconds

@@ -1,10 +1,16 @@
-"""`measured`: logs and step times become measurements of the instance, which is solved again."""
+"""`measured`: logs and step times become measurements of the instance, which is solved again.
+
+A *trial* is a short run of one plan. `trials` writes a folder with a script `trial-N.sh` and a
+result `trial-N.json` for each, and running the script leaves logs `trial-N*.log`. The measured step
+times then correct the predictions of the cost model, so the best plan may change.
+"""
 
 import hashlib
 import logging
 import math
 import os
 import re
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -20,13 +26,19 @@ from planner.formats.frameworks.outcome import logged_time
 from planner.loading import load_instance
 from planner.loading.words import quote
 from planner.models.base.errors import InputError, refuse
+from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.results.result import Result
 from planner.solvers.heterogeneous_training.calibration.pool_speeds import with_fitted_speeds
 
 LATEST = "measured.result.json"
 """The result in a folder of trials that holds their measurements so far."""
 _TIME = re.compile(r"(\d{0,9}\.?\d{1,20}) *(ms|s|min|)")
+"""A step time that the user has typed: a number, and its unit unless that is seconds."""
+_SECONDS_PER_UNIT = {"ms": 1e-3, "s": 1, "": 1, "min": 60}
 _NO_STEPS = "neither enough steps nor a GPU that ran out of memory"
+
+_Runs = list[dict[str, Any]]
+"""Entries of the field `measurements`."""
 
 log = logging.getLogger(__name__)
 
@@ -42,74 +54,126 @@ def measured(source: ResultSource, *runs: str | float | Path, **arguments: Any) 
     Raises `InputError` for the log of another job or layout, or if nothing was measured.
     """
     folder = Path(source) if isinstance(source, str | Path) and Path(source).is_dir() else None
-    plans = stored_trials(folder) if folder else {1: result_of(source)}
-    given: dict[int, list[str]] = {}
-    for run in map(str, runs):
-        key, _, value = run.partition("=") if folder else ("1", "", run)
-        if not value or key not in map(str, plans):
-            fix = f"Write NUMBER=LOG, NUMBER=TIME or NUMBER=oom, for a trial of {list(plans)}."
-            raise refuse("import-reference", f"{quote(run)} names no trial", fix)
-        given.setdefault(int(key), []).append(value)
-    results = [plans[max(plans)]]
-    results += [result_of(folder / LATEST)] if folder and (folder / LATEST).exists() else []
-    by_plan = {plan: own for each in results for plan, own in _runs_by_plan(each).items()}
+    trials = stored_trials(folder) if folder else {1: result_of(source)}
+    given_values = _values_by_trial(runs, trials, are_numbered=folder is not None)
+
+    # Start from the runs that are known: those in the last trial, and in the folder's result.
+    last_trial = trials[max(trials)]
+    runs_by_plan = _runs_by_plan(last_trial)
+    latest = last_trial
+    if folder and (folder / LATEST).exists():
+        latest = result_of(folder / LATEST)
+        runs_by_plan |= _runs_by_plan(latest)
+
+    # Replace the runs of each plan for which the user gives values, or which has new logs.
     notes = []
-    for number, trial in plans.items():
+    for number, trial in trials.items():
         logs = sorted(folder.glob(f"trial-{number}[!0-9]*log")) if folder else []
-        seen = list(map(_seen_note, logs))
-        notes += seen
-        is_settled = trial.plan in by_plan and set(seen) <= set(results[-1].provenance.notes)
-        values = given.get(number, [] if is_settled else list(map(str, logs)))
+        log_notes = list(map(_seen_note, logs))
+        notes += log_notes
+        is_up_to_date = trial.plan in runs_by_plan and set(log_notes) <= set(
+            latest.provenance.notes
+        )
+        if is_up_to_date and number not in given_values:
+            continue
+
+        values = given_values.get(number, list(map(str, logs)))
         if outcomes := _outcomes(trial, values):
-            by_plan[trial.plan] = [{"plan": trial.data()["plan"], **each} for each in outcomes]
-        elif number in given:
+            runs_by_plan[trial.plan] = [
+                {"plan": trial.data()["plan"], **outcome} for outcome in outcomes
+            ]
+        elif number in given_values:
             fix = "Give the logs of all nodes from a complete run, or a step time."
             raise refuse("import-unresolved", f"{quote(values[0])} shows {_NO_STEPS}", fix)
-        elif folder and not is_settled:
+        elif folder:
             log.warning("Trial %d has %s.", number, _NO_STEPS if logs else "no log")
-    if not by_plan:
+
+    if not runs_by_plan:
         fix = "Run the launches of `planner trials`, or give a log, a step time or `oom`."
         raise refuse("import-unresolved", "there is no measurement", fix)
-    changes = {"measurements": [run for own in by_plan.values() for run in own]}
+
+    all_runs = [run for runs_of_plan in runs_by_plan.values() for run in runs_of_plan]
+    result = solve(_with_measurements(training_instance(last_trial), all_runs), **arguments)
+    provenance = result.provenance.model_copy(update={"notes": (*result.provenance.notes, *notes)})
+    return result.model_copy(update={"provenance": provenance}).sealed()
+
+
+def _values_by_trial(
+    runs: Sequence[str | float | Path], trials: Mapping[int, Result], *, are_numbered: bool
+) -> dict[int, list[str]]:
+    """Group runs such as `2=13.5 s` by their trial. Runs without numbers belong to trial 1."""
+    values: dict[int, list[str]] = {}
+    for run in map(str, runs):
+        number, value = "1", run
+        if are_numbered:
+            number, _, value = run.partition("=")
+        if not value or number not in map(str, trials):
+            fix = f"Write NUMBER=LOG, NUMBER=TIME or NUMBER=oom, for a trial of {list(trials)}."
+            raise refuse("import-reference", f"{quote(run)} names no trial", fix)
+        values.setdefault(int(number), []).append(value)
+    return values
+
+
+def _runs_by_plan(result: Result) -> dict[object, _Runs]:
+    """Return the measurements of a result's instance, grouped by their plan."""
+    grouped: dict[object, _Runs] = {}
+    for run in training_instance(result).measurements:
+        grouped.setdefault(run.plan, []).append(run.model_dump(mode="json"))
+    return grouped
+
+
+def _with_measurements(instance: HeterogeneousTraining, runs: _Runs) -> HeterogeneousTraining:
+    """Return the instance with these runs, and with the speeds of its pools fitted to them."""
     try:
-        instance = load_instance(training_instance(results[0]), overrides=changes)
+        with_runs = load_instance(instance, overrides={"measurements": runs})
     except InputError as error:  # The user wrote no such file or field.
-        raise InputError(replace(each, file=None, path="") for each in error.findings) from None
-    instance = load_instance(instance, overrides={"measurements": with_fitted_speeds(instance)})
-    found = solve(instance, **arguments)
-    provenance = found.provenance.model_copy(update={"notes": (*found.provenance.notes, *notes)})
-    return found.model_copy(update={"provenance": provenance}).sealed()
-
-
-def _runs_by_plan(result: Result) -> dict[object, list[dict[str, Any]]]:
-    runs = training_instance(result).measurements
-    return {x.plan: [y.model_dump(mode="json") for y in runs if y.plan == x.plan] for x in runs}
+        findings = (replace(finding, file=None, path="") for finding in error.findings)
+        raise InputError(findings) from None
+    return load_instance(with_runs, overrides={"measurements": with_fitted_speeds(with_runs)})
 
 
 def _seen_note(path: Path) -> str:
-    """Return the note by which a result knows a log; copying would change a time stamp."""
+    """Return the note by which a result knows a log.
+
+    It has a hash of the content, because copying the file would change its time stamp.
+    """
     with suppress(OSError), path.open("rb") as file:
         return f"Log seen: {path.name} ({hashlib.file_digest(file, 'sha256').hexdigest()[:12]})."
     return f"Log not readable: {path.name}."
 
 
-def _outcomes(trial: Result, values: list[str]) -> list[dict[str, Any]]:
-    """Return the fields of a measurement for each typed time, and of one for all logs together."""
-    times = [(value, time) for value in values if (time := _seconds(trial, value)) is not None]
-    if any(math.isinf(time) for _, time in times):
+def _outcomes(trial: Result, values: list[str]) -> _Runs:
+    """Return the measurements, without their plan, for the logs and times of one trial.
+
+    Each typed time is a run. The logs are those of the nodes of one run, and give their median.
+    """
+    run_times = []
+    log_times = []
+    for value in values:
+        seconds = _seconds(trial, value)
+        if seconds is None:
+            continue
+        if _TIME.fullmatch(value):
+            run_times.append(seconds)
+        else:
+            log_times.append(seconds)
+
+    if math.inf in run_times + log_times:
         return [{"out_of_memory": True}]
-    runs = [time for value, time in times if _TIME.fullmatch(value)]
-    if logged := [time for value, time in times if not _TIME.fullmatch(value)]:
-        runs.append(median(logged))
-    return [{"step_time": f"{time:.6g} s"} for time in runs]
+    if log_times:
+        run_times.append(median(log_times))
+    return [{"step_time": f"{seconds:.6g} s"} for seconds in run_times]
 
 
 def _seconds(trial: Result, value: str) -> float | None:
+    """Return the step time that a value gives: infinite if out of memory, `None` without steps."""
     instance = measurable_instance(trial)
     if value.lower() == "oom":
         return math.inf
     if typed := _TIME.fullmatch(value):
-        return float(typed[1]) * {"ms": 1e-3, "min": 60}.get(typed[2], 1)
+        number, unit = typed.groups()
+        return float(number) * _SECONDS_PER_UNIT[unit]
+
     if not os.path.isfile(value):  # noqa: PTH113  `Path.is_file` raises for a long name.
         fix = "Give a log, a step time such as `13.5` or `850ms`, or `oom`."
         raise refuse("import-missing", f"{quote(value)} is neither a file nor a time", fix)

@@ -1,4 +1,9 @@
-"""A job on ranges of GPUs, such as `H100:8..256`, as a study; `planner.studies.sizing` runs it."""
+"""The question of how many GPUs to buy or rent for a training job, as a study.
+
+Each range of GPUs, such as `H100:8..256`, stands for the sizes 8, 16, ..., 256. The study solves
+the job on each size. With a deadline it chooses the cheapest size that meets it, and otherwise the
+fastest that costs little more than the cheapest. `planner.studies.sizing` runs the study.
+"""
 
 import re
 import shlex
@@ -55,26 +60,39 @@ class Purchase:
         with without_notes():
             instances = {_label(size): self.question.on([size]).instance() for size in sizes}
         first = next(iter(instances.values()))
+
         cost = "gpu_hours" if first.clusters[0].price is None else "cost"
-        choose = {"minimise": cost, "at_most": {"duration": self.deadline}}
+        choose: dict[str, Any]
         if self.deadline is None:
             choose = {"minimise": "duration", "near_best": {cost: FLAT_COST}}
-        tokens = short_count(first.view.run_tokens or 0)
-        within = f" within {spelt_out(self.deadline)}" if self.deadline else ""
-        method = f" with {method_words(first.view)}" if first.view.training.adapter else ""
-        axis = {name: {"cluster": for_change(each)["cluster"]} for name, each in instances.items()}
+        else:
+            choose = {"minimise": cost, "at_most": {"duration": self.deadline}}
+
+        title = f"Which GPUs train {first.name}"
+        if first.view.training.adapter:
+            title += f" with {method_words(first.view)}"
+        title += f" on {short_count(first.view.run_tokens or 0)} tokens"
+        if self.deadline:
+            title += f" within {spelt_out(self.deadline)}"
+
+        cases = {
+            label: {"cluster": for_change(instance)["cluster"]}
+            for label, instance in instances.items()
+        }
         return {
             "study": 1,
-            "name": f"Which GPUs train {first.name}{method} on {tokens} tokens{within}?",
+            "name": f"{title}?",
             "choose": choose,
             "instance": for_change(first),
-            "axes": {"GPUs": axis},
+            "axes": {"GPUs": cases},
         }
 
     def command(self, size: Gpus, options: Sequence[str] = ()) -> str | None:
         """Return the `planner train` command that gives the plan of a size, if there is one."""
         start = command(self.question.on([size]))
-        return start and f"{start} {shlex.join(options)}".strip()
+        if start is None:
+            return None
+        return f"{start} {shlex.join(options)}".strip()
 
 
 def purchase(
@@ -93,21 +111,30 @@ def purchase(
     ranges = [list(_doublings(entry)) for entry in gpus.strip(", ").split(",")]
     fields = job_fields(**job)
     check_precision([sizes[0] for sizes in ranges], fields["precision"])
-    posed = question(model, str(ranges[0][0]), cluster, fields, overrides, price)
-    posed = posed.with_measurements(measurements)
-    if site := posed.site:
-        for sizes in ranges:
-            sizes[:] = (x._replace(per_node=pool_with(site, x).gpus_per_node) for x in sizes)
+
+    # The question is built for the first size; `Purchase` moves it to the others.
+    first_size = ranges[0][0]
+    asked = question(model, str(first_size), cluster, fields, overrides, price)
+    asked = asked.with_measurements(measurements)
+    if site := asked.site:  # The user's cluster decides how many GPUs a node has.
+        ranges = [
+            [size._replace(per_node=pool_with(site, size).gpus_per_node) for size in sizes]
+            for sizes in ranges
+        ]
+
     # The GPUs beyond whole nodes form a second pool, which needs the same MTBF, price and NICs.
-    changes = [(path.replace("pools[0].", "pools[*]."), value) for path, value in posed.changes]
-    posed = replace(posed, overrides=changes)
-    posed = posed.simplest() if simplest else posed
-    tokens = posed.instance().view.run_tokens
+    changes = [(path.replace("pools[0].", "pools[*]."), value) for path, value in asked.changes]
+    asked = replace(asked, overrides=changes)
+    if simplest:
+        asked = asked.simplest()
+
+    # Durations and costs need the length of the run.
+    tokens = asked.instance().view.run_tokens
     if deadline is not None:
         _check_deadline(deadline, tokens)
     elif tokens is None:
-        posed = replace(posed, data={**posed.data, "job": {"tokens": UNIT_TOKENS} | fields})
-    return Purchase(posed, ranges, deadline)
+        asked = replace(asked, data={**asked.data, "job": {"tokens": UNIT_TOKENS} | fields})
+    return Purchase(asked, ranges, deadline)
 
 
 def study_text(fields: Mapping[str, Any]) -> str:
@@ -119,6 +146,7 @@ def _check_deadline(deadline: str, tokens: float | None) -> None:
     if tokens is None:
         fix = "Add them, as in --tokens 2T."
         raise refuse("missing-key", "a deadline needs the tokens of the run", fix, path="tokens")
+
     fix = "Write it as in `30 d` or `12 h`."
     try:
         seconds = parse(deadline, DURATION)
@@ -130,20 +158,24 @@ def _check_deadline(deadline: str, tokens: float | None) -> None:
 
 def _doublings(entry: str) -> Iterator[Gpus]:
     """Yield the sizes of `NAME:LOW..HIGH` or `NAME:LOW..HIGHxGPUS`, both ends included."""
-    ends = (re.sub(r"(\d+)\s*\.\.\s*(\d+)", end, entry, count=1) for end in (r"\1", r"\2"))
-    (low, *mixed), (high, *_) = map(read_gpus, ends)
-    if mixed or low.number > high.number:
+    # `H100:8..256` is read as `H100:8` and as `H100:256`.
+    range_pattern = r"(\d+)\s*\.\.\s*(\d+)"
+    low, *other_kinds = read_gpus(re.sub(range_pattern, r"\1", entry, count=1))
+    high, *_ = read_gpus(re.sub(range_pattern, r"\2", entry, count=1))
+    if other_kinds or low.number > high.number:
         message = f"{quote(entry)} is not an increasing range of one kind of GPU"
         raise refuse("gpus-invalid", message, "Write it as in `H100:8..256,H200:8..256`.", "gpus")
+
     number = low.number
     while number < high.number:
         yield low._replace(number=number)
         number *= 2
-        if number > low.per_node:
+        if number > low.per_node:  # Round down to whole nodes.
             number -= number % low.per_node
     yield high
 
 
 def _label(size: Gpus) -> str:
+    """Return the name of a case, as in `64 H100-80G`."""
     name, _, count = str(size).rpartition(":")
     return f"{count} {name}"

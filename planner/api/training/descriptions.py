@@ -1,0 +1,135 @@
+"""The fields `model` and `cluster` of an instance, from the names, files or objects of a user.
+
+A name of the catalog stays a name. The content of a file or of an object is copied into the field,
+so that the instance stands alone.
+"""
+
+import logging
+import os
+from collections.abc import Mapping
+from dataclasses import replace
+from pathlib import Path
+from typing import Any, cast
+
+from planner.formats.frameworks.huggingface import config as hf_config
+from planner.loading import load_document, load_instance
+from planner.loading.shared.sources import catalog_entry, named_cluster, read_cluster_file
+from planner.loading.words import quote
+from planner.models.base.errors import Finding, InputError
+from planner.models.base.sidecar import is_document
+from planner.models.descriptions import names
+from planner.models.descriptions.catalog import model_catalog, model_fields_of
+from planner.models.descriptions.cluster import Cluster, cluster_fields_of
+from planner.models.descriptions.transformer import Transformer
+
+log = logging.getLogger(__name__)
+
+
+def model_field(model: Transformer | str | Path) -> str | dict[str, Any]:
+    """Return the field `model`; raises `InputError`."""
+    if isinstance(model, Transformer):
+        return _as_fields(model)
+
+    if name := catalog_name(model):
+        if names.has_unknown_release(str(model), name, model_catalog()):
+            log.warning(
+                "%s is read as `%s`. Releases may differ in RoPE and other settings: for a launch "
+                "file, give the model's config.json.",
+                quote(str(model)),
+                name,
+            )
+        return str(model)  # The TRL export needs the repository or variant, such as `-instruct`.
+
+    try:
+        return _as_fields(hf_config.read_checkpoint(model))
+    except InputError as error:
+        raise InputError(map(_with_fix_for_train, error.findings)) from None
+
+
+def _with_fix_for_train(finding: Finding) -> Finding:
+    """Return an error of a `config.json` with a fix that needs no instance file."""
+    suggests_instance_field = "`model: {" in finding.fix
+    if not suggests_instance_field:
+        return finding
+    return replace(finding, fix=f"{finding.fix} `train` takes a YAML file with these fields.")
+
+
+def catalog_name(model: str | Path) -> str | None:
+    """Return the entry of the catalog that is meant, or `None` for a file or a repository.
+
+    Raises `InputError` for a plain name that the catalog lacks.
+    """
+    if not isinstance(model, str) or is_document(model):
+        return None
+    is_in_catalog = len(names.matches(model, model_catalog())) == 1
+
+    # A local folder with the name of a known model counts only if it holds a checkpoint.
+    if _exists(model) and (not is_in_catalog or _exists(Path(model) / hf_config.FILE)):
+        return None
+
+    # `owner/name` is a repository, which needs no download if the catalog knows it. A mistyped
+    # path must not be taken for one.
+    if "/" in model:
+        is_path = _exists(Path(model).parent) or model.count("/") > 1
+        if is_path or not is_in_catalog:
+            return None
+    return cast("str", catalog_entry(_catalog_fields, model)["name"])
+
+
+def _catalog_fields(name: object) -> dict[str, Any]:
+    key = names.find(
+        name,
+        model_catalog(),
+        code="architecture-unknown",
+        what="model",
+        otherwise="give the model's config.json",
+    )
+    return model_fields_of(key)
+
+
+def cluster_fields(cluster: Cluster | str | Path) -> dict[str, Any]:
+    """Return the field `cluster`, and any `measurements` in its file; raises `InputError`."""
+    if isinstance(cluster, Cluster):
+        return {"cluster": _as_fields(cluster)}
+    if isinstance(cluster, str) and not is_document(cluster) and not _exists(cluster):
+        return {"cluster": _cluster_by_name(cluster)}
+
+    document = load_document(cluster)
+    content = document.data if isinstance(document.data, Mapping) else {}
+    if content.get("problem") == "heterogeneous_training" and "clusters" in content:
+        return _fields_of_instance(cluster)
+
+    document, _ = read_cluster_file(cluster, Cluster, document)
+    return {"cluster": dict(document.data)}
+
+
+def _cluster_by_name(text: str) -> str | dict[str, Any]:
+    """Return the field `cluster` for `NAME`, `NAME:NODES` or `GPU:COUNT,...`."""
+    fields = named_cluster(text)
+    is_in_catalog = "base" in fields
+    if not is_in_catalog:
+        return fields
+
+    name: str = catalog_entry(cluster_fields_of, fields["base"])["name"]
+    return fields | {"base": name} if "nodes" in fields else name
+
+
+def _fields_of_instance(file: str | Path) -> dict[str, Any]:
+    """Return the cluster and the measurements of an instance, as from `import training-runs`."""
+    data = load_instance(file).data()
+    cluster = {"pools": data["clusters"]}
+    if "links" in data:
+        cluster["links"] = data["links"]
+
+    fields = {"cluster": cluster}
+    if "measurements" in data:
+        fields["measurements"] = data["measurements"]
+    return fields
+
+
+def _as_fields(description: Transformer | Cluster) -> dict[str, Any]:
+    return {"kind": description.kind, **description.model_dump(mode="json", exclude_unset=True)}
+
+
+def _exists(path: str | Path) -> bool:
+    return os.path.exists(path)  # noqa: PTH110  `Path.exists` raises for a name that is too long.
