@@ -1,4 +1,11 @@
-"""The summary of a stored training result, whose runners-up and remedies are searched again."""
+"""The summary of a stored training result, whose runners-up and advice are searched again.
+
+A result holds its instance and its plan, but not the arguments of `train`. Advice solves variants
+of the job and prints their commands, so `question_of` first reconstructs those arguments.
+
+Some stored results are *narrowed*: their instance allows only the layout of their plan. For these,
+the restrictions are lifted before any alternative is sought.
+"""
 
 from collections.abc import Mapping
 from contextlib import suppress
@@ -22,11 +29,10 @@ from planner.models.base.errors import InputError, StoppedError
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.results.result import Result
 from planner.solvers.contract import Run
-from planner.solvers.heterogeneous_training.search.layouts.alternatives import (
-    SIMPLICITY_MARGIN,
-)
+from planner.solvers.heterogeneous_training.search.layouts.alternatives import SIMPLICITY_MARGIN
 
 SEARCH_SECONDS = 20.0
+"""The default time for runners-up and advice; a tuning value."""
 
 
 def summary_of(result: Result, seconds: float = SEARCH_SECONDS) -> TrainingSummary | None:
@@ -34,29 +40,35 @@ def summary_of(result: Result, seconds: float = SEARCH_SECONDS) -> TrainingSumma
     instance = summarised_instance(result)
     if instance is None or result.is_extended:
         return None
-    posed, free = question_of(result, instance), instance
+
+    question = question_of(result, instance)
+    open_instance = instance
     if is_narrowed(result):
         with without_notes():
-            free = posed.instance() if posed else unpinned(instance)
+            open_instance = question.instance() if question else unpinned(instance)
+
+    # A time limit would select other searches than those of `train`, and so other plans. Instead,
+    # a timer stops the run.
     fields: dict[str, Any] = {}
     run = Run()
-    # A time limit would select other searches than those of `train`, and so other plans.
     timer = Timer(seconds, run.stop)
     timer.start()
     try:
         with suppress(StoppedError):
-            fields = ranking_fields(free, result, run)
-            others = fields.get("runners_up", ())
+            fields = ranking_fields(open_instance, result, run)
+
             # Against a slow plan, a change would be credited with the gain of a better layout.
             cutoff = (result.value or 0) / (1 + SIMPLICITY_MARGIN)
-            if posed and not result.violations and all(x.step_time >= cutoff for x in others):
-                fields |= advice_fields(posed, free, result, run)
+            is_slow = any(other.step_time < cutoff for other in fields.get("runners_up", ()))
+            if question and not result.violations and not is_slow:
+                fields |= advice_fields(question, open_instance, result, run)
     finally:
         timer.cancel()
+
     return TrainingSummary(
         result=result,
-        instance_text=text_of(free, is_assumed=False),
-        assumptions=assumptions(free),
+        instance_text=text_of(open_instance, is_assumed=False),
+        assumptions=assumptions(open_instance),
         tokens=instance.view.run_tokens,
         launch_refusal=launch_refusal(result),
         **fields,
@@ -64,36 +76,57 @@ def summary_of(result: Result, seconds: float = SEARCH_SECONDS) -> TrainingSumma
 
 
 def question_of(result: Result, instance: HeterogeneousTraining) -> Question | None:
-    """Return the question before any narrowing, if its `cluster` and `job` still mean the same."""
-    data = unabridged(result.instance.written, result.instance.data)
-    if not {"cluster", "model", "job"} <= data.keys() or not _describes(data, result):
+    """Return the question that led to a result, without any narrowing.
+
+    Returns `None` unless the user wrote `cluster`, `model` and `job`, and these still give the
+    result's `instance`.
+    """
+    written = unabridged(result.instance.written, result.instance.data)
+    if not {"cluster", "model", "job"} <= written.keys() or not _describes(written, result):
         return None
-    price = {x.gpu.name: x.price for x in instance.clusters if x.price is not None} or None
-    posed = Question(data, overrides=(), gpus=())
+    question = _with_command_options(Question(written, overrides=(), gpus=()), result, instance)
+
+    # `train` gets the fields of these sections as overrides. Drop those that narrowing added.
+    added_paths = pinned_paths(result, instance)
+    data = dict(question.data)
+    overrides = {}
+    for section in ("search", "limits", "training"):
+        fields = data.pop(section, None) or {}
+        for name, value in fields.items():
+            path = f"{section}.{name}"
+            if path not in added_paths:
+                overrides[path] = value
+    return replace(question, data=data, overrides=overrides)
+
+
+def _with_command_options(
+    question: Question, result: Result, instance: HeterogeneousTraining
+) -> Question:
+    """Return the question with `--gpus` and `--price`, if these describe its very nodes.
+
+    Remedies can then be given as commands.
+    """
+    pools = instance.clusters
+    prices = {pool.gpu.name: pool.price for pool in pools if pool.price is not None} or None
+    entries = []
+    for pool in pools:
+        count = f"{pool.nodes}x{pool.gpus_per_node}" if pool.nodes > 1 else str(pool.gpus)
+        entries.append(f"{pool.gpu.name}:{count}")
+
     with suppress(InputError):
-        # Remedies have commands if `--gpus` and `--price` describe these very nodes.
-        counts = (
-            f"{x.gpu.name}:{x.nodes}x{x.gpus_per_node}" if x.nodes > 1 else f"{x.gpu.name}:{x.gpus}"
-            for x in instance.clusters
-        )
-        usual = posed.on(read_gpus(",".join(counts)))
-        if _describes(usual.data, result, {"cluster.pools[*].price": price}):
-            model = data["model"] if isinstance(data["model"], str) else None
-            posed = replace(usual, price=price, model_argument=model)
-    pinned = pinned_paths(result, instance)
-    data = dict(posed.data)
-    overrides = {
-        path: value
-        for part in ("search", "limits", "training")
-        for name, value in (data.pop(part, None) or {}).items()
-        if (path := f"{part}.{name}") not in pinned
-    }
-    return replace(posed, data=data, overrides=overrides)
+        on_usual_nodes = question.on(read_gpus(",".join(entries)))
+        if _describes(on_usual_nodes.data, result, {"cluster.pools[*].price": prices}):
+            model = question.data["model"]
+            model_name = model if isinstance(model, str) else None
+            return replace(on_usual_nodes, price=prices, model_argument=model_name)
+    return question
 
 
 def _describes(data: Mapping[str, Any], result: Result, overrides: Overrides = ()) -> bool:
     """Return whether data give the instance of a result, with today's catalogs and no file."""
     with suppress(InputError), without_notes():
-        instance = load_instance(data, overrides=overrides)._prepared_as(result.instance.data)
+        loaded = load_instance(data, overrides=overrides)
+        # `solve` chooses some settings itself, such as the expert load. Take the result's.
+        instance = loaded._prepared_as(result.instance.data)
         return instance.sha256() == result.instance.sha256
     return False

@@ -1,4 +1,11 @@
-"""`train`: the fastest layout of a model on some GPUs."""
+"""`train`: the fastest parallel layout of a model on some GPUs.
+
+It has two phases, so that a caller can show the plan before the slower advice is ready:
+
+1. `solve_draft` turns the arguments into an instance, and solves it.
+2. `Draft.with_advice` searches for runners-up, and solves variants of the job. If the job fits,
+   these are other batches and faster features; if not, more GPUs and ways to save memory.
+"""
 
 import time
 from collections.abc import Callable, Mapping
@@ -42,7 +49,7 @@ from planner.solvers.contract import Budget, Listener, Run
 from planner.solvers.heterogeneous_training.reporting.advice import batch_advice, mixing_advice
 
 SEARCH_SHARE = 0.7
-"""Of a time limit, for the fastest plan and its proof."""
+"""The share of a time limit for the fastest plan and its proof; advice gets the rest."""
 
 
 def train(
@@ -165,7 +172,7 @@ class Draft(NamedTuple):
     """A summary without runners-up and advice, and what their searches need."""
 
     summary: TrainingSummary
-    posed: Question
+    question: Question
     instance: HeterogeneousTraining
     result: Result
     """The result for `instance`; the summary may show its plan on a wider instance."""
@@ -177,10 +184,12 @@ class Draft(NamedTuple):
         with held(self.run.stop):
             if on_plan is not None and self.result.value is not None:
                 on_plan(self.summary)
+
             advice: dict[str, Any] = {}
             with suppress(StoppedError):
                 advice = ranking_fields(self.instance, self.result, self.run)
-            advice |= advice_fields(self.posed, self.instance, self.result, self.run)
+            advice |= advice_fields(self.question, self.instance, self.result, self.run)
+
             summary = TrainingSummary(**dict(self.summary) | advice)
             return with_notes(summary, is_interrupted=self.run.stop_event.is_set())
 
@@ -208,7 +217,7 @@ def solve_draft(
 ) -> Draft:
     """Solve the instance that the arguments of `train` describe."""
     start = time.perf_counter()
-    asked = request(
+    solve_request = request(
         budget=None,
         time_limit=time_limit,
         gap=gap,
@@ -217,30 +226,39 @@ def solve_draft(
         options=options,
         progress=progress,
     )
+
+    # Build the instance.
     job = job_fields(**job_arguments)
     if simplest and fastest:
         raise refuse("one-of", "both --fastest and --simplest are given", "Keep one.")
-    posed = question(model, gpus, cluster, job, overrides, price).with_measurements(measurements)
-    posed = posed.simplest() if simplest else posed
-    instance = posed.instance()
+    asked = question(model, gpus, cluster, job, overrides, price).with_measurements(measurements)
+    if simplest:
+        asked = asked.simplest()
+    instance = asked.instance()
+
     text = text_of(instance, is_assumed=cluster is None)
     if save_instance is not None:
         try:
             write_files({Path(save_instance): text})
         except OSError as error:
             raise unwritable(Path(save_instance), error) from None
-    load = time.perf_counter() - start
-    limit = asked.budget.time_limit
-    budget = replace(asked.budget, time_limit=limit and SEARCH_SHARE * limit)
-    first = replace(asked, budget=budget)
-    result = solve_loaded(instance, method, first, previous=previous, load=load)
+    load_seconds = time.perf_counter() - start
+
+    # Solve it within a share of the time limit.
+    limit = solve_request.budget.time_limit
+    search_limit = None if limit is None else SEARCH_SHARE * limit
+    search = replace(solve_request, budget=replace(solve_request.budget, time_limit=search_limit))
+    result = solve_loaded(instance, method, search, previous=previous, load=load_seconds)
+
+    # The solver chooses some settings itself, such as the expert load. Advice must use the same.
     instance = instance._prepared_as(result.instance.data)
 
+    # As a safeguard, the limit can stop the advice, but does not ask it for more effort.
     elapsed = time.perf_counter() - start
-    rest = Run(Budget(time_limit=limit, is_safeguard=True), seed=seed, elapsed=elapsed)
+    advice_run = Run(Budget(time_limit=limit, is_safeguard=True), seed=seed, elapsed=elapsed)
     if result.stopped_by == "interrupt":
-        rest.stop()
-    with held(rest.stop):
+        advice_run.stop()
+    with held(advice_run.stop):
         summary = TrainingSummary(
             result=result,
             launch_refusal=launch_refusal(result),
@@ -248,37 +266,44 @@ def solve_draft(
             assumptions=assumptions(instance),
             tokens=instance.view.run_tokens,
         )
-        return Draft(summary, posed, instance, result, rest)
+        return Draft(summary, asked, instance, result, advice_run)
 
 
 def advice_fields(
-    posed: Question, instance: HeterogeneousTraining, result: Result, run: Run
+    asked: Question, instance: HeterogeneousTraining, result: Result, run: Run
 ) -> dict[str, Any]:
     """Return the fields of a summary that need further searches, as far as the run allows."""
     if result.is_infeasible:
-        return _what_fits(posed, instance, run) if lacks_memory(result) else {}
-    plan, seconds = result.plan, result.value
+        return _what_fits(asked, instance, run) if lacks_memory(result) else {}
+    plan = result.plan
+    seconds = result.value
     if not isinstance(plan, PipelinePlan) or seconds is None:
         return {}
+
+    # If the run is stopped, the advice so far is kept. `batch_advice` also names the idle GPUs.
     advice: dict[str, Any] = {"idle": idle_words(instance, plan), "remedies": []}
     with suppress(StoppedError):
         advice["idle"] = batch_advice(instance, plan, seconds, run, field="--batch ")
         advice["mixing"] = mixing_advice(instance, plan, seconds, run)
-        advice["remedies"].extend(speedups(posed, instance, result, run))
+        advice["remedies"].extend(speedups(asked, instance, result, run))
     return advice
 
 
-def _what_fits(posed: Question, instance: HeterogeneousTraining, run: Run) -> dict[str, Any]:
+def _what_fits(asked: Question, instance: HeterogeneousTraining, run: Run) -> dict[str, Any]:
     """Return the fields `enough` and `remedies` for a job that lacks memory."""
-    fewest = enough(posed, instance, run.part(0.5))
-    found: list[Remedy] = []
+    fewest = enough(asked, instance, run.part(0.5))
+
+    fitting: list[Remedy] = []
     with suppress(StoppedError):
-        found.extend(remedies(posed, instance, run))
+        fitting.extend(remedies(asked, instance, run))
         if fewest is not None:
-            change = Change(counted(fewest.gpus, "GPU"), {})
-            if remedy := solved(enlarged(posed, instance, fewest), change, run):
-                found.append(remedy)
-    return {"enough": fewest, "remedies": sorted(found, key=lambda each: each.changes_training)}
+            more_gpus = Change(counted(fewest.gpus, "GPU"), job={})
+            if remedy := solved(enlarged(asked, instance, fewest), more_gpus, run):
+                fitting.append(remedy)
+
+    # The remedies that keep the trained model come first.
+    fitting.sort(key=lambda found: found.changes_training)
+    return {"enough": fewest, "remedies": fitting}
 
 
 def with_notes(summary: TrainingSummary, *, is_interrupted: bool) -> TrainingSummary:

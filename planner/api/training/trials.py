@@ -1,4 +1,12 @@
-"""`trials`: short launches of the best layouts that have not been measured."""
+"""`trials`: short launches of the best layouts that have not been measured.
+
+Predicted step times have errors, so the user runs a few promising plans for some steps each, and
+`measured` then solves the job again with their times. For each such *trial*, a folder gets a launch
+script `trial-N.sh` and the result `trial-N.json`.
+
+A *pool* is a group of identical nodes. A plan across several pools divides the layers by their
+speeds, so it also gets trials that measure the speed of each pool.
+"""
 
 import hashlib
 import json
@@ -50,40 +58,58 @@ def trials(
     `slurm` makes them batch jobs, and `options` are those of the exports, such as `hosts`. Earlier
     trials in the folder keep their numbers. Raises as `export` does.
     """
-    found, folder = result_of(result), Path(folder)
-    instance, earlier = measurable_instance(found), stored_trials(folder)
-    if any(identity(x, None) != identity(found, None) for x in earlier.values()):
+    source = result_of(result)
+    folder = Path(folder)
+    instance = measurable_instance(source)
+    numbers = _prepare_folder(folder, source)
+
+    # These plans are tried however many they are. A loading plan makes one pool the bottleneck.
+    own_plan = cast("PipelinePlan", source.plan)
+    required = [own_plan, *loading_plans(instance, own_plan), *_in_one_pool(source, instance)]
+    optional = _other_layouts(source, instance)  # Lazy: its searches run only if they are needed.
+
+    seen_layouts = {trial_words(instance, run.plan) for run in instance.measurements}
+    written: dict[Path, Result] = {}
+    while required or len(written) < TRIALS:
+        plan = required.pop(0) if required else next(optional, None)
+        if plan is None:
+            log.warning("No further untried layout was found within the instance's `search`.")
+            break
+        layout = trial_words(instance, plan)
+        if layout in seen_layouts:
+            continue
+
+        next_number = max(numbers.values(), default=0) + 1
+        number = numbers.get(plan, next_number)
+        script = folder / f"trial-{number}.sh"
+        trial = evaluate(instance, plan)
+        try:
+            with without_logging():  # The notes of the exports are about full runs.
+                write_trial(trial, instance, script, identity(trial, plan), options, slurm=slurm)
+        except CapabilityError:  # The framework cannot launch this plan.
+            if plan == own_plan:
+                raise
+            continue
+
+        trial.save(script.with_suffix(".json"))
+        seen_layouts.add(layout)
+        numbers[plan] = number
+        written[script] = trial
+    return written
+
+
+def _prepare_folder(folder: Path, result: Result) -> dict[object, int]:
+    """Create the folder for a result's trials; return the number of each plan that it holds."""
+    earlier = stored_trials(folder)
+    if any(identity(trial, None) != identity(result, None) for trial in earlier.values()):
         message = f"`{folder}` holds the trials of another job"
         raise refuse("log-mismatch", message, "Choose another folder.")
+
     try:
         folder.mkdir(parents=True, exist_ok=True)
     except OSError as error:
         raise unwritable(folder, error) from None
-    numbers = {each.plan: number for number, each in earlier.items()}
-    seen = {trial_words(instance, run.plan) for run in instance.measurements}
-    written: dict[Path, Result] = {}
-    own = cast("PipelinePlan", found.plan)
-    needed = [own, *loading_plans(instance, own), *_in_one_pool(found, instance)]
-    others = _other_layouts(found, instance)
-    while needed or len(written) < TRIALS:
-        if (plan := needed.pop(0) if needed else next(others, None)) is None:
-            log.warning("No further untried layout was found within the instance's `search`.")
-            break
-        if (layout := trial_words(instance, plan)) in seen:
-            continue
-        number = numbers.get(plan, max(numbers.values(), default=0) + 1)
-        script, trial = folder / f"trial-{number}.sh", evaluate(instance, plan)
-        try:
-            with without_logging():  # The notes of the exports are about full runs.
-                write_trial(trial, instance, script, identity(trial, plan), options, slurm=slurm)
-        except CapabilityError:
-            if plan == own:
-                raise
-            continue
-        trial.save(script.with_suffix(".json"))
-        seen.add(layout)
-        numbers[plan], written[script] = number, trial
-    return written
+    return {trial.plan: number for number, trial in earlier.items()}
 
 
 def trial_words(instance: HeterogeneousTraining, plan: object) -> str:
@@ -103,13 +129,20 @@ def measurable_instance(result: Result) -> HeterogeneousTraining:
 
 def stored_trials(folder: Path) -> dict[int, Result]:
     """Return the plans of the trials in a folder, by their numbers."""
-    names = (re.fullmatch(r"trial-(\d+)\.json", path.name) for path in folder.glob("*"))
-    return dict(sorted((int(name[1]), result_of(folder / name[0])) for name in names if name))
+    numbered = []
+    for path in folder.glob("*"):
+        if match := re.fullmatch(r"trial-(\d+)\.json", path.name):
+            numbered.append((int(match[1]), result_of(path)))
+    return dict(sorted(numbered))
 
 
 def identity(result: Result, plan: Any) -> str:
-    """Return a digest of a plan and of what it runs on, which no measurement changes."""
+    """Return a digest of a plan and of what it runs on, which no measurement changes.
+
+    A trial prints it, so that its log can be recognised. Without a plan, it identifies the job.
+    """
     data = result.instance.data
+
     # These corrections change only a prediction, and the logs of earlier releases must still match.
     corrections = (
         "reduction_queue",
@@ -118,9 +151,11 @@ def identity(result: Result, plan: Any) -> str:
         "chosen_expert_load",
         "paired_passes",
     )
-    training = {name: x for name, x in data["training"].items() if name not in corrections}
+    training = {name: value for name, value in data["training"].items() if name not in corrections}
     job = [data.get("clusters"), data.get("model"), training]
-    text = json.dumps([job, plan and plan.model_dump(mode="json")], sort_keys=True)
+
+    plan_data = None if plan is None else plan.model_dump(mode="json")
+    text = json.dumps([job, plan_data], sort_keys=True)
     return hashlib.sha256(text.encode()).hexdigest()[:12]
 
 
@@ -133,18 +168,28 @@ def open_choices(view: View) -> dict[str, Sequence[object]]:
 def _in_one_pool(result: Result, instance: HeterogeneousTraining) -> Iterator[PipelinePlan]:
     """Yield the best plan within one pool, if it may beat a plan across pools."""
     plan = cast("PipelinePlan", result.plan)
-    if len(plan.clusters) > 1 and not instance.search.every_cluster:
-        alone, likely = in_one_cluster(instance, Run()), time_range(result.metrics)
-        slowest = cast("float", result.value) * (likely.high if likely else SLOWEST_UNTUNED)
-        if alone.solution and alone.objective <= slowest:
-            yield alone.solution
+    if len(plan.clusters) <= 1 or instance.search.every_cluster:
+        return
+    search = in_one_cluster(instance, Run())
+
+    # Compare it with the slow end of the likely range of the plan across pools.
+    likely = time_range(result.metrics)
+    slowest_seconds = cast("float", result.value) * (likely.high if likely else SLOWEST_UNTUNED)
+    if search.solution and search.objective <= slowest_seconds:
+        yield search.solution
 
 
 def _other_layouts(result: Result, instance: HeterogeneousTraining) -> Iterator[PipelinePlan]:
-    """Yield the runners-up of a plan, and then plans that vary one of its choices."""
-    plan = cast("PipelinePlan", result.plan)
-    yield from (each.plan for each in ranking_fields(instance, result, Run())["runners_up"])
-    choices, own = open_choices(instance.view), pinned_fields(plan)
-    changes = [{name: (x,)} for name in choices for x in choices[name] if x not in own[name]]
-    searches = [quick_search(narrowed(instance, each), Run(), steps=0) for each in changes]
-    yield from (x.solution for x in sorted(searches, key=lambda x: x.objective) if x.solution)
+    """Yield the runners-up, then plans with another micro-batch, recomputation or sharding."""
+    for runner_up in ranking_fields(instance, result, Run())["runners_up"]:
+        yield runner_up.plan
+
+    used_values = pinned_fields(cast("PipelinePlan", result.plan))
+    searches = []
+    for name, values in open_choices(instance.view).items():
+        for value in values:
+            if value not in used_values[name]:
+                searches.append(quick_search(narrowed(instance, {name: (value,)}), Run(), steps=0))
+
+    searches.sort(key=lambda search: search.objective)
+    yield from (search.solution for search in searches if search.solution)
