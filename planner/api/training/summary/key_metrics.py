@@ -1,4 +1,9 @@
-"""Throughput, duration, cost and memory of a training result, as every view shows them."""
+"""Throughput, duration, cost and memory of a training result, as every view shows them.
+
+Each is a `KeyMetric`: a label, a value, and lines of details, of which the first continues the
+value. A detail that is marked as an `Aside` is left out of short answers. Memory comes from an
+`Iteration`, which holds the times and sizes of each pipeline stage in one step of a plan.
+"""
 
 from collections.abc import Iterator
 from typing import NamedTuple, cast
@@ -35,6 +40,8 @@ _MOMENTS = {
     "backward": ", in the backward pass",
     "update": ", in the optimizer step",
 }
+"""The words for when in a step the memory has its peak."""
+_SECONDS_PER_DAY = 86_400
 
 
 def summarised_instance(result: Result) -> HeterogeneousTraining | None:
@@ -42,6 +49,8 @@ def summarised_instance(result: Result) -> HeterogeneousTraining | None:
     instance = known_instance(result)
     if not isinstance(instance, HeterogeneousTraining) or instance.cost_model != 2:
         return None
+
+    # A plan that cannot be timed, or that no longer verifies, has no metrics to show.
     is_malformed = result.plan is not None and result.value is None
     return None if is_malformed or is_outdated(warnings_of(result)) else instance
 
@@ -84,42 +93,69 @@ def _per_gpu(result: Result, iteration: Iteration) -> KeyMetric:
 
 
 def run_metrics(result: Result) -> Iterator[KeyMetric]:
-    """Yield the duration and the cost of the whole run."""
+    """Yield the duration of the whole run, its loss to failures, and its cost, where known."""
     metrics = result.metrics
+    # The share of the time that checkpoints and lost work take; `None` without a failure rate.
     overhead = cast("float | None", metrics.get("checkpoint_overhead"))
+
     if "duration" in metrics:
-        tokens, duration = duration_words(result)
-        omitted = "restarts and checkpoints" if overhead is None else "restarts"
-        likely = shown.error_words(metrics, lambda ratio: duration_words(result, ratio)[1])
-        scope = f"{likely.strip()} for {tokens}, without {omitted}"
-        hours = f"{rounded(result, figure(result, 'gpu_hours'))} GPU-hours"
-        yield KeyMetric("duration", duration, [scope, hours])
-    if overhead == 1:
-        yield KeyMetric(
-            "failures", "too frequent", ["for this storage: the run would not progress"]
-        )
-    elif overhead is not None:
-        interval = readable(figure(result, "checkpoint_interval"), DURATION, 2)
-        use = f"of the time, for lost work and a checkpoint every {interval}"
-        yield KeyMetric("failures", f"{100 * overhead:.2g} %", [use])
+        yield _duration(result, includes_checkpoints=overhead is not None)
+    if overhead is not None:
+        yield _failures(result, overhead)
     if metrics.get("cost_per_billion_tokens") is not None:
-        pools = cast("HeterogeneousTraining", instance_of(result)).clusters
-        prices = dict.fromkeys(
-            f"{x.price:g} per {x.gpu.name}" for x in pools if x.price is not None
-        )
-        cost, unit = figure(result, "cost_per_billion_tokens"), "per 1B tokens"
-        if metrics.get("cost") is not None:
-            cost, unit = figure(result, "cost"), f"for the run, {rounded(result, cost)} {unit}"
-        likely = shown.error_words(metrics, lambda ratio: rounded(result, ratio * cost))
-        details = [f"{likely} {unit}".strip(), f"at an hourly price of {' and '.join(prices)}"]
-        yield KeyMetric("cost", rounded(result, cost), details)
+        yield _cost(result)
+
+
+def _duration(result: Result, *, includes_checkpoints: bool) -> KeyMetric:
+    tokens, duration = duration_words(result)
+    omitted = "restarts" if includes_checkpoints else "restarts and checkpoints"
+
+    def scaled_duration(ratio: float) -> str:
+        _, words = duration_words(result, ratio)
+        return words
+
+    likely = shown.error_words(result.metrics, scaled_duration)
+    scope = f"{likely.strip()} for {tokens}, without {omitted}"
+    hours = f"{rounded(result, figure(result, 'gpu_hours'))} GPU-hours"
+    return KeyMetric("duration", duration, [scope, hours])
+
+
+def _failures(result: Result, overhead: float) -> KeyMetric:
+    if overhead == 1:
+        consequence = "for this storage: the run would not progress"
+        return KeyMetric("failures", "too frequent", [consequence])
+
+    interval = readable(figure(result, "checkpoint_interval"), DURATION, 2)
+    use = f"of the time, for lost work and a checkpoint every {interval}"
+    return KeyMetric("failures", f"{100 * overhead:.2g} %", [use])
+
+
+def _cost(result: Result) -> KeyMetric:
+    """Return the cost of the run or, if its length is unknown, that of a billion tokens."""
+    cost_per_billion = figure(result, "cost_per_billion_tokens")
+    if result.metrics.get("cost") is None:
+        cost = cost_per_billion
+        scope = "per 1B tokens"
+    else:
+        cost = figure(result, "cost")
+        scope = f"for the run, {rounded(result, cost_per_billion)} per 1B tokens"
+
+    pools = cast("HeterogeneousTraining", instance_of(result)).clusters
+    prices = dict.fromkeys(
+        f"{pool.price:g} per {pool.gpu.name}" for pool in pools if pool.price is not None
+    )
+    likely = shown.error_words(result.metrics, lambda ratio: rounded(result, ratio * cost))
+    details = [f"{likely} {scope}".strip(), f"at an hourly price of {' and '.join(prices)}"]
+    return KeyMetric("cost", rounded(result, cost), details)
 
 
 def duration_words(result: Result, ratio: float = 1.0) -> tuple[str, str]:
-    """Return the tokens of a result with a duration, and a multiple of how long they take."""
+    """Return the tokens of the run and `ratio` times their duration, as in `2.5 days`."""
     tokens = cast("HeterogeneousTraining", instance_of(result)).view.run_tokens
     assert tokens is not None
-    days = figure(result, "duration") / 86_400
+
+    # Choose the largest unit of which the run takes at least two.
+    days = figure(result, "duration") / _SECONDS_PER_DAY
     lengths = {"days": days, "hours": 24 * days, "minutes": 24 * 60 * days}
     unit = next((unit for unit, length in lengths.items() if length >= 2), "minutes")
     return f"{short_count(tokens)} tokens", f"{rounded(result, ratio * lengths[unit])} {unit}"
@@ -183,6 +219,8 @@ def _pool_peaks(iteration: Iteration) -> Iterator[_PoolPeak]:
 
 
 def _needed_memory(iteration: Iteration) -> KeyMetric:
+    """Return the memory of the stage that exceeds its limit most, in a layout that does not fit."""
+    # `headroom` is kept free for uneven routing to experts, and `whole_limit` includes it.
     stage = max(iteration.stages, key=lambda stage: stage.memory - stage.memory_limit)
     details = [
         f"needed per GPU, {stage.whole_limit / GIB:.1f} usable",
@@ -199,15 +237,26 @@ def breakdown_words(iteration: Iteration, stage: StageCosts | None = None) -> st
     stage = stage or max(iteration.stages, key=lambda stage: stage.memory)
     sizes = stage.breakdown
     assert sizes is not None
-    moment = _MOMENTS[stage.peak_moment] if stage.peak_moment else ""
+
+    parts = []
+    for part, size in sizes._asdict().items():
+        would_round_to_zero = 0 < size < GIB / 20
+        parts.append(f"{part} <0.1" if would_round_to_zero else f"{part} {size / GIB:.1f}")
+    return f"GiB at the peak{_peak_words(iteration, stage)}: {', '.join(parts)}"
+
+
+def _peak_words(iteration: Iteration, stage: StageCosts) -> str:
+    """Return where or when the memory peaks, and why the breakdown may lack some part."""
     if len(iteration.stages) > 1:
-        moment = f" of stage {iteration.stages.index(stage)}"
-    if iteration.view.training.offload != "none" or iteration.view.training.offload_weights:
-        moment += ", without what is offloaded"
-    elif stage.peak_moment in ("loss", "backward") and not sizes.gradients:
-        moment = ", before the backward pass creates gradients"
-    parts = (
-        f"{part} <0.1" if 0 < size < GIB / 20 else f"{part} {size / GIB:.1f}"
-        for part, size in sizes._asdict().items()
-    )
-    return f"GiB at the peak{moment}: {', '.join(parts)}"
+        place = f" of stage {iteration.stages.index(stage)}"
+    else:
+        place = _MOMENTS[stage.peak_moment] if stage.peak_moment else ""
+
+    training = iteration.view.training
+    if training.offload != "none" or training.offload_weights:
+        return f"{place}, without what is offloaded"
+
+    has_gradients = stage.breakdown is not None and stage.breakdown.gradients
+    if stage.peak_moment in ("loss", "backward") and not has_gradients:
+        return ", before the backward pass creates gradients"
+    return place

@@ -1,4 +1,4 @@
-"""What `train` returns."""
+"""The records that `train` returns: a `TrainingSummary`, and the alternatives and advice in it."""
 
 from contextlib import suppress
 from typing import Any, cast
@@ -19,6 +19,7 @@ from planner.results.instance import instance_of
 from planner.results.result import Result
 
 DAY = 86_400
+"""Seconds."""
 
 
 class RunnerUp(Record):
@@ -97,8 +98,8 @@ class TrainingSummary(Record):
 
     def __str__(self) -> str:
         instance = cast("HeterogeneousTraining", instance_of(self.result))
-        last = ("to change", how_to_change(instance))
-        return text(outline(self), last, is_short=self.result.performance is not None)
+        last_row = ("to change", how_to_change(instance))
+        return text(outline(self), last_row, is_short=self.result.performance is not None)
 
     def plan_text(self) -> str:
         """Return the beginning of the printed summary, which does not depend on the advice."""
@@ -114,9 +115,14 @@ class TrainingSummary(Record):
 
 def launch_refusal(result: Result) -> str | None:
     """Return the cause and fix if the export for the job's framework refuses a plan."""
-    name = cast("HeterogeneousTraining", instance_of(result)).launch_format
-    if name in get(result.problem).main_exports and result.value and not result.violations:
-        with suppress(OSError):  # No folder to write to, which says nothing of the plan.
-            if refusal := refusal_of(format_for(result.problem, name), result):
-                return f"No launch file: {refusal.reason.rstrip('.')}."
+    export = cast("HeterogeneousTraining", instance_of(result)).launch_format
+    if export not in get(result.problem).main_exports:
+        return None
+    if not result.value or result.violations:
+        return None
+
+    # The export is tried in a temporary folder. Failing to write there says nothing of the plan.
+    with suppress(OSError):
+        if refusal := refusal_of(format_for(result.problem, export), result):
+            return f"No launch file: {refusal.reason.rstrip('.')}."
     return None
