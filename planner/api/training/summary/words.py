@@ -1,4 +1,9 @@
-"""Phrases for training jobs, layouts and predicted values, in the terms of their frameworks."""
+"""Phrases for training jobs, layouts and predicted values, in the terms of their frameworks.
+
+A layout is named by its degrees of parallelism: tensor (TP), pipeline (PP), virtual pipeline (VPP),
+context (CP), data (DP), expert (EP) and expert tensor (ETP). A job for Hugging Face's Trainer has
+only data parallelism, and is described by that program's settings instead (`trainer_settings`).
+"""
 
 from collections import Counter
 from collections.abc import Iterator, Sequence
@@ -8,6 +13,7 @@ from typing import cast
 from planner.loading.changes.written import for_result
 from planner.loading.words import printable
 from planner.models.costs import adapters
+from planner.models.descriptions.job import Adapter
 from planner.models.heterogeneous_training.evaluate import cluster_names
 from planner.models.heterogeneous_training.evaluation.conditions import trains_in_fp16
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
@@ -34,13 +40,16 @@ _SHARDINGS = {
     "gradients": "FSDP (ZeRO-2)",
     "parameters": "FSDP (ZeRO-3)",
 }
+_PREFERENCE_SAMPLES = {"dpo": " DPO pairs x 2", "reference_free": " pairs x 2", None: ""}
+"""What follows the batch size if a sample is a pair of sequences."""
 
 
 def short_count(count: float) -> str:
     """Return a number of parameters or tokens, as in `70.6B`."""
     for factor, letter in ((1e12, "T"), (1e9, "B"), (1e6, "M")):
-        if count >= 0.9995 * factor:
-            return f"{float(f'{count / factor:.3g}'):g}{letter}"
+        if count >= 0.9995 * factor:  # In three digits, 999.5B rounds to 1T.
+            three_digits = float(f"{count / factor:.3g}")
+            return f"{three_digits:g}{letter}"
     return f"{count:,.0f}"
 
 
@@ -62,15 +71,20 @@ def tokens_per_second(result: Result, factor: float = 1.0) -> str:
 def gpu_words(instance: HeterogeneousTraining) -> str:
     """Return the number of GPUs of each kind."""
     gpus: dict[str, int] = {}
-    for pool in (each for each in instance.clusters if each.nodes):
-        gpus[pool.gpu.name] = gpus.get(pool.gpu.name, 0) + pool.gpus
+    for pool in instance.clusters:
+        if pool.nodes:
+            gpus[pool.gpu.name] = gpus.get(pool.gpu.name, 0) + pool.gpus
     return " + ".join(f"{count:,} {name}" for name, count in gpus.items()) or "no GPUs"
 
 
 def model_words(instance: HeterogeneousTraining) -> str:
-    """Return the name of the model, which a file need not share."""
-    model = for_result(instance).get("model")
-    name = model.get("base") or model.get("architecture") if isinstance(model, dict) else model
+    """Return the model's name as the user wrote it, or else the name of the instance."""
+    written = for_result(instance).get("model")
+    name = written
+    if isinstance(written, dict):
+        name = written.get("base") or written.get("architecture")
+
+    # A name with a slash is a path or a repository.
     return name if isinstance(name, str) and "/" not in name else instance.name
 
 
@@ -84,42 +98,67 @@ def method_words(view: View) -> str:
 def head_lines(instance: HeterogeneousTraining, step: Iteration | None = None) -> Iterator[str]:
     """Yield the model, the GPUs and the job; the precision is that of the GPUs in `step`."""
     view = instance.view
-    model, training, sequence = view.transformer, view.training, view.prices.sequence
+    model = view.transformer
+    training = view.training
+
     size = f"{short_count(model.parameters)} parameters"
     if model.moe_layers:
         size += f", {short_count(model.active_parameters)} active"
     yield f"{model_words(instance)} ({size}) on {gpu_words(instance)}"
-    framework = training.effective_framework
+
     precision = "fp16" if trains_in_fp16(view, step) else training.precision
-    mean = view.sample_tokens // training.sequences_per_sample
-    pairs = {"dpo": " DPO pairs x 2", "reference_free": " pairs x 2", None: ""}[training.preference]
-    longest = f" on average (at most {sequence:,})" * (mean < sequence)
-    yield (
-        f"batch {training.global_batch:,}{pairs} x {mean:,}{longest} = "
-        f"{short_count(training.global_batch * view.sample_tokens)} tokens per step, "
-        f"{precision}, {_FRAMEWORKS.get(framework, framework)}"
-    )
-    if adapter := training.adapter:
-        names = adapters.module_names(model, adapter) or adapters.reached_targets(model, training)
-        targets = [*([names] if isinstance(names, str) else names), *adapter.target_parameters]
-        reach = "including" if adapters.adapts_experts(model, training) else "but not on"
-        experts = f", {reach} routed experts" if model.moe_layers else ""
-        tables = " and ".join([*adapter.also_trained, *adapter.modules_to_save])
-        whole = f", with the whole {tables}" if tables else ""
-        count = f"{adapters.trainable_parameters(model, training):,} trainable parameters"
-        if training.frozen_encoder or "-vl" in model_words(instance).lower():
-            count += " outside the vision encoder"
-        count += ", not counting norms and biases" * bool(adapter.modules_to_save)
-        yield printable(
-            f"{method_words(view)} of rank {adapter.rank} on {', '.join(targets)}"
-            f"{experts}{whole}: {count}"
-        )
-    has_wide_experts = model.moe_layers and training.uses_trainer and not training.quantised_experts
-    if training.is_quantised and has_wide_experts:
+    framework = _FRAMEWORKS.get(training.effective_framework, training.effective_framework)
+    yield f"{_batch_words(view)}, {precision}, {framework}"
+
+    if training.adapter:
+        yield printable(_adapter_words(instance, training.adapter))
+
+    has_16_bit_experts = model.moe_layers and not training.quantised_experts
+    if training.uses_trainer and training.is_quantised and has_16_bit_experts:
         yield (
             "Routed experts stay in 16 bits, as in TRL and LLaMA-Factory. Axolotl can quantise "
             "them (`quantize_moe_experts`): plan that with `--set job.quantised_experts=true`."
         )
+
+
+def _batch_words(view: View) -> str:
+    """Return the tokens of a step, as in `batch 64 x 4,096 = 262,144 tokens per step`."""
+    training = view.training
+    samples = f"{training.global_batch:,}{_PREFERENCE_SAMPLES[training.preference]}"
+
+    mean_length = view.sample_tokens // training.sequences_per_sample
+    max_length = view.prices.sequence
+    length = f"{mean_length:,}"
+    if mean_length < max_length:
+        length += f" on average (at most {max_length:,})"
+
+    tokens = short_count(training.global_batch * view.sample_tokens)
+    return f"batch {samples} x {length} = {tokens} tokens per step"
+
+
+def _adapter_words(instance: HeterogeneousTraining, adapter: Adapter) -> str:
+    """Return the rank of a LoRA adapter, what it is applied to, and how much it trains."""
+    view = instance.view
+    model = view.transformer
+    training = view.training
+
+    modules = adapters.module_names(model, adapter) or adapters.reached_targets(model, training)
+    targets = [modules] if isinstance(modules, str) else list(modules)
+    targets += adapter.target_parameters
+    scope = f"{method_words(view)} of rank {adapter.rank} on {', '.join(targets)}"
+    if model.moe_layers:
+        reach = "including" if adapters.adapts_experts(model, training) else "but not on"
+        scope += f", {reach} routed experts"
+    if fully_trained := " and ".join([*adapter.also_trained, *adapter.modules_to_save]):
+        scope += f", with the whole {fully_trained}"
+
+    count = f"{adapters.trainable_parameters(model, training):,} trainable parameters"
+    is_vision_model = training.frozen_encoder or "-vl" in model_words(instance).lower()
+    if is_vision_model:
+        count += " outside the vision encoder"
+    if adapter.modules_to_save:
+        count += ", not counting norms and biases"
+    return f"{scope}: {count}"
 
 
 def layout_words(view: View, plan: PipelinePlan) -> str:
@@ -128,9 +167,13 @@ def layout_words(view: View, plan: PipelinePlan) -> str:
         words = [settings]
     else:
         words = [degree_words(plan, has_experts=bool(view.transformer.moe_layers), is_short=True)]
-        words += [f"micro-batch {plan.micro_batch}"] * (plan.micro_batch > 1)
-        words += [recomputation_words(plan)] * any(x.recompute != "none" for x in plan.stages)
-        words += ["chunked loss"] * ((plan.loss_chunks or 1) > 1)
+        if plan.micro_batch > 1:
+            words.append(f"micro-batch {plan.micro_batch}")
+        if any(stage.recompute != "none" for stage in plan.stages):
+            words.append(recomputation_words(plan))
+        if (plan.loss_chunks or 1) > 1:
+            words.append("chunked loss")
+
     if plan.spread:
         words.append("stages spread")
     if plan.gpus < view.gpus:
@@ -143,8 +186,11 @@ def partition_words(plan: PipelinePlan) -> str:
     layers: Counter[str] = Counter()
     for stage in plan.stages:
         layers["+".join(host.cluster for host in stage.hosts)] += stage.layers
+    if len(layers) <= 1:
+        return ""
+
     shares = ", ".join(f"{count} on {pool}" for pool, count in sorted(layers.items()))
-    return f"; layers: {shares}" * (len(layers) > 1)
+    return f"; layers: {shares}"
 
 
 def degree_words(plan: PipelinePlan, *, has_experts: bool, is_short: bool = False) -> str:
@@ -159,12 +205,20 @@ def degree_words(plan: PipelinePlan, *, has_experts: bool, is_short: bool = Fals
     }
     if has_experts:
         degrees |= {"EP": str(plan.expert), "ETP": str(plan.expert_tensor)}
-    optional = degrees if is_short else ("VPP",)
-    words = [f"{name} {x}" for name, x in degrees.items() if x != "1" or name not in optional]
+
+    omitted_if_1 = set(degrees) if is_short else {"VPP"}
+    words = []
+    for name, degree in degrees.items():
+        if degree != "1" or name not in omitted_if_1:
+            words.append(f"{name} {degree}")
+
+    # The state is sharded over the DP x CP replicas, or under hybrid sharding over groups of them.
     replicas = plan.data * plan.context
     if replicas > 1:
-        is_hybrid = plan.shard_group not in (None, replicas)
-        words.append(_SHARDINGS[plan.effective_sharding] + f" over {plan.shard_group}" * is_hybrid)
+        sharding = _SHARDINGS[plan.effective_sharding]
+        if plan.shard_group not in (None, replicas):
+            sharding += f" over {plan.shard_group}"
+        words.append(sharding)
     return ", ".join(words) or "one GPU"
 
 
@@ -172,11 +226,11 @@ def recomputation_words(plan: PipelinePlan) -> str:
     """Return what the stages of a plan recompute."""
     kinds = [stage.recompute for stage in plan.stages]
     if len(set(kinds)) > 1:
-        return f"recomputation by stage: {_runs(kinds)}"
-    return f"{'no' if kinds[0] == 'none' else kinds[0]} recomputation"
+        return f"recomputation by stage: {_with_repeat_counts(kinds)}"
+    return "no recomputation" if kinds[0] == "none" else f"{kinds[0]} recomputation"
 
 
-def _runs(values: Sequence[object]) -> str:
+def _with_repeat_counts(values: Sequence[object]) -> str:
     """Return values with repeats counted: `3, 4 (x30), 3`."""
     words: list[str] = []
     for value, run in groupby(values):
@@ -192,11 +246,13 @@ def setting_rows(iteration: Iteration) -> Iterator[Row]:
         return
 
     settings = []
-    last = iteration.layouts[-1]
+    last = iteration.layouts[-1]  # That of the last stage, which computes the loss.
+    # Under hybrid sharding, the optimizer state may still be sharded over all replicas.
     if last.has_outer_sharding and last.shards < last.replicas:
         settings.append(f"optimizer sharded over {last.replicas}")
     if view.transformer.moe_layers and plan.expert * plan.stages[0].tensor > 1:
         settings.append(f"ETP {plan.expert_tensor}")
+
     batches = "1 micro-batch" if iteration.batches == 1 else f"{iteration.batches:,} micro-batches"
     settings.append(f"{batches} of size {plan.micro_batch} per step")
     settings.append(recomputation_words(plan))
@@ -209,14 +265,17 @@ def layout_rows(iteration: Iteration) -> Iterator[Row]:
     """Yield the settings of a plan, and the layers of its stages."""
     view, plan = iteration.view, iteration.plan
     yield from setting_rows(iteration)
-    if len(plan.stages) == 1 and len(view.alive) == 1:
+    has_one_pool = len(view.alive) == 1
+    if len(plan.stages) == 1 and has_one_pool:
         return
-    pools = [cluster_names(view, place) for place in iteration.places]
+
+    # Consecutive stages on the same pools share a line.
+    stage_pools = [cluster_names(view, place) for place in iteration.places]
     lines = []
-    for pool, run in groupby(enumerate(pools), key=lambda stage: stage[1]):
-        stages = [at for at, _ in run]
+    for pool, indices in groupby(range(len(stage_pools)), key=stage_pools.__getitem__):
+        stages = list(indices)
         which = f"stages {stages[0]}-{stages[-1]}" if len(stages) > 1 else f"stage {stages[0]}"
-        layers = _runs([plan.stages[at].layers for at in stages])
+        layers = _with_repeat_counts([plan.stages[stage].layers for stage in stages])
         lines.append(f"{layers} in {which} on {pool}")
     yield from under("layers", lines)
 

@@ -1,0 +1,115 @@
+"""The table that ranks a training plan among its alternatives, by speed.
+
+It lists the plan, its runners-up, the fastest and the simplest plan, and every plan that the user
+has measured. Plans that ran out of memory in a trial come last.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, cast
+
+from planner.api.training.narrowed import is_narrowed
+from planner.api.training.summary.words import (
+    GIB,
+    layout_words,
+    partition_words,
+    tokens_per_second,
+)
+from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
+from planner.models.heterogeneous_training.instance import HeterogeneousTraining
+from planner.models.heterogeneous_training.proofs.measured_plans import measured_plans
+from planner.models.heterogeneous_training.simulation.iteration import Iteration
+from planner.results.outline import Section
+from planner.solvers.heterogeneous_training.search.layouts.alternatives import (
+    KEPT_MEASURED,
+    SIMPLICITY_MARGIN,
+)
+from planner.solvers.heterogeneous_training.search.layouts.parameters import OUT_OF_SCOPE_MARGIN
+
+if TYPE_CHECKING:
+    from planner.api.training.summary.records import TrainingSummary
+    from planner.models.heterogeneous_training.view import View
+    from planner.results.result import Result
+
+_HEAD = ("ranking", "tokens/s", "speed", "GiB/GPU", "layout")
+
+
+def ranking_table(summary: TrainingSummary, instance: HeterogeneousTraining) -> Section:
+    """Return the plan among its alternatives, the fastest first; no rows if it has none."""
+    result = summary.result
+    view = instance.view
+    plan = cast("PipelinePlan", result.plan)
+    times = _step_times(summary, instance)
+    ranked = sorted(times, key=times.__getitem__)
+    fastest_plan = ranked[0]
+
+    # The search may choose a slightly slower plan on purpose: one that is simpler, or whose stages
+    # are placed contiguously, or that has been measured. Only such a plan counts as recommended.
+    # A narrowed result lacks `simplest_within`, but was chosen with the usual margin.
+    margin = SIMPLICITY_MARGIN if is_narrowed(result) else (view.search.simplest_within or 0)
+    max_seconds = times[fastest_plan] * (1 + margin) * (1 + OUT_OF_SCOPE_MARGIN)
+    is_kept_as_measured = KEPT_MEASURED in result.provenance.notes
+    is_recommended = cast("float", result.value) <= max_seconds or is_kept_as_measured
+
+    # If one plan has several of these roles, its last label counts.
+    labels = {}
+    if summary.simplest:
+        labels[summary.simplest.plan] = "simplest"
+    labels[fastest_plan] = "fastest"
+    labels[plan] = "recommended" if is_recommended else "this plan"
+
+    failed_plans = [trial.plan for trial in view.corrections.failed.values()]
+    rows = []
+    if len(ranked) > 1 or failed_plans:
+        for listed in ranked:
+            cells = _cells(result, view, listed, times[listed])
+            rows.append((labels.get(listed, "runner-up"), *cells))
+    for failed in failed_plans:
+        rows.append(("failed", "", "", "", f"{layout_words(view, failed)} (out of memory)"))
+
+    note = ""
+    if is_kept_as_measured:
+        note = KEPT_MEASURED
+    elif margin and is_recommended and fastest_plan != plan:
+        note = f"Recommended: the simplest within {100 * margin:g} % of the fastest."
+    elif summary.simplest:
+        note = "`--simplest` selects the simplest (`search.simplest_within: 2 %` in a file)."
+    return Section("Layouts by speed", _HEAD, rows, note, chosen=ranked.index(plan))
+
+
+def _step_times(
+    summary: TrainingSummary, instance: HeterogeneousTraining
+) -> dict[PipelinePlan, float]:
+    """Return the seconds per step of each plan to rank."""
+    result = summary.result
+    times = {cast("PipelinePlan", result.plan): cast("float", result.value)}
+    for runner_up in summary.runners_up or ():
+        times[runner_up.plan] = runner_up.step_time
+
+    fastest = summary.fastest
+    if fastest is not None and fastest.value != result.value:
+        times[cast("PipelinePlan", fastest.plan)] = cast("float", fastest.value)
+    for seconds, measured_plan in measured_plans(instance):
+        times[measured_plan] = seconds
+    if summary.simplest:
+        times[summary.simplest.plan] = summary.simplest.step_time
+    return times
+
+
+def _cells(
+    result: Result, view: View, plan: PipelinePlan, seconds: float
+) -> tuple[str, str, str, str]:
+    """Return the throughput of a plan, its gain over the result's, its memory and its layout."""
+    speedup = cast("float", result.value) / seconds
+    rate = tokens_per_second(result, speedup)
+    gain = "" if plan == result.plan else f"{100 * (speedup - 1):+z.1f} %"
+
+    iteration = Iteration(view, plan, simulate=False)
+    peak = max(stage.memory for stage in iteration.stages)
+
+    layout = layout_words(view, plan)
+    if view.given.measurements:  # Trials may differ only in the layers that each pool holds.
+        layout += partition_words(plan)
+    if iteration.is_measured:
+        layout += " (measured)"
+    return rate, gain, f"{peak / GIB:.1f}", layout

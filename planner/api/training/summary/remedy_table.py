@@ -1,0 +1,123 @@
+"""The remedies of a training summary, as a table and as notes.
+
+A *remedy* is a change of the job or of its GPUs, with the verified plan after it. If the job has a
+plan, its remedies make it faster. Otherwise they make it fit into memory.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from typing import TYPE_CHECKING, cast
+
+from planner.api.training.summary.key_metrics import (
+    run_metrics,
+)
+from planner.api.training.summary.words import (
+    GIB,
+    figure,
+    host_memory,
+    layout_words,
+    tokens_per_second,
+)
+from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
+from planner.models.heterogeneous_training.instance import HeterogeneousTraining
+from planner.results import shown
+from planner.results.instance import instance_of
+from planner.results.outline import Section
+
+if TYPE_CHECKING:
+    from planner.api.training.summary.records import Remedy, TrainingSummary
+
+_LONGEST_LABEL = 40
+"""The most characters of a label that still fit beside the numbers in its row."""
+
+
+def remedy_table(summary: TrainingSummary) -> Section:
+    """Return each change with its speed, memory, layout and command."""
+    seconds = summary.result.value  # `None` if the job has no plan.
+    remedies = summary.remedies
+
+    head: tuple[str, ...]
+    if seconds:
+        title = "Changes that make it faster"
+        head = ("faster with", "tokens/s", "speed", "GiB/GPU")
+    else:
+        title = "Changes that make it fit"
+        head = ("fits with", "tokens/s", "GiB/GPU")
+
+    has_footnote = any(remedy.changes_training for remedy in remedies)
+    return Section(
+        title,
+        head,
+        [_row(remedy, seconds) for remedy in remedies],
+        note="* changes the training result" if has_footnote else "",
+        details=["; ".join(_details(remedy)) for remedy in remedies],
+        commands=[remedy.command for remedy in remedies],
+    )
+
+
+def remedy_notes(summary: TrainingSummary) -> Iterator[str]:
+    """Yield each row of `remedy_table` as a sentence."""
+    table = remedy_table(summary)
+    label_heading, *value_headings = table.head
+    for remedy, row, details in zip(summary.remedies, table.rows, table.details, strict=True):
+        change = _short_label(remedy)
+        if remedy.changes_training:
+            change += " (changes the training result)"
+
+        _, *cells = row
+        values = [f"{name} {cell}" for name, cell in zip(value_headings, cells, strict=True)]
+        note = f"{label_heading.capitalize()} {change}: {', '.join(values)}; {details.rstrip('.')}."
+        if remedy.command:
+            note += f" Command: {remedy.command}"
+        yield note
+
+
+def _row(remedy: Remedy, seconds: float | None) -> tuple[str, ...]:
+    """Return the cells of a remedy; `seconds` is the step time without it."""
+    result = remedy.result
+    label = _short_label(remedy)
+    if remedy.changes_training:
+        label += " *"
+
+    cells = [label, tokens_per_second(result)]
+    if seconds and result.value:
+        cells.append(f"{100 * (seconds / result.value - 1):+.0f} %")
+    cells.append(f"{figure(result, 'peak_memory') / GIB:.1f}")
+    return tuple(cells)
+
+
+def _short_label(remedy: Remedy) -> str:
+    """Return a label that fits into its row; only a combination of changes has a longer one."""
+    return remedy.label if len(remedy.label) <= _LONGEST_LABEL else "combined"
+
+
+def _details(remedy: Remedy) -> Iterator[str]:
+    """Yield the phrases that stand below the row of a remedy."""
+    result = remedy.result
+    view = cast("HeterogeneousTraining", instance_of(result)).view
+    if _short_label(remedy) != remedy.label:
+        yield remedy.label
+
+    adds_gpus = not remedy.job
+    if adds_gpus:
+        has_several_nodes = sum(pool.nodes for pool in view.clusters) > 1
+        yield "the fewest found in whole nodes" if has_several_nodes else "the fewest found"
+    yield layout_words(view, cast("PipelinePlan", result.plan))
+
+    # The longest likely time gives the lowest throughput.
+    if likely := shown.time_range(result.metrics):
+        lowest_rate = tokens_per_second(result, 1 / likely.high)
+        highest_rate = tokens_per_second(result, 1 / likely.low)
+        yield f"likely {lowest_rate} to {highest_rate} tokens/s"
+    if view.run_tokens:
+        yield from (f"{metric.label} {metric.value}" for metric in run_metrics(result))
+    if result.metrics.get("host_memory"):
+        yield f"needs {host_memory(result)}"
+
+    if not adds_gpus and remedy.command is None:
+        overrides = [f"`job.{name}={json.dumps(value)}`" for name, value in remedy.job.items()]
+        yield "set " + ", ".join(overrides)
+    if remedy.launch_refusal:
+        yield remedy.launch_refusal
