@@ -22,7 +22,7 @@ from planner.models.descriptions.catalog import model_catalog, model_fields_of
 from planner.models.descriptions.cluster import Cluster, cluster_fields_of
 from planner.models.descriptions.transformer import Transformer
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("planner.api.training.question")  # Verbose output shows this name.
 
 
 def model_field(model: Transformer | str | Path) -> str | dict[str, Any]:

@@ -104,9 +104,11 @@ def _values_by_trial(
     """Group runs such as `2=13.5 s` by their trial. Runs without numbers belong to trial 1."""
     values: dict[int, list[str]] = {}
     for run in map(str, runs):
-        number, value = "1", run
         if are_numbered:
             number, _, value = run.partition("=")
+        else:
+            number = "1"
+            value = run
         if not value or number not in map(str, trials):
             fix = f"Write NUMBER=LOG, NUMBER=TIME or NUMBER=oom, for a trial of {list(trials)}."
             raise refuse("import-reference", f"{quote(run)} names no trial", fix)

@@ -92,7 +92,7 @@ class Question:
     @property
     def has_usual_nodes(self) -> bool:
         """Whether `gpus` alone says what the nodes are."""
-        overridden = {section for (section, *_), _ in parse_overrides(self.overrides)}
+        overridden = {path[0] for path, _ in parse_overrides(self.overrides)}
         return bool(self.gpus) and not self.site and not overridden & {"cluster", "clusters"}
 
     def on(self, gpus: Sequence[Gpus]) -> "Question":

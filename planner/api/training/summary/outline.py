@@ -46,7 +46,7 @@ if TYPE_CHECKING:
     from planner.api.training.summary.records import Enough, TrainingSummary
 
 _UNRESTRICTIVE_SEARCH_FIELDS = {"micro_batch_tokens", "simplest_within"}
-"""Fields of `search` that are never the reason why nothing fits."""
+"""Fields of `search` that exclude no layout."""
 
 
 def outline(summary: TrainingSummary) -> Outline:

@@ -143,7 +143,7 @@ def _adapter_words(instance: HeterogeneousTraining, adapter: Adapter) -> str:
     training = view.training
 
     modules = adapters.module_names(model, adapter) or adapters.reached_targets(model, training)
-    targets = [modules] if isinstance(modules, str) else list(modules)
+    targets: list[str] = [modules] if isinstance(modules, str) else list(modules)
     targets += adapter.target_parameters
     scope = f"{method_words(view)} of rank {adapter.rank} on {', '.join(targets)}"
     if model.moe_layers:
