@@ -24,8 +24,8 @@ from planner.solvers.contract import Run
 from planner.solvers.heterogeneous_training.search.layouts.method import quick_search
 from planner.solvers.heterogeneous_training.search.layouts.narrowing import narrowed, pinned_fields
 
-_SINGLE_SETTINGS = (("micro_batch",), ("recompute",))
-_CHOICES = (
+_SINGLE_SETTINGS: tuple[tuple[str, ...], ...] = (("micro_batch",), ("recompute",))
+_CHOICES: tuple[tuple[str, ...], ...] = (
     *_SINGLE_SETTINGS,
     ("sharding", "shard_group"),
     ("expert", "expert_tensor"),
