@@ -8,8 +8,6 @@ size and recomputation) according to `training.overlap`:
 - `none`: compute and collectives add up.
 - `prefetch`: each pass overlaps with its own collectives.
 - `all`: `sync` and `update` can overlap with a pass too.
-
-A `Share` is some layers of one class with their sharding.
 """
 
 from collections.abc import Mapping
@@ -34,13 +32,14 @@ class _Traits(NamedTuple):
     overlaps_update: bool
     """Whether its framework hides `update` behind a forward pass even for unsharded parameters."""
     has_concurrent_rings: bool
-    """Whether its rings inside and between shard groups share no level of the network."""
+    """Whether its ring collectives within and between shard groups use different links."""
     margin: float
-    """The fraction that is added to the step time, if only Megatron-FSDP can run the plan."""
+    """The fraction that is added to the step time; 0 unless only Megatron-FSDP runs the plan."""
 
 
 def _traits_of(view: View, share: Share) -> _Traits:
-    # The functions below serve searches too, so they take an array of plans; here it has one.
+    # The network, as the children of each level (`fanout`), determines the possible vectors of
+    # shard counts. The functions below take an array of plans, which here has one entry.
     layer = next(layer for layer in view.layers if layer.name == share.layer)
     vectors = vectors_of(layer.fanout)
     plans = as_batch(vectors, share.sharding)
@@ -53,7 +52,9 @@ def time_metrics(
 ) -> dict[str, float]:
     """Return the time metrics, in seconds per optimizer step.
 
-    Any `share` of the plan will do: the rules that read it apply only to uniform plans.
+    `costs.seconds` has the time of each collective over all layers, for one micro-batch or for its
+    one run per step. A `share` is some of the plan's layers with their sharding. Any one will do,
+    because it matters only if all layers have the same sharding.
     """
     traits = _traits_of(view, share)
     microbatches = schedule.microbatches
@@ -62,15 +63,17 @@ def time_metrics(
     once = {name: costs.seconds[name] for name in _ONCE_PER_STEP}
     communication = sum(repeated.values()) + sum(once.values())
 
-    step = compute + communication
     exposed = _exposed_fraction(view, share.sharding)
     if exposed is not None:  # `overlap: all`
-        step -= (1 - exposed) * _overlapped_seconds(view, schedule, costs.seconds, traits)
+        saved = (1 - exposed) * _overlapped_seconds(view, schedule, costs.seconds, traits)
+        step = compute + communication - saved
     elif view.overlap:  # `overlap: prefetch`
         step = microbatches * _prefetched_passes(schedule, costs.seconds) + sum(once.values())
+    else:  # `overlap: none`
+        step = compute + communication
 
     times = {"communication_time": communication, "compute_time": compute}
-    optimizer = view.optimizer_time * costs.updated
+    optimizer = view.optimizer_time * costs.updated  # Seconds per parameter, times parameters.
     if optimizer:
         times["optimizer_time"] = optimizer
     times["step_time"] = (step + optimizer) * (1 + traits.margin)
@@ -87,7 +90,11 @@ def _prefetched_passes(schedule: Schedule, seconds: Mapping[str, float]) -> floa
 def _overlapped_seconds(
     view: View, schedule: Schedule, seconds: Mapping[str, float], traits: _Traits
 ) -> float:
-    """Return the communication time of a step that runs during compute, under `overlap: all`."""
+    """Return the communication time of a step that runs during compute, under `overlap: all`.
+
+    `view.hidden_seconds` gives that time for all passes of one direction. Its `per_microbatch`
+    collectives accompany every pass, and its `once` collective only one of them.
+    """
     # The first forward pass also hides `update`, if parameters are gathered layer by layer or the
     # framework overlaps it.
     gathers_parameters = bool(seconds["forward"])
@@ -119,7 +126,8 @@ def _exposed_fraction(view: View, sharding: Sharding) -> float | None:
     if view.exposed is None:
         return None
 
-    # The lowest ZeRO stages may send their gradients in buckets, with fractions of their own.
+    # A framework may run the lowest `bucket_stages` ZeRO stages with gradient buckets, instead of
+    # layer by layer. Each of those stages then has an exposed fraction of its own.
     stage = zero_stage(sharding)
     if view.buckets and stage < view.bucket_stages:
         return view.buckets.exposed[stage]

@@ -71,7 +71,7 @@ def build(view: NetworkView) -> "GossipSdp":
     import cvxpy as cp
 
     sdp = GossipSdp(view)
-    if view.objective in SYNCHRONOUS:
+    if view.objective in SYNCHRONOUS:  # `fdla` and `fmmc`, which choose mixing weights.
         radius_upper(sdp)
         radius_lower(sdp)
         min_eigenvalue(sdp)
@@ -109,7 +109,10 @@ class GossipSdp:
     """The `cvxpy.Problem`, which `build` sets."""
 
     def __init__(self, view: NetworkView) -> None:
-        """Create the variables: one rate for each usable edge (`used`), in multiples of `unit`."""
+        """Create the variables: one rate for each usable edge (`used`).
+
+        For good conditioning, they count in multiples of a typical rate: w = `unit` * `rate`.
+        """
         import cvxpy as cp
 
         self.view = view
@@ -120,22 +123,25 @@ class GossipSdp:
 
         self.rate = cp.Variable(len(self.used), name="scaled_rate")
         if view.clock is not None:
-            # The calls of all first ends come before those of all second ends.
+            # A worker with a clock wakes at a limited rate, and then calls one peer. The vector has
+            # q_ij of each edge (i, j), followed by q_ji of each edge.
             self.calls = cp.Variable(2 * len(self.used), nonneg=True, name="scaled_calls")
         self.radius = cp.Variable(name="radius")
         self.connectivity = cp.Variable(name="connectivity")
         self.conductance = cp.Variable(name="conductance")
 
-        # The vectors b_e, L and P, in a basis of the vectors with sum zero.
+        # L and P are both singular along the constant vector. With B the (n, n - 1) basis of the
+        # vectors with sum zero, they are replaced by B^T L B and B^T P B = B^T B, and b_e by B^T
+        # b_e.
         self.basis = zero_sum_basis(view)
         self.incidence = incidence(view.nodes, view.ends[self.used])
         self.projected_incidence = self.basis.T @ self.incidence
         self.laplacian = self.projected_incidence @ cp.diag(self.rate) @ self.projected_incidence.T
         # Rounding errors in place of zeros would make the matrices dense.
         self.projection = (self.basis.T @ self.basis).round(12)
-        # Constraints 2 and 3 limit the eigenvalues of L from above. The constant vector's
-        # eigenvalue 0 satisfies them anyway, so they use L without the change of basis, and I for
-        # P.
+
+        # L itself, (n, n), serves constraints 2 and 3, with I in place of P. They limit its
+        # eigenvalues from above, so the eigenvalue 0 of the constant vector does no harm.
         self.full_laplacian = self.incidence @ cp.diag(self.rate) @ self.incidence.T
 
     def add(self, name: str, constraint: Any, index: int = 0, label: str | None = None) -> None:
@@ -143,7 +149,11 @@ class GossipSdp:
         self.constraints.setdefault(name, {})[index] = constraint.set_label(label or name)
 
     def add_budgets(self, rows: Iterable[BudgetRow]) -> None:
-        """Add the constraint weight @ w <= 1 for each row."""
+        """Add the constraint weight @ w <= 1 for each row.
+
+        A row has a weight for every edge, usable or not. Its `name` is the kind of budget and the
+        worker that it limits.
+        """
         for row in rows:
             name, worker = row.name
             self.add(name, (row.weight[self.used] * self.unit) @ self.rate <= 1, worker)
@@ -166,6 +176,8 @@ def objective(sdp: GossipSdp) -> Any:
         return cp.Maximize(_gradient_rate(sdp))
     if view.objective == "total_resistance":
         return cp.Minimize(cp.tr_inv(sdp.laplacian))
+
+    # The remaining objective is `fewest_messages`.
     cost = view.cost[sdp.used] / float(view.cost.mean())
     return cp.Minimize(cost @ sdp.rate)
 
@@ -241,7 +253,8 @@ def clock(sdp: GossipSdp) -> None:
     """(12) A worker calls no more often than it wakes."""
     if sdp.view.clock is None:
         return
-    for worker, row in enumerate(clock_rows(sdp.view, np.tile(sdp.used, 2))):
+    edge_of_call = np.tile(sdp.used, 2)
+    for worker, row in enumerate(clock_rows(sdp.view, edge_of_call)):
         sdp.add("clock", (row.weight * sdp.unit) @ sdp.calls <= 1, worker)
 
 

@@ -43,8 +43,9 @@ class LoadCap:
         added_load = self.loads - self.loads[:, None]
         fits = added_load <= self.free_capacity(gpu_of)[gpu_of, None]
         if self.allowed is not None:
-            # This tests whether i may go to the GPU of j. The last line requires both directions.
+            # Entry [i, j] now also requires that expert i may go to the GPU of expert j.
             fits &= self.allowed[:, gpu_of]
+        # The transpose has the same two tests with i and j exchanged.
         return np.asarray(fits & fits.T)
 
     def repair(self, gpu_of: IntArray, costs: FloatArray) -> IntArray | None:
@@ -55,26 +56,30 @@ class LoadCap:
         """
         gpu_of = gpu_of.copy()
         for _ in range(2 * len(gpu_of)):
-            slack = self.free_capacity(gpu_of)
-            gpu = int(slack.argmin())
-            if slack[gpu] >= 0:
+            free = self.free_capacity(gpu_of)
+            gpu = int(free.argmin())
+            if free[gpu] >= 0:
                 return gpu_of
 
-            # The relief [its experts, n] of a swap is the overload that it removes from this GPU,
+            # The matrices below are [resident, n]: one expert of this GPU leaves, and any expert
+            # comes in. The relief of such a swap is the overload that it removes from this GPU,
             # minus the overload that it adds to the other GPU.
             residents = np.flatnonzero(gpu_of == gpu)
             shifted_load = self.loads[residents, None] - self.loads
-            removed = np.minimum(shifted_load, -slack[gpu])
-            added = np.maximum(shifted_load - np.maximum(slack[gpu_of], 0), 0)
+            removed = np.minimum(shifted_load, -free[gpu])
+            added = np.maximum(shifted_load - np.maximum(free[gpu_of], 0), 0)
             relief = removed - added
 
             is_helpful = relief > ROUNDING_ERROR * self.capacity[gpu]
             if self.allowed is not None:
+                # `may_swap` [n, n] says whether the pins allow each of two experts on the GPU of
+                # the other.
                 is_helpful &= may_swap(self.allowed, gpu_of)[residents]
             row, incoming = np.nonzero(is_helpful)
             if not len(row):
                 break
 
+            # From here on, the vectors have one entry per helpful swap.
             outgoing = residents[row]
             other_gpu = gpu_of[incoming]
             extra_cost = costs[outgoing, other_gpu] - costs[outgoing, gpu]

@@ -27,7 +27,7 @@ class Cone(ABC):
     """
 
     size: int
-    """Number of complementarity pairs: the degree of the barrier."""
+    """Number of pairs of a slack and a multiplier, which is the degree of the barrier."""
 
     @abstractmethod
     def set_point(self, z: FloatArray) -> bool:
@@ -63,7 +63,10 @@ class Cone(ABC):
 
     @abstractmethod
     def take_step(self, primal: float, dual: float) -> None:
-        """Advance the multipliers, and any slacks that are independent variables."""
+        """Advance the multipliers by the step length `dual`.
+
+        A cone that stores its slacks as independent variables also advances them, by `primal`.
+        """
 
 
 class ScalarCone(Cone):
@@ -126,13 +129,16 @@ class ScalarCone(Cone):
         self.corrector = self.ddual * self.dslack / self.slack if on else None
 
     def take_step(self, primal: float, dual: float) -> None:
-        """Move the multipliers."""
+        """Advance the multipliers by the step length `dual`; `set_point` updates the slacks."""
         del primal
         self.dual = self.dual + dual * self.ddual
 
 
 class VariableBounds(ScalarCone):
     """Bounds on single variables that scale with the last one: sign (z_i - limit_i z_last) > 0.
+
+    In a program with budgets, z_last is a factor by which all rates and their limits are
+    multiplied. A limit of 0 gives the plain bound z_i > 0, whatever the last variable is.
 
     Parameters
     ----------
@@ -176,6 +182,7 @@ class VariableBounds(ScalarCone):
         ratio = self.dual / self.slack
         hessian[self.index, self.index] += ratio
 
+        # Row i of J has `sign` in column i, and -sign limit_i in the last column; sign^2 is 1.
         cross = -self.limit * ratio
         hessian[self.index, -1] += cross
         hessian[-1, self.index] += cross

@@ -49,15 +49,16 @@ Inverse = Callable[[FloatArray], FloatArray]
 
 
 class Embedding:
-    """Block inverse iteration on the iterate `_state`.
+    """Block inverse iteration, which keeps two centred (n, r) matrices of Frobenius norm 1.
 
-    The resulting embedding is `points`, shape (n, r), which is centred and has Frobenius norm 1.
+    `_state` is the iterate X. `points` is the embedding that callers read: L^+ X, normalised.
     """
 
     def __init__(self, view: NetworkView, rate: FloatArray) -> None:
         self._view = view
         self._uses_cg = has_heavy_fill(view.nodes, view.ends)
-        self._incidence = incidence(view.nodes, view.ends).tocsr()
+        """Whether conjugate gradients (CG) replace a sparse factorisation that is too costly."""
+        self._incidence = incidence(view.nodes, view.ends).tocsr()  # (n, m), for m edges.
         self._incidence_transpose = self._incidence.T.tocsr()
         self._rng = np.random.default_rng(0)
         self._steps = 0
@@ -83,7 +84,7 @@ class Embedding:
         points = inverse(self._state)
         self.points = points / np.linalg.norm(points)
 
-        edge_vectors = self._incidence_transpose @ self.points
+        edge_vectors = self._incidence_transpose @ self.points  # (m, r)
         return np.asarray(np.einsum("er,er->e", edge_vectors, edge_vectors))
 
     def _adapt_rank(self) -> FloatArray:
@@ -112,9 +113,11 @@ class Embedding:
         """Return a function that applies L^+; approximately if factorising would be slower."""
         view = self._view
         if not self._uses_cg:
-            # Without its last row and column, the Laplacian is invertible.
+            # Without its last row and column, the Laplacian is invertible. `grounded_solver` fixes
+            # the last node at 0, solves for the others, and centres the result.
             factors = sparse_lu(laplacian(view.nodes, view.ends, rate).tocsc()[:-1, :-1])
-            # These factors are used once in any case. If they are large, later calls avoid them.
+            # Factors that turn out large still serve this call, but later calls use CG. Small
+            # graphs are always factorised.
             has_large_factors = factors.nnz > MAX_FILL_PER_EDGE * view.edges
             self._uses_cg = view.nodes > DENSE_SOLVE_NODES and has_large_factors
             inverse: Inverse = grounded_solver(factors)
@@ -125,8 +128,8 @@ class Embedding:
         # about tr(X^T L X) / tr(X^T D X), whose inverse thus estimates the condition number.
         matrix = (self._incidence * rate).tocsr() @ self._incidence_transpose
         degree = matrix.diagonal()[:, None]
-        points = self._state
-        condition = float(np.vdot(points, degree * points) / np.vdot(points, matrix @ points))
+        state = self._state
+        condition = float(np.vdot(state, degree * state) / np.vdot(state, matrix @ state))
         steps = min(2 + int(condition**0.5), MAX_CG_STEPS)
         return partial(_conjugate_gradients, matrix, steps=steps)
 
@@ -138,7 +141,8 @@ def _conjugate_gradients(matrix: Any, rhs: FloatArray, steps: int) -> FloatArray
         """Return the dot products of corresponding columns, kept positive for use as divisors."""
         return np.asarray(np.maximum(np.einsum("nr,nr->r", a, b), 1e-300))
 
-    # The start would be exact if the columns were eigenvectors, which they nearly are.
+    # Start from each column divided by its Rayleigh quotient. That would be exact if the columns
+    # were eigenvectors, which they nearly are.
     image = matrix @ rhs
     inverse_eigenvalue = column_dots(rhs, rhs) / column_dots(rhs, image)
     solution = rhs * inverse_eigenvalue
@@ -150,7 +154,7 @@ def _conjugate_gradients(matrix: Any, rhs: FloatArray, steps: int) -> FloatArray
     previous_rho = np.ones(rhs.shape[1])
     for _ in range(steps):
         preconditioned = residual / degree
-        rho = column_dots(residual, preconditioned)
+        rho = column_dots(residual, preconditioned)  # The squared residual in the D^-1 norm.
         direction *= rho / previous_rho
         direction += preconditioned
         previous_rho = rho
