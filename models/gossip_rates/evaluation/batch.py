@@ -8,7 +8,7 @@ spectral radius of the error matrix W - 11^T / n. That has the eigenvalues of W,
 eigenvalue 1 of the constant vector becomes 0.
 
 Rates are scored by the eigenvalues of L, and for the `ACCELERATED` objectives also by the largest
-effective resistance of an edge.
+effective resistance of an edge. Those objectives describe gossip with momentum.
 """
 
 import numpy as np
@@ -40,24 +40,25 @@ def score(view: NetworkView, rate: FloatArray, calls: FloatArray) -> tuple[Score
 
     `rate` has the shape (plans, edges). `calls` is the part of each rate that the edge's first end
     initiates. It is read only if workers have clocks, which limit how often each may call a peer.
-    The value is NaN for an ill-conditioned plan, and for rates that are negative or disconnect the
-    network.
+
+    The scores are each plan's objective value and feasibility. The value is NaN for an
+    ill-conditioned plan, and for rates that are negative or disconnect the network.
     """
     if view.objective in SYNCHRONOUS:
         eigenvalues = np.linalg.eigvalsh(error_matrix(view.nodes, view.ends, rate))
         value = abs(eigenvalues).max(axis=1)
         has_value = np.ones(len(rate), dtype=bool)
 
-        # A constraint may limit the smallest eigenvalue of W. The eigenvalue nearest to 0 belongs
-        # to the constant vector, and does not count. If it is the first of the ascending
-        # eigenvalues, the second is therefore the smallest. Shapes are (plans, 1).
+        # A constraint may limit the smallest eigenvalue of W. That is the first of the ascending
+        # eigenvalues, unless the first is the artificial 0 of the constant vector, which is
+        # recognised as the one nearest to 0. Shapes are (plans, 1).
         is_constant_first = abs(eigenvalues).argmin(axis=1, keepdims=True) == 0
         smallest = np.where(is_constant_first, eigenvalues[:, 1:2], eigenvalues[:, :1])
         constraints = list(weight_constraints(view, rate, smallest))
     else:
-        # A plan with a rate on a forbidden edge is infeasible, but its value must still agree with
-        # that of `evaluate`. There, the total resistance includes such an edge, and the other
-        # objectives leave it out.
+        # A rate on a forbidden edge (one that is not `usable`) makes a plan infeasible, but the
+        # plan still gets a value. As in the evaluation of a single plan, such an edge counts in the
+        # total resistance, and in no other objective.
         counted_rate = rate if view.objective == "total_resistance" else rate * view.usable
         has_value = (rate >= 0).all(axis=1) & _is_connected(view, counted_rate > 0)
         value = np.full(len(rate), np.nan)
@@ -66,6 +67,7 @@ def score(view: NetworkView, rate: FloatArray, calls: FloatArray) -> tuple[Score
 
     if view.clock is not None:
         constraints.append(clock_constraint(view, rate, calls))
+    # Each `is_violated` has the shape (plans, rows of that constraint).
     violated_by_constraint = [constraint.is_violated.any(axis=1) for constraint in constraints]
     is_violated = np.any(violated_by_constraint, axis=0)
 
@@ -99,6 +101,9 @@ def _objective(view: NetworkView, rate: FloatArray, cost: FloatArray) -> FloatAr
     inverse = pseudo_inverse(view.nodes, view.ends, rate[is_well_conditioned])
     resistance = np.full(len(rate), np.nan)
     resistance[is_well_conditioned] = edge_forms(inverse, view.ends[view.usable]).max(axis=1)
+
+    # With R the largest resistance, the gradient rate is sqrt(connectivity / R), and the messages
+    # are the cost divided by that rate.
     if view.objective == "gradient_rate":
         return np.asarray(gradient_rate(connectivity, resistance))
     return np.asarray(messages(connectivity, resistance, cost))

@@ -35,12 +35,17 @@ def transfer(fit: Any, size: Any) -> FloatArray:
     log_size = np.log2(np.maximum(size, 1) / 1e6)
     rate = 1e9 * ((quadratic * log_size + linear) * log_size + constant)
 
-    without_bandwidth = np.where(size > 0, np.inf, 0.0)
-    return np.where(rate > 0, size / np.maximum(rate, 1e-30), without_bandwidth)
+    seconds_without_bandwidth = np.where(size > 0, np.inf, 0.0)
+    return np.where(rate > 0, size / np.maximum(rate, 1e-30), seconds_without_bandwidth)
 
 
 def send(view: View, sender: Place, receiver: Place, size: Any) -> FloatArray:
-    """Return the seconds to send `size` bytes between two stages, for the slowest replica."""
+    """Return the seconds to send `size` bytes between two stages, for the slowest replica.
+
+    A `Place` is the GPUs of a stage: its tensor-parallel (TP) degree `tensor`, and its `parts`,
+    each a number of replicas in one cluster. Replica j sends to replica j of the other stage, and
+    `facing` yields the pairs of parts that are connected in this way.
+    """
     connections = {
         (source.cluster, sender.tensor, target.cluster, receiver.tensor)
         for source, target in facing(sender, receiver)
@@ -51,12 +56,16 @@ def send(view: View, sender: Place, receiver: Place, size: Any) -> FloatArray:
 
 def gradient_size(view: View, cluster: int, tensor: int, start: Any, end: Any) -> FloatArray:
     """Return the bytes that a GPU reduces for the layers from `start` to before `end`."""
-    # A profile lists parameters per GPU. The one with the smallest TP degree gives their total.
+    # Measured profiles are keyed by (name of a cluster or of a GPU type, TP degree, micro-batch
+    # size). They list parameters per GPU, so the total is taken from the one with the smallest TP
+    # degree, multiplied by that degree.
     names = view.clusters[cluster].name, view.clusters[cluster].gpu.name
     min_tensor, micro_batch = min(
         (degree, batch_size) for name, degree, batch_size in view.profiles if name in names
     )
-    layer_parameters = view.layer_costs(cluster, min_tensor, micro_batch, "none").parameters
+    layer_parameters = view.layer_costs(
+        cluster, min_tensor, micro_batch, recompute="none"
+    ).parameters
     parameters_before = np.cumsum([0, *layer_parameters]) * min_tensor
 
     parameters = parameters_before[end] - parameters_before[start]
@@ -71,8 +80,9 @@ def reduction(fit: Any, size: Any, data: int) -> FloatArray:
     """
     full_buckets, remainder = np.divmod(size, BUCKET)
     # Without the `where`, zero buckets of infinite time would give NaN.
-    full_bucket_steps = full_buckets * np.where(full_buckets > 0, transfer(fit, BUCKET / data), 0.0)
-    return np.asarray(2 * (data - 1) * (full_bucket_steps + transfer(fit, remainder / data)))
+    full_bucket_step = np.where(full_buckets > 0, transfer(fit, BUCKET / data), 0.0)
+    step_of_all_buckets = full_buckets * full_bucket_step + transfer(fit, remainder / data)
+    return np.asarray(2 * (data - 1) * step_of_all_buckets)
 
 
 def sync(view: View, place: Place, start: Any, end: Any) -> FloatArray:
@@ -94,7 +104,8 @@ def sync(view: View, place: Place, start: Any, end: Any) -> FloatArray:
 def send_counts(stage: int, stages: int) -> tuple[int, int]:
     """Return how often Sailor charges a stage for its send to the next stage, and to the previous.
 
-    The counts are per micro-batch. Both ends of the pipeline are special cases.
+    The counts are per micro-batch. They follow Sailor's own rules, in which both ends of the
+    pipeline are special cases.
     """
     if stages == 1:
         return 0, 0

@@ -8,8 +8,9 @@ resistance R_k = b_k^T L^+ b_k of any edge.
 - `gradient_bound` limits the gradient rate, sqrt(lambda_2 / R_max).
 - `resistance_bound` limits the total resistance, n tr L^+.
 
-Any valid reference bounds an objective in terms of a linear function of the rates. `linear_bound`
-then bounds that function within the budgets, from their Lagrange multipliers (`duals`).
+A certificate supplies the *reference rates*, at which the tangents are taken. They bound an
+objective in terms of a linear function sum_k a_k w_k. `linear_bound` gives an upper bound on such
+a function within the budgets, from their Lagrange multipliers (`duals`).
 """
 
 from dataclasses import dataclass
@@ -73,11 +74,15 @@ def lagrangian_terms(
 ) -> LagrangianTerms | None:
     """Return the terms at the reference `rate` (m,), from a `dense` inverse or sparse factors.
 
+    `points` has one row per node, and `theta` (m,) need not sum to 1. Edges that are not `usable`
+    are forbidden by the instance.
+
     Returns `None` if the points coincide, the reference is invalid or cannot be factorised, or
     theta is all zero, has a negative entry, or weighs a forbidden edge.
     """
     usable = view.usable
     stretch = stretches(view, points)
+    # A largest magnitude is `None` if it is zero, subnormal or not finite.
     theta_scale = max_magnitude(theta)
     rate_scale = max_magnitude(rate)
     if stretch is None or theta_scale is None or rate_scale is None:
@@ -92,6 +97,8 @@ def lagrangian_terms(
     weights = theta[usable] / theta_scale
     weights = weights / weights.sum()
 
+    # Both branches give s_k and R_k of the usable edges. The sparse one obtains the derivative s_k
+    # by complex-step differentiation.
     sensitivity = np.zeros(view.edges)
     if dense:
         inverse = pseudo_inverse(view.nodes, ends, scaled_rate)
@@ -131,6 +138,8 @@ def unscaled_terms(
     terms = lagrangian_terms(view, points, theta, rate)
     if terms is None:
         return None
+
+    # Resistances are inversely proportional to the rates, and their derivatives to the square.
     sensitivity = terms.sensitivity / terms.rate / terms.rate
     return UnscaledTerms(terms.stretch, sensitivity, terms.resistance / terms.rate)
 
@@ -148,7 +157,11 @@ def messages_bound(view: NetworkView, terms: LagrangianTerms, beta: float) -> fl
     """Return a lower bound on the messages of every plan that keeps all edges.
 
     The left side of (*) is at most the total cost times the largest coefficient per unit of cost.
-    The messages are thus at least 2 beta rho over that maximum.
+    With c_k the cost of edge k, it follows that
+
+        messages >= 2 beta rho / max_k ((h_k + beta^2 s_k) / c_k).
+
+    A plan that drops edges is not covered, since their resistances no longer count in R_max.
     """
     coefficient, two_beta_rho = _inequality_sides(terms, beta)
     max_per_cost = float((coefficient / view.cost)[view.usable].max())
@@ -160,8 +173,8 @@ def gradient_bound(
 ) -> float | None:
     """Return an upper bound on sqrt(lambda_2 / R_max) of plans that keep all edges.
 
-    Within the budgets, the left side of (*) is at most `linear_bound`. The objective is thus at
-    most that over 2 beta rho. `None` if the duals cannot be made feasible.
+    Let U be the `linear_bound` on the left side of (*). The objective is then at most
+    U / (2 beta rho). The result is `None` if the duals cannot be made feasible.
     """
     coefficient, two_beta_rho = _inequality_sides(terms, beta)
     max_left_side = linear_bound(view, coefficient, duals)
@@ -187,12 +200,13 @@ def resistance_bound(view: NetworkView, rate: FloatArray, duals: BudgetDuals) ->
     if not resistances_tractable(view.nodes, ends, rate[usable]):
         return None
 
-    # Step 1, at the reference divided by `rate_scale`; `trace_fall` is g.
-    trace_fall = np.zeros(view.edges)
-    trace, trace_fall[usable] = trace_sensitivities(view.nodes, ends, rate[usable] / rate_scale)
+    # Step 1, at the reference divided by `rate_scale`; `trace_sensitivity` is g.
+    trace_sensitivity = np.zeros(view.edges)
+    scaled_rate = rate[usable] / rate_scale
+    trace, trace_sensitivity[usable] = trace_sensitivities(view.nodes, ends, scaled_rate)
 
     # That division has multiplied g / t by `rate_scale`, so the duals must be multiplied too.
-    max_sum = linear_bound(view, trace_fall / trace, duals.times(rate_scale))
+    max_sum = linear_bound(view, trace_sensitivity / trace, duals.times(rate_scale))
     if max_sum is None or max_sum <= 0:
         return None
     return view.nodes * trace / max_sum * (1 - INVERSE_ERROR)

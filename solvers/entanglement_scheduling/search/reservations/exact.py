@@ -46,6 +46,8 @@ MAX_TREE_COLUMNS = 60_000
 
 def solve(instance: EntanglementScheduling, run: Run) -> Answer:
     """Improve the greedy plan by the ILP, and certify as much of its bound as a small tree can."""
+    # The greedy plan is reported to `run`. It is also returned if there is no more to do, because
+    # it serves every demand or the time is up.
     final = initial_solution(instance, run)
     if final is not None:
         return final
@@ -71,7 +73,7 @@ def solve(instance: EntanglementScheduling, run: Run) -> Answer:
 
 
 class _Leaf(NamedTuple):
-    """A node of the branch-and-bound tree, with the solution of its LP."""
+    """A leaf of the branch-and-bound tree, with the solution of its LP."""
 
     bound: float
     fixings: Fixings
@@ -85,9 +87,13 @@ class _Leaf(NamedTuple):
 class _Relaxation:
     """The LP relaxation of the knapsack.
 
-    Its variables are the columns x_k, the spare qubits s_n of a budget that node n receives, and a
-    penalised excess e over the budget, which keeps the LP feasible under any fixings:
+    Column k has the value value_k, and holds held_kn memories at node n. That node has minimum_n
+    memories, and a budget may provide `spare` further ones for the whole network.
 
+    The variables are the columns x_k, the spare memories s_n that node n receives, and an excess e
+    over the budget, which keeps the LP feasible under any fixings:
+
+        maximise sum_k value_k x_k - penalty e, subject to
         sum_k held_kn x_k - s_n <= minimum_n   for each node n
         sum_n s_n - e <= spare
         sum_{k of j} x_k = 1                   for each demand j
@@ -98,6 +104,7 @@ class _Relaxation:
 
         self.knapsack = knapsack
         columns, nodes = knapsack.held.shape
+        # Entry [j, k] is 1 if column k belongs to demand j.
         by_demand = sparse.coo_array((np.ones(columns), (knapsack.demand, np.arange(columns))))
         blocks = [
             [knapsack.held.T, -sparse.eye_array(nodes), None],
@@ -117,6 +124,7 @@ class _Relaxation:
         knapsack = self.knapsack
         columns, nodes = knapsack.held.shape
         lower = np.zeros(len(self.cost))
+        # A column is taken by giving all other columns of its demand the upper bound 0.
         upper = np.r_[knapsack.allowed(fixings), np.full(nodes + 1, np.inf)]
         lp = solve_lp(self.cost, self.matrix, self.row_lower, self.row_upper, lower, upper, run=run)
         if lp.duals is None or lp.values is None:
@@ -134,12 +142,16 @@ class _Relaxation:
 def _certify(knapsack: Knapsack, value: float | None, run: Run) -> MemoryCertificate:
     """Branch on the leaf with the highest bound until no bound exceeds `value`, or a limit is hit.
 
-    `value` is the objective of the best plan. No bound exceeds infinity, so that gives the root
-    alone. `None` says that there is no plan, and asks for a proof of infeasibility. The knapsack
-    gives an infeasible leaf the bound `-penalty`, so every leaf must then reach that bound.
+    `value` is one of:
+
+    - the objective of the best plan;
+    - infinity, which no bound exceeds, so that the tree is the root alone;
+    - `None` if there is no plan. Branching then continues until every leaf has the bound of an
+      infeasible one, `-knapsack.penalty`.
     """
     relaxation = _Relaxation(knapsack)
     columns, nodes = knapsack.held.shape
+    # `COMBINATORIAL` is a relative tolerance for rounding errors.
     target = -knapsack.penalty if value is None else value * (1 + COMBINATORIAL)
     max_leaves = min(MAX_LEAVES, MAX_TREE_COLUMNS // columns)
 
@@ -157,6 +169,7 @@ def _certify(knapsack: Knapsack, value: float | None, run: Run) -> MemoryCertifi
 
     if leaves[-1].bound >= root.bound:  # Branching has gained nothing.
         leaves = [root]
+    # Each leaf stores the columns that it fixes to 1, those that it fixes to 0, and its duals.
     return MemoryCertificate(
         value=leaves[-1].bound,
         admitted=tuple(tuple(k for k in leaf.fixings if leaf.fixings[k]) for leaf in leaves),

@@ -1,7 +1,8 @@
 """The initial solution: protocol search and greedy insertion, before the worker process starts.
 
-The main search runs in a worker process, which may have no plan by the time limit. The steps here
-run before it, so that some plan is always reported:
+A demand asks for entangled pairs between two nodes, and is served by repeating a *protocol* once
+per period. The main search runs in a worker process, which may have no plan by the time limit. The
+steps here run before it, so that some plan is always reported:
 
 1. Report the warm start, if any. It is a timetable that was found while the demands' periods were
    being chosen, which happens before this module runs.
@@ -41,12 +42,16 @@ NOTE = "Demands are inserted greedily, one by one."
 
 
 def initial_solution(instance: EntanglementScheduling, run: Run) -> Answer | None:
-    """Report a greedy schedule; return it as the final answer only if time has run out."""
+    """Report a greedy schedule; return it as the final answer only if time has run out.
+
+    `None` lets the worker take over. `run.part` gives a run with a share of the remaining time, or
+    with so many seconds; `deadline` is such a run.
+    """
     view = instance.view
     has_time_limit = run.budget.time_limit is not None
 
-    # Without a time limit, the steps are worthwhile only for the warm start. That exists only in a
-    # fitted instance, whose durations of link generations were chosen together with its periods.
+    # Without a time limit, the steps are worthwhile only for the warm start. There can be one only
+    # if the protocols are fitted to the demands' periods (`is_fitted`).
     if not has_time_limit and not view.is_fitted:
         return None
 
@@ -70,10 +75,10 @@ def initial_solution(instance: EntanglementScheduling, run: Run) -> Answer | Non
         reached = len(view.known_candidates)
         total = len(view.demands)
         note = f"The time limit allowed a protocol search for {reached} of {total} demands."
-    elif instance._has_partial_periods:
+    elif instance._has_partial_periods:  # The earlier choice of periods was cut short.
         note = "The time limit ended the choice of periods; a longer one may admit more demands."
     else:
-        return None  # The worker takes over.
+        return None
     return replace(
         answer, stopped_by=run.stopping() or "time", deterministic=False, notes=(NOTE, note)
     )
@@ -81,6 +86,8 @@ def initial_solution(instance: EntanglementScheduling, run: Run) -> Answer | Non
 
 def _report_warm_start(view: View, run: Run) -> None:
     """Report the timetable that was found with the periods, if there is one."""
+    # `starts` maps each admitted demand to its protocol and its start times. The view of known
+    # candidates has only the protocols that were found so far, so it triggers no search.
     if starts := warm_start(view):
         answer = answer_for(view.with_known_candidates(), starts, NO_BOUND, notes=(NOTE,))
         if answer.plan is not None:
@@ -117,6 +124,7 @@ def _before_verification(view: View, run: Run) -> Run:
     if not limit:
         return run.part()
 
+    # The timetable covers one hyperperiod, a common multiple of all periods.
     repetitions = sum(view.hyperperiod // demand.period for demand in view.demands)
     estimate = SECONDS_PER_REPETITION * repetitions
     reserve = min(max(estimate, MIN_RESERVE * limit), MAX_RESERVE * limit)
@@ -125,11 +133,13 @@ def _before_verification(view: View, run: Run) -> Run:
 
 def _insert_greedily(view: View, deadline: Run, run: Run) -> Answer:
     """Return the better of the warm start and a schedule built by `deadline`; report to `run`."""
-    # If the plan may distribute a budget of qubits over the nodes, spread them evenly, because
-    # insertion needs to know the qubits of each node.
+    # Insertion needs to know the qubits of each node. If the plan may distribute spare qubits,
+    # `network.even` is the network with an even distribution, which is used here.
     fixed = view
     if view.network.even:
         fixed = view.with_qubits(view.network.even.communication)
+
+    # Mandatory demands come first, and then the others by decreasing value per qubit and slot.
     greedy = greedy_schedule(fixed, by_density(jobs_of(fixed).jobs), deadline.stopping)
     starts = best_schedule(view, greedy, warm_start(view))
 
@@ -147,7 +157,7 @@ def _search_protocols(view: View, run: Run) -> bool:
     try:
         with stop_when(lambda: bool(run.stopping())):
             for index in search_order(view.network, ends, mandatory):
-                view.candidates_of(index)
+                view.candidates_of(index)  # Searches, and caches the result.
     except StoppedError:
         return False
     return True
