@@ -21,12 +21,14 @@ INPUT_ERRORS = {
         "Add or correct the field that the message names.",
     ),
 }
+"""For each error code: its meaning, an example, and the fix."""
 
 MAX_LAYERS = 100_000
 
 LayerCount = Annotated[int, Field(strict=True, ge=1, le=MAX_LAYERS), WHOLE]
 LayerIndex = Annotated[int, Field(strict=True, ge=0, le=MAX_LAYERS), WHOLE]
 Pattern = Annotated[str, StringConstraints(strict=True, pattern=r"^[*EM-]+$", max_length=10_000)]
+"""One letter per layer; `Variants.blocks` explains the letters."""
 
 FeatureName = Literal[
     "experts",
@@ -143,10 +145,10 @@ class Variants(Record):
     """Mamba-2: size of the state."""
     fused_projections: bool | None = None
     """Whether queries, keys and values come from one matrix, and likewise gate and up (Phi-3). Such
-    a matrix has a single adapter. Implied for layers like those of GPT-2."""
+    a matrix has a single LoRA adapter. Implied for layers like those of GPT-2."""
     model_type: Text | None = None
-    """The `model_type` of `transformers`, where the other fields do not tell the names of its
-    modules, as for `phi` or `qwen3_next`."""
+    """The `model_type` in Hugging Face's `transformers`, such as `phi` or `qwen3_next`. Give it if
+    the names of the model's modules do not follow from the other fields."""
     settings: ModelSettings | None = None
     """RoPE, norms, biases, activation and router, for launch files. The catalog and a `config.json`
     supply them; without them, a launch file has only the model's shape."""
@@ -190,9 +192,11 @@ _EXCLUSIVE = (
 
 
 def check_variants(model: Variants, layers: int) -> None:
-    """Raise a validation error if the fields are incomplete or contradict each other."""
+    """Raise a validation error if the fields of a model of `layers` layers are inconsistent."""
+    # A field that is 0, false or empty counts as not given.
     given = {field for field in Variants.model_fields if getattr(model, field)}
 
+    # In each pair, the first field needs the second.
     requirements = [(field, other) for group in _TOGETHER for field in group for other in group]
     requirements += _NEEDS.items()
     for field, other in requirements:

@@ -6,6 +6,7 @@ variables, and compares the result with the claimed bound.
 
 There are L layers of E experts and G GPUs. A layer's *peak* is the load of its busiest GPU.
 `lower(x, n)` and `upper(x, n)` widen x by the rounding error of n floating-point operations.
+`keeps_digits` says that numbers are neither so small nor so large that this error bound fails.
 """
 
 import math
@@ -45,7 +46,8 @@ _ENUMERATION_MARGIN = 2e-13
 def check_certificate(instance: ExpertPlacement, certificate: Certificate) -> CheckedBound:
     """Return the bound or the infeasibility that a certificate proves, or a refusal.
 
-    Bounds apply to the routing that is planned on, not to the held-out tokens.
+    Bounds apply to the recorded tokens that the plan is optimised for (`view.profile`), not to any
+    that are held out for evaluation.
     """
     view = instance.view
     objective = instance.objective
@@ -53,9 +55,10 @@ def check_certificate(instance: ExpertPlacement, certificate: Certificate) -> Ch
     match certificate:
         case ShortageCertificate():
             return _check_shortage(view, certificate.layer)
+        # `shortage` finds, by counting, that slots, memory, pins or moves allow no placement.
         case _ if shortage(view) is not None:
             return refused("certificate-kind", "there is no placement to bound")
-        case PeakCertificate() if instance.balances:
+        case PeakCertificate() if instance.balances:  # The objective is a peak load.
             return _check_peaks(view, certificate)
         case WindowCertificate() if objective in ("affinity", "max_link"):
             return _check_windows(view, certificate)
@@ -72,20 +75,22 @@ def check_certificate(instance: ExpertPlacement, certificate: Certificate) -> Ch
 def lagrangian_bound(view: View, slot_duals: FloatArray, gpu_duals: FloatArray) -> float:
     """Return the Lagrangian lower bound on the objective `distance`.
 
-    `slot_duals` [L, G] relax a GPU's slots in each layer, and `gpu_duals` [G] its capacity over
-    all layers. Each expert then takes the GPU with the lowest cost plus duals, and the duals times
-    the capacities are subtracted.
+    A token that is processed on GPU g in layer l travels the distance detour[l, g]. The multipliers
+    u = `slot_duals` [L, G] relax the limit of S experts per GPU and layer, and v = `gpu_duals` [G]
+    the limit of C experts per GPU over all layers. Each expert e then takes its cheapest GPU:
+
+        sum_{l,e} min_g (loads[l, e] detour[l, g] + u[l, g] + v[g]) - S sum(u) - C sum(v)
     """
     loads = view.profile.loads  # [L, E] tokens
     detour = view.detour  # [L, G] cost per token
 
     # The reduced costs [L, E, G] are infinite where a pin excludes the GPU.
     reduced_costs = loads[:, :, None] * detour[:, None] + (slot_duals + gpu_duals)[:, None]
-    if view.allowed is not None:
+    if view.allowed is not None:  # [L, G, E]: the GPUs that the user allows for each expert.
         reduced_costs[~view.allowed.swapaxes(1, 2)] = np.inf
     assignment_cost = math.fsum(reduced_costs.min(axis=2).ravel())
 
-    gpu_capacity, _ = view.capacity
+    gpu_capacity, _ = view.capacity  # C, and the name of the field that sets it.
     slot_value = view.slots * math.fsum(slot_duals.ravel())
     capacity_value = slot_value + gpu_capacity * math.fsum(gpu_duals)
     bound = max(lower(assignment_cost, 6) - upper(capacity_value, 4), 0.0)
@@ -126,16 +131,19 @@ def _check_partitions(view: View, claimed: float) -> CheckedBound:
 
     # An integer optimum is taken as exact. Any other is lowered by the rounding error of its sums.
     if not optimum.is_integer():
-        optimum = lower(optimum, view.layers + view.width**2)
+        slots_per_layer = view.width
+        optimum = lower(optimum, view.layers + slots_per_layer**2)
     return _checked_bound(view, claimed, optimum, by_enumeration=True)
 
 
 def _check_peaks(view: View, certificate: PeakCertificate) -> CheckedBound:
     """Verify a bound on a load objective, for which each layer takes the best of three bounds."""
-    # The counting bound needs no data from the certificate.
+    # 1. The counting bound [L] follows from the loads and slots, and needs no certificate.
     layer_bounds = peak_layers.layer_bounds(view)
 
-    # The LP dual bound uses the fact that all steps must share one set of replicas.
+    # 2. The LP dual bound applies if spare slots hold replicas. Each recorded batch would best
+    # replicate its own busiest experts, but one choice must serve them all. The multipliers [L,
+    # replicas] are the duals of the replicas that the batches would choose.
     multipliers = certificate.multipliers
     if multipliers is not None:
         demand = ReplicaDemand(view) if view.has_replicas else None
@@ -145,7 +153,8 @@ def _check_peaks(view: View, certificate: PeakCertificate) -> CheckedBound:
             return refused("certificate-price", "a multiplier is not positive, or out of range")
         layer_bounds = np.maximum(layer_bounds, demand.bounds(multipliers))
 
-    # A claimed peak above both of these bounds is verified by exhaustive search.
+    # 3. The certificate may claim a least peak [L] for each layer. A claim above both of the other
+    # bounds is verified by exhaustive search.
     claimed_peaks = certificate.exhausted
     if claimed_peaks is not None:
         if len(claimed_peaks) != view.layers or not keeps_digits(claimed_peaks):
@@ -165,10 +174,15 @@ def _check_peaks(view: View, certificate: PeakCertificate) -> CheckedBound:
 
 
 def _check_windows(view: View, certificate: WindowCertificate) -> CheckedBound:
-    """Verify a bound on `affinity` or `max_link` from windows of consecutive layers."""
+    """Verify a bound on `affinity` or `max_link` from windows of consecutive layers.
+
+    Both objectives measure the tokens that change GPU or node from one layer to the next. A
+    *window* is a range of layers, with the data that bound how many tokens can stay in place there.
+    """
     # Traffic is bounded at two levels, between GPUs and between nodes, each with its own windows.
     windows_by_level = (certificate.gpus, certificate.nodes)
-    if view.fills_slots and any(windows_by_level):
+    may_have_replicas = view.fills_slots
+    if may_have_replicas and any(windows_by_level):
         return refused("certificate-kind", "window bounds are not valid with replicas")
     for level, windows in zip(levels(view), windows_by_level, strict=True):
         if not are_valid_windows(view, level, windows):

@@ -1,7 +1,9 @@
 """Warnings on values that a plan depends on, but that the instance does not really give.
 
 These are the bandwidth between the GPUs of a node, and the sizes of layers in measured `profiles`.
-The codes are documented in `warnings.WARNINGS`.
+
+An `Iteration` is one simulated training step. For each pipeline stage, it has the costs (`stages`)
+and the GPUs (`places`). A place has a TP degree `tensor`, and `parts`: its replicas by cluster.
 """
 
 from collections.abc import Iterator
@@ -21,11 +23,14 @@ def assumed_link_warnings(iteration: Iteration) -> Iterator[PlanWarning]:
     for index in sorted(_clusters_using_gpu_links(iteration)):
         cluster = iteration.view.clusters[index]
         field = f"clusters[{index}].gpu.link_bandwidth"
+        # There is no warning for a measured bandwidth, or for a GPU that is described as one die of
+        # a package with its own bandwidth.
         if cluster.gpu.link == "measured" or cluster.gpu.package:
             continue
 
         if cluster.gpu.link in LINK_LIMITS:
-            # On such links, the given bandwidth is only an upper limit.
+            # On PCIe or a mesh, the given bandwidth is only an upper limit, and `LINK_LIMITS` says
+            # why. The cost model for whole layouts already deducts a loss on PCIe.
             reason = LINK_LIMITS[cluster.gpu.link]
             if cluster.gpu.link == "pcie" and iteration.view.costs.prices_layouts:
                 reason += " A typical loss is priced, so the true time may be shorter or longer."
@@ -39,8 +44,8 @@ def assumed_link_warnings(iteration: Iteration) -> Iterator[PlanWarning]:
             )
             continue
 
-        # The default is the rate of an A100. Stored instances omit defaults, so only the name of
-        # the GPU can tell that this is its true rate.
+        # A bandwidth that equals the default was probably not given. The default is the rate of an
+        # A100, however, so it is right for a GPU of that name.
         is_a100 = "a100" in cluster.gpu.name.lower()
         if cluster.gpu.link_bandwidth == default_bandwidth and not is_a100:
             yield PlanWarning(
@@ -56,19 +61,22 @@ def _clusters_using_gpu_links(iteration: Iteration) -> set[int]:
     """Return the clusters whose `gpu.link_bandwidth` enters the iteration time."""
     view = iteration.view
     used: set[int] = set()
-    if view.sailor_fits:  # Sailor's bandwidth curves replace all links.
+    if view.sailor_fits:  # Bandwidth curves from the Sailor simulator replace all links.
         return used
 
     for place, stage in zip(iteration.places, iteration.stages, strict=True):
         for part in place.parts:
             per_node = view.clusters[part.cluster].gpus_per_node
+            # `collectives` and `sync` are the stage's seconds in collectives within its passes, and
+            # in gradient synchronisation. The latter uses the link only if replicas share a node.
             has_tensor_traffic = stage.collectives > 0 and per_node > 1
             has_gradient_traffic = stage.sync > 0 and part.replicas > 1 and per_node > place.tensor
             if has_tensor_traffic or has_gradient_traffic:
                 used.add(part.cluster)
 
-    # Pipeline sends within a node use the link too. Boundary i follows stage i; their numbers
-    # differ because there is a boundary after each chunk but the last.
+    # Pipeline sends use the link too if they stay within an NVLink domain (`INSIDE`). Boundary i is
+    # the send after stage i, and occupies its link for `busy` seconds. The lists differ in length:
+    # the last stage has no send, unless interleaving adds further ones.
     for place, boundary in zip(iteration.places, iteration.boundaries, strict=False):
         if boundary.fabric == INSIDE and boundary.busy > 0:
             used.update(part.cluster for part in place.parts)
@@ -78,7 +86,7 @@ def _clusters_using_gpu_links(iteration: Iteration) -> set[int]:
 def missing_size_warnings(iteration: Iteration) -> Iterator[PlanWarning]:
     """Warn of each profile in use that leaves one of the sizes of its layers at zero throughout."""
     view = iteration.view
-    if view.model:
+    if view.model:  # The sizes then follow from the model, not from profiles.
         return
 
     # What each field of a profiled layer is needed for.

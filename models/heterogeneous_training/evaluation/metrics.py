@@ -2,8 +2,11 @@
 
 Model FLOP utilisation (MFU) is the FLOP/s that the model needs, without recomputation, divided by
 the peak FLOP/s of the GPUs in use. By convention it also counts the attention scores that the
-causal mask hides. Cost model 1 reports MFU alone; cost model 2 (`prices_layouts`) reports all of
-the metrics here.
+causal mask hides.
+
+An instance selects one of two cost models. Model 1 prices layer by layer, and reports MFU alone.
+Model 2 (`prices_layouts`) prices the whole parallel layout, and reports all of the metrics here.
+An `Iteration` is one simulated training step of a plan.
 """
 
 from planner.models.base.evaluation import Metric
@@ -55,6 +58,7 @@ def _layout_metrics(
     executed_flop_rate = tokens_per_second * _flop_per_token(view, causal=True)
 
     metrics: dict[str, Metric] = {
+        # The degrees of context parallelism, of expert parallelism, and of TP within experts.
         "context": plan.context,
         "expert": plan.expert,
         "expert_tensor": plan.expert_tensor,
@@ -66,7 +70,8 @@ def _layout_metrics(
     if likely_range := time_range(iteration):
         metrics.update(likely_range.metrics())
 
-    # PyTorch's allocator reserves more memory than it hands out.
+    # PyTorch's allocator reserves more memory than it hands out, by constants of each cluster. A
+    # stage's `place` has one part for each run of its replicas in one cluster.
     metrics["reserved_memory"] = max(
         float(reserved_bytes(stage.memory, view.constants[part.cluster]))
         for stage, place in zip(iteration.stages, iteration.places, strict=True)
@@ -90,6 +95,7 @@ def _memory_metrics(iteration: Iteration) -> dict[str, Metric]:
             min(part.replicas, view.clusters[part.cluster].gpus_per_node)
             for part in iteration.places[0].parts
         )
+        # The routed parameters are those of the routed experts, and all others are dense.
         trained = trainable_parameters(view.transformer, view.training)
         routed = view.transformer.routed_parameters
         dense = view.transformer.parameters - routed
@@ -103,15 +109,17 @@ def unmasked_share(view: View, model: Model) -> float:
     if view.costs.prices_layouts:
         return _flop_per_token(view, causal=True) / _flop_per_token(view, causal=False)
 
-    # `core` is the FLOP per token and layer of the attention scores that the causal mask keeps. The
-    # mask hides half of all scores, so the hidden ones would cost the same again.
+    # `core` is the forward FLOP per token and layer of the attention scores that the causal mask
+    # keeps. The mask hides half of all scores, so the hidden ones would cost the same again.
+    masked_per_token = layer_flop(shape_of(model), model.sequence).core
+
     # The forward and the backward pass together take three times the FLOP of the forward pass.
-    masked_flop = layer_flop(shape_of(model), model.sequence).core
-    return float(1 - 3 * model.layers * model.sequence * masked_flop / model_flops(model))
+    masked_per_sample = 3 * model.layers * model.sequence * masked_per_token
+    return float(1 - masked_per_sample / model_flops(model))
 
 
 def _flop_per_token(view: View, *, causal: bool) -> float:
     """Return the FLOP of training on a token; with `causal`, without masked attention scores."""
-    frozen = view.training.adapter is not None
+    frozen = view.training.adapter is not None  # With LoRA, the weights get no gradients.
     length = mean_length(view.training, view.prices.sequence)
     return training_flop(view.transformer, length, causal=causal, frozen=frozen)

@@ -2,7 +2,8 @@
 
 A selection is a mask over the m edges, and each selected edge runs at its maximum rate. A
 `Subproblem` says which edges are already included or excluded, and how many (`count`) of the
-undecided ones may be selected. Only undecided edges are added or removed here.
+undecided ones may be selected. Only undecided edges are added or removed here. `view.ends` (m, 2)
+has the nodes of each edge, and an edge that is not `view.usable` is forbidden.
 
 With v the Fiedler vector (the eigenvector of lambda_2), an edge (i, j) of rate w changes lambda_2
 by w (v_i - v_j)^2 to first order (Ghosh and Boyd 2006). This score ranks both additions and swaps.
@@ -32,7 +33,7 @@ REMOVAL_CANDIDATES, ADDITION_CANDIDATES = 500, 2_000
 SWAP_BATCH = 100
 """Swaps that are evaluated at once on a small graph; the best one is applied."""
 CENTRES = 30
-"""Number of roots of breadth-first rankings."""
+"""Number of nodes from which `breadth_first_rankings` searches."""
 RANKING_TOLERANCE = 1e-3
 """Relative tolerance of an eigenvector that only ranks edges."""
 
@@ -56,7 +57,7 @@ def connectivity_of(view: NetworkView, selected: np.ndarray) -> float:
 
 
 def breadth_first_rankings(view: NetworkView) -> list[FloatArray]:
-    """Return edge priorities, shape (m,), for each of the nodes of highest weighted degree.
+    """Return edge priorities, shape (m,), for each *centre*: a node of high weighted degree.
 
     Edges closer to that centre come first, and among those the faster ones. On a complete graph,
     `kruskal_selection` then yields stars, which are the optimal trees at equal rates.
@@ -71,11 +72,13 @@ def breadth_first_rankings(view: NetworkView) -> list[FloatArray]:
     i, j = view.ends[view.usable].T
     graph = sparse.csr_array((np.ones(len(i)), (i, j)), shape=(view.nodes, view.nodes))
     node_depth = csgraph.dijkstra(graph, directed=False, indices=centres, unweighted=True)
-    edge_depth = node_depth[:, view.ends].sum(axis=2)  # Shape (centres, m).
+    # The depth of an edge is the sum of its two ends' hops from the centre.
+    edge_depth = node_depth[:, view.ends].sum(axis=2)  # (centres, m, 2) -> (centres, m)
 
-    # The depths are integers and the rate adds at most 0.5, so the rate only breaks ties. Adding
-    # 2 n + 1 keeps all priorities above zero, which is the priority of forbidden edges.
-    return list(2 * view.nodes + 1 - edge_depth + 0.5 * rate / float(rate.max()))
+    # No depth exceeds twice the number of nodes, so closeness is a positive integer. The rate adds
+    # at most 0.5, and thus only breaks ties.
+    closeness = 2 * view.nodes + 1 - edge_depth
+    return list(closeness + 0.5 * rate / float(rate.max()))
 
 
 def kruskal_selection(
@@ -136,6 +139,7 @@ def greedy_augmentation(
 
         candidates = np.flatnonzero(subproblem.undecided & ~selected)
         i, j = view.ends[candidates].T
+        # `ravel` is needed because `lowest_vectors` returns its one vector as a column.
         score = view.max_rate[candidates] * (vector[i] - vector[j]).ravel() ** 2
 
         count = remaining if stop() else min(batch_size, remaining)
@@ -240,13 +244,16 @@ def _swapped(selected: np.ndarray, removed: int, added: int) -> np.ndarray:
 def _evaluate_swaps(
     view: NetworkView, selected: np.ndarray, removed: IntArray, added: IntArray
 ) -> FloatArray:
-    """Return lambda_2 after each swap of `removed[k]` for `added[k]`; one swap on a large graph."""
+    """Return lambda_2 after each swap of `removed[k]` for `added[k]`.
+
+    Above `SMALL_NODES`, the caller must pass a single swap.
+    """
     if view.nodes > SMALL_NODES:
         return np.array([connectivity_of(view, _swapped(selected, removed[0], added[0]))])
 
     # Each swap changes its own copy of the Laplacian, and one call solves the whole stack.
     matrix = dense_laplacian(view.nodes, view.ends[selected], view.max_rate[selected])
-    stack = np.tile(matrix, (len(removed), 1, 1))
+    stack = np.tile(matrix, (len(removed), 1, 1))  # Shape (swaps, nodes, nodes).
     swap = np.arange(len(removed))
     for edges, sign in ((removed, -1), (added, 1)):
         i, j = view.ends[edges].T
