@@ -1,8 +1,13 @@
 """Warnings about the instance: a doubtful recording, objective or topology, or missing values.
 
 Each function is an independent check, which yields its warnings. The *profile* is the recorded
-routing that is planned on, and a *step* is one batch or time window of it. A *trace* lists the
-experts of every token.
+routing that is planned on, and `view.evaluation` is any held-out part. A recording is one of:
+
+- `workload.loads`: token counts [steps, layers, experts], where a *step* is a batch or time window;
+- `workload.trace`: the ids [tokens, layers, k] of the k experts that each token chose.
+
+A routing's `records` are whichever of these arrays it has, and its `loads` the totals
+[layers, experts].
 """
 
 from collections.abc import Iterator, Mapping
@@ -13,7 +18,7 @@ from planner.models.base.evaluation import Metric, PlanWarning
 from planner.models.expert_placement.view import View
 
 MIN_RISES = 12
-"""Counts that must rise from step to step, while none falls, to rule out chance."""
+"""Token counts look cumulative if none falls between steps, and there are this many rises."""
 MIN_TOKENS_PER_EXPERT = 10
 """With this many tokens, chance does not leave half of the expert ids unused in every layer."""
 
@@ -39,6 +44,7 @@ def partial_recording(view: View) -> Iterator[PlanWarning]:
     """Warn if the recording lacks some of each token's experts, or a range of expert ids."""
     model = view.model
     trace = view.profile.trace
+    # These two objectives follow only the first expert of each token.
     needs_all_experts = view.fields.objective not in ("affinity", "max_link")
     if needs_all_experts and trace is not None and trace.shape[2] < (model.experts_per_token or 0):
         yield PlanWarning(
@@ -50,6 +56,7 @@ def partial_recording(view: View) -> Iterator[PlanWarning]:
 
     used_ids = np.flatnonzero(view.profile.loads.any(axis=0))
     has_enough_tokens = view.profile.loads.sum() >= MIN_TOKENS_PER_EXPERT * view.experts
+    # `ptp` is the distance from the lowest to the highest id that has tokens.
     if has_enough_tokens and np.ptp(used_ids) < view.experts // 2:
         yield PlanWarning(
             code="expert-trace-partial",
@@ -61,7 +68,12 @@ def partial_recording(view: View) -> Iterator[PlanWarning]:
 
 
 def ineffective_objective(view: View) -> Iterator[PlanWarning]:
-    """Warn if the objective counts a cost that no placement changes in this runtime or trace."""
+    """Warn if the objective counts a cost that no placement changes in this runtime or trace.
+
+    In the runtime `context_coherent`, a token moves from one layer's expert straight to the next;
+    `affinity` and `max_link` measure that traffic. In the others, it is dispatched from its own GPU
+    and combined there again; `fan_out` and `distance` measure that.
+    """
     objective = view.fields.objective
     runtime = view.fields.runtime_model
 
@@ -85,7 +97,7 @@ def ineffective_objective(view: View) -> Iterator[PlanWarning]:
 def irregular_topology(view: View) -> Iterator[PlanWarning]:
     """Warn if the working GPUs do not suit the expert groups or the engine's replica rule."""
     fields = view.fields
-    keeps_groups_on_nodes = view.groups > 0
+    keeps_groups_on_nodes = view.groups > 0  # It is 0 if the limit cannot be applied.
     if fields.limits.groups_on_nodes and not keeps_groups_on_nodes:
         yield PlanWarning(
             code="expert-groups-ignored",
@@ -94,10 +106,12 @@ def irregular_topology(view: View) -> Iterator[PlanWarning]:
             f"cannot be divided evenly among {view.nodes} nodes with {view.gpus} GPUs.",
         )
 
+    # A replica rule (`fields.split`) is how the inference engine picks one of an expert's replicas
+    # for a token. There is none without replicas, or if it does not depend on the sending GPU.
     if view.rule is None:
         return
 
-    sizes = np.bincount(view.node)
+    sizes = np.bincount(view.node)  # The working GPUs of each node.
     degree = fields.topology.tensor_parallel
     if fields.split == "nearest" and sizes.min() != sizes.max():
         message = (

@@ -30,7 +30,8 @@ REASONS = {
 def pin_shortage(view: View) -> Reason | None:
     """Return why the pins allow no placement, assuming enough slots and memory without them.
 
-    `None` proves that a placement exists, except with groups, a load cap or a limit on moves.
+    `None` proves that a placement exists, unless the instance also has groups, limits the load of
+    a GPU, or limits how many experts may move from an earlier placement.
     """
     if view.allowed is None:
         return None
@@ -43,13 +44,18 @@ def pin_shortage(view: View) -> Reason | None:
 
 
 def _obstacles(view: View, allowed: BoolArray) -> Iterator[tuple[str, str]]:
-    """Yield the location and the message of each necessary condition that the pins violate."""
+    """Yield the location and the message of each necessary condition that the pins violate.
+
+    The G GPUs are those that have not failed. `view.working` [G] gives their numbers in the user's
+    topology, for the messages.
+    """
     # Every expert needs a working GPU.
     for layer, expert in np.argwhere(~allowed.any(axis=1)):
         message = f"expert {expert} is pinned only to GPUs in `topology.failed_gpus`; add a GPU"
         yield f"MoE layer {layer}", message
 
-    # The experts of each layer must fit into its slots.
+    # The experts of each layer must fit into its slots. With `all_slots` as a GPU's capacity, only
+    # the slots limit it.
     all_slots = view.layers * view.slots
     for layer, experts, gpus in _hall_violators(view, allowed, all_slots):
         message = (
@@ -59,7 +65,8 @@ def _obstacles(view: View, allowed: BoolArray) -> Iterator[tuple[str, str]]:
         )
         yield f"MoE layer {layer}", message
 
-    # The experts of all layers together must fit into the memory of the GPUs.
+    # The experts of all layers together must fit into the GPUs. Each holds at most `capacity`
+    # experts, a limit that the input `field` sets.
     capacity, field = view.capacity
     if capacity < all_slots and next(_hall_violators(view, allowed, capacity), None):
         message = (
@@ -67,7 +74,8 @@ def _obstacles(view: View, allowed: BoolArray) -> Iterator[tuple[str, str]]:
         )
         yield "all layers", message
 
-    # If no slot may stay empty, each GPU must be allowed enough experts.
+    # If no slot may stay empty, each GPU must be allowed enough experts. One suffices, unless
+    # `distinct_gpus` forbids two replicas of an expert on one GPU.
     if view.fills_slots:
         min_experts = view.slots if view.fields.limits.distinct_gpus else 1
         for layer, gpu in np.argwhere(allowed.sum(axis=2) < min_experts):
@@ -90,8 +98,8 @@ def _group_obstacles(view: View) -> Iterator[tuple[str, str]]:
         yield f"MoE layer {layer}", message
 
     groups_per_node = view.groups // view.nodes
-    has_one_node = can_hold.sum(axis=1, keepdims=True) == 1
-    confined_groups = (can_hold & has_one_node).sum(axis=2)
+    has_one_node = can_hold.sum(axis=1, keepdims=True) == 1  # [L, 1, groups]
+    confined_groups = (can_hold & has_one_node).sum(axis=2)  # [L, nodes]
     for layer, node in np.argwhere(confined_groups > groups_per_node):
         message = (
             f"experts of {confined_groups[layer, node]} groups are pinned to one node, which holds "
@@ -137,7 +145,7 @@ def _hall_violators(
     unlimited = view.experts + 1
     expert_vertices = []
     for layer, mask in enumerate(allowed):
-        class_gpus, class_of_expert = distinct_rows(mask.T)
+        class_gpus, class_of_expert = distinct_rows(mask.T)  # [classes, G] and [E]
         class_vertex = vertex_count + np.arange(len(class_gpus))
         vertex_count += len(class_gpus)
 
@@ -183,9 +191,10 @@ def group_nodes(view: View, layer: int) -> BoolArray:
 def feasible_assignments(view: View, assignments: IntArray) -> BoolArray:
     """Return [L, A]: false where an assignment violates the pins in every order of the nodes.
 
-    `assignments` is [A, nodes, groups per node]. It may list only one of several assignments that
-    differ just in the order of the nodes, so the test does not use the nodes' numbers: two groups
-    that are each pinned to one node must be assigned together if and only if it is the same node.
+    `assignments` [A, nodes, groups per node] lists A ways to divide the groups among the nodes.
+    Each stands for all orders of the nodes, so the test cannot use the nodes' numbers. It looks at
+    pairs of *confined* groups, which fit on only one node: such a pair must be assigned together if
+    and only if that is the same node for both.
     """
     # Sorting finds the position of each group in an assignment, and thus its node [A, groups].
     groups_per_node = assignments.shape[2]
@@ -195,18 +204,23 @@ def feasible_assignments(view: View, assignments: IntArray) -> BoolArray:
 
     is_feasible = []
     for layer in range(view.layers):
-        can_hold = group_nodes(view, layer)
+        can_hold = group_nodes(view, layer)  # [nodes, groups]
         confined_groups = np.flatnonzero(can_hold.sum(axis=0) == 1)
         required_node = can_hold.argmax(axis=0)[confined_groups]
         must_be_together = required_node[:, None] == required_node
 
+        # The shape is [A, confined groups, confined groups].
         agrees = are_together[:, confined_groups[:, None], confined_groups] == must_be_together
         is_feasible.append(agrees.all(axis=(1, 2)))
     return np.array(is_feasible)
 
 
 def pinned_peak_bounds(view: View) -> FloatArray:
-    """Return lower bounds [L] from the mean load inside and outside each pinned set of GPUs."""
+    """Return lower bounds [L] from the mean load inside and outside each pinned set of GPUs.
+
+    A GPU's load counts relative to its `speed`, so the mean of a set is its total load divided by
+    its total speed.
+    """
     assert view.allowed is not None
     bounds = np.zeros(view.layers)
     for layer, allowed in enumerate(view.allowed):
@@ -244,19 +258,22 @@ def _load_range(
     # The load is lowest with the lightest optional experts. Of the free slots, at most
     # `spare_slots` can be empty or hold extra replicas, because the layer has only that many more
     # slots than experts. With 5 free and 2 spare slots, 3 optional experts are thus forced here.
-    spare_slots = view.width - view.experts
+    spare_slots = view.width - view.experts  # `width` is the slots of all GPUs in a layer.
     forced_count = max(free_slots - spare_slots, 0)
     if not view.has_replicas:
         return confined_load + float(optional_weights[:forced_count].sum()), max_load
 
-    # With unequal shares, an optional expert may send all its tokens to replicas elsewhere.
+    # If replicas may take unequal shares of an expert's tokens, an optional expert may send all of
+    # them to replicas elsewhere.
     if not view.splits_evenly:
         return confined_load, max_load
 
     # With equal shares, an optional expert that is here brings at least 1 / `max_replicas` of its
-    # load. With `distinct_gpus`, even one GPU needs as many different experts as it has slots.
+    # load.
     max_replicas = spare_slots + 1
     if view.fields.limits.distinct_gpus:
+        # No GPU holds an expert twice. Even one GPU thus needs as many different experts as it has
+        # slots, and an expert has at most one replica per GPU.
         forced_count = max(forced_count, view.slots - confined_count)
         max_replicas = min(max_replicas, view.gpus)
     return confined_load + float(optional_weights[:forced_count].sum()) / max_replicas, max_load

@@ -5,8 +5,9 @@ A state is sharded by a degree vector, which gives its number of shards at each 
 secondary copy of ZeRO++ (q, equal to p if there is none), the gradients (g) and the optimizer state
 (o). In the order q, p, g, o each vector divides the next, so the four are called a chain.
 
-A `PlanBatch` stores each vector as an index, from `_REPLICATED` to the last, fully sharded one. The
-separate flag `keep` says that gathered parameters stay in memory for the backward pass.
+A `PlanBatch` has an array for each state, with the index of every plan's vector among all vectors.
+The indices run from `_REPLICATED` to the last, fully sharded one. The separate flag `keep` says that
+gathered parameters stay in memory for the backward pass.
 
 A framework offers only certain combinations of bit widths for the collectives, its presets. The
 plans are therefore filtered and priced in families, one for each framework and preset.
@@ -48,6 +49,8 @@ class PlanFamily:
     """The plans of one framework and preset; without a preset, any allowed bit width is used."""
 
     view: View
+    """The instance. Its *policy* is the user's restrictions: `keeps` lists the allowed values of
+    `keep`, and `bits(collective)` the allowed bit widths."""
     framework: str = "any"
     preset: PrecisionPreset | None = None
 
@@ -115,9 +118,9 @@ class PlanFamily:
         # reduce-scattered further to o, and then all-reduced among the replicas of each shard.
         reductions = [(unsharded, g), (g, o), (o, all_ranks)]
 
-        # After the optimizer step, updated weights are all-gathered from o to p. HSDP gathers
-        # replicated weights in two steps instead: from o to g, and from g to unsharded. Only the
-        # first is added here, since the span (unsharded, g) is already among the reductions.
+        # After the optimizer step, updated weights are all-gathered from o to p. With
+        # `hybrid_rings`, as in PyTorch's HSDP, replicated weights take two steps instead: from o to
+        # g, and from g to unsharded. The second span is already among the reductions.
         updates_in_two_steps = self.view.hybrid_rings & (p == _REPLICATED)
         update_target = np.where(updates_in_two_steps, g, p)
         return [*all_gathers, *reductions, (update_target, o)]
@@ -127,6 +130,7 @@ class PlanFamily:
         plan = plans.take(slice(row, row + 1))
         vectors = self.costs.vectors
 
+        # `self.costs.view` allows only this family's widths, in the order of `seconds_by_width`.
         bits = {}
         for name, seconds_by_width in self.costs.by_bit_width(plan).items():
             family_widths = self.costs.view.bits(name)
@@ -161,7 +165,11 @@ def plan_families(view: View) -> tuple[PlanFamily, ...]:
 
 
 def candidate_batches(view: View, *, prune: bool = False) -> Iterator[PlanBatch]:
-    """Yield a superset of the allowed chains; `prune` may omit dominated secondary copies."""
+    """Yield a superset of the allowed chains; `prune` may omit dominated secondary copies.
+
+    `view.secondary` says whether a secondary copy is allowed. A copy is dominated if another choice
+    for the same plan is at least as good in both memory and gather time.
+    """
     vectors = vectors_of(view.layers[0].fanout)
     if "any" not in view.frameworks:
         for framework in view.frameworks:
@@ -171,7 +179,8 @@ def candidate_batches(view: View, *, prune: bool = False) -> Iterator[PlanBatch]
     # Under a limit on process groups, a slower copy may be needed because it reuses a group.
     limits_process_groups = view.communicators is not None
     if prune and view.secondary and not limits_process_groups:
-        gather_time = CostTables(view).backward.min(axis=0)  # At the fastest bit width.
+        # The backward all-gather has the seconds [bit width, vector]; take the fastest width.
+        gather_time = CostTables(view).backward.min(axis=0)
         yield from undominated_chains(vectors, gather_time)
     else:
         yield from all_chains(vectors.fanout, secondary=view.secondary)
@@ -200,6 +209,8 @@ def _index_terms(vectors: DegreeVectors) -> IntArray:
     An index is a mixed-radix number with one digit per level, which selects the degree there. If
     every level had ten possible degrees, the index 37 would have the terms 7 and 30.
     """
+    # `vectors.digits` lists the possible degrees of each level, and `vectors.stride` is the place
+    # value of its digit.
     radix = [len(degrees) for degrees in vectors.digits]
     digits = np.arange(len(vectors))[:, None] // vectors.stride % radix  # (vectors, levels)
     terms: IntArray = (digits * vectors.stride).T

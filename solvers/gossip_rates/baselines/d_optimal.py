@@ -30,8 +30,9 @@ from planner.solvers.gossip_rates.common.time_estimates import verification_seco
 ACCURACY = 1e-6
 """Relative excess of the largest ratio over n - 1 at which the iteration stops."""
 MAX_WORK = 1e11
-"""Limit on nodes cubed times rounds. It and the range of the rounds are tuning values."""
+"""Limit on nodes cubed times rounds; a tuning value."""
 MIN_ROUNDS, MAX_ROUNDS = 12, 1_000
+"""Range of the number of rounds, whatever `MAX_WORK` allows; tuning values."""
 MAX_EXTRAPOLATION = 50.0
 """Limit on the step length of SQUAREM, at which 1 means no extrapolation; a tuning value."""
 MIN_RELATIVE_RATE = 1e-9
@@ -41,10 +42,12 @@ MIN_RELATIVE_RATE = 1e-9
 def refuses(instance: GossipRates) -> str | None:
     """Return why the design does not apply to an instance, or `None`."""
     view = instance.view
-    if view.objective in SYNCHRONOUS:
+    if view.objective in SYNCHRONOUS:  # These objectives choose mixing weights, not rates.
         return "weights of synchronous averaging have no resistances"
     if view.is_matching:
         return "rounds of matchings have no D-optimal rates"
+    # Also unsupported are limits on how often a worker calls its peers (clocks), and graphs whose
+    # Laplacian is too costly to factorise.
     return refuses_clocks(view) or refuses_fill_in(view)
 
 
@@ -54,12 +57,15 @@ def solve(instance: GossipRates, run: Run) -> Answer:
         return infeasible
 
     view = instance.view
-    deadline = run.part(recheck=verification_seconds(view))
+    deadline = run.part(recheck=verification_seconds(view))  # Leaves time to verify the plan.
     proportions = np.zeros(view.edges)
     with blas_threads(run.budget.workers):
         proportions[view.usable] = design(view, deadline.is_late)
 
     plan = RatesPlan(rate=scale_to_limits(view, proportions), dropped=forbidden(view))
+
+    # The design itself gives no bound on the instance's objective. That comes from the dual of
+    # maximising the algebraic connectivity, or else from an embedding by graph distances.
     proof = mixing_certificate(instance, run) or distance_certificate(view)
     return Answer(plan=plan, certificate=proof, stopped_by=deadline.ended_by)
 
@@ -78,7 +84,7 @@ def design(view: NetworkView, stop: Callable[[], bool] = lambda: False) -> Float
         updated = np.maximum(rate * edge_ratio, MIN_RELATIVE_RATE * float(rate.max()))
         return updated / float(cost @ updated), float(edge_ratio.max())
 
-    rate: FloatArray = 1 / (cost * len(cost))
+    rate: FloatArray = 1 / (cost * len(cost))  # The start spends equally on all edges.
     best = rate
     best_ratio = np.inf
     for _ in range(rounds):
@@ -97,7 +103,12 @@ def design(view: NetworkView, stop: Callable[[], bool] = lambda: False) -> Float
 
 
 def _squarem_step(start: FloatArray, once: FloatArray, twice: FloatArray) -> FloatArray:
-    """Extrapolate from rates that were updated once and twice, in their logarithms."""
+    """Extrapolate from rates that were updated once and twice, in their logarithms.
+
+    With r the first difference of the three logarithms and v their second difference, the step
+    length is a = |r| / |v|, within limits. The result is exp(log(start) + 2 a r + a^2 v), which is
+    `twice` for a = 1.
+    """
     log_start, log_once, log_twice = np.log(start), np.log(once), np.log(twice)
     step = log_once - log_start
     curvature = log_twice - 2 * log_once + log_start
