@@ -19,7 +19,7 @@ from planner.models.gossip_rates.input.fields import SYNCHRONOUS, Budget, EdgeLi
 
 @dataclass(frozen=True, slots=True)
 class NetworkView:
-    """The network as arrays; m merged edges between n nodes."""
+    """The network as arrays; m merged edges between n nodes. A limit of `None` does not apply."""
 
     nodes: int
     ends: IntArray
@@ -35,7 +35,7 @@ class NetworkView:
     min_rate: FloatArray
     """Minimum rate of each edge."""
     max_rate: FloatArray
-    """Maximum rate of each edge, or `NO_LIMIT`."""
+    """Maximum rate of each edge, or `NO_LIMIT`; 0 forbids the edge."""
     total: float | None
     """Budget on the total cost per unit of time."""
     concurrency: FloatArray | None
@@ -48,7 +48,7 @@ class NetworkView:
     unit: str
     """Unit of a rate: `1/s`, or `1` where exchanges last one unit of time."""
     clock: FloatArray | None = None
-    """Calls that each node makes per unit of time at most, shape (n,)."""
+    """Limit on the exchanges that each node initiates per unit of time, shape (n,)."""
     min_eigenvalue: float | None = None
     """Lower limit on the eigenvalues of a synchronous mixing matrix."""
     nic_time: FloatArray | None = None
@@ -70,22 +70,23 @@ def compile_view(instance: Fields) -> NetworkView:
     topology = instance.topology
     ends, columns = merged_edges(instance)
 
-    # The weights of synchronous averaging ignore the budget.
+    # Synchronous averaging chooses mixing weights instead of rates, so it gets an empty budget.
     has_budget = instance.objective not in SYNCHRONOUS
     budget = instance.budget if has_budget else Budget()
 
     duration = columns["duration"]
     max_rate = columns["max_rate"]
     if budget.matching:
-        # Every exchange takes a whole round, which lasts as long as the slowest edge. With
-        # `usable_rounds`, forbidden edges do not count.
+        # Every exchange takes a whole round, which lasts as long as the slowest usable edge. Old
+        # stored results lack `usable_rounds`: they counted forbidden edges too, and must still be
+        # reproduced.
         counted = duration[max_rate > 0] if budget.usable_rounds else duration
         round_time = float(counted.max()) if len(counted) else 1.0
         duration = np.full(len(ends), round_time)
     if budget.link:  # An edge carries one exchange at a time.
         max_rate = np.minimum(max_rate, 1 / duration)
 
-    # Matchings imply a limit of one exchange at a time per node.
+    # `budget.node` limits a node's concurrent exchanges. Matchings imply a limit of 1.
     node_limit = budget.node
     if budget.matching and node_limit is None:
         node_limit = 1.0
@@ -93,12 +94,14 @@ def compile_view(instance: Fields) -> NetworkView:
     if node_limit is not None:
         concurrency = _concurrency(topology, node_limit, budget.matching)
 
-    # Without any limit the rates would be unbounded, so the total cost defaults to 1.
+    # Without any limit the rates would be unbounded, so the total cost then defaults to 1. The
+    # other limits are the capacities of workers or links, and the number of selected edges.
     has_other_limits = (has_budget and instance.has_capacity_limits) or budget.edges is not None
     total = budget.total
     if total is None and not has_other_limits:
         total = 1.0
 
+    # Without a message size, every exchange lasts one abstract unit of time.
     is_in_seconds = instance.message_size is not None
     view = NetworkView(
         nodes=len(topology.names()),
@@ -129,8 +132,8 @@ def _with_bandwidth_limits(instance: Fields, view: NetworkView) -> NetworkView:
 
     Limits that the budgets already imply are left out, since some methods do not support them.
     """
-    size = exchange_size(instance)
-    capacity = view.bandwidth / size
+    size = exchange_size(instance)  # Bytes per exchange.
+    capacity = view.bandwidth / size  # Exchanges per second on each link.
     may_overload = capacity < budgeted_rates(view)
     max_rate = np.where(may_overload, np.minimum(view.max_rate, capacity), view.max_rate)
 
@@ -143,7 +146,11 @@ def _with_bandwidth_limits(instance: Fields, view: NetworkView) -> NetworkView:
 
 
 def budgeted_rates(view: NetworkView) -> FloatArray:
-    """Return the rate (m,) of each edge if it had the total budget and its workers to itself."""
+    """Return the rate (m,) of each edge if it had the total budget and its workers to itself.
+
+    It is the smaller of total / cost and concurrency / duration, with the lower concurrency of the
+    edge's two ends.
+    """
     concurrency = np.inf if view.concurrency is None else view.concurrency[view.ends].min(axis=1)
     return np.minimum((view.total or np.inf) / view.cost, concurrency / view.duration)
 
@@ -153,7 +160,7 @@ def exchange_times(instance: Fields) -> FloatArray:
     return compile_view(instance.model_copy(update={"budget": Budget()})).duration
 
 
-def _concurrency(topology: EdgeList | Family, node: float, is_matching: bool) -> FloatArray:
-    """Return each node's limit on concurrent exchanges, (n,), with `node` as the default."""
-    values = by_worker(topology, "concurrency", node)
+def _concurrency(topology: EdgeList | Family, default: float, is_matching: bool) -> FloatArray:
+    """Return each node's limit on concurrent exchanges, (n,): its own, or else `default`."""
+    values = by_worker(topology, "concurrency", default)
     return np.minimum(values, 1.0) if is_matching else values

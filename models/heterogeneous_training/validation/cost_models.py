@@ -2,6 +2,8 @@
 
 Under cost model 2, the default, a `model` is priced by its whole parallel layout. Under
 `cost_model: 1` it is priced layer by layer, as measured `profiles` are, with fewer options.
+
+`unsupported(path, other)` is the error that the field at `path` cannot be combined with `other`.
 """
 
 from collections.abc import Iterator
@@ -23,7 +25,7 @@ _SOFTWARE = ("precision", "framework", "overlap_tensor", "cuda_graphs", "recompu
 
 
 def layout_issues(given: Fields) -> Iterator[Issue]:
-    """Yield what does not go together under cost model 2."""
+    """Yield the errors in the model, its training options and its precision under cost model 2."""
     assert given.model is not None
     shape_issues = list(_shape_issues(given.model))
     yield from shape_issues
@@ -33,6 +35,7 @@ def layout_issues(given: Fields) -> Iterator[Issue]:
     if given.search.sharding is not None and given.search.sharded_optimizer is not None:
         yield unsupported(("search", "sharded_optimizer"), "search.sharding")
 
+    # A precision below 16 bits needs its own peak FLOP/s in every cluster that has nodes.
     precision = given.training.precision if given.training else "bf16"
     if (peak := _PEAKS.get(precision)) is None:
         return
@@ -48,30 +51,38 @@ def layout_issues(given: Fields) -> Iterator[Issue]:
 
 def per_layer_issues(given: Fields) -> Iterator[Issue]:
     """Yield the fields that would have no effect on `profiles` or under cost model 1."""
-    beside = "profiles" if given.model is None else "cost_model: 1"
+    # An instance without a `model` has `profiles`. The errors name whichever applies.
+    pricing = "profiles" if given.model is None else "cost_model: 1"
     if given.model is None:
-        yield from unused(given, ("cost_model",), beside)
+        # Profiles need no cost model, so `cost_model` must keep its default.
+        yield from unused(given, ("cost_model",), pricing)
     else:
         yield from _unsupported_features(given.model)
 
     for name in ("context", "expert", "expert_tensor", "sharding", "shard_group", "spread_stages"):
         if getattr(given.search, name) is not None:
-            yield unsupported(("search", name), beside)
+            yield unsupported(("search", name), pricing)
 
     if given.training is None:
         return
+    # `extra_warmup` adds forward passes to the warm-up of the 1F1B schedule.
     if given.training.framework == "megatron" and given.search.extra_warmup:
         yield unsupported(("search", "extra_warmup"), "training.framework: megatron")
 
-    # With `profiles` these fields are allowed: the measurements include them, and exports use them.
+    # `profiles` may come with the `_SOFTWARE` fields: the measurements include their effect, and
+    # exported launch files use them.
     software = _SOFTWARE if given.model is not None else ()
-    for name in dict.fromkeys((*software, *given.training.fine_tuning_options)):
+    # `fine_tuning_options` names the fine-tuning fields in use, which need cost model 2 too.
+    unpriced_fields = dict.fromkeys((*software, *given.training.fine_tuning_options))
+    for name in unpriced_fields:
         if getattr(given.training, name) != Training.model_fields[name].default:
-            yield unsupported(("training", name), beside)
+            yield unsupported(("training", name), pricing)
 
 
 def _unsupported_features(model: Model) -> Iterator[Issue]:
     """Yield an error if the model has parts whose time and memory cost model 1 cannot predict."""
+    # `Variants` has the fields for experts, other kinds of attention and the like. Its `settings`
+    # serve only launch files.
     variant_fields = Variants.model_fields.keys() - {"settings"}
     if not any(getattr(model, field) for field in variant_fields):
         return  # It is a plain transformer.
@@ -92,6 +103,7 @@ def _unsupported_features(model: Model) -> Iterator[Issue]:
 
 
 def _shape_issues(model: Model) -> Iterator[Issue]:
+    """Yield the errors that arise when the model's fields are validated as a transformer."""
     try:
         model.transformer()
     except ValidationError as invalid:

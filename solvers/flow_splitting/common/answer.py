@@ -1,7 +1,10 @@
 """Assembles a method's `Answer` from the plans and lower-bound proofs of its steps.
 
-A step is a set of concurrent flows, which the workload may repeat. The objective is the sum over
-steps of repeats times duration, and the certificate sums the bounds of the steps in the same way.
+A *method* is a routing algorithm, which may split each flow into subflows on different paths. A
+*step* is a set of concurrent flows, which the workload may repeat. The objective is the sum over
+steps of repeats times duration. The `value` of a step's proof is a lower bound on its duration, and
+the certificate sums these bounds in the same way.
+
 An instance in which some flow has no path is answered with a certificate of infeasibility.
 """
 
@@ -30,7 +33,7 @@ from planner.solvers.flow_splitting.common.caching import cached_per_view
 from planner.solvers.flow_splitting.common.subflows import explicit_plan, max_link_time
 
 StepPlanner = Callable[[View, Fabric, Step], Routed]
-"""Routes one step, in which every flow has a path."""
+"""Returns the subflows (flow, route and size) of one step, in which every flow has a path."""
 
 
 def answer_for(
@@ -65,14 +68,14 @@ def certificate_for(
 ) -> BoundsCertificate:
     """Return the certificate that bounds the objective, from one proof per step.
 
-    If `at` is the objective of a plan, the certificate also bounds the number of subflows (`parts`)
-    of any plan that is as fast.
+    If `at` is the objective of a plan, the certificate makes a second claim: any plan with an
+    objective of at most `parts_at` = `at` has at least `parts` subflows.
     """
     repeats = [step.repeat for step in view.steps]
     bound = math.fsum(repeat * proof.value for repeat, proof in zip(repeats, proofs, strict=True))
 
-    # Only a plan that violates the limits can beat the bound. Verification rejects a `parts_at`
-    # below the bound, so the certificate then makes no claim about subflows.
+    # An objective that is below the bound by more than rounding (`agrees`) can only belong to a
+    # plan that violates the limits. The second claim would then fail verification, and is left out.
     if at is not None and at < bound and not agrees(at, bound):
         at = None
 
@@ -91,7 +94,11 @@ def simple_proofs(view: View) -> tuple[StepProof, ...]:
 
 
 def completion_time(view: View, link_times: Sequence[float]) -> float:
-    """Return the objective, given the time of the busiest link in each step."""
+    """Return the objective, given the time of the busiest link in each step.
+
+    A step lasts as long as that link or its busiest NIC needs. `nic_time` is `None` if the instance
+    gives no rates for the hosts.
+    """
     return math.fsum(
         step.repeat * max(link_time, nic_time(view, step) or 0.0)
         for step, link_time in zip(view.steps, link_times, strict=True)
@@ -99,7 +106,7 @@ def completion_time(view: View, link_times: Sequence[float]) -> float:
 
 
 def is_infeasible(instance: FlowSplitting) -> bool:
-    """Return whether some flow has no path; then no method refuses, and all give the proof."""
+    """Return whether some flow has no path."""
     return _unreachable(instance.view) is not None
 
 
@@ -120,7 +127,11 @@ def unreachable_answer(instance: FlowSplitting) -> Answer | None:
 
 
 def precheck(instance: FlowSplitting, refusal: str | None) -> Answer | None:
-    """Return the proof of infeasibility, if any; otherwise raise a method's `refusal`, if any."""
+    """Return the proof of infeasibility, if any; otherwise raise a method's `refusal`, if any.
+
+    A refusal is the reason why the method does not support the instance. The proof takes
+    precedence, because any method can give it.
+    """
     unreachable = unreachable_answer(instance)
     if unreachable is None and refusal is not None:
         raise CapabilityError(refusal)
@@ -157,8 +168,9 @@ def plan_by_step(
 ) -> Answer:
     """Return the answer of a construction that routes each step independently.
 
-    `refusal` is the result of the method's `refuses`, and is raised as a `CapabilityError`.
-    `fields` are further fields of the answer.
+    `refusal`, if any, says why the method does not support the instance, and is raised as a
+    `CapabilityError`. The topology must be a leaf-spine fabric; for a graph, `view.fabric` is
+    `None`. `fields` are further fields of the answer.
     """
     view = instance.view
     fabric = view.fabric

@@ -1,7 +1,8 @@
 """Sets up the fluid simulation of one step: the links of every subflow, and their rates.
 
 A step is a set of concurrent flows, and a subflow is the part of a flow that takes one path. Paths
-are stored as links[hop, subflow], where a hop is a position on the path. Link 0 pads short paths.
+are stored as links[hop, subflow], where a hop is a position on the path. Link 0 pads short paths,
+and has an infinite rate. The arrays `flow` and `size` give the flow and the bytes of each subflow.
 
 A plan gives the hops within the network. The NICs (hosts) at both ends are added as further hops,
 and so are, on a fabric, the scale-up links within a server (NVLink).
@@ -26,7 +27,11 @@ from planner.models.topologies.fabrics.servers import scale_up_rate
 def simulation_on_fabric(
     instance: FlowSplitting, routes: Routes, subflows: Routed, precision: Precision
 ) -> FluidSimulation:
-    """Return the simulation of one step on a Clos fabric."""
+    """Return the simulation of one step on a Clos fabric.
+
+    `routes` numbers the links and the routes of the step. Its `routed` lists the flows that use a
+    fabric link, and `subflows` has the plan's flow, route and size of each of their subflows.
+    """
     fabric, flows = routes.fabric, routes.flows
 
     # Flows that use no fabric link are not in the plan, but they still load their hosts. They are
@@ -40,15 +45,17 @@ def simulation_on_fabric(
     host_count = len(fabric.host_leaf)
     if fabric.nic_rates is not None:
         nic_rates = np.full(host_count, fabric.nic_rates)
-        for host in flows.nics:  # The sending host[flow], then the receiving one.
+        # `flows.nics` is two arrays by flow: the sending and the receiving host, or -1 for none.
+        for host in flows.nics:
             links, rate = _with_host_hop(links, rate, host[flow], nic_rates)
 
     server_rate = scale_up_rate(instance.topology)
     if np.isfinite(server_rate):
         nic_count = len(instance.topology.host_names()) or 1
-        for host in flows.scale_up():  # The sender[flow] over NVLink, then the receiver.
-            # With several planes, port p of NIC n may be a host of its own, p * nic_count + n.
-            # All ports of a NIC share the scale-up link of one GPU.
+        # Likewise, these are the two hosts between which a flow moves within a server, or -1.
+        for host in flows.scale_up():
+            # A fabric of several parallel planes may model port p of NIC n as a host of its own,
+            # numbered p * nic_count + n. All these ports share the scale-up link of GPU n.
             gpu = np.where(host < 0, -1, host % nic_count)
             links, rate = _with_host_hop(links, rate, gpu[flow], np.full(host_count, server_rate))
     return FluidSimulation(flow, size, links, rate, precision)
@@ -68,11 +75,12 @@ def simulation_on_graph(
     flow = np.append(step_plan.flow, local)
     size = np.append(step_plan.size, flows.size[local])
 
-    # Spread the concatenated paths over links[hop, subflow]. Arc a is link a + 1, as 0 is padding.
+    # `arcs` has all paths in one array, and `path_start` their boundaries. Spread them over
+    # links[hop, subflow]; arc a is link a + 1, as 0 is padding.
     hops = np.diff(step_plan.path_start)
     subflow = np.repeat(np.arange(len(hops)), hops)
     links = np.zeros((hops.max(initial=0), len(flow)), dtype=np.int64)
-    position_on_path = rank_by(subflow)
+    position_on_path = rank_by(subflow)  # For [0, 0, 0, 1, 1], this is [0, 1, 2, 0, 1].
     links[position_on_path, subflow] = step_plan.arcs + 1
     rate = np.append(np.inf, view.network.rate)
 

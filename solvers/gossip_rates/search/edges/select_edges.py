@@ -48,11 +48,11 @@ MAX_EDGES = 600
 MAX_RELAXATION_EDGES = 3_000
 """Edges up to which the root relaxation is solved."""
 MAX_SIMPLEX_NODES = 300
-"""Nodes up to which they are embedded as a simplex, which needs one dimension per node."""
+"""Most nodes that are embedded as the corners of a simplex, which takes a dimension per node."""
 RANDOM_DIMENSIONS = 32
 """Dimensions of the random embedding that approximates a larger simplex."""
 MAX_FIEDLER_EDGES = 100_000
-"""Edges above which the Fiedler vector of the full graph is too costly a bound for a tree."""
+"""Edges above which the Fiedler vector of the full graph is skipped, if a tree is sought."""
 
 SOLVER_NAME = "branch and bound"
 ENUMERATION_MARGIN = 1e-8
@@ -79,12 +79,18 @@ def solve(instance: GossipRates, run: Run) -> Answer:
 
 @dataclass(slots=True)
 class _EdgeSelection:
-    """One run of the method, which reports each new incumbent with the current certificate."""
+    """One run of the method, which reports each new incumbent with the current certificate.
+
+    The argument `search` holds the state of the search. Its incumbent is the edge mask `best`, with
+    the lambda_2 `connectivity` (0 until a connected selection is found). Its `bound` is the current
+    upper bound, and a subproblem is pruned if its bound is at most `cutoff`, which is just above
+    `connectivity`.
+    """
 
     view: NetworkView
     run: Run
     root_proof: CasesCertificate | None = None
-    """The certificate of the best root embedding so far."""
+    """The certificate of the best root embedding so far; its `value` is the upper bound."""
 
     def answer(self) -> Answer:
         """Return the best selection that was found, with the tightest certificate."""
@@ -149,9 +155,11 @@ class _EdgeSelection:
             if self._is_tighter(fiedler_proof):
                 self.root_proof = fiedler_proof
         self._set_certificate(search, self.root_proof)
-        search.make_root(points, view.max_rate)  # This runs the local search; the root is unused.
+        # `make_root` is called only for its local search, which here prefers the fastest edges.
+        search.make_root(points, view.max_rate)
 
-        # 3. The points of the relaxation, followed by a local search from its fractional selection.
+        # 3. The points of the relaxation, followed by a local search from its `share`, the selected
+        # fraction of each edge.
         if view.edges <= MAX_RELAXATION_EDGES and not run.stopping():
             relaxation = self._root_relaxation()
             if relaxation is not None and relaxation.points is not None:
@@ -161,6 +169,7 @@ class _EdgeSelection:
                 search_from(search, root_subproblem(view), relaxation.share * view.max_rate)
 
         stopped_by = run.stopping()
+        # The search may use only a part of the time limit, so it can stop before the run does.
         if stopped_by is None and search.should_stop():
             stopped_by = "time"
         return Answer(plan=_plan(view, search), certificate=self.root_proof, stopped_by=stopped_by)
@@ -184,7 +193,7 @@ class _EdgeSelection:
         return solve_relaxation(
             self.view,
             subproblem,
-            cutoff=0.0,
+            cutoff=0.0,  # No bound ends the solve early.
             gap=ROOT_GAP,
             stop=lambda: self.run.stopping() is not None,
         )
@@ -215,7 +224,7 @@ class _EdgeSelection:
         trees.stop = lambda: run.stopping() is not None or run.elapsed() > deadline
         trees.run(self.view)
 
-        if len(trees.best):
+        if len(trees.best):  # The edges of a better tree, if one was found.
             selected = np.zeros(self.view.edges, dtype=bool)
             selected[trees.best] = True
             search.submit(selected)
@@ -224,7 +233,7 @@ class _EdgeSelection:
     def _set_certificate(self, search: EdgeBranchAndBound, proof: CasesCertificate | None) -> None:
         """Make a certificate the current one, and report the incumbent again with it."""
         self.root_proof = proof
-        search.improved = True
+        search.improved = True  # Makes `_report` send the whole answer.
         self._report(search)
 
     def _report(self, search: EdgeBranchAndBound) -> None:
@@ -259,7 +268,8 @@ def _enumeration_certificate(view: NetworkView, best_connectivity: float) -> Tre
     Verification confirms the claim by enumerating again. The claim is therefore raised by twice the
     rounding error of a computed eigenvalue.
     """
-    eigenvalue_error = tree_search(view, cutoff=0.0).rounding  # This search is never run.
+    # The enumeration is set up only to read its rounding error, and is never run.
+    eigenvalue_error = tree_search(view, cutoff=0.0).rounding
     bound = (best_connectivity + 2 * eigenvalue_error) * (1 + ENUMERATION_MARGIN)
     return TreesCertificate(value=bound)
 
@@ -272,6 +282,8 @@ def _root_certificate(view: NetworkView, points: FloatArray) -> CasesCertificate
 
 def _certificate(view: NetworkView, tree: BranchTree) -> CasesCertificate | None:
     """Return a branch-and-bound tree as a certificate, with the bound that it proves."""
+    # `branch` has the edge that each node of the tree decides, and `place` the number of each
+    # leaf's embedding in `points`. The value 0 is a placeholder until the bound is computed.
     proof = CasesCertificate(value=0.0, branch=tree.branch, place=tree.place, points=tree.points)
     value = branch_certificate_bound(view, proof)
     return None if value is None else proof.model_copy(update={"value": value})
