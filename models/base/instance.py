@@ -4,16 +4,12 @@ An instance is a frozen pydantic model. `data` returns its canonical form, and `
 SHA-256 by which instances are compared. Large arrays may be in *side-cars*: data files beside the
 instance, whose digests are part of the fingerprint.
 
-Most private methods are hooks, which a problem may override and which shared code calls:
+A result stores its instance without the fields that are at their defaults, and must mean the same
+when it is read again. The defaults of the classes therefore never change. Newer defaults are filled
+in on loading instead: by `_with_defaults` for `schema_version: 2`, and by `corrected`.
 
-- On loading: `_with_defaults`, `corrected`, `cross_check`, `_notes_on_names` and `_unused`.
-- On solving: `_attempts` lists fallbacks for defaults that may leave no feasible plan. `_prepared`
-  fills in the fields that need a search, such as periods.
-- On choosing between two *variants* of an instance, such as training with and without
-  FlashAttention: `_shares_bounds_with_variants` and `_is_last_resort` say when the second variant
-  can be skipped. Otherwise both are solved, and the better plan wins.
-- On evaluating a given plan: `_prepared_as` and `_preparations_for` restore the prepared fields.
-- On answering: `_question` restates the input.
+Most private methods are hooks, which a problem may override. Shared code calls them when it loads
+or solves an instance, evaluates a given plan, or words an answer.
 """
 
 import functools
@@ -68,23 +64,25 @@ class Instance(Record):
     """`physical`: quantities carry their unit. `normalised`: sizes and rates are bare numbers."""
 
     _compatible: ClassVar[tuple[tuple[str, str, Mapping[str, tuple[str, ...]]], ...]] = ()
-    # Pairs of choice fields, with the values of the second that each value of the first allows.
+    # Each entry is (first field, second field, {value of the first: allowed values of the second}).
 
     _defaults: ClassVar[tuple[Default, ...]] = ()
-    # The fields whose default in `schema_version: 2` differs from that in version 1.
+    # The fields whose default in `schema_version: 2` differs from that in version 1. Files of
+    # version 1 keep their old defaults, so that they still ask the same question.
 
     _origin: Origin = PrivateAttr(default_factory=Origin)
     _written: Mapping[str, Any] | None = PrivateAttr(default=None)
-    # What the user wrote, overrides applied; see `planner.loading.changes.written`.
+    # The user's input with the overrides applied, before any default is filled in.
     _derivation: Derivation | None = PrivateAttr(default=None)
-    # Where its fields come from; unknown for the instance of a stored result.
+    # Where the instance's fields come from; `None` for the instance of a stored result.
 
+    # Type checkers do not see this constructor, and so keep the signature of the fields.
     if not TYPE_CHECKING:
 
         def __init__(self, /, **fields: Any) -> None:
             """Validate the fields as `planner.load` does; raises `InputError`."""
-            # The loader is a layer above this one. Only users call a constructor, so it is looked
-            # up by name, and no evaluator or check ever imports it.
+            # The loader is a layer above this one. It is looked up by name, so that code which only
+            # verifies results never imports it.
             construct = pkgutil.resolve_name("planner.loading.construct:construct_instance")
             loaded = construct(type(self), fields)
             if loaded is None:
@@ -92,7 +90,7 @@ class Instance(Record):
             else:
                 self.__setstate__(loaded.__getstate__())
 
-        # Without this mark, which `RootModel` has too, `model_validate` would call `__init__`.
+        # Without this mark, pydantic's `model_validate` would call `__init__`, and thus the loader.
         __init__.__pydantic_base_init__ = True
 
     def model_copy(self, *, update: Mapping[str, Any] | None = None, deep: bool = False) -> Self:
@@ -141,11 +139,10 @@ class Instance(Record):
 
     def _is_written(self, path: str) -> bool:
         """Return whether the user gave a field; `[*]` in its path stands for any entry."""
-        steps = steps_of(path)
+        steps = steps_of(path)  # The keys and indices along the path.
 
-        # The copy of the user's input may be missing, or may have the marker `SAME` in place of
-        # this top-level field because it is large. Pydantic's record of the set fields is used
-        # then.
+        # Look in the user's input. It may be missing, or have only the marker `SAME` for this
+        # top-level field; pydantic's record of the fields that were set then serves instead.
         written = self._written
         is_abridged = not written or written.get(steps[0]) == SAME
         return is_given(self if is_abridged else written, steps)
@@ -171,11 +168,12 @@ class Instance(Record):
     def corrected(self) -> Self:
         """Return the instance with the cost terms and rules that were added after a release.
 
-        Stored data omits defaults, so the default of a field never changes. A correction is a new
-        field whose default, `None`, keeps the released behaviour, so that `data` also keeps a
-        user's `false`. Problems override this method to switch it on where it is `None`, and to
-        fill in defaults that depend on other fields. The loader calls it before `cross_check`, and
-        never for the instance inside a stored result.
+        Each such correction has a switch: a field that is true, false or, by default, `None`. Old
+        results lack the field, so `None` must keep the formulas that they were computed with.
+
+        Problems override this method to set each `None` to true, and to fill in defaults that
+        depend on other fields. The loader calls it before `cross_check`, and never for the instance
+        inside a stored result.
         """
         return self
 
@@ -188,13 +186,17 @@ class Instance(Record):
         yield "topology", "protocol"
 
     def _attempts(self) -> list[Self]:
-        """Return the instance with ever weaker defaults, to solve in turn until one has a plan."""
+        """Return the instances to solve in turn, until one has a plan.
+
+        A problem whose defaults may leave no feasible plan adds copies that relax them.
+        """
         return [self]
 
     def _prepared(self, is_over: Callable[[], bool] = bool) -> Self:
         """Return the instance with values for the fields that need a search; a result stores them.
 
-        The search ends early when `is_over` returns true. The default, `bool()`, is always false.
+        An example of such *prepared* fields is the periods of a timetable. The search ends early
+        when `is_over` returns true. The default, `bool()`, is always false.
         """
         return self
 
@@ -211,7 +213,11 @@ class Instance(Record):
 
     @property
     def _shares_bounds_with_variants(self) -> bool:
-        """Whether a bound on all plans of this variant also holds for the other variant."""
+        """Whether a bound on all plans of this variant also holds for the other variant.
+
+        An instance may have two *variants*, such as training with and without FlashAttention. Both
+        are solved and the better plan wins, unless this property or the next lets one be skipped.
+        """
         return True
 
     @property
@@ -250,8 +256,10 @@ class Instance(Record):
         # back as the default of version 2, so these fields are always written.
         for default in self._own_defaults():
             value = default.stored(self)
-            if value is None:
+            if value is None:  # This instance does not have the field.
                 continue
+
+            # Walk down to the record that holds the field; a step of digits is an index in a list.
             parent: Any = data
             for step in steps_of(default.path)[:-1]:
                 parent = parent[int(step)] if step.isdigit() else parent.setdefault(step, {})

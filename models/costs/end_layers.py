@@ -23,7 +23,11 @@ from planner.models.descriptions.transformer import Transformer
 
 
 def table_states(model: Transformer, setting: Setting) -> tuple[State, State]:
-    """Return the costs of the state of the embedding and of the output layer."""
+    """Return the costs of the state of the embedding and of the output layer.
+
+    A *unit* names the group of parameters that FSDP gathers together. The *adapters* are the
+    parameters that LoRA trains beside a frozen table, and are 0 without LoRA.
+    """
     layout = setting.layout
     embedding_unit, output_unit = end_units(layout, is_tied=model.tied)
     embedding_adapters, output_adapters = trained_copies(model, layout.recipe)
@@ -46,19 +50,27 @@ def output_parameters(model: Transformer, layout: Layout) -> Values:
     table = _table_parameters(model, layout)
     output_tables = 0 if model.tied else 1
 
-    # The last stage of a pipeline has its own copy of the embedding if it needs one.
+    # The last stage of a pipeline needs its own copy of the embedding if that is also the output
+    # layer, or if prediction layers embed the next tokens there.
     needs_embedding = model.tied or bool(model.prediction_layers)
     tables = output_tables + only_if(needs_embedding & (layout.pipeline > 1), 1)
     return tables * table + _joining_parameters(model) / layout.tensor
 
 
 def _joining_parameters(model: Transformer) -> int:
-    """Return the parameters that join the last hidden state and the next tokens' embeddings."""
+    """Return the parameters of the input projections of all multi-token prediction layers.
+
+    Each joins a hidden state and the next token's embedding, by a (2 hidden) x hidden matrix.
+    """
     return (model.prediction_layers or 0) * 2 * model.hidden**2
 
 
 def embedding_costs(setting: Setting, state: State, all_reduce: Values) -> PartCosts:
-    """Return the costs of the embedding, whose look-up is too short to hide any transfer."""
+    """Return the costs of the embedding, whose only time is an all-reduce in the tensor group.
+
+    The *cover* of a pass is the compute time with which data-parallel collectives can overlap. The
+    look-up is too short to give any.
+    """
     passes = Passes(
         forward=all_reduce,
         backward=0.0,
@@ -86,14 +98,16 @@ def output_costs(
     forward_compute = losses * loss_forward + joining
     backward_compute = losses * loss_backward + 2 * joining
 
-    # TorchTitan's chunked loss waits for its collectives.
     _, output_unit = end_units(layout, is_tied=model.tied)
+    # TorchTitan may compute the loss in chunks of tokens, and then waits for the output layer's
+    # collectives instead of overlapping them.
     overlaps = not is_in_chunked_loss(layout, output_unit)
 
     # Each prediction layer embeds its next tokens, with one all-reduce in the forward pass. Each
     # loss all-reduces the gradient of the hidden states in the backward pass.
+    fixed_loss_seconds = setting.fit.batch_time  # A calibrated constant per micro-batch.
     passes = Passes(
-        forward=forward_compute + losses * setting.fit.batch_time + predictions * all_reduce,
+        forward=forward_compute + losses * fixed_loss_seconds + predictions * all_reduce,
         backward=backward_compute + losses * all_reduce,
         communication=(losses + predictions) * all_reduce,
         forward_cover=only_if(overlaps, forward_compute),
@@ -105,6 +119,8 @@ def output_costs(
     output = part_costs(setting, passes, state, buffers=buffers)._replace(logits=logits)
     if not predictions:
         return output
+
+    # Add the prediction layers to every field of the costs.
     return PartCosts._make(
         of_output + predictions * of_layer
         for of_output, of_layer in zip(output, layer, strict=True)
@@ -115,7 +131,8 @@ def _output_buffer_bytes(model: Transformer, layout: Layout, logits: Values) -> 
     """Return the bytes that the output layer holds once: its `logits`, and copies of its table."""
     table = _table_parameters(model, layout)
 
-    # A 16-bit copy is Megatron-LM's buffer for the gradient, or ZeRO-3's gathered weights.
+    # Megatron-LM holds a 16-bit buffer for the table's gradient. With sharded parameters (ZeRO-3),
+    # the gathered table takes the same space.
     has_16_bit_copy = layout.framework == "megatron" or layout.sharding == "parameters"
     buffers = logits + only_if(has_16_bit_copy, COMPUTED_BYTES * table)
 

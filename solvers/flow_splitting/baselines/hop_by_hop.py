@@ -19,7 +19,10 @@ from planner.models.topologies.fabrics.arrays import ArcNetwork
 
 
 def link_time(paths: IntArray, size: FloatArray, rate: FloatArray) -> float:
-    """Return the highest load over rate[arc], where each path carries its size[path]."""
+    """Return the time of the busiest arc, the largest load[arc] / rate[arc].
+
+    Row p of `paths` lists the arcs of a path that carries size[p].
+    """
     path, hop = np.nonzero(paths >= 0)
     load = sum_by(paths[path, hop], size[path], len(rate))
     return float((load / rate).max(initial=0.0))
@@ -28,6 +31,7 @@ def link_time(paths: IntArray, size: FloatArray, rate: FloatArray) -> float:
 def paths_plan(flow: IntArray, size: FloatArray, paths: IntArray) -> ExplicitPathsPlan:
     """Return the plan of one step with a subflow per path."""
     is_hop = paths >= 0
+    # The plan concatenates the paths, and path p is arcs[start[p] : start[p + 1]].
     start = np.append(0, np.cumsum(is_hop.sum(axis=1)))
     return ExplicitPathsPlan(flow=flow, size=size, path_start=start, arcs=paths[is_hop])
 
@@ -38,26 +42,31 @@ class HashedHops:
     def __init__(self, network: ArcNetwork, flows: Flows) -> None:
         self._network = network
         self._flows = flows
+
+        # The tables below cover only the distinct targets; `_target_index[flow]` is a flow's row.
         targets, self._target_index = np.unique(flows.target, return_inverse=True)
 
         # An arc is a next hop towards a target if its head is closer to the target than its tail.
-        hops = distances(network, np.arange(network.nodes), np.ones(len(network.rate)))
+        unit_lengths = np.ones(len(network.rate))
+        hops = distances(network, np.arange(network.nodes), unit_lengths)  # By [from, to].
         hops_to_target = hops[:, targets].T.astype(np.float32)  # By [target, node].
         by_tail = np.argsort(network.tail, kind="stable")
         tail, head = network.tail[by_tail], network.head[by_tail]
-        target, arc = np.nonzero(hops_to_target[:, tail] > hops_to_target[:, head])
+        target, sorted_arc = np.nonzero(hops_to_target[:, tail] > hops_to_target[:, head])
 
         # The forwarding table has an entry for each (target, node), numbered target * nodes + node.
         # Its next hops are the `_count[entry]` arcs from `_first[entry]` on in `_arcs`.
-        self._arcs = by_tail[arc]
-        self._count = np.bincount(target * network.nodes + tail[arc], minlength=hops_to_target.size)
+        # Sorting by tail has made the arcs of each entry consecutive.
+        self._arcs = by_tail[sorted_arc]
+        entry = target * network.nodes + tail[sorted_arc]
+        self._count = np.bincount(entry, minlength=hops_to_target.size)
         self._first = np.cumsum(self._count) - self._count
 
     def _draw(self, flow: IntArray, rng: np.random.Generator) -> IntArray:
-        """Return arc[subflow, hop] for flow[subflow]; every target is reachable."""
+        """Return random arc[subflow, hop] for flow[subflow]; all targets must be reachable."""
         hops: list[IntArray] = []
         moving = np.arange(len(flow))  # The subflows that have not arrived yet.
-        node = self._flows.source[flow]
+        node = self._flows.source[flow]  # Where each of the moving subflows is.
         while len(moving):
             entry = self._target_index[flow[moving]] * self._network.nodes + node
             arc = self._arcs[self._first[entry] + rng.integers(self._count[entry])]
@@ -80,7 +89,10 @@ class HashedHops:
     def draw_plan(
         self, subflows: PerFlow, rng: np.random.Generator, *, merge: bool
     ) -> tuple[ExplicitPathsPlan, float]:
-        """Return one sample and its link time; `merge` joins a flow's subflows on one path."""
+        """Return one random sample as a plan, and the time of its busiest link.
+
+        With `merge`, the subflows of a flow that drew the same path become one larger subflow.
+        """
         flow = np.repeat(self._flows.crosses, count_of(subflows, self._flows.crosses))
         size = self._flows.size[flow] / count_of(subflows, flow)
         paths = self._draw(flow, rng)

@@ -1,11 +1,12 @@
 """Corrections of the predicted time and of the memory limit from an instance's `measurements`.
 
-A *trial* is a real run of a plan, and its *ratio* is its measured over its predicted step time. It
-also says something about the plans of the same `Kind`, which have the same TP, PP, EP and use of
-FSDP. `Corrections` draws three conclusions from the trials:
+A *trial* is a real run of a plan. Its `seconds` are infinite if it ran out of memory, its `on`
+records what was predicted for it, and its *ratio* is measured / predicted step time. It also
+says something about the plans of the same `Kind`, which have the same TP, PP, EP and use of FSDP.
+A *pool* is one of the instance's `clusters`. `Corrections` draws three conclusions from the trials:
 
-1. Speeds. Runs across several clusters (*pools*) may come with a fitted speed for each pool. These
-   speeds apply first, and the ratios cover only the error that remains.
+1. Speeds. Runs across several pools may come with a fitted speed for each pool. These speeds apply
+   first, and the ratios cover only the error that remains.
 2. Time. The predicted time of an untried plan is multiplied by a factor, which a `Scaling` derives
    from the ratios.
 3. Memory. If a plan ran out of memory, the plans of its kind must need less than was predicted for
@@ -46,8 +47,8 @@ SLOW_LINK = 1.25
 """If the ratio across pools is this many times that within one, the link between the pools is
 suspected of being slower than described; a tuning value."""
 _LARGEST_RATIO_WITHOUT_SLOW_LINK = SLOW_LINK * SLOWEST_UNTUNED
-"""Even untuned jobs seldom exceed the ratio `SLOWEST_UNTUNED`, so a run across pools that exceeds
-it by so much is blamed on the link between them."""
+"""A higher ratio of a run across pools is blamed on the link between them, because even untuned
+jobs seldom exceed the ratio `SLOWEST_UNTUNED`."""
 
 Timed = tuple[float, PipelinePlan]
 """The seconds of an iteration, and its plan."""
@@ -69,7 +70,7 @@ def _last_speed_fit(view: BaseView, trials: list[Trial]) -> MeasuredOn | None:
     A fit counts only if the run used every pool that it names, and the instance still has them.
     """
     for trial in reversed(trials):
-        pools = trial.plan.clusters & view.index.keys()
+        pools = trial.plan.clusters & view.index.keys()  # Both hold names of clusters.
         if len(pools) > 1 and trial.on.speeds and trial.on.speeds.keys() <= pools:
             return trial.on
     return None
@@ -90,7 +91,7 @@ class Corrections:
         The `speeds` of the pools that were the bottleneck of some run. Of any other pool, the runs
         show only that it was fast enough.
     failed
-        The last trial of each plan that then ran out of memory, by `plan_key`.
+        By the key that identifies a plan (`plan_key`): its last trial, if that ran out of memory.
     timed
         The successful trials, except those of the plans in `failed`.
     ran
@@ -113,9 +114,11 @@ class Corrections:
             self.known_speeds = {
                 name: speed for name, speed in fit.speeds.items() if name not in fit.unknown
             }
+        # From here on, each ratio refers to the time that is predicted at these speeds.
         trials = [trial.under(self.speeds) for trial in trials]
 
-        # The last run of a plan decides whether it fits into memory.
+        # The last run of a plan decides whether it fits into memory. Runs of other models tell only
+        # about time.
         of_this_model = [trial for trial in trials if is_of_this_model(view, trial)]
         last_trials = {plan_key(view, trial.plan): trial for trial in of_this_model}
         self.failed = {key: last for key, last in last_trials.items() if math.isinf(last.seconds)}
@@ -125,7 +128,7 @@ class Corrections:
             if math.isfinite(trial.seconds) and plan_key(view, trial.plan) not in self.failed
         ]
 
-        # The time factors.
+        # The time factors: one `Scaling` for all plans across pools, and one for each pool's own.
         self._across_pools = self._scaling_across_pools()
         self._inside_pool = [self._scaling_inside(index) for index in range(len(view.clusters))]
         scalings = self._across_pools, *self._inside_pool
@@ -148,14 +151,20 @@ class Corrections:
         return Scaling(self.view, trials, is_fitted=bool(self.speeds))
 
     def _scaling_inside(self, index: int) -> Scaling:
-        """Return the factors for plans inside one pool, from the runs on the same system."""
+        """Return the factors for plans inside one pool, from the runs on the same system.
+
+        A *system* is a framework, a type of GPU and its calibration.
+        """
         view = self.view
         inside = self._runs_inside_pools()
         same_system = [trial for trial in inside if system_of(view, index) in trial.on.systems]
         return Scaling(view, same_system)
 
     def _memory_share_by_kind(self) -> dict[Kind, float]:
-        """Return the share of a GPU that each kind may fill; infinite if it has not failed."""
+        """Return the share of a GPU that each kind may fill; infinite if it has not failed.
+
+        `predicted_memory` is the share of the fullest GPU that a trial was predicted to fill.
+        """
         shares: dict[Kind, float] = defaultdict(lambda: math.inf)
         for trial in self.failed.values():
             kind = kind_of_trial(self.view, trial)
@@ -196,10 +205,13 @@ class Corrections:
         return self._across_pools
 
     def factor_bound(self, degrees: Degrees) -> float:
-        """Return the smallest time factor of a configuration, over all placements of its stages."""
+        """Return the smallest time factor of any plan with these parallel degrees.
+
+        Such a plan runs across pools, or inside any one pool that is large enough.
+        """
         needed_gpus = min(degrees.tensors) * degrees.data * degrees.context * degrees.stages
         scalings = [self._across_pools]
-        for index in self.view.alive:
+        for index in self.view.alive:  # The pools that have nodes.
             if self.view.clusters[index].gpus >= needed_gpus:
                 scalings.append(self._inside_pool[index])
         return min(scaling.factor(degrees) for scaling in scalings)
@@ -214,8 +226,11 @@ class Corrections:
         scaling = self.scaling(self.view.places(plan))
         if scaling.trials_of(plan):
             return found  # It has run itself.
+
+        # Speeds are fitted in order to divide the layers better among the pools. A plan of a kind
+        # that has run therefore needs no margin.
         if self.speeds and scaling.has_run(Degrees.of(plan)):
-            return found  # The speeds were fitted in order to rebalance the layers of this kind.
+            return found
 
         cutoff = seconds * self._required_speedup(scaling)
         rivals = [(time, rival) for time, rival in measured if time <= cutoff]
@@ -223,7 +238,7 @@ class Corrections:
 
     def _required_speedup(self, scaling: Scaling) -> float:
         """Return the factor by which an untried plan with this scaling must beat those that ran."""
-        is_time_corrected = bool(scaling.sample)
+        is_time_corrected = bool(scaling.sample)  # The trials on which its factors rest.
         if is_time_corrected:
             return 1 + scaling.margin
 
@@ -248,7 +263,8 @@ class Corrections:
     def memory_limit(self, degrees: Degrees, place: Place) -> float:
         """Return the bytes per GPU that a configuration may use, given the failures of its kind.
 
-        `common_share` is a separate limit, which `View` applies together with the user's limits.
+        `place` is the GPUs of a stage, and its capacity is the memory of the smallest of them. The
+        limit `common_share` is not included.
         """
         return self._kind_shares[Kind.of(self.view.given, degrees)] * self.view.capacity(place)
 
@@ -260,4 +276,6 @@ class Corrections:
         allowed_share = self.view.given.limits.memory_share
         if allowed_share < Limits().memory_share:
             share = min(share, allowed_share)
+
+        # The tolerance keeps a rounding error from excluding the very plan that ran.
         return share * self.view.capacity(place) * (1 + ROUNDING)

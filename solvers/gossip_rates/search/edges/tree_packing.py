@@ -38,14 +38,14 @@ MIN_CENTRES = 3
 LANDMARKS = 6
 """Farthest-point landmarks from which eccentricities are estimated."""
 FIRST_RISE, LAST_RISE = 0.5, 2e-3
-"""Range of the target's relative increase, which is halved after each failure."""
+"""First and smallest relative increase of the target; each failure halves the increase."""
 SUBTREES_PER_MOVE = 6
 """Random subtrees of an overloaded node that are considered for each move."""
 PATIENCE = 40
 """Moves without progress after which a target is abandoned."""
 
 _NEARLY_ZERO = 1e-300
-"""Replaces an inverse load that is not positive, since 0 times an infinite capacity is NaN."""
+"""Lower limit on 1 / load. At 0, its product with the centre's infinite capacity would be NaN."""
 
 
 def packed_trees(
@@ -58,7 +58,8 @@ def packed_trees(
     from scipy import sparse
     from scipy.sparse import csgraph
 
-    # The symmetric matrix of the lengths of the usable edges.
+    # The symmetric matrix of the lengths of the usable edges. A selected edge runs at its maximum
+    # rate.
     i, j = view.ends.T
     entries = (1 / view.max_rate[view.usable], (i[view.usable], j[view.usable]))
     graph = sparse.csr_array(entries, shape=(view.nodes, view.nodes))
@@ -66,8 +67,8 @@ def packed_trees(
 
     for centre in _centres(graph):
         distance, parent = csgraph.dijkstra(graph, indices=centre, return_predecessors=True)
-        # The length of each node's edge to its parent. The centre has a negative `parent`, and its
-        # own length is never used.
+        # The length of each node's edge to its parent. The centre has a negative `parent`, which is
+        # replaced by 0 only to give a valid index; the centre's length is never used.
         length = distance - distance[np.maximum(parent, 0)]
 
         achieved = _first_target(distance)
@@ -97,7 +98,11 @@ def _first_target(distance: FloatArray) -> float:
 
 
 def _centres(graph: Any) -> list[int]:
-    """Return candidate centres, taken in turn from two or three rankings of the nodes."""
+    """Return candidate centres, taken in turn from two or three rankings of the nodes.
+
+    The rankings prefer a high total rate, a low eccentricity (the distance to the farthest node),
+    and the centre of a spanning star if there is one. `graph` is the CSR matrix of edge lengths.
+    """
     from scipy.sparse import csgraph
 
     # The first landmark is farthest from node 0, and each later one from the earlier landmarks.
@@ -110,7 +115,7 @@ def _centres(graph: Any) -> list[int]:
 
     # In each ranking, a lower key is better.
     eccentricity = np.max([from_node_0, *from_landmarks], axis=0)
-    weighted_degree = graph.power(-1.0).sum(axis=1)
+    weighted_degree = graph.power(-1.0).sum(axis=1)  # The rates of a node's edges, summed.
     keys = [-weighted_degree, eccentricity]
 
     # A node that is adjacent to all others is the centre of a spanning star. Among such nodes,
@@ -148,6 +153,8 @@ class _TreePacking:
 
     Attributes
     ----------
+    target
+        The value s of the recurrence, which lambda_2 is to exceed.
     parent, length
         Each node's parent, and the length of the edge to it.
     capacity
@@ -218,12 +225,14 @@ class _TreePacking:
         inverse_load = np.maximum(1 / self.mass[node] - self.target * edge_length, _NEARLY_ZERO)
         is_short_enough = inverse_load > _NEARLY_ZERO
 
+        # The subtree fits under a neighbour whose capacity / load is above 1.
         capacity_per_load = np.where(is_short_enough, inverse_load * self.capacity[neighbours], 0.0)
         best = int(capacity_per_load.argmax())
         if capacity_per_load[best] > 1:
             return _Move(1 / float(capacity_per_load[best]), node, first + best)
 
-        # These neighbours could take the load if other subtrees left their branch.
+        # Otherwise look for neighbours that could take the load if other subtrees left their
+        # branch. Those with a capacity of 0 are excluded, since they may be descendants.
         fits_alone = inverse_load * self.max_capacity[neighbours] > 1
         ejecting = np.flatnonzero((capacity_per_load > 0) & fits_alone)
         if not len(ejecting):
@@ -281,7 +290,7 @@ class _TreePacking:
         mass, load = self.mass, self.load
         for node in branch:
             parent = self.parent[node]
-            is_overloaded = not load[node]
+            is_overloaded = not load[node]  # Any other node has a load of at least 1.
             if is_overloaded or self.capacity[parent] <= 0:
                 self.capacity[node] = self.max_capacity[node] = 0.0
                 continue
