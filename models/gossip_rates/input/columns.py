@@ -2,8 +2,7 @@
 
 The graph is a generated `Family` or an `EdgeList`, whose edges are either listed in `edges` or read
 from the data file `edge_table`. An exchange is one averaging of two workers' states along an edge.
-`edge_columns` gives the edges as written. `merged_edges` gives a simple graph, in which a complete
-overlay replaces them by all pairs of workers.
+`edge_columns` gives the edges as written, and `merged_edges` one edge per pair of neighbours.
 """
 
 from collections.abc import Mapping
@@ -21,14 +20,17 @@ NO_LIMIT = float(np.finfo(np.float64).max)
 
 
 def merged_edges(instance: Fields) -> tuple[IntArray, dict[str, FloatArray]]:
-    """Return the ends (m, 2) and the columns (m,) of the view's edges, before budgets apply."""
+    """Return the ends (m, 2) and the columns (m,) of the graph without parallel edges or loops."""
     ends, columns = edge_columns(instance)
+    # Under `edge_selection`, a selected edge runs at its maximum rate, so the fastest is kept.
     kept = merge_parallel(ends, columns, by_rate=instance.objective == "edge_selection")
     ends = np.sort(ends[kept], axis=1)
     columns = {name: column[kept] for name, column in columns.items()}
     if instance.overlay != "complete":
         return ends, columns
 
+    # In a complete overlay, any two workers may exchange over a path of these edges. Each connected
+    # pair becomes an edge, with the `ends`, `cost`, `latency` and `bandwidth` of its path.
     pairs = overlay_edges(len(instance.topology.names()), ends, columns)
     pairs["duration"] = _duration(instance, pairs)
     pairs |= _unlimited(len(pairs["ends"]))
@@ -59,7 +61,7 @@ def _listed_columns(topology: EdgeList) -> dict[str, Any]:
     """Return the columns of `edge_table` or of `edges`, with the defaults filled in."""
     names = topology.names()
     if topology.edge_table is not None:
-        arrays = topology.edge_table.content.arrays
+        arrays = topology.edge_table.content.arrays  # The columns of the file, by name.
         ends = topology.table_ends(topology.edge_table)
         count = len(ends)
         cost = np.asarray(arrays.get("cost", np.ones(count)), dtype=np.float64)
@@ -99,13 +101,16 @@ def _unlimited(count: int) -> dict[str, FloatArray]:
 
 
 def _duration(instance: Fields, table: dict[str, Any]) -> FloatArray:
-    """Return latency plus transfer time, at the lowest bandwidth of the link and both NICs."""
+    """Return the time of an exchange on each edge: latency + size / bandwidth.
+
+    The bandwidth is the lowest of the link and both NICs. Without a message size, every exchange
+    takes one unit of time.
+    """
     if instance.message_size is None:
         return np.ones(len(table["latency"]))
     nic_rate = by_worker(instance.topology, "nic_rate", NO_LIMIT)
-    bandwidth = np.minimum(
-        table["bandwidth"], nic_rate[table["ends"]].min(axis=1, initial=NO_LIMIT)
-    )
+    slower_nic = nic_rate[table["ends"]].min(axis=1, initial=NO_LIMIT)  # (edges, 2) -> (edges,)
+    bandwidth = np.minimum(table["bandwidth"], slower_nic)
     result: FloatArray = table["latency"] + exchange_size(instance) / bandwidth
     return result
 
@@ -114,7 +119,7 @@ def by_worker(topology: EdgeList | Family, field: str, default: float) -> FloatA
     """Return a field of `Worker` for every node, with `default` where it is not given."""
     names = topology.names()
     values = np.full(len(names), default)
-    if not isinstance(topology, EdgeList):
+    if not isinstance(topology, EdgeList):  # A generated graph has no settings for single workers.
         return values
 
     for worker in topology.workers:
@@ -127,8 +132,9 @@ def by_worker(topology: EdgeList | Family, field: str, default: float) -> FloatA
 def merge_parallel(ends: IntArray, columns: Mapping[str, FloatArray], *, by_rate: bool) -> IntArray:
     """Return the index of the edge that is kept for each pair of nodes, sorted by pair.
 
-    Self-loops are dropped. A usable edge is preferred; then the lowest cost, the shortest duration
-    and the highest maximum rate. With `by_rate`, the maximum rate comes before the cost.
+    Self-loops are dropped. Edges that a maximum rate of 0 forbids come last. Among the others, the
+    lowest cost is preferred, then the shortest duration, then the highest maximum rate. With
+    `by_rate`, the maximum rate comes before the cost.
     """
     ends = np.sort(ends, axis=1)
     non_loops = np.flatnonzero(ends[:, 0] != ends[:, 1])

@@ -1,4 +1,8 @@
-"""Input schema of the trained model, and the grouping of its layers into classes of equal size."""
+"""Input schema of the trained model, and the grouping of its layers into classes of equal size.
+
+An *all-gather unit* is the parameters that are gathered at once. The largest one sets the size of
+the buffer that each device needs for them.
+"""
 
 from collections import Counter, defaultdict
 from collections.abc import Sequence
@@ -19,7 +23,7 @@ Bytes = Annotated[float, Field(gt=0, le=64), NUMBER]
 """Bytes per parameter."""
 
 _BLOCK_NAMES = {"router": "moe", "shared_experts": "moe"}
-"""Kinds of tensor that appear under another word in the name of a layer class."""
+"""The block of a tensor, where that is not simply its kind. Blocks name the layer classes."""
 
 
 class LayerClass(Record):
@@ -64,12 +68,15 @@ class Model(NamedRecord):
     optimizer_bytes: Bytes = 12.0
     """Bytes of optimizer state per parameter; 12 for fp32 parameters and the moments of Adam."""
     separate_output: Correction = None
-    """Whether the class `embedding` is two units unless it is tied, and Megatron-FSDP has the
-    buckets of Megatron-LM. On for an `architecture` or a shared `model`."""
+    """Whether an untied output layer is gathered separately from the input embedding, as a second
+    all-gather unit of the class `embedding`. It also makes the memory estimate of Megatron-FSDP use
+    the gradient buckets of Megatron-LM. On by default for an `architecture` or a shared `model`;
+    older stored results leave it unset, which keeps their values."""
 
     @field_validator("architecture")
     @classmethod
     def _in_catalog(cls, name: str | None) -> str | None:
+        """Return the catalog's own spelling of the name; an unknown name is an error."""
         return None if name is None else str(model_fields_of(name)["name"])
 
     def layers(self) -> tuple[LayerClass, ...]:
@@ -77,6 +84,7 @@ class Model(NamedRecord):
         if self.classes:
             return self.classes
         if self.architecture is not None:
+            # `edition` selects the catalog: the current one, or the frozen one of old results.
             fields = model_fields_of(self.architecture, self.edition)
             return layer_classes(Transformer.model_validate(fields), bool(self.separate_output))
         assert self.parameters is not None
@@ -96,6 +104,7 @@ def layer_classes(model: Transformer, separate_output: bool) -> tuple[LayerClass
     With `separate_output`, an untied output layer is gathered separately from the input embedding,
     although both belong to the class `embedding`.
     """
+    # Each tensor lists the `layers` that have it, and its `size` is its parameters in one of them.
     tensors = model.tensors()
     classes = _classes_without_experts(model, tensors)
 
@@ -107,7 +116,8 @@ def layer_classes(model: Transformer, separate_output: bool) -> tuple[LayerClass
     embeddings = sum(tensor.size for tensor in tensors if not tensor.layers)
     two_units = {}
     if separate_output and not model.tied:
-        # One unit is a vocabulary-by-hidden matrix; the other has the second matrix and the rest.
+        # The embeddings are gathered in two calls. One has a vocabulary-by-hidden matrix, and the
+        # larger has the second such matrix and the rest.
         larger_unit = embeddings - model.vocabulary * model.hidden
         two_units = {"unit_parameters": larger_unit, "buckets": 2}
     return (*classes, LayerClass(name="embedding", parameters=embeddings, **two_units))

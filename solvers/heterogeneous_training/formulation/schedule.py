@@ -1,10 +1,13 @@
-"""The iteration time of 1F1B: the objective and the timing constraints of both integer programs.
+"""The iteration time of a 1F1B pipeline, as the objective and timing constraints of an ILP.
 
-Sets       stages s; passes and transfers u, v; the alternatives a among which a program chooses
+The ILP itself chooses among *alternatives*, such as the layers or the GPUs of a stage.
+
+Sets       stages s; passes and transfers u, v; alternatives a
 Data       D[u,a]   seconds of u under alternative a, and C[s,a] those of the gradient
                     synchronisation and update of stage s
-Variables  y[a]     the binary of alternative a, from `layer_partition` or `stage_assignment`
-           d[u]     duration of u: `forward`, `backward`, `transfer` and `delay`
+Variables  y[a]     the binary of alternative a, which the caller has created
+           d[u]     duration of u: a `forward` or `backward` pass, a `transfer` on its link,
+                    or the further `delay` until the data arrive
            c[s]     `closing`, the time of stage s after its last pass
            t[u]     `start` of u
            T        `scaled_time`, the iteration time
@@ -16,8 +19,8 @@ Minimise T subject to
                                                   stage; a blocking send waits for both stages
     (3) finish       T >= t[u] + d[u] + c[s]      for the last pass u of each stage s
 
-The order of the passes on each stage is fixed, so T is a longest path. `pass_times` lists the pairs
-of (2); where v waits for one thing only, its start is an expression and needs no variable.
+The order of the passes on each stage is fixed, so T is a longest path. Where v waits for one thing
+only, its start is an expression and needs no variable.
 """
 
 import math
@@ -40,13 +43,14 @@ from planner.solvers.heterogeneous_training.formulation.pass_times import (
 
 
 class Detail(NamedTuple):
-    """The sizes up to which a program is exact."""
+    """Limits on the size of a program. Beyond them, its objective is only an estimate."""
 
     passes: int
-    """The most passes that get a start time. Each micro-batch beyond them adds the pipeline's time
-    per micro-batch in the steady state."""
+    """The most passes that get a start time. A longer schedule is cut to fewer micro-batches, and
+    each omitted one adds the pipeline's time per micro-batch in the steady state."""
     contents: int
-    """Ways to fill the stages with unequal layers; with more, every layer counts as the mean."""
+    """The most alternatives for the layers of a stage, summed over the stages. If there would be
+    more, all layers are treated as equal, with the mean costs."""
 
 
 FULL = Detail(passes=8_000, contents=5_000)
@@ -81,9 +85,10 @@ def add_schedule(problem: pulp.LpProblem, durations: Durations, detail: Detail) 
         delay=_duration(problem, "delay", durations.delay, unit),
     )
 
-    # Each maximum in the recurrence adds a start variable; `count` numbers their names.
+    # `PassTimes` walks through the schedule. Wherever a start is the maximum of several times, it
+    # calls `_precedence`, whose variables `count` numbers.
     passes = PassTimes(durations, variables, maximum=partial(_precedence, problem, count()))
-    ends = passes.ends(detail.passes)
+    ends = passes.ends(detail.passes)  # t[u] + d[u] of the last pass of each stage.
 
     time = problem.add_variable("scaled_time", 0)
     closing = _duration(problem, "closing", durations.closing, unit)
@@ -96,7 +101,11 @@ def add_schedule(problem: pulp.LpProblem, durations: Durations, detail: Detail) 
 def _duration(
     problem: pulp.LpProblem, name: str, durations: list[Duration], unit: float
 ) -> list[pulp.LpVariable]:
-    """(1) Return a variable for each duration, so that the rows of the passes stay short."""
+    """(1) Return a variable for each duration, in units of `unit` seconds.
+
+    A `Duration` is the seconds D[u,a] and the binaries y[a] of its alternatives. With a variable
+    for their sum, the many constraints (2) need not repeat it.
+    """
     variables = []
     for index, (seconds, binaries) in enumerate(durations):
         units = [float(time) / unit for time in seconds]

@@ -24,7 +24,7 @@ from planner.solvers.flow_splitting.common.heuristics.construction import FIT_FA
 from planner.solvers.flow_splitting.search.routes.state import DestinationRoutingSearch
 
 SWEEPS = 12
-"""Passes over the hashed groups in one phase; a tuning value."""
+"""Passes over the hashed groups in one phase of `improve`; a tuning value."""
 PATIENCE = 4
 """Phases in a row that pin no further group, after which the search ends; a tuning value."""
 MAX_ATTEMPTS = 100_000
@@ -37,7 +37,8 @@ UPLINK, DOWNLINK = 0, 1
 class LinkPacking:
     """The route of each group, or `HASHED`, such that pinned traffic fits within time[step].
 
-    `search` supplies the groups, their bytes as size[group, step], and the fully pinned plan as
+    A *step* is a set of concurrent flows, and occurs `search.repeat[step]` times. `search` also has
+    the bytes size[group, step], the destination target[group], and the fully pinned plan
     best_route[group]. All flows of a group have the same links, so its `first_flow` stands for it.
     """
 
@@ -73,16 +74,19 @@ class LinkPacking:
                 self._pin(group, search.best_route[group], self._path[group])
 
     def improve(self) -> IntArray:
-        """Pin further groups by ejection moves, and return route[group]."""
+        """Pin further groups by ejection moves, and return route[group].
+
+        The search runs in *phases*. In each, a group may only take a route whose link in one tier,
+        `free_tier`, has enough free capacity. Any ejection is then in the other tier.
+        """
         hashed = self._largest_first[self.route[self._largest_first] == HASHED].tolist()
         attempts_left = MAX_ATTEMPTS
         failed_phases = 0
 
-        # One more group is pinned only when a free uplink and a free downlink meet at one spine.
-        # In a phase that requires free downlinks, all ejections are on uplinks, which are refilled
-        # at once. So only the free capacity of downlinks moves, and that of uplinks stays in place.
-        # The next phase exchanges the roles. If both moved at once, they could keep missing each
-        # other.
+        # One more group is pinned only when a free uplink and a free downlink meet at one spine. A
+        # link on which a group is ejected is refilled at once, so a phase moves only the free
+        # capacity of `free_tier`. The tiers take turns: if the free capacity of both moved at once,
+        # they could keep missing each other.
         tiers = itertools.cycle((DOWNLINK, UPLINK))
         while failed_phases < PATIENCE:
             free_tier = next(tiers)
@@ -94,7 +98,7 @@ class LinkPacking:
                 attempted = hashed[:attempts_left]
                 attempts_left -= len(attempted)
                 hashed = self._sweep(attempted, free_tier)
-                if hashed == attempted:
+                if hashed == attempted:  # Nothing was pinned or ejected.
                     break
 
             failed_phases = 0 if len(hashed) < hashed_count else failed_phases + 1
@@ -117,6 +121,7 @@ class LinkPacking:
         search = self.search
         size = search.size  # By [group, step].
         links = self._links_of_all_routes(group)  # By [tier, route].
+        # A link fits if it has enough free capacity in every step, which is the last axis.
         fits = (self._free_capacity[links] >= size[group]).all(axis=2)  # By [tier, route].
 
         # All groups with one target must leave a spine on the same one of its parallel links.
@@ -131,7 +136,7 @@ class LinkPacking:
         # An eligible route scores 1 or 2, the number of its links that fit. A random number below 1
         # breaks ties. The path that the group had last gets none, so it loses every tie.
         fitting_links = np.where(is_eligible, fits.sum(axis=0), 0)
-        is_new = (links != self._path[group, :, None]).any(axis=0)
+        is_new = (links != self._path[group, :, None]).any(axis=0)  # By [route].
         tie_break = np.where(is_new, search.rng.random(len(is_new)), 0.0)
         route = int(np.argmax(fitting_links + tie_break))
 

@@ -1,8 +1,10 @@
 """The fastest variants of a pipeline stage's layers within memory: a multiple-choice knapsack.
 
 Each layer of the graph has *variants* that trade time for memory. A stage has the layers `names`,
-the tensor degree `tensor` and `data` replicas. Its memory is the fixed bytes of its variants, plus
-their activations for each micro-batch *in flight*, that is, awaiting its backward pass.
+the tensor degree `tensor` and `data` replicas. Its memory is the fixed bytes (`memory`) of its
+variants, plus their `activations` for each micro-batch *in flight*, that is, awaiting its backward
+pass. `graph.variants[layer, tensor]` maps names to variants; the key is missing if a layer cannot
+run at that degree.
 
 The knapsack is solved by Pareto fronts (Nemhauser and Ullmann 1969).
 """
@@ -16,12 +18,12 @@ from planner.models.heterogeneous_training.input.graph_fields import LayerGraph,
 from planner.solvers.contract import Run
 
 Names = tuple[str, ...]
-"""The layers of a stage, or the variant of each."""
+"""The names of a stage's layers, or of the variant that is chosen for each."""
 TimedVariants = list[tuple[float, Variant]]
-"""The variants of a layer, each after its seconds per micro-batch, the fastest first."""
+"""The variants of a layer as (seconds per micro-batch, variant), the fastest first."""
 
 _MAX_FRONT = 2_000  # A tuning value.
-"""A larger Pareto front of the knapsack is thinned, after which the search proves no bound."""
+"""Most entries of a Pareto front. A larger one is thinned, which may lose the optimum."""
 
 
 class StageVariants:
@@ -85,8 +87,10 @@ class StageVariants:
     ) -> tuple[float, Names]:
         """Return the least seconds per micro-batch of a stage that fits, and each layer's variant.
 
-        The seconds are infinite if no choice of variants fits into memory.
+        The replicas share the micro-batches, so the seconds are those of one replica divided by
+        `data`. They are infinite if no choice of variants fits into memory.
         """
+        # The gradient all-reduce, spread over the micro-batches, per byte of a variant's `weights`.
         sync_per_byte = sync_seconds(self.graph, data)
         _, variants_by_layer = self.stage_variants(names, tensor)
 
@@ -127,13 +131,15 @@ class StageVariants:
         # Undominated (seconds, bytes, names) of the layers so far: seconds rise as bytes fall.
         front: list[tuple[float, float, Names]] = [(0.0, 0.0, ())]
         for options, min_size in zip(options_by_layer, min_sizes, strict=True):
-            self.run.check()
+            self.run.check()  # Raises an exception if the search must stop.
             extended = [
                 (seconds + time, used + (size - min_size), (*chosen, name))
                 for time, size, name in options
                 for seconds, used, chosen in front
             ]
 
+            # In ascending order of seconds, a choice is undominated if it needs fewer bytes than
+            # all before it.
             front = []
             min_used = math.inf
             for seconds, used, chosen in sorted(extended, key=itemgetter(0, 1)):
