@@ -26,22 +26,30 @@ INPUT_ERRORS = {
         "Use one of the problems that the message names.",
     ),
 }
+"""For each error code: its meaning, an example, and the fix."""
 
 _NOT_FIELDS = ("aliases", "any_suffix", "base", "moe", "repository")
 """The keys of an entry that are not fields of `Transformer`."""
 
 
 def model_catalog(edition: Edition | None = None) -> names.Catalog:
-    """Return the entries of `models.toml` by name, by default in the edition that is being read."""
+    """Return the entries of the catalog by name.
+
+    Without an `edition`, the `active` one applies, which the caller's context has selected.
+    """
     return _frozen_catalog() if (edition or active()) == "frozen" else table("models", edition)
 
 
 def _frozen_catalog() -> names.Catalog:
-    """Return the frozen tables of model shapes and of expert sizes in the form of `models.toml`."""
+    """Return the frozen edition in the form of `models.toml`.
+
+    It is stored as two tables, which are merged here. `architectures` maps a name to a full shape.
+    Each entry of `known_models` has the sizes of some experts, and the `names` of their models.
+    """
     catalog = {name: dict(shape) for name, shape in table("architectures", "frozen").items()}
     moe_models = table("known_models", "frozen")["models"]
 
-    # A prefix of a name is an alias if no other name has it.
+    # A prefix of a name, such as `olmoe` of `olmoe-1b-7b`, is an alias if no other name has it.
     prefix_counts: Counter[str] = Counter()
     for model in moe_models:
         for name in model["names"]:
@@ -55,7 +63,7 @@ def _frozen_catalog() -> names.Catalog:
             # With `any_suffix`, the name also matches if further words follow it.
             entry |= {"moe": sizes, "any_suffix": True, "aliases": aliases}
 
-            # An entry with a full shape takes its experts per token from the table of experts.
+            # Only a full shape has `experts`. It takes the experts per token from `known_models`.
             if "experts" in entry:
                 entry["experts_per_token"] = sizes["experts_per_token"]
     return catalog
@@ -69,7 +77,7 @@ def _prefixes(name: str) -> list[str]:
 def has_only_experts(name: str) -> bool:
     """Return whether the catalog knows the experts of a model, but not its other layers."""
     catalog = model_catalog()
-    keys = names.matches(name, catalog)
+    keys = names.matches(name, catalog)  # Several if the name is ambiguous.
     return len(keys) == 1 and "layers" not in _entry(catalog, keys[0])
 
 

@@ -1,11 +1,12 @@
 """The evaluator: completion time or maximum link utilisation of a plan, and its violations.
 
-A workload is a sequence of steps, each a set of concurrent flows. `evaluate` works in four stages:
+A workload is a sequence of steps, each a set of concurrent flows, which a plan may split into
+subflows. The topology is a Clos *fabric* or a general *graph*. `evaluate` works in four stages:
 
 1. Check that the plan suits the topology and is well formed.
-2. Find each step's busiest link, whose load / rate is called theta (`evaluation/by_step.py`).
+2. Find each step's busiest link, whose load / rate is called theta.
 3. Check pins, next hops and the budgets of subflows, which stored keys and codes call `parts`.
-4. Combine the steps into objectives and metrics (`evaluation/objectives.py`).
+4. Combine the steps into objectives and metrics.
 
 ECMP appears in two ways. A plan for which `uses_ecmp` is true leaves some flows to the switches'
 hashing, and its times are means over random hashes. A plan that is marked `hashed` lists one sample
@@ -58,6 +59,7 @@ VIOLATIONS = {
     "plan-kind": ("The kind of plan does not match the topology.", "a graph plan on a fabric"),
     "next-hop-conflict": ("A switch has two next hops for a target.", "ECMP with `per_target`"),
 }
+"""For each violation code: its meaning, and an example."""
 
 
 def evaluate(instance: FlowSplitting, plan: FlowPlan) -> Evaluation:
@@ -81,7 +83,8 @@ def evaluate(instance: FlowSplitting, plan: FlowPlan) -> Evaluation:
 
     violations = (*plan_violations, *chain.from_iterable(step.violations for step in outcomes))
     if isinstance(plan, ExplicitPlan | ExplicitPathsPlan) and plan.hashed:
-        # A hash may send several subflows of a flow along the same path.
+        # Listing the same path twice for one flow is normally a violation, but a hash may well send
+        # several subflows along it.
         violations = tuple(
             violation for violation in violations if violation.code != "part-repeated"
         )
@@ -90,7 +93,8 @@ def evaluate(instance: FlowSplitting, plan: FlowPlan) -> Evaluation:
     # order. Each check needs an otherwise valid plan, so it runs only if no violation is known.
     violations = violations or pin_violations(context, plan) or _next_hop_conflicts(context, plan)
 
-    # The objective `max_utilisation` has one step and occurs only on graphs, which have no budgets.
+    # The objective `max_utilisation` occurs only on graphs, with a single step. Graphs have no
+    # subflow budgets to check.
     if context.view.objective == "max_utilisation":
         evaluation = utilisation_evaluation(instance, context, outcomes[0], violations)
     else:
@@ -111,6 +115,7 @@ def _structural_violations(
     """Return the violations that prevent any evaluation: a wrong kind, or malformed columns."""
     fabric = instance.view.fabric
     needs_graph_plan = fabric is None
+    # On a tiered fabric, a path also chooses a core switch or a NIC's port, not just a spine.
     needs_tiered_plan = fabric is not None and fabric.is_tiered
     is_graph_plan = isinstance(plan, GraphPlan)
     if is_graph_plan != needs_graph_plan or isinstance(plan, TieredPlan) != needs_tiered_plan:
@@ -143,6 +148,7 @@ def _with_fluid_metrics(
 def _next_hop_conflicts(context: EvaluationContext, plan: FlowPlan) -> tuple[Violation, ...]:
     """Return a violation for each switch with two next hops for a target, if that is forbidden."""
     # Under `per_target`, a switch forwards by destination alone, so it has one next hop per target.
+    # The check applies to a `FabricPlan`, which routes on a leaf-spine fabric of two tiers.
     if not context.view.per_target or not isinstance(plan, FabricPlan):
         return ()
     if is_mod_k(plan):  # Under destination-mod-k, the target alone decides the spine.
@@ -153,14 +159,16 @@ def _next_hop_conflicts(context: EvaluationContext, plan: FlowPlan) -> tuple[Vio
     except CapabilityError as error:
         return (Violation(code="plan-kind", constraint="workload.routes", where=str(error)),)
 
+    # `hops` has a row for each pair of `target` and outgoing `link` that the plan uses. Each row in
+    # `hops.conflicts` has the same target and switch as the row after it.
     labels = context.labels
     routes = Routes(context.fabric)
     # Targets are numbered hosts first, and then leaves, for flows that end at no host.
     target_names = [*labels.hosts, *labels.ends]
 
     def where(row: int) -> str:
-        # The two conflicting next hops are consecutive rows.
         links = [labels.link(routes, link) for link in hops.link[row : row + 2]]
+        # A lane is one of the parallel links between two switches.
         both = " and ".join(f"{link.head} (lane {link.lane})" for link in links)
         return f"{links[0].tail} sends {target_names[hops.target[row]]}'s traffic to {both}"
 
@@ -177,12 +185,14 @@ def _over_budget(
         where = f"{plan.queue_pairs} queue pairs per connection"
         return (Violation(code="parts-over-budget", constraint=field, where=where),)
 
-    # The other budgets are checked flow by flow. Validation accepts them only on a fabric.
+    # The other budgets exist only on a fabric, so the two kinds of graph plan are exempt.
+    # `view.limits` is `None` if no plan could exceed a budget.
     if context.view.limits is None or isinstance(plan, ExplicitPathsPlan | AggregatedArcsPlan):
         return ()
 
     violations = []
     for step, subflows in enumerate(list_subflows(context.view, plan)):
+        # Each exceeded budget comes with one offending flow, and the number of excess subflows.
         for field, flow, excess in overruns(context.view.limits, subflows.flows, subflows.flow):
             violation = Violation(
                 code="parts-over-budget",

@@ -42,7 +42,10 @@ The NICs' time does not depend on the routing, so all plans of a workload are tr
 
 
 def startup_time(instance: FlowSplitting, transfer: float) -> float | None:
-    """Return the start-up time, or `None` if unknown; `transfer` is the time that the NICs need."""
+    """Return the start-up time, or `None` if unknown; `transfer` is the time that the NICs need.
+
+    NCCL's estimate needs a `collective` as the workload, and the constants `workload.startup`.
+    """
     workload = instance.workload
     if workload.startup and workload.collective and not instance.is_normalised:
         # NCCL's costs include the latency of a usual fabric, so the estimates are not added.
@@ -58,9 +61,11 @@ def job_startups(instance: FlowSplitting) -> FloatArray:
         if not job.collective or instance.is_normalised:
             continue
 
+        # Make an instance of this job alone, without the routes that the user has pinned.
         update = {"workload": job.alone(workload.gpus_per_nic), "pin": {}}
         alone = instance.model_copy(update=update)
         steps = alone.view.steps
+        # The time of each step's busiest NIC, summed over all repeats; `None` without NIC rates.
         transfer = weighted_sum(steps, [nic_time(alone.view, step) for step in steps])
         times[number] = nccl_startup(alone, workload.startup or Startup(), transfer or 0.0)
     return times
@@ -99,6 +104,7 @@ def bus_bytes(instance: FlowSplitting) -> float | None:
         return None
 
     ranks = len(rank_hosts(collective, instance.topology)) * workload.ranks_per_host(collective)
+    # An all-reduce is a reduce-scatter followed by an all-gather.
     passes = 2 if collective.operation == "all_reduce" else 1
     return passes * collective.size * (ranks - 1) / ranks
 
@@ -106,17 +112,20 @@ def bus_bytes(instance: FlowSplitting) -> float | None:
 def nccl_startup(instance: FlowSplitting, costs: Startup, transfer: float) -> float:
     """Return the time that NCCL needs for a collective in addition to its `transfer` time.
 
-    With n servers of g GPUs, r the time of a ring step and h that of a network step, it is
+    Let the collective have k steps on n servers of g GPUs. The constant r = `costs.ring_step` is
+    the latency of one hop of a ring, and h = `costs.network_step` that of an exchange between
+    servers. Let x be h, or r on a single server. By algorithm, the time is:
 
-    - 2 h + n r per step for `direct`, and h per step for `halving_doubling` (on one server, r
-      replaces h in both);
-    - 2 ((g - 1) r + h log2 n) for a tree;
-    - r per step for a ring, unless it is an all-reduce that a tree would finish sooner.
+        direct               k (2 x + n r)
+        halving_doubling     k x
+        double_binary_tree   2 ((g - 1) r + h log2 n)
+        ring                 k r, unless it is an all-reduce that a tree would finish sooner
 
     "Start-up time" in docs/problems/flow_splitting.md gives the source and accuracy of r and h.
     """
     collective, topology = instance.workload.collective, instance.topology
     assert collective is not None
+    # A host is one network port. A server has one or more, and a host may serve several ranks.
     hosts = rank_hosts(collective, topology)
     used_hosts = set(hosts.tolist())
     all_servers = server_ports(topology).values()
@@ -139,8 +148,8 @@ def nccl_startup(instance: FlowSplitting, costs: Startup, transfer: float) -> fl
     if collective.operation != "all_reduce":
         return ring
 
-    # NCCL replaces the ring by a tree where that is faster, despite its lower bandwidth. The tree's
-    # transfer takes transfer / tree_efficiency, and the difference counts as start-up time.
+    # NCCL replaces the ring by a tree where that is faster. A tree has only the share
+    # `tree_efficiency` of a ring's bandwidth, and its extra transfer time counts as start-up time.
     extra_transfer = transfer * (1 / costs.tree_efficiency - 1)
     return min(ring, tree + extra_transfer)
 
@@ -150,7 +159,7 @@ def _step_latency(instance: FlowSplitting, step: Step) -> float:
     fabric = instance.view.fabric
     latency = 0.0 if fabric is None else fabric.latency
     hops = INTER_LEAF_HOPS if crosses_fabric(step.traffic) else INTRA_LEAF_HOPS
-    if fabric is not None and fabric.core is not None:
+    if fabric is not None and fabric.core is not None:  # A fat-tree, whose pods a core joins.
         changes_pod = fabric.pod(step.flows.source) != fabric.pod(step.flows.target)
         if changes_pod.any():
             hops += CORE_HOPS

@@ -4,7 +4,13 @@ The step is estimated from a model and a `Pool` of identical nodes. The pool com
 `cluster`, or from a machine of the catalog that `topology` names. Nothing is estimated if the user
 describes the step explicitly.
 
-The functions write into an `Expansion`; `given` holds the fields that the user wrote.
+`given` holds the fields that the user wrote, and `given_at` reads one by its path, or gives `None`.
+The functions write into an `Expansion`, which has:
+
+- `fields`: the derived input, which any value of the user overrides;
+- `sources`: for a derived field, the input that messages tell the user to edit instead;
+- `uses`: the inputs that had an effect, so that the others can be reported as unused;
+- `notes`: sentences for the user.
 """
 
 from collections.abc import Mapping
@@ -52,19 +58,24 @@ def named_pool(job: Job, given: Mapping[str, Any]) -> Pool | None:
 def add_step_on_cluster(
     expansion: Expansion, tiers: Tiers, model: Transformer, job: Job, given: Mapping[str, Any]
 ) -> None:
-    """Add the estimated step on a described `cluster`."""
+    """Add the estimated step on a described `cluster`; `tiers` has its pool and its network."""
     _add_batch(expansion, tiers.pool, model, job, given)
 
+    # By default, a collective is modelled as one ring over its group, whatever levels that spans.
     if uses_flat_rings(given):
-        # There are separate rings inside and between shard groups, as in HSDP.
+        # There are separate rings inside and between shard groups, as in PyTorch's HSDP.
         expansion.fields["training"]["hybrid_rings"] = True
+        # The lowest ZeRO stages may send their gradients in buckets instead of layer by layer.
         add_buckets(expansion, tiers, model, job)
 
 
 def add_step_on_named_machine(
     expansion: Expansion, pool: Pool, model: Transformer, job: Job, given: Mapping[str, Any]
 ) -> None:
-    """Add the estimated step on a machine that `topology` names; it pads any batch to fit."""
+    """Add the estimated step on a machine that `topology` names.
+
+    The global batch is always padded to a multiple of the number of GPUs.
+    """
     add_memory(expansion, pool, job)
     expansion.notes.append(
         f"`topology` has peak link rates; `cluster: {pool.name}` has the achieved ones."
@@ -95,7 +106,9 @@ def _add_batch(
     expansion: Expansion, pool: Pool, model: Transformer, job: Job, given: Mapping[str, Any]
 ) -> None:
     """Add the estimated compute times and activations, and minimise the step time by default."""
-    sequence = job_value(job, "sequence", "4096")
+    # `job_value` raises an error if the field is missing; the example is only for its message.
+    sequence_length = job_value(job, "sequence", example="4096")
+
     # `given` is not validated yet. If its count is unusable, the loader reports that later.
     sequences = given_at(given, "training.batch.sequences")
     if not isinstance(sequences, int) or not 0 < sequences < 2**31:
@@ -105,15 +118,18 @@ def _add_batch(
         job = job.model_copy(update={"flash_attention": False})
         expansion.notes.append(f"FlashAttention is off, because {pool.gpu.name} cannot run it.")
 
-    step, notes = estimated_step(model, pool, job, sequence, sequences)
-    if given_at(given, "training.batch.forward") is not None:
+    step, notes = estimated_step(model, pool, job, sequence_length, sequences)
+    has_measured_time = given_at(given, "training.batch.forward") is not None
+    if has_measured_time:
         for name in _ESTIMATE_FIELDS:
             step["batch"].pop(name, None)
     expansion.fields["training"] |= step
     if "objective" not in given:
-        # Communication alone would not see what recomputation costs.
+        # The objective would otherwise be the communication time, which ignores the cost of
+        # recomputing activations.
         expansion.fields["objective"] = "step_time"
 
+    # The options of the loss count as used only if the job names a known framework.
     if job.framework in LIBRARIES:
         expansion.uses |= {"job.loss", "job.loss_chunks"}
     expansion.sources |= {"training": "job", "training.batch.sequences": "job.global_batch"}
@@ -124,7 +140,7 @@ def _add_batch(
 
 def _sequences(expansion: Expansion, job: Job, gpus: int) -> int:
     """Return the sequences of one GPU per step."""
-    global_batch: int = job_value(job, "global_batch", str(gpus))
+    global_batch: int = job_value(job, "global_batch", example=str(gpus))
     sequences = -(-global_batch // gpus)  # Rounded up.
     padded = sequences * gpus
 

@@ -6,8 +6,11 @@ unused edge counts in R, so removing edges can lower the objective.
 
 A support is a connected subset of the edges. Each one is scored by optimising its rates with the
 interior-point method. From several starting supports, the search drops and adds single edges while
-that helps. The lower bound follows from Foster's theorem and the dual of maximising lambda_2, and
-is valid for all supports.
+that helps.
+
+The lower bound is valid for all supports. It combines Foster's theorem, which bounds R from below,
+with a dual solution of maximising lambda_2 (an embedding of the nodes), which bounds that from
+above.
 """
 
 from collections.abc import Iterator
@@ -40,7 +43,7 @@ COMPARISON_GAP = 1e-4
 """Relative gap to which the rates are optimised when two supports are compared."""
 
 Mask = np.ndarray
-"""A boolean for each edge, shape (m,)."""
+"""A boolean for each of the m edges. The mask `view.usable` has those that the instance allows."""
 
 
 def refuses(instance: GossipRates) -> str | None:
@@ -64,7 +67,7 @@ class Support:
     messages: float
     """The objective at these rates."""
     theta: FloatArray
-    """Multipliers of the resistance constraints, shape (m,)."""
+    """The Lagrange multiplier of each edge's constraint `resistance <= R`; 0 for dropped edges."""
 
 
 def solve(instance: GossipRates, run: Run) -> Answer:
@@ -100,7 +103,7 @@ def _sub_run(run: Run, share: float, gap: float) -> Run:
 
 def _lower_bound(view: NetworkView, run: Run) -> tuple[EmbeddingCertificate | None, FloatArray]:
     """Return the certificate of the lower bound, if any, and the rates that maximise lambda_2."""
-    mixing = replace(view, objective="fastest_mixing")
+    mixing = replace(view, objective="fastest_mixing")  # This objective is lambda_2.
     model = rates_model(mixing)
     assert model is not None
 
@@ -108,21 +111,24 @@ def _lower_bound(view: NetworkView, run: Run) -> tuple[EmbeddingCertificate | No
     solution = iterates.optimise(mixing, model, bound_run, quiet=True)
     if not isinstance(solution.proof, EmbeddingCertificate):
         return None, solution.rate
+
+    # The embedding was found for lambda_2; `with_bound` computes its bound on the messages.
     return with_bound(view, solution.proof), solution.rate
 
 
 def _optimise_support(view: NetworkView, kept: Mask, run: Run, gap: float = 1e-6) -> Support:
-    """Return the best rates on a connected set of edges."""
-    support = subgraph(view, ~kept)
-    model = rates_model(support)
+    """Return the best rates on a connected set of edges, to within the relative `gap`."""
+    restricted = subgraph(view, dropped=~kept)  # The edges keep their numbers.
+    model = rates_model(restricted)
     assert model is not None
     assert model.resistance is not None
 
     # A rough solve for a comparison builds no certificate, and stops by its own duality gap.
     is_precise = gap < COMPARISON_GAP
     solve_run = _sub_run(run, 1.0, gap)
-    solution = iterates.optimise(support, model, solve_run, quiet=True, prove=is_precise)
+    solution = iterates.optimise(restricted, model, solve_run, quiet=True, prove=is_precise)
 
+    # The program has a resistance constraint for each of the edges in `model.used`.
     theta = np.zeros(view.edges)
     theta[model.used] = model.resistance.dual
     return Support(kept, solution.rate, solution.objective, theta)
@@ -131,14 +137,17 @@ def _optimise_support(view: NetworkView, kept: Mask, run: Run, gap: float = 1e-6
 def _starts(
     view: NetworkView, all_edges: Support, mixing_rate: FloatArray, run: Run
 ) -> Iterator[Mask]:
-    """Yield all edges, those that maximise lambda_2, two breadth-first trees and random trees."""
+    """Yield the starting supports: two from given solutions, and then spanning trees."""
     yield all_edges.kept
+
+    # The edges with more than a negligible rate when lambda_2 is maximised.
     yield (mixing_rate > 1e-6 * mixing_rate.max()) & view.usable
 
     for centre in _centres(view):
         yield _spanning_tree(view, centre)
 
-    # The random trees prefer edges that have a high rate in the whole network.
+    # The random trees prefer edges that have a high rate in the whole network. The constant gives
+    # the other edges a chance too.
     rng = run.rng("prune")
     for _ in range(RANDOM_TREES):
         yield _spanning_tree(view, None, rng.random(view.edges) * (1e-3 + all_edges.rate))
@@ -156,7 +165,8 @@ def _spanning_tree(view: NetworkView, centre: int | None, weight: FloatArray | N
 
     used = np.flatnonzero(view.usable)
     i, j = view.ends[used].T
-    # The shortest spanning tree under the lengths 2 - weight is the one of maximum weight.
+    # The shortest spanning tree under the lengths 2 - weight is the one of maximum weight, since
+    # all spanning trees have equally many edges.
     length = np.ones(len(used)) if weight is None else 2 - weight[used]
     graph = csr_array((length, (i, j)), shape=(view.nodes, view.nodes))
     if centre is None:
@@ -214,7 +224,9 @@ def _to_drop(view: NetworkView, current: Support) -> list[int]:
 def _to_add(view: NetworkView, current: Support) -> list[int]:
     """Return the dropped edges, by decreasing effective resistance per unit of cost."""
     dropped = np.flatnonzero(view.usable & ~current.kept)
-    inverse = pseudo_inverse(view.nodes, view.ends, np.where(current.kept, current.rate, 0.0))
+    kept_rate = np.where(current.kept, current.rate, 0.0)
+    inverse = pseudo_inverse(view.nodes, view.ends, kept_rate)  # L^+ of the Laplacian L.
+    # `edge_forms` gives (e_i - e_j)^T L^+ (e_i - e_j), the effective resistance of each pair.
     resistance_per_cost = edge_forms(inverse, view.ends[dropped]) / view.cost[dropped]
     result: list[int] = dropped[np.argsort(-resistance_per_cost, kind="stable")].tolist()
     return result
