@@ -1,7 +1,8 @@
 """The messages between the planner and its worker process, as length-prefixed pickles.
 
-The planner sends a `Setting` and a `Request`, and perhaps later a `Stop`. The worker replies with
-any number of `Report` or `Part` messages, and finally with one `Last`.
+The worker runs one *method*, a solver's algorithm, for each request. The planner sends a `Setting`
+and a `Request`, and perhaps later a `Stop`. The worker replies with any number of `Report` or
+`Part` messages, and finally with one `Last`.
 
 Use this format only on the private pipes between a process and its own child: a pickle from
 anywhere else could run any code.
@@ -29,7 +30,7 @@ class Stop:
 
 @dataclass(frozen=True, slots=True)
 class Setting:
-    """What the worker needs before it can read the request, which follows."""
+    """The planner's process environment, which the worker needs before it unpickles the request."""
 
     python_path: tuple[str, ...]
     """The planner's `sys.path`."""
@@ -45,9 +46,13 @@ class Request:
     """A method and everything it is given."""
 
     entry: str
-    """`package.module:function` with the signature `(instance, run) -> Answer`."""
+    """The function to run, as `package.module:function`.
+
+    It takes the instance and a `Run`, which tracks the budget and receives reports. It returns an
+    `Answer`, or is a generator whose values are sent as `Part` messages."""
     instance: Any
     budget: Budget
+    """The limits of the solve, such as its time and its target gap."""
     seed: int
     options: Mapping[str, Any]
     previous: Plan | None
@@ -66,12 +71,25 @@ class Report:
 
 @dataclass(frozen=True, slots=True)
 class Part:
-    """One value from an entry that is a generator. An empty `Answer` follows the last value."""
+    """One value that the request's function has yielded, if that is a generator.
+
+    After all values, the `Last` message holds an empty `Answer`.
+    """
 
     value: Any
 
 
 FailureKind = Literal["input", "capability", "audit", "backend", "missing", "memory", "crash"]
+"""The cause of a failure:
+
+- `input`: the instance or an option is invalid;
+- `capability`: the method does not support the instance;
+- `audit`: a result failed verification;
+- `backend`: any other error that the planner raised, such as the failure of a solver library;
+- `missing`: a package could not be imported;
+- `memory`: the method ran out of memory;
+- `crash`: anything unexpected.
+"""
 
 
 @dataclass(frozen=True, slots=True)

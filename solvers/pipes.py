@@ -1,6 +1,8 @@
 """The parent's ends of a worker's standard streams, each served by a thread so that no call blocks.
 
-- stdin carries requests to the worker, as length-prefixed pickles (`messages.py`);
+The worker is a child process that runs solvers for the planner, one request at a time.
+
+- stdin carries requests to the worker, as length-prefixed pickles;
 - stdout carries its progress reports and answers, in the same form;
 - stderr carries its log, in which `LOG_END` marks the end of each request.
 """
@@ -19,8 +21,11 @@ from planner.solvers.engines.logs import LogTail
 from planner.solvers.messages import LOG_END, receive_bytes, receive_size
 
 _POLL_SECONDS = 0.05
+"""Interval at which a waiting reader checks whether the worker has exited."""
 _JOIN_SECONDS = 2.0
-"""Longest wait for the end of the log, which a process that the worker left behind may prolong."""
+"""Longest wait for the end of the log, or for the writing thread.
+
+Without a limit, a process that the worker left behind could prolong the wait indefinitely."""
 
 
 class WorkerPipes:
@@ -37,17 +42,18 @@ class WorkerPipes:
         """The last lines that the worker has logged since `restart_log`."""
         self._log_complete = threading.Event()
 
-        # These counts differ while a message is partly received.
+        # These counts of the worker's messages differ while one is partly received. The parent can
+        # thus let a large answer arrive before it ends the worker.
         self.messages_begun = 0
         self.messages_complete = 0
 
-        self._commands = stdin
-        self._answers = _Pipe(stdout, has_exited)
-        self._errors = _Pipe(stderr, has_exited)
+        self._stdin = stdin
+        self._stdout = _Pipe(stdout, has_exited)
+        self._stderr = _Pipe(stderr, has_exited)
 
         self._message_reader = _start_thread(self._read_messages)
         self._log_reader = _start_thread(self._read_log)
-        self._command_writer = _start_thread(self._write_commands)
+        self._message_writer = _start_thread(self._write_commands)
 
     def restart_log(self) -> None:
         """Begin the log of a new request."""
@@ -60,18 +66,18 @@ class WorkerPipes:
 
     def silence(self) -> float:
         """Return the seconds since any part of a message arrived."""
-        return self._answers.silence()
+        return self._stdout.silence()
 
     def close(self) -> None:
         """End the threads once the worker has exited. Its messages stay in the inbox."""
         self.outbox.put(None)
-        self._command_writer.join(_JOIN_SECONDS)
+        self._message_writer.join(_JOIN_SECONDS)
         self._message_reader.join()
         self._log_reader.join(_JOIN_SECONDS)
 
     def _read_messages(self) -> None:
         """Move the worker's messages into the inbox, still pickled, until its pipe ends."""
-        stream = io.BufferedReader(self._answers)
+        stream = io.BufferedReader(self._stdout)
         try:
             while True:
                 size = receive_size(stream)
@@ -79,22 +85,22 @@ class WorkerPipes:
                 self.inbox.put(receive_bytes(stream, size))
                 self.messages_complete += 1
         except (EOFError, OSError):
-            pass
+            pass  # The worker has gone, which the `None` below tells the parent.
         finally:
             self.inbox.put(None)
             stream.close()
 
     def _write_commands(self) -> None:
         """Send the messages of the outbox to the worker, until `close` is called."""
-        with contextlib.suppress(OSError), self._commands:
+        with contextlib.suppress(OSError), self._stdin:
             while (content := self.outbox.get()) is not None:
-                self._commands.write(content)
-                self._commands.flush()
+                self._stdin.write(content)
+                self._stdin.flush()
                 del content  # A request can be large, so it is freed before the next wait.
 
     def _read_log(self) -> None:
         """Copy the worker's stderr into `tail`, and signal the end of each request's log."""
-        with io.BufferedReader(self._errors) as stream:
+        with io.BufferedReader(self._stderr) as stream:
             for line in stream:
                 self.tail.write_line(line.removesuffix(LOG_END).decode("utf-8", errors="replace"))
                 if line.endswith(LOG_END):
@@ -131,7 +137,7 @@ class _Pipe(io.RawIOBase):
                 self._read_at = time.monotonic()
                 return os.readv(self._pipe.fileno(), [buffer])
             if has_exited:
-                return 0
+                return 0  # End of file.
 
     def silence(self) -> float:
         """Return the seconds since something could be read."""

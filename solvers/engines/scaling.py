@@ -23,8 +23,12 @@ _PASSES = 8
 class Scaling:
     """The factors between a program and its scaled form.
 
-    Scaled values are x / (column * size), scaled duals y * cost / row; the scaled objective is the
-    original one times cost / size.
+    A `Linear` program minimises c x + offset, with bounds on the variables x and the rows A x.
+    With y the duals of the rows, the fields below give:
+
+        scaled x          = x / (column * size)
+        scaled y          = y * cost / row
+        scaled objective  = objective * cost / size
     """
 
     row: FloatArray
@@ -39,6 +43,7 @@ class Scaling:
     def apply(self, program: Linear) -> Linear:
         """Return the scaled program."""
         matrix = program.matrix.copy()
+        # In the CSC format, `indptr` delimits each column's entries, and `indices` has their rows.
         column_factor = np.repeat(self.column, np.diff(matrix.indptr))
         matrix.data = matrix.data * column_factor * self.row[matrix.indices]
 
@@ -92,7 +97,7 @@ def scaling_for(program: Linear) -> Scaling:
     for _ in range(_PASSES):
         row_logs = -_midrange(logs + column_logs[column_of], row_of, num_rows)
         column_logs = -_midrange(logs + row_logs[row_of], column_of, num_columns)
-        column_logs[program.integral] = 0.0
+        column_logs[program.integral] = 0.0  # Rescaling a variable would change its integrality.
     row_factors = np.exp2(np.rint(row_logs))
     column_factors = np.exp2(np.rint(column_logs))
 
@@ -102,13 +107,17 @@ def scaling_for(program: Linear) -> Scaling:
         program.col_lower / column_factors,
         program.col_upper / column_factors,
     ]
+    # `size` rescales every variable, so it too must be 1 if any is an integer.
     size = 1.0 if program.is_mixed_integer else _power_of_two_below(np.concatenate(scaled_bounds))
     cost_factor = 1.0 / _power_of_two_below(program.cost * column_factors)
     return Scaling(row_factors, column_factors, size, cost_factor)
 
 
 def _midrange(logs: FloatArray, group: NDArray[Any], count: int) -> FloatArray:
-    """Return the middle of the smallest and largest entry of each group, 0 where it has none."""
+    """Return (smallest + largest) / 2 of the `logs` in each of `count` groups; 0 for an empty one.
+
+    `group` gives the group of each entry, which is its row or its column.
+    """
     high = np.full(count, -np.inf)
     low = np.full(count, np.inf)
     np.maximum.at(high, group, logs)
