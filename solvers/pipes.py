@@ -53,7 +53,7 @@ class WorkerPipes:
 
         self._message_reader = _start_thread(self._read_messages)
         self._log_reader = _start_thread(self._read_log)
-        self._message_writer = _start_thread(self._write_commands)
+        self._command_writer = _start_thread(self._write_commands)
 
     def restart_log(self) -> None:
         """Begin the log of a new request."""
@@ -71,7 +71,7 @@ class WorkerPipes:
     def close(self) -> None:
         """End the threads once the worker has exited. Its messages stay in the inbox."""
         self.outbox.put(None)
-        self._message_writer.join(_JOIN_SECONDS)
+        self._command_writer.join(_JOIN_SECONDS)
         self._message_reader.join()
         self._log_reader.join(_JOIN_SECONDS)
 

@@ -44,7 +44,7 @@ def partial_recording(view: View) -> Iterator[PlanWarning]:
     """Warn if the recording lacks some of each token's experts, or a range of expert ids."""
     model = view.model
     trace = view.profile.trace
-    # These two objectives follow only the first expert of each token.
+    # By default, these two objectives follow only the first expert of each token.
     needs_all_experts = view.fields.objective not in ("affinity", "max_link")
     if needs_all_experts and trace is not None and trace.shape[2] < (model.experts_per_token or 0):
         yield PlanWarning(

@@ -63,9 +63,8 @@ def gradient_size(view: View, cluster: int, tensor: int, start: Any, end: Any) -
     min_tensor, micro_batch = min(
         (degree, batch_size) for name, degree, batch_size in view.profiles if name in names
     )
-    layer_parameters = view.layer_costs(
-        cluster, min_tensor, micro_batch, recompute="none"
-    ).parameters
+    # The argument "none" is the recomputation, which does not affect the parameters.
+    layer_parameters = view.layer_costs(cluster, min_tensor, micro_batch, "none").parameters
     parameters_before = np.cumsum([0, *layer_parameters]) * min_tensor
 
     parameters = parameters_before[end] - parameters_before[start]

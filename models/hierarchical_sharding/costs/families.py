@@ -6,8 +6,8 @@ secondary copy of ZeRO++ (q, equal to p if there is none), the gradients (g) and
 (o). In the order q, p, g, o each vector divides the next, so the four are called a chain.
 
 A `PlanBatch` has an array for each state, with the index of every plan's vector among all vectors.
-The indices run from `_REPLICATED` to the last, fully sharded one. The separate flag `keep` says that
-gathered parameters stay in memory for the backward pass.
+The indices run from `_REPLICATED` to the last, fully sharded one. The separate flag `keep` says
+that gathered parameters stay in memory for the backward pass.
 
 A framework offers only certain combinations of bit widths for the collectives, its presets. The
 plans are therefore filtered and priced in families, one for each framework and preset.
