@@ -30,6 +30,7 @@ _spares: list[tuple["Forked", int]] = []
 def is_safe() -> bool:
     """Return whether forking is allowed, and no other thread can be holding a lock."""
     is_alone = threading.active_count() == 1 and not any(name in sys.modules for name in _THREADED)
+    # Python sets a standard stream to `None` if it was closed when the process started.
     has_streams = None not in (sys.stdin, sys.stdout, sys.stderr)
     return allowed.is_set() and sys.platform == "linux" and is_alone and has_streams
 
@@ -39,7 +40,8 @@ def make_spares(count: int) -> None:
 
     Using a worker starts threads in this process, after which no further worker can be forked.
     """
-    # A forked worker inherits the BLAS thread pools as this process has sized them.
+    # A forked worker inherits this process's BLAS thread pools, so the environment variables that
+    # size them must all be 1 already.
     is_single_threaded = all(os.environ.get(name) == "1" for name in THREAD_VARIABLES)
     while is_single_threaded and is_safe() and len(_spares) < count:
         worker_lifeline, parent_lifeline = os.pipe()
@@ -56,7 +58,7 @@ def take_spare() -> tuple["Forked", int] | None:
 
 
 class Forked:
-    """A worker in a session of its own, with as much of `subprocess.Popen` as `Child` uses."""
+    """A worker in a session of its own, with the pipes, `pid` and `wait` of `subprocess.Popen`."""
 
     def __init__(self, lifeline: int, environment: Mapping[str, str]) -> None:
         """Fork a worker, given its end of the lifeline and the environment variables to set."""
@@ -123,7 +125,8 @@ def _serve(streams: tuple[int, ...], lifeline: int, environment: Mapping[str, st
 
     # Close the inherited copies of the parent's pipe ends, so that the pipes end with the parent.
     # A new descriptor gets the lowest free number, and the worker's stderr was opened last, so
-    # those ends lie below it. Only the standard streams 0, 1 and 2 and the lifeline are spared.
+    # those ends lie below `max(streams)`. The two ranges leave out the descriptors 0, 1 and 2, and
+    # the lifeline.
     os.closerange(3, lifeline)
     os.closerange(lifeline + 1, max(streams) + 1)
     os.write(1, b".")  # `Forked.__init__` waits for this byte.

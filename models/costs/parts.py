@@ -5,8 +5,8 @@ part of a model costs one GPU of that stage. A part is a layer, the embedding, o
 with the loss. "Dense" parameters are all but those of routed experts, and "state" is parameters,
 gradients and optimizer state.
 
-A stage costs the sum of its parts, and no cost falls when a link gets slower. The bounds of
-`heterogeneous_training` rest on these two properties.
+`Values` is a number, or an array of numbers. A stage costs the sum of its parts, and no cost falls
+when a link gets slower, so lower bounds can be computed part by part with the fastest links.
 """
 
 from collections.abc import Callable, Iterable
@@ -47,13 +47,13 @@ class Links(NamedTuple):
     domain: int
     """GPUs of an NVLink domain."""
     is_one_domain: bool = True
-    """Whether the cluster has no more GPUs than that."""
+    """Whether the whole cluster fits into one domain."""
     outside: float = 1.0
     """Bytes per second of all NICs of a domain together, times their efficiency."""
     latency: float = 0.0
     """Seconds of one hop between domains."""
     shard: Ring = Ring()
-    """The `Layout.shards` GPUs that divide the dense state; all replicas without FSDP."""
+    """The GPUs that divide the dense state among them; all replicas without FSDP."""
     expert_shard: Ring = Ring()
     """The GPUs that divide the state of a routed expert."""
     copies: Ring = Ring()
@@ -130,12 +130,15 @@ class ModelCosts(NamedTuple):
     sync_latency: Values
     """Seconds that every stage adds to the `sync` of its parts."""
     handoff: Values
-    """Seconds that each pass of a chunk takes beside its parts; 0 without a pipeline."""
+    """Seconds that each pass of a chunk (virtual stage) adds to its parts; 0 without a pipeline."""
     sent: Values
     """Bytes that a tensor group hands to the next stage for one micro-batch."""
     peak: Memory | None = None
-    """The memory at the fullest moment of a step, if `Layout.has_moving_peak`. There is then one
-    stage with all parts, and `workspace` is this peak minus their sum, which may be negative."""
+    """The memory at the fullest moment of a step; `None` if the sum of all terms is used instead.
+
+    It is computed only for fine-tuning without a pipeline, so one stage has all parts. `workspace`
+    is then this peak minus the memory of the parts, and may be negative.
+    """
     peak_moment: Moment | None = None
     """When `peak` is reached."""
 

@@ -2,7 +2,8 @@
 
 Leaf-spine fabrics have the kinds `explicit`, `aggregated` and `rule`; fat-trees and planes have
 `tiered`. Graphs have `explicit_paths` and `aggregated_arcs`, or `paths_by_step` for several steps.
-Flows are numbered as in `View.steps`. Traffic within one leaf takes no path and is omitted.
+A step is a set of concurrent flows, and each step numbers its flows from 0. Traffic within one leaf
+takes no path and is omitted.
 
 A lane is one of the parallel links between a leaf and a spine. A multi-plane fabric consists of
 parallel copies (planes) of the network, each with a port of every NIC. Its lanes are the planes.
@@ -19,9 +20,9 @@ from planner.models.base.record import Count, Record
 
 NO_LANES = np.zeros(0, dtype=np.int64)
 HASHED, HASHED_NAME = -1, "ECMP"
-"""The spine of a flow that is left to ECMP, in plans and in tables."""
+"""Stands for the spine of a flow that is left to ECMP: as a number in plans, as text in tables."""
 MAX_QUEUE_PAIRS = 128
-"""NCCL's limit per connection."""
+"""The most queue pairs that NCCL opens for one connection."""
 
 
 class ExplicitPlan(Plan):
@@ -44,15 +45,15 @@ class ExplicitPlan(Plan):
     queue_pairs: int = Field(
         default=0, ge=0, le=MAX_QUEUE_PAIRS, exclude_if=lambda count: not count
     )
-    """`NCCL_IB_QPS_PER_CONNECTION`, if flows are left to ECMP: those with the spine -1, and those
-    that are pinned to a failed link."""
+    """Queue pairs of each flow that is left to ECMP (`NCCL_IB_QPS_PER_CONNECTION`); 0 if the plan
+    leaves none to it. These are the flows with the spine -1, and those pinned to a failed link."""
 
 
 class TieredPlan(ExplicitPlan):
     """Every subflow on a fat-tree or multi-plane fabric.
 
-    A switch that a path does not use is 0. With planes, the lane is the plane, and flows within a
-    leaf are listed too because they choose a port.
+    If a path uses no spine or no core switch, that column holds 0. With planes, the lane is the
+    plane, and flows within a leaf are listed too because they choose a port.
     """
 
     kind: Literal["tiered"] = "tiered"  # type: ignore[assignment]
@@ -82,15 +83,16 @@ class AggregatedPlan(Plan):
 class Rule(Record):
     """How one step chooses the spine of each flow.
 
-    `local`: nothing crosses the fabric. `rotation`: flow t of a pair of leaves (i, j) takes spine
-    (t + n ((j - i) mod L)) mod s, for n flows per ordered pair; i and j count the L leaves in use,
-    t the flows of the pair in order. `source_index`: the spine is the index of the sending host on
-    its leaf, mod s. `target_index`: the same with the receiving host (destination-mod-k).
+    The rule uses s spines. `local`: nothing crosses the fabric. `source_index`: the spine is the
+    index of the sending host on its leaf, mod s. `target_index`: the same with the receiving host
+    (destination-mod-k). `rotation`: the L leaves in use are numbered from 0, and each sends n flows
+    to each other one. Flow number t from leaf i to leaf j takes spine
+    (t + n ((j - i) mod L)) mod s.
     """
 
     rule: Literal["local", "rotation", "source_index", "target_index"]
     spines: Count | None = None
-    """The s of the rule."""
+    """The number of spines that the rule uses, s."""
 
 
 class RulePlan(Plan):

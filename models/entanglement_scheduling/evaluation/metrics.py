@@ -33,6 +33,7 @@ def measure(view: View, timetable: Timetable, qualities: tuple[Quality, ...]) ->
     """
     admitted = [view.demands[demand] for demand in timetable.demand.tolist()]
 
+    # `timing` has an entry per admitted demand, and counts in slots of `view.slot` seconds.
     timing = regularity(view, timetable)
     start_jitters = timing.start_jitter * view.slot
     delivery_jitters = timing.delivery_jitter * view.slot
@@ -40,8 +41,9 @@ def measure(view: View, timetable: Timetable, qualities: tuple[Quality, ...]) ->
     response_times = timing.response * view.slot
 
     # A demand's scheduled rate is its attempts per second, and its credited rate is what it adds to
-    # the throughput. Goodput is attempts times their success probability. If rates count delivered
-    # pairs, the credited rate allows for failures already, so goodput uses the scheduled rate.
+    # the throughput. Goodput is attempts times their success probability. With `counts_pairs`,
+    # rates count delivered pairs. The credited rate then allows for failures already, so goodput
+    # uses the scheduled rate.
     credited = credited_rates(view, timetable)
     scheduled = scheduled_rates(view, timetable)
     attempt_rates = scheduled if view.counts_pairs else credited
@@ -74,7 +76,8 @@ def _quality_metrics(
     attempt_rates: FloatArray, qualities: tuple[Quality, ...]
 ) -> dict[str, Metric]:
     """Return fidelities and delivered rates, which are unknown for rigid tasks."""
-    if len(qualities) != len(attempt_rates):
+    has_qualities = len(qualities) == len(attempt_rates)
+    if not has_qualities:
         return {"goodput": None}
 
     success = [quality.success for quality in qualities]
@@ -92,12 +95,16 @@ def _guarantee_metrics(
     view: View, timetable: Timetable, qualities: tuple[Quality, ...]
 ) -> dict[str, Metric]:
     """Return how well the requested fidelities and confidences are met; nothing for rigid tasks."""
-    if len(qualities) != len(timetable.demand):
+    has_qualities = len(qualities) == len(timetable.demand)
+    if not has_qualities:
         return {}
 
     metrics: dict[str, Metric] = {"below_fidelity": below_fidelity(view, timetable, qualities)}
     if view.counts_pairs:
         metrics["lanes"] = timetable.lanes.tolist()
+
+    # A demand may ask for rate * window pairs in every interval of `window` seconds. Its
+    # confidence is the probability that it gets them.
     if any(demand.request.window is not None for demand in view.demands):
         metrics["confidence"] = confidences(view, timetable, qualities)
     return metrics
@@ -105,7 +112,9 @@ def _guarantee_metrics(
 
 def _utilisation(view: View, timetable: Timetable) -> dict[str, Metric]:
     """Return the share of qubit time in use, per node and in the busiest pool of qubits."""
-    # Qubits times slots, added up by pool. A pool without qubits has a share of zero.
+    # Each entry of `held` reserves one qubit of a pool from slot `begin` to before `end`. Add up
+    # these slots by pool, over the hyperperiod after which the schedule repeats. `capacity` is the
+    # number of qubits of each pool; a pool without any has a share of zero.
     held = timetable.held
     pools = len(view.capacity)
     used = np.bincount(held.pool, held.end - held.begin, minlength=pools)

@@ -4,6 +4,9 @@ A generation is a run of attempts on one link that should yield one entangled pa
 is the signal that an attempt has succeeded. Generations are fitted if the planner chooses the
 length of each to suit its demand; see `Hardware.link_success`.
 
+A timetable lets demands share qubits by the clock, whereas a standing reservation gives a demand
+its own qubits. "Version 2" means an input file with `schema_version: 2`, which has other defaults.
+
 A field of the type `Correction` is a switch that a new solve turns on. It is `None` in results from
 before the correction, so that these are still verified with the model that produced them.
 """
@@ -91,12 +94,13 @@ class Hardware(NamedRecord):
     """Operation times, quantum memories and links. Operations last an integer number of slots."""
 
     slot: Slot = 0.01
-    """Length of a time slot, from a nanosecond to 100,000 s. For listed demands, version 2
-    leaves it to the solve, starting from about a tenth of the fastest generation and a swap."""
+    """Length of a time slot, from a nanosecond to 100,000 s. If the workload lists its demands,
+    version 2 lets the planner choose it. The first value tried is about a tenth of the time that
+    the fastest generation and a swap take together."""
     fine_slot: Slot | None = None
-    """A shorter slot, which `link_success: fitted` takes and `uniform` also tries. Without a
-    `slot`, version 2 defaults to about a fifth of the default slot; that value lets `fitted`
-    choose any slot."""
+    """A shorter alternative to `slot`. `link_success: fitted` uses it instead of `slot`, and
+    `uniform` tries both. If no `slot` is given, version 2 sets it to about a fifth of the default
+    slot. At exactly that value, `fitted` is free to choose any slot."""
     swap: Positive = 0.01
     """Duration of an entanglement swap, rounded up to slots (at most a million). Version 2
     defaults to 1 ms."""
@@ -108,7 +112,7 @@ class Hardware(NamedRecord):
     swap_error: Error = 0.0
     """Probability that a swap depolarises its pair completely (gate and measurement noise)."""
     distillation_error: Error = 0.0
-    """The same for each of the two input pairs of a distillation."""
+    """Probability that a distillation depolarises each of its two input pairs completely."""
     herald_wait: Correction = None
     """Whether a pair decoheres from its herald on, while the rest of its generation's slots
     pass."""
@@ -117,8 +121,9 @@ class Hardware(NamedRecord):
     communication_time: Positive = 1.46
     """Coherence time of communication qubits, as a depolarising time constant."""
     expiry: bool = False
-    """Whether the pairs of a standing reservation keep their fidelity, and are lost after
-    `communication_time`, as SeQUeNCe's ket vectors are. Those of a timetable still depolarise."""
+    """Whether the pairs of a standing reservation keep their fidelity until they are lost after
+    `communication_time`, instead of depolarising. The simulator SeQUeNCe does this with ket
+    vectors. The pairs of a timetable always depolarise."""
     capabilities: Annotated[tuple[Capability, ...], Field(min_length=1)] | None = None
     """Default fidelity and rate settings of links, regardless of their length."""
     links: Literal["nv", "single_click"] = "nv"
@@ -136,8 +141,9 @@ class Hardware(NamedRecord):
     """Target success probability of a generation, which sets its number of slots. By default a
     generation lasts the mean time between pairs and succeeds with probability 0.63 to 0.78.
     `fitted` gives each generation the length that its demand and period need. `uniform` chooses
-    one number by trial schedules. `auto` is `fitted` where that applies, and is the default of
-    version 2 for listed demands of delivered pairs."""
+    one probability for all generations, by trial schedules. `auto` is `fitted` where that applies.
+    It is the default of version 2 if the workload lists demands whose rates count delivered pairs.
+    """
 
     @property
     def profile(self) -> LinkProfile | None:
@@ -159,22 +165,25 @@ class Protocols(Record):
     """Shortest paths to consider per demand. `auto` takes up to five routes: the best by length,
     noise, generation time and hops, then detours around these."""
     reservation_routes: Literal["auto"] | None = None
-    """Replaces `routes` for standing reservations and fitted timetables. Version 2 sets it if
-    `routes` is not given, and a meshed network is too large for the detours of other timetables."""
+    """Replaces `routes` for standing reservations and under `link_success: fitted`, which can
+    search for detours in larger networks than other timetables can. Version 2 sets it to `auto` if
+    `routes` is not given, and a meshed network is too large for `routes` to default to `auto`."""
     ring_detours: Correction = None
-    """Whether `routes: auto` finds the other way round a ring: it penalises a link for each used
-    repeater at its ends, and takes detours of over three extra links until it has three routes."""
+    """Whether `routes: auto` also finds the other way round a ring. The search for detours then
+    penalises a link once for each of its ends that is a repeater already in use. While it has fewer
+    than three routes, it also accepts detours of more than three extra links."""
     serial_distillation: Correction = None
-    """Whether fitted candidates include the distilling protocols for one communication qubit per
-    node, where nodes have more."""
+    """Under `link_success: fitted`, whether the candidates include distilling protocols that use
+    only one communication qubit per node, even where nodes have more."""
     widened: bool = False
     """Under `link_success: fitted`, whether candidates may take further routes and distil. A solve
-    turns it on if swaps on the shortest routes reject a demand, and stores it in the result.
-    `formulate` turns it on unless the model would be too large."""
+    turns it on if a demand is rejected with only swaps on the shortest routes, and stores it in the
+    result. `formulate` turns it on unless the model would be too large."""
     most: Annotated[int, Field(strict=True, ge=1, le=1_000), WHOLE] = 6
     """Most candidate protocols per demand; with `routes: auto`, per route. Under `link_success:
     fitted`, each route has up to this many that distil, and as many (at most six) that do not."""
     fidelity: Literal["ideal", "decohered"] = "ideal"
     """Which fidelity must reach `min_fidelity`. `decohered` includes memory decoherence and gate
-    noise, and makes `rate` count delivered pairs. `ideal` is the model of the paper: pairs may
-    arrive below the target, and `rate` counts attempts. Version 2 defaults to `decohered`."""
+    noise, and makes `rate` count delivered pairs. `ideal` is the model of arXiv 2111.13124: pairs
+    may arrive below `min_fidelity`, and `rate` counts attempts. Version 2 defaults to `decohered`.
+    """

@@ -28,8 +28,8 @@ from planner.models.entanglement_scheduling.instance import EntanglementScheduli
 from planner.models.entanglement_scheduling.view import View
 
 SCOPES = (OFFERED, SHORTENED, UNINTERRUPTED)
-"""Classes of plans that are enumerated; preemption or other protocols may do better. The
-conformance tests read this."""
+"""Classes of plans for which the result is optimal: those that run candidate protocols (with the
+given or with shortened periods) or fixed tasks, without preemption. Other plans may do better."""
 MAX_CHOICES = 20_000
 """Most combinations of admitted demands and protocols."""
 MAX_HYPERPERIOD = 64
@@ -84,25 +84,28 @@ def enumerate_all(instance: EntanglementScheduling) -> EnumeratedOptimum | None:
 
 def _has_few_choices(view: View) -> bool:
     """Return whether the choices are within `MAX_CHOICES`, without searching for the protocols."""
-    if view.is_rigid:  # A task has only one alternative.
+    if view.is_rigid:  # The demands are fixed tasks, so each is only admitted or rejected.
         choices: int = 2 ** len(view.demands)
         return choices <= MAX_CHOICES
 
-    # Estimate each demand's alternatives by `protocols.most`, which limits its candidates.
+    # Estimate each demand's alternatives by the input's limit on their number.
     alternatives = view.instance.protocols.most
     if view.instance.topology.qubit_budget:
         # A budget lets the plan distribute spare qubits over the nodes. Candidates are then
         # searched twice: with all spare qubits at each node, and with them spread evenly.
         alternatives *= 2
+
+    # An optional demand has one more option, which is to be rejected.
     options = (alternatives if demand.mandatory else alternatives + 1 for demand in view.demands)
     return math.prod(options) <= MAX_CHOICES
 
 
 def _choices(view: View) -> Iterator[tuple[float, Choice]]:
     """Yield every choice that admits all mandatory demands, with its objective value."""
-    value = alternative_values(view)
+    value = alternative_values(view)  # By [demand][alternative].
 
     # List the alternatives that fit into each demand's period; `None` rejects the demand.
+    # `shapes[j][a]` gives the length and the qubit use of alternative a of demand j.
     options_by_demand = []
     for j, demand in enumerate(view.demands):
         options: list[int | None] = [] if demand.mandatory else [None]
@@ -152,6 +155,8 @@ class _StartTimeSearch:
             demand, alternative = mode
             pools = np.arange(len(self.view.pools))
             slots = self.view.hyperperiod
+
+            # `profile` is the usage, (P, H), of a repetition that starts in slot 0.
             profile = self.view.shapes[demand][alternative].profile(pools, slots)
             shifted = [np.roll(profile, start, axis=1) for start in range(slots)]
             self._usages[mode] = np.stack(shifted)
@@ -187,9 +192,10 @@ class _StartTimeSearch:
                 raise SpentError
 
             new_usage = usage + self._usage_by_start(mode)[start % view.hyperperiod]
-            peak = new_usage.max(axis=1)
-            # If a budget has `spare` qubits, some distribution of them must cover the peak use of
-            # the communication qubits.
+            peak = new_usage.max(axis=1)  # By pool.
+
+            # `spare` counts the qubits that the plan may distribute over the nodes. If there are
+            # any, one distribution must cover every node's peak use of communication qubits.
             network = view.network
             is_affordable = not network.spare or network.affords(peak[COMMUNICATION_POOLS])
             if is_affordable and (peak <= view.capacity).all():
@@ -198,9 +204,9 @@ class _StartTimeSearch:
     def _start_range(self, mode: Mode, is_first: bool, starts: list[int]) -> range:
         """Return the slots in which the next repetition may start, given the earlier `starts`.
 
-        The delay of repetition k is its start minus k periods. `is_first` marks the first demand.
-        A repetition ends within its period if its delay is between 0 and the `slack`. The jitter
-        limit bounds the difference between consecutive delays. `low` and `high` bound the delay.
+        The delay of repetition k is its start minus k periods, and is kept from `low` to `high`.
+        The `slack` is the period minus the protocol's length. The demand's `jitter`, if it has one,
+        limits the difference between consecutive delays. `is_first` marks the first demand placed.
         """
         view = self.view
         demand, alternative = mode
@@ -209,6 +215,7 @@ class _StartTimeSearch:
         delays = [start - k * spec.period for k, start in enumerate(starts)]
 
         if not view.wraps:
+            # Periods begin at multiples of their length, and a repetition ends within its own.
             low, high = 0, slack
         elif delays:
             # In cyclic time (`wraps`), a demand's periods may begin in any slot. Its delays need

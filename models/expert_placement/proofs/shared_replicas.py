@@ -1,8 +1,9 @@
 """LP dual bound on `step_load` from the replica counts, which all steps must share.
 
-`step_load` is the load of the busiest GPU, summed over T steps and L layers. A layer has E experts
-and S spare slots for extra replicas. Each step would like to replicate its own hot experts, but one
-choice of S replicas must serve all steps. The bound of a layer is derived in four parts:
+`step_load` is the load of the busiest GPU, summed over T steps (recorded batches) and L layers. A
+layer has E experts and `view.width` slots, `view.slots` per GPU. The S slots beyond E are spare,
+and hold extra replicas. Each step would like to replicate its own hot experts, but one choice of S
+replicas must serve all steps. The bound of a layer is derived in four parts:
 
 1. `_replicate_greedily` finds the S replicas that each step *wants*.
 2. `peaks` bounds a step's peak load, as the step gets these replicas one by one.
@@ -24,7 +25,9 @@ from planner.models.expert_placement.proofs.replica_sets import max_replicas
 from planner.models.expert_placement.view import View
 
 MAX_ENTRIES = 10_000_000
-"""Consecutive steps are merged to keep their array entries below this. Stored bounds rely on it."""
+"""Consecutive steps are merged to keep their array entries below this.
+
+Stored bounds are verified by recomputing them with the same merging, so it must not change."""
 ENTRIES_PER_SPARE_SLOT = 16
 """Entries that a spare slot counts for in each step and layer; an expert counts for one."""
 
@@ -52,7 +55,8 @@ def _replicate_greedily(tokens: FloatArray, spare: int, heavy_divisors: FloatArr
     """Give one more replica to the expert with the heaviest replica, `spare` times.
 
     `tokens` is [T, L, E]. With x extra replicas, an expert's heaviest replica carries its tokens
-    divided by `heavy_divisors[x]`, which is x + 1 if the engine divides them equally.
+    divided by `heavy_divisors[x]`, which is x + 1 if the replicas share them equally. Beyond the
+    end of that table, its last entry applies.
     """
     replica_loads = tokens.copy()
     extra = np.zeros(tokens.shape, dtype=np.int64)
@@ -104,20 +108,22 @@ class ReplicaDemand:
         entries_per_step = view.layers * (view.experts + ENTRIES_PER_SPARE_SLOT * self.spare)
         self.steps = step_weights(view, max(MAX_ENTRIES // entries_per_step, 1))
 
-        # An engine may divide an expert's tokens unequally, so the heaviest and the lightest
-        # replica each have a table of divisors. Both end at the most replicas that are possible.
+        # The serving engine may divide an expert's tokens unequally. With x extra replicas, the
+        # heaviest carries at least tokens / heavy_divisors[x], and every one at least
+        # tokens / light_divisors[x]. Both tables end at the most replicas that are possible.
         heavy_divisors, self.light_divisors = share_divisors(view, max_replicas(view))
         rounds = _replicate_greedily(self.steps, self.spare, heavy_divisors)
         self.heaviest = rounds.heaviest
         self.max_extra = rounds.final_extra.max(axis=0)
 
         # The wanted replicas of a layer are numbered expert by expert. If `max_extra` is [2, 0, 1],
-        # expert 0 has the columns 0 and 1, and expert 2 has column 2.
+        # expert 0 has the columns 0 and 1, and expert 2 has column 2. A layer with fewer wanted
+        # replicas than others has unused columns, whose credit is 0.
         columns = int(self.max_extra.sum(axis=1).max())
         self.shape = view.layers, columns
         first_column = self.max_extra.cumsum(axis=1) - self.max_extra  # [L, E]
 
-        _, layer = np.indices(self.steps.shape[:2])
+        _, layer = np.indices(self.steps.shape[:2])  # [T, L]
         column = first_column[layer, rounds.expert] + rounds.extra_before  # [S, T, L]
         self.wanted: IntArray = layer * columns + column
 
@@ -131,6 +137,7 @@ class ReplicaDemand:
         lightest = (self.steps / divisors).min(axis=2)  # [T, L]
 
         # The GPU with the heaviest replica has at least the lightest one in each other slot.
+        # A GPU's load counts divided by its speed, so at best this is the fastest GPU.
         other_slots_load = (self.view.slots - 1) * lightest
         gpu_load = (self.heaviest + other_slots_load) / self.view.speed.max()
 
@@ -140,7 +147,8 @@ class ReplicaDemand:
     def credits(self, peaks: FloatArray, multipliers: FloatArray) -> FloatArray:
         """Return the *credit* of each wanted replica: what a placement loses at least without it.
 
-        `multipliers` has any positive number for each wanted replica. Consider one step:
+        `multipliers` has any positive number for each wanted replica; like the result, it is a
+        table of `self.shape`. Consider one step:
 
         1. The saving of a round is the amount by which it lowers the step's entry of `peaks`.
         2. If the replica of a round is missing, its expert stays as heavy as before that round. The

@@ -1,6 +1,8 @@
 """Meanings, labels and units of the objectives and metrics of flow splitting.
 
-Times in a normalised instance are dimensionless, as is link utilisation under steady rates.
+A normalised instance has no physical units, so its values have the unit "1". If the demands are
+steady rates instead of sizes, a link's "time", load / rate, is its utilisation, also of unit "1".
+A step is a set of concurrent flows, and the keys call subflows "parts".
 """
 
 from collections.abc import Sequence
@@ -40,13 +42,16 @@ def _parts_of_only_step(instance: FlowSplitting, parts: float) -> float | None:
 
 
 def _time(meaning: str, label: str | None = None, *, is_main: bool = False) -> Measure:
+    """Return a metric in seconds, or without a unit on instances whose times have none."""
     return Measure(meaning=meaning, label=label, unit=DURATION, unit_on=_time_unit, is_main=is_main)
 
 
 # Besides its text and unit, a `Measure` has these optional fields:
+# - `unit_on`: gives the unit for an instance, where that may differ from `unit`.
+# - `names`: gives the labels of the entries of a metric that is a list.
 # - `is_main`: `planner solve` shows the metric, and not only `planner evaluate`.
 # - `limit`: the value at full capacity, which plots mark.
-# - `limit_field`: the input field through which a study limits the metric.
+# - `limit_field`: the input field that puts an upper limit on the metric in a trade-off study.
 # - `breaks_ties`: the metric is a second objective, among plans that tie in the first.
 # - `extends`: the metric adds to the named one, which is shown alone if the two are equal.
 # - `follows`: the best plan for the named objectives also has the best value of this metric.

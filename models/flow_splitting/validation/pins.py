@@ -54,20 +54,23 @@ def pin_error(message: str, fix: str, *key: str) -> PinError:
 
 
 def with_pins(view: View, topology: LeafSpine | Graph, via: Mapping[str, Via]) -> View:
-    """Return the view of one step of listed flows with their pins; raises `PinError`."""
+    """Return the view with the pins on its flows; raises `PinError`.
+
+    `via` is the instance's `pin`. Pins apply to flows that the user lists, which form one step.
+    """
     (step,) = view.steps
     if len(step.traffic) > LISTABLE:
         raise pin_error(f"pins need at most {LISTABLE:,} flows", "Merge flows, or remove `pin`.")
 
     flows = step.flows
     key_of = _matches(flows, via)
-    spine = np.full(len(flows), -1)
-    hops: dict[int, Hops] = {}
+    spine = np.full(len(flows), -1)  # On a fabric: each flow's spine, or -1 for any.
+    hops: dict[int, Hops] = {}  # On a graph: the path of each pinned flow.
 
     if isinstance(topology, LeafSpine):
         spines = {key: _spine(topology.spine_names(), key, via[key]) for key in via}
         key_of = _leaving_their_leaf(flows, key_of, via)
-        if view.per_target:
+        if view.per_target:  # A switch has only one next hop for each target.
             key_of = _per_target(flows, key_of, spines)
         spine[list(key_of)] = [spines[key] for key in key_of.values()]
     elif view.splitting == "equal":
@@ -112,15 +115,15 @@ def _matches(flows: Flows, via: Mapping[str, Via]) -> dict[int, str]:
     return dict(sorted((by_pattern | by_name).items()))
 
 
-def _spine(spines: Naming, key: str, via: Via) -> int:
-    """Return the index of the single spine that `via` names."""
-    if len(via) != 1:
+def _spine(spines: Naming, key: str, nodes: Via) -> int:
+    """Return the index of the single spine that the pin `key` names as its `nodes`."""
+    if len(nodes) != 1:
         fix = f"Name one of {spines.describe()}."
         raise pin_error("on a fabric, a flow is pinned to one spine", fix, key)
 
-    spine = spines.find(via[0])
+    spine = spines.find(nodes[0])
     if spine is None:
-        raise PinError(unknown_node(("pin", key), via[0], "spine", spines))
+        raise PinError(unknown_node(("pin", key), nodes[0], "spine", spines))
     return spine
 
 
@@ -128,6 +131,7 @@ def _leaving_their_leaf(
     flows: Flows, key_of: dict[int, str], via: Mapping[str, Via]
 ) -> dict[int, str]:
     """Drop the pins of flows that use no spine, and refuse a key that pins only such flows."""
+    # On a fabric, a flow's `source` and `target` are its leaves.
     crossing = {
         flow: key for flow, key in key_of.items() if flows.source[flow] != flows.target[flow]
     }
@@ -169,7 +173,7 @@ class _PathResolver:
 
     def __init__(self, view: View, graph: Graph) -> None:
         assert view.network is not None
-        self._hosts = view.hosts
+        self._hosts = view.hosts  # `None` without hosts; each node is then its own vertex.
         self._flows = view.steps[0].flows
         self._names = graph.node_names()
         self._host_names = set(graph.hosts)
@@ -181,15 +185,18 @@ class _PathResolver:
         for arc, vertices in enumerate(ends):
             self._arcs_between.setdefault(vertices, []).append(arc)
 
-    def hops(self, flow: int, key: str, via: Via) -> Hops:
-        """Return the working arcs of each hop of a flow through `via`, which may omit its ends."""
-        for name in via:
+    def hops(self, flow: int, key: str, nodes: Via) -> Hops:
+        """Return the working parallel arcs of each hop (tail, head) of a flow through `nodes`.
+
+        `nodes` may omit the flow's ends. A hop whose links have all failed gets an empty list.
+        """
+        for name in nodes:
             if self._names.find(name) is None:
                 raise PinError(unknown_node(("pin", key), name, "node", self._names))
 
         source = self._end_name(self._flows.source[flow], self._flows.source_host[flow])
         target = self._end_name(self._flows.target[flow], self._flows.target_host[flow])
-        path = list(via)
+        path = list(nodes)
         if not path or path[0] != source:
             path.insert(0, source)
         if path[-1] != target:
@@ -217,7 +224,7 @@ class _PathResolver:
         return hops
 
     def _end_name(self, vertex: int, host: int) -> str:
-        """Return the name of a flow's end: its host, or the node of its vertex if that is -1."""
+        """Return the name of a flow's end: its host, or its vertex's node if `host` is -1."""
         if self._hosts is None:
             return self._names[int(vertex)]
 
@@ -240,7 +247,7 @@ class _PathResolver:
 
 
 def _neighbours(graph: Graph, links: Sequence[int], arcs: Sequence[int]) -> set[tuple[str, str]]:
-    """Return the ordered pairs of nodes that some of the links and arcs connect."""
+    """Return the ordered pairs of nodes joined by the given two-way links and one-way arcs."""
     pairs = {(graph.links[index].a, graph.links[index].b) for index in links}
     pairs |= {(b, a) for a, b in pairs}
     return pairs | {(graph.arcs[index].source, graph.arcs[index].target) for index in arcs}

@@ -48,7 +48,8 @@ class LayerCosts(NamedTuple):
     workspace: float
     """Bytes that every stage needs for buffers, and for the layer that is being recomputed."""
     tied: float
-    """The parameters of a tied embedding, which a stage with both ends of the model holds once."""
+    """The parameters that the embedding shares with the output layer, or 0. `parameters` counts
+    them at both ends of the model, so a stage that has both ends must subtract them."""
 
     def at_speed(self, speed: float) -> "LayerCosts":
         """Return the costs on a GPU that is `speed` times as fast."""
@@ -71,10 +72,10 @@ def model_flops(model: Model) -> float:
     """
     shape = shape_of(model)
     flop = layer_flop(shape, model.sequence)
-    # `products` counts the multiplications by weights, and `core` the half of attention that the
-    # causal mask leaves. MFU also counts the masked half.
+    # The counts are per token. `products` is the FLOP of the multiplications by weights, and `core`
+    # that of the half of attention which the causal mask leaves. MFU also counts the masked half.
     layer = flop.products + 2 * flop.core
-    output_layer = 2 * shape.embedding_parameters
+    output_layer = 2 * shape.embedding_parameters  # A multiplication and an addition per weight.
     return float(3 * model.sequence * (model.layers * layer + output_layer))
 
 
@@ -83,7 +84,8 @@ def predicted_costs(
 ) -> LayerCosts:
     """Return the costs under cost model 1.
 
-    `ring` is the latency and the seconds per byte of an all-gather within the TP group.
+    `layout.tensor` is the TP degree. `ring` is the latency and the seconds per byte of an
+    all-gather within the TP group.
     """
     shape = shape_of(model)
     sequence = model.sequence
@@ -109,6 +111,7 @@ def predicted_costs(
         values[-1] += last
         return values
 
+    # The output layer has a matrix of the same size as the embedding.
     parameters = per_layer(shape.layer_parameters / layout.tensor, first=embedding, last=embedding)
     return LayerCosts(
         forward=per_layer(layer.forward, first=all_reduce, last=loss.forward),
@@ -153,7 +156,7 @@ def measured_costs(profile: Profile, recompute: Recompute) -> LayerCosts:
         kept_activations = np.minimum(activations, output)
         whole_backward = backward + forward
 
-    zeros = np.zeros_like(forward)
+    zeros = np.zeros_like(forward)  # For the costs that a profile does not give separately.
     return LayerCosts(
         forward=forward,
         backward=whole_backward,

@@ -2,7 +2,8 @@
 
 The *constants* (calibration) of the cost model are fitted to measured runs. They are either
 *shipped* with the planner, or the user's own. A *trial* is a run that the user has measured.
-`WARNINGS` documents each code, with its meaning, an example and a suggested fix.
+`WARNINGS` documents each code, with its meaning, an example and a suggested fix. An `Iteration` is
+the simulated training step of a plan, with a layout for each pipeline stage.
 """
 
 from collections.abc import Iterator
@@ -62,14 +63,15 @@ POOR_FIT = 0.25
 def accuracy_warnings(iteration: Iteration) -> Iterator[PlanWarning]:
     """Yield a warning for each thing that makes the predicted time of a plan less certain."""
     view = iteration.view
-    uncalibrated = clusters_with_shipped_constants(iteration)
+    uncalibrated = clusters_with_shipped_constants(iteration)  # Indices of clusters in use.
 
     if causes := ", and with ".join(_causes_of_larger_errors(iteration)):
         field = f"clusters[{uncalibrated[0]}].calibration" if uncalibrated else "model"
         message = f"The time is less certain with {causes}."
         yield PlanWarning(code="outside-validated-range", field=field, message=message)
 
-    # Clusters with the same GPU have the same notes, and each note is given once.
+    # A note says how far a GPU's shipped constants were validated. Clusters with the same GPU have
+    # the same notes, and each note is given once.
     cluster_of_note = {}
     for cluster in uncalibrated:
         for note in validation_notes(view.clusters[cluster].gpu):
@@ -97,6 +99,7 @@ def accuracy_warnings(iteration: Iteration) -> Iterator[PlanWarning]:
             "in which a TP group filled the node were predicted within 7 %.",
         )
 
+    # The costs of mixture-of-experts layers depend on how evenly tokens are routed to the experts.
     if view.transformer.moe_layers:
         yield from routing_warnings(iteration, is_calibrated=not uncalibrated)
 
@@ -104,6 +107,7 @@ def accuracy_warnings(iteration: Iteration) -> Iterator[PlanWarning]:
 def _causes_of_larger_errors(iteration: Iteration) -> Iterator[str]:
     """Yield the conditions of a plan under which predictions miss by more than usual."""
     view = iteration.view
+    # The constants state their relative error for this kind of plan, or `None` if it is unknown.
     error = error_of_constants(iteration) or 0.0
     has_own_constants = any(
         view.constants[index].name != SHIPPED for index in used_clusters(iteration)
@@ -111,6 +115,8 @@ def _causes_of_larger_errors(iteration: Iteration) -> Iterator[str]:
     if error > POOR_FIT and has_own_constants:
         yield f"a calibration that is expected to miss such runs by {100 * error:.0f} %"
 
+    # The shipped constants are less reliable for options that none of their runs used, and on slow
+    # hardware. A similar trial removes that doubt.
     if clusters_with_shipped_constants(iteration) and not has_similar_trial(iteration):
         yield from unfitted_options(view)
         yield from slow_hardware_of(iteration)
@@ -131,9 +137,13 @@ def _fp16_advice(iteration: Iteration) -> str:
 def _pipelines_share_nics(iteration: Iteration, index: int) -> bool:
     """Return whether several TP groups of a node send between stages over fewer NICs than GPUs."""
     cluster = iteration.view.clusters[index]
-    if cluster.gpu.package:  # Such runs on MI250X, whose dies share a NIC, were predicted well.
+    # A GPU with a `package` is one of several dies, as in an MI250X. Its dies share a NIC, and such
+    # runs were predicted well.
+    if cluster.gpu.package:
         return False
 
+    # A boundary between two stages has the fabric `INSIDE` if it stays within an NVLink domain.
+    # `layout.tensor` is the size of a stage's TP groups, and each replica has one such group.
     sends_use_nics = any(boundary.fabric != INSIDE for boundary in iteration.boundaries)
     groups_share_node = any(
         1 < layout.tensor < cluster.gpus_per_node and layout.replicas > 1

@@ -21,6 +21,8 @@ from planner.models.heterogeneous_training.simulation.iteration import Iteration
 
 HOUR = 3_600
 
+# `is_main` shows a metric in the summary of a solve, and `is_predicted` says that the cost model's
+# expected error applies to it. `follows` names the objectives whose best plan is best in it too.
 RUN_METRICS = {
     "duration": Measure(
         meaning="Time of the whole run, with `checkpoint_overhead` where that is known.",
@@ -87,7 +89,7 @@ def run_metrics(iteration: Iteration, step: Mapping[str, Metric]) -> dict[str, M
         return metrics
 
     hourly_cost = _hourly_cost(rentals)
-    tokens = iteration.view.run_tokens
+    tokens = iteration.view.run_tokens  # `None` if the length of the run is not given.
     if tokens is not None:
         duration = tokens / tokens_per_second
         metrics["duration"] = duration
@@ -101,6 +103,7 @@ def run_metrics(iteration: Iteration, step: Mapping[str, Metric]) -> dict[str, M
 def _rentals(iteration: Iteration) -> list[_Rental]:
     """Return the nodes that a plan pays for in each of its clusters."""
     clusters = iteration.view.clusters
+    # `places` gives the GPUs of each stage, and `nodes` the nodes that they occupy, by cluster.
     nodes = used_nodes(iteration.view, iteration.places)
     return [_Rental(clusters[cluster], len(used)) for cluster, used in nodes.items()]
 
@@ -118,8 +121,10 @@ def _hourly_cost(rentals: list[_Rental]) -> float | None:
 def _checkpoints(
     iteration: Iteration, rentals: list[_Rental], step: Mapping[str, Metric]
 ) -> _Checkpoints | None:
-    """Return the optimal checkpointing; `None` without storage, or an MTBF of all nodes in use."""
+    """Return the optimal checkpointing; `None` if the storage's bandwidth or an MTBF is unknown."""
     view = iteration.view
+
+    # `cluster.mtbf` is that of one node, and the failure rates of all nodes add up.
     failure_rates = [
         rental.nodes / rental.cluster.mtbf for rental in rentals if rental.cluster.mtbf
     ]
@@ -127,7 +132,8 @@ def _checkpoints(
         return None
     job_mtbf = 1 / sum(failure_rates)
 
-    # Neither gradients nor frozen weights are saved.
+    # Neither gradients nor frozen weights are saved. `byte_widths` is the bytes per parameter of
+    # weight, gradient and optimizer state, which are the same in every stage's layout.
     parameters = cast("float", step.get("trainable_parameters", view.transformer.parameters))
     weight_bytes, _, optimizer_bytes = iteration.layouts[0].byte_widths
     write_time = parameters * (weight_bytes + optimizer_bytes) / view.given.storage_bandwidth

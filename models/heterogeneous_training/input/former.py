@@ -1,8 +1,8 @@
 """The switches for corrections of the cost formulas, which a new solve turns on.
 
 A stored result must evaluate to the same value in every release. Each correction of a formula is
-therefore behind a field of the instance, which is unset in results that were solved without it. The
-fields are documented in `Training`. A switch is turned on only where it can change a cost, so that
+therefore behind a *switch*: a field of the instance that is unset in results solved without it, so
+that these keep the old formula. A switch is turned on only where it can change a cost, so that
 other instances keep their digests (the hashes that identify them).
 """
 
@@ -16,14 +16,15 @@ from planner.models.heterogeneous_training.input.machines import Cluster, Nic
 Given = TypeVar("Given", bound=Fields)
 
 FEW_CLUSTERS = 4
-"""In stored results without `search.mixed_stages`, stages mix only up to this many clusters."""
+"""While `search.mixed_stages` is unset, a stage may span clusters only if the instance has at most
+this many. Larger instances therefore need that switch."""
 
 
 def with_corrections(given: Given) -> Given:
     """Return the instance with the switches of a new solve on, except those that the user has set.
 
-    Stages may then span any number of clusters, and a `model` gets cost model 2 with its
-    corrections.
+    Cost model 2 is the current one. Cost model 1 covers only dense layers, and has no corrections.
+    Nor has an instance without a `model`, whose costs are measured or given.
     """
     if len(given.clusters) > FEW_CLUSTERS:
         given = switched_on(given, "search", "mixed_stages")
@@ -33,7 +34,7 @@ def with_corrections(given: Given) -> Given:
         return given
     if given.cost_model is None:
         given = given.model_copy(update={"cost_model": 2})
-    if given.training is None:
+    if given.training is None:  # Validation reports that it is missing.
         return given
 
     switches = _relevant_switches(model, given.training, given.clusters)
@@ -65,6 +66,9 @@ def _relevant_switches(
         yield "reduction_queue"  # The memory of gradient buckets that wait for their reduction.
     if training.overlap_experts and model.experts:
         yield "paired_passes"  # The first and the last pass have no partner to overlap with.
+
+    # With `as_exported`, a job is priced as the exported launch file runs it. It is turned on
+    # above, unless the user has set it to false.
     if training.framework == "torchtitan" and training.as_exported is not False:
         yield "even_shards"  # FSDP's shards must divide the feed-forward widths.
 
@@ -73,7 +77,8 @@ def _with_nccl_performance(given: Given) -> Given:
     """Give each NIC the efficiency and latency that NCCL's rings reach, unless these are given."""
 
     def corrected(nic: Nic) -> Nic:
-        # In version 1, a NIC without a profile may come from a stored result, so it is unchanged.
+        # A `profile` names a standard NIC, such as `TCP-25`. In a file of schema version 1, a NIC
+        # without one may come from a stored result, whose value must not change.
         if given.schema_version == 1 and nic.profile is None:
             return nic
         return nic.under_nccl()

@@ -8,6 +8,9 @@ There may be millions, so they are built as filtered Cartesian products, in thre
 
 `candidates` yields the families of each style. `configurations_of` expands some families into
 configurations, and `degrees_of` converts these from table rows into `Degrees` objects.
+
+The view lists the allowed values in ascending order: `pipelines` for the number of stages,
+`interleaves` for the chunks per stage, and `tensors` for the TP degree.
 """
 
 from collections.abc import Iterator, Sequence
@@ -52,8 +55,10 @@ class Families(NamedTuple):
     """The TP degree; the smallest one if each stage chooses its own."""
     data: IntArray
     context: IntArray
+    """The context-parallel degree. A stage has `data` x `context` replicas."""
     expert: IntArray
     expert_tensor: IntArray
+    """The TP degree within the experts."""
     shard_group: IntArray
     """The number of replicas that share the sharded state: all, unless the style is hybrid."""
     micro_batch: IntArray
@@ -113,6 +118,8 @@ def styles(view: View) -> list[Style]:
     if view.interleaves[-1] > 1 and view.pipelines[-1] > 1:
         schedules.append((True, True))
 
+    # `per_stage` names the choices that may differ between stages. For these, a style holds all
+    # options, instead of there being a style for each.
     if "recompute" in view.search.per_stage:
         recompute_choices = [tuple(view.recomputes)]
     else:
@@ -140,13 +147,14 @@ def variants(view: View, style: Style, families: Families) -> list[Layout]:
     del degrees["style"]
     degrees["micro_batches"] = view.batches(families.data, families.micro_batch)
     if not style.is_hybrid:
-        degrees["shard_group"] = None
+        degrees["shard_group"] = None  # In a layout, this means all replicas.
 
     return [
         Layout(
             recipe=with_loss_chunks(view.training, style.loss_chunks),
             **degrees | {"tensor": tensor},
-            # A layer's costs depend only on whether there are several stages or chunks.
+            # A layer's costs depend only on whether there are several stages or chunks, so 2 stands
+            # for any number above 1.
             pipeline=2 if style.has_pipeline else 1,
             interleave=2 if style.is_interleaved else 1,
             sharding=style.sharding,
@@ -167,10 +175,11 @@ def is_runnable(view: View, layout: Layout) -> BoolArray:
 def candidates(view: View) -> Iterator[tuple[Style, Families]]:
     """Yield the families of each style, whether or not the framework can run them."""
     ranges = view.ranges
-    degrees = degree_combinations(view)
+    degrees = degree_combinations(view)  # Columns by name, all but `style` and `shard_group`.
     fully_sharded = degrees | {"shard_group": degrees["data"] * degrees["context"]}
 
-    # The shard group of a hybrid style is a proper divisor of the replicas.
+    # The shard group of a hybrid style is a proper divisor of the replicas. Unless the user lists
+    # the groups, `offers_hybrid` generally also requires one to fill an NVLink domain.
     hybrid = cross_join(degrees, shard_group=ranges.shard_groups)
     group = hybrid["shard_group"]
     replicas = hybrid["data"] * hybrid["context"]
@@ -184,6 +193,7 @@ def candidates(view: View) -> Iterator[tuple[Style, Families]]:
         min_stages = 2 if style.has_pipeline else 1
         is_allowed = families.stage_gpus * min_stages <= view.most_gpus
         if style.sharding in FSDP and not style.is_hybrid:
+            # If the user lists shard groups, the number of replicas must be among them.
             is_allowed &= ranges.offers_full_sharding(families.shard_group)
         yield style, families.take(is_allowed)
 
@@ -212,7 +222,8 @@ def configurations_of(
     # The interleaved schedule needs the number of stages to divide that of the micro-batches.
     is_possible &= ~is_interleaved | (batches % stage_counts == 0)
     if view.search.every_cluster:
-        # Each cluster needs a stage, or a replica of a stage that spans clusters.
+        # The user requires a plan to use every cluster that has GPUs (`alive`). Each needs a stage,
+        # or a replica of one if stages may span clusters (`may_mix`).
         clusters_per_stage = selected.data if view.may_mix else np.ones_like(selected.data)
         is_possible &= clusters_per_stage[:, None] * stage_counts >= len(view.alive)
     if view.costs.needs_full_pipeline:  # TorchTitan rejects fewer micro-batches than stages.
@@ -222,6 +233,7 @@ def configurations_of(
 
     # For each such pipeline, choose the chunks per stage. Every chunk needs a layer, except that
     # with interleaving the embedding and the loss may each be a chunk of their own.
+    # The tables are `[pipeline, chunk count]`.
     chunk_counts = np.array(view.interleaves)
     min_layers = stages[:, None] * chunk_counts - np.where(chunk_counts > 1, 2, 0)
     matches_style = is_interleaved[family] == (chunk_counts > 1)

@@ -3,6 +3,10 @@
 An instance has one of four forms: `clusters` with a `model`, whose costs are predicted; `clusters`
 with measured `profiles`; `scattered` devices; or a layer `graph`. `find_issues` tells them apart,
 and runs the checks of each. `INPUT_ERRORS` documents each code, with an example and a fix.
+
+A `model` is priced by cost model 2, which covers all kinds of parallelism, or by the older cost
+model 1, which covers only dense layers. `sailor_network` replaces the links by the network model of
+the planner Sailor, for comparisons with it, and applies only to `profiles`.
 """
 
 from collections.abc import Iterator
@@ -55,11 +59,12 @@ INPUT_ERRORS = {
     ),
 }
 MAX_BATCH = 100_000
+"""The largest supported global batch, in samples."""
 
 
 def find_issues(given: Fields) -> Iterator[Issue]:
     """Yield every validation error that involves several fields."""
-    if given.is_normalised:
+    if given.is_normalised:  # Its numbers have no units.
         yield issue(
             "units-physical",
             ("units",),
@@ -68,6 +73,8 @@ def find_issues(given: Fields) -> Iterator[Issue]:
         )
     yield from _measurement_issues(given)
 
+    # `scattered` and `graph` each describe the whole problem. `unused(given, names, form)` reports
+    # each of the named fields that is set beside that form.
     others = "clusters", "links", "model", "profiles", "training", "search", "limits", "cost_model"
     if given.scattered is not None:
         yield from unused(given, (*others, "sailor_network", "graph"), "scattered")
@@ -80,12 +87,14 @@ def find_issues(given: Fields) -> Iterator[Issue]:
 
 
 def _measurement_issues(given: Fields) -> Iterator[Issue]:
+    """Yield the errors of `measurements`, the runs that the user has tried on real GPUs."""
     if given.measurements and (given.model is None or given.cost_model != 2):
         message = "`measurements` need a `model` under cost model 2"
         yield issue("choice-unsupported", ("measurements",), message, "Remove them.")
 
     for index, run in enumerate(given.measurements):
         has_time = run.step_time is not None
+        # A run either has a time or ran out of memory, so equal values mean both or neither.
         if run.out_of_memory == has_time:
             message = "exactly one of `step_time` and `out_of_memory: true` is needed"
             fix = "Give the time of a run that succeeded, as in `step_time: 13 s`."
@@ -93,6 +102,7 @@ def _measurement_issues(given: Fields) -> Iterator[Issue]:
 
 
 def _job_issues(given: Fields) -> Iterator[Issue]:
+    """Yield the errors of an instance with `clusters`, and either a `model` or `profiles`."""
     for name in ("clusters", "training"):
         if not getattr(given, name):
             yield issue(
@@ -114,6 +124,7 @@ def _job_issues(given: Fields) -> Iterator[Issue]:
         yield from at_most(("model", "layers"), given.model.layers, MAX_LAYERS, "layers")
         yield from unused(given, ("sailor_network",), "model")
 
+    # Cost model 2 prices whole parallel layouts. Cost model 1 and profiles give costs per layer.
     if prices_layouts(given):
         yield from layout_issues(given)
     else:

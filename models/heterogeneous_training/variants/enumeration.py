@@ -1,4 +1,11 @@
-"""Brute force: evaluates every plan of a small instance, as a reference for the searches."""
+"""Brute force: evaluates every plan of a small instance, as a reference for the searches.
+
+A *configuration* fixes the data-parallel degree, the micro-batch size, and the numbers of stages
+and of chunks per stage. It also lists the tensor-parallel degrees and recomputations from which
+each stage chooses. A *family* is a configuration whose number of stages is still open.
+
+An instance with `scattered` devices instead assigns these to a grid of stages and replicas.
+"""
 
 from collections.abc import Iterator, Sequence
 from itertools import (
@@ -21,7 +28,8 @@ from planner.models.heterogeneous_training.search_space.placements import SCOPE,
 from planner.models.heterogeneous_training.view import Configuration, View
 
 SCOPES = (SCOPE, None)
-"""The scopes of the bounds that must hold for all enumerated plans."""
+"""The classes of plans that the enumeration covers: stages on consecutive GPUs (`SCOPE`), and plans
+that belong to no special class (`None`)."""
 MAX_PLANS = 20_000
 _MAX_LAYERS = 12
 _MAX_GPUS = 32
@@ -30,27 +38,32 @@ _MAX_GPUS = 32
 def plans_of(view: View, config: Configuration, **further: Any) -> Iterator[PipelinePlan]:
     """Yield all plans of a configuration whose stages are on consecutive GPUs, feasible or not.
 
-    `further` are the fields of the plans that a `Configuration` does not have.
+    `further` are the fields of the plans that a `Configuration` does not have, such as `context`,
+    the context-parallel degree.
     """
     context = further.get("context", 1)
     count = config.stages
     rules = Placements(view, config.tensors, config.data * context)
+    # There is no plan if these degrees do not divide the batch or the layers.
     if view.indivisible(config.data, config.micro_batch, config.interleave, count):
         return
 
-    # A placement is a list of one state per stage. It is extended stage by stage.
+    # A placement is a list of one state per stage, whose `place` gives that stage's GPUs. `rules`
+    # yields the possible states of the first stage, and those that may follow a given state.
     placements = [[state] for state in rules.first(count)]
     for _ in range(count - 1):
         placements = [[*states, new] for states in placements for new in rules.after(states[-1])]
 
-    # A context-parallel group must not be split between two clusters.
+    # A context-parallel group must not be split between two clusters. A place has one of its
+    # `parts` in each cluster that it uses.
     placements = [
         states
         for states in placements
         if all(part.replicas % context == 0 for state in states for part in state.place.parts)
     ]
 
-    # Extra warm-up never increases along the pipeline, and the last stage has none.
+    # A stage's extra warm-up is the micro-batches that it holds in flight beyond those of 1F1B. It
+    # never increases along the pipeline, and the last stage has none.
     extra_warmups = range(view.search.extra_warmup, -1, -1)
     for states, cuts, recomputes, extras in product(
         placements,
@@ -81,6 +94,7 @@ def _pipeline_plans(view: View) -> Iterator[PipelinePlan]:
 
 def _grid_plans(grid: Scattered) -> Iterator[GridPlan]:
     """Yield every assignment of devices to the grid of stages and replicas."""
+    # A plan names only the region of each device. `chosen` lists them pipeline by pipeline.
     device_regions = [region.name for region in grid.regions for _ in range(region.devices)]
     for chosen in permutations(device_regions, grid.stages * grid.replicas):
         yield GridPlan(regions=tuple(chosen[stage :: grid.stages] for stage in range(grid.stages)))
@@ -110,7 +124,7 @@ def optimum(instance: HeterogeneousTraining) -> float | None:
 
 def _further_degrees(view: View) -> list[dict[str, Any]]:
     """Return all values of the plan fields that `View.families` does not enumerate."""
-    if not view.costs.prices_layouts:
+    if not view.costs.prices_layouts:  # The simpler cost models support none of these fields.
         return [{}]
     ranges = view.ranges
     values: dict[str, Sequence[Any]] = {
@@ -123,6 +137,8 @@ def _further_degrees(view: View) -> list[dict[str, Any]]:
     choices = []
     for degrees, sharding in product(product(*values.values()), ranges.shardings):
         fields: dict[str, Any] = dict(zip(values, degrees, strict=True), sharding=sharding)
+
+        # `None` shards over all replicas. FSDP may also shard over a smaller group.
         choices.append(fields | {"shard_group": None})
         if sharding in FSDP:
             choices += [fields | {"shard_group": group} for group in ranges.shard_groups]

@@ -1,10 +1,13 @@
 """Exhaustive enumeration of uniform plans (one sharding for all layers), and their Pareto front.
 
-A plan is a chain and a `Variant`. The chain gives the number of shards at each level for the
+A plan is a chain and a `Variant`. A *degree vector* is a number of shards at each level of the
+machine, which divides that level's `fanout`. A *chain* has one for each of four states: the
 secondary parameter copy (hpZ), the parameters, the gradients and the optimizer state, each dividing
-the next. Chains are priced in batches, and each batch is merged into the front of memory and time,
-so the plans are never all held at once. A point of the front records only the positions of its
-chain and its variant, from which `PlanSpace.plans` rebuilds the plan.
+the next. `view.layers` lists the classes of identical layers, which here all have the same fanouts.
+
+Chains are priced in batches, and each batch is merged into the front of memory and time, so the
+plans are never all held at once. A point of the front records only the positions of its chain
+(`plan`) and its variant, from which `PlanSpace.plans` rebuilds the plan.
 """
 
 import functools
@@ -47,9 +50,11 @@ class Variant(NamedTuple):
 
 def variants(view: View) -> tuple[Variant, ...]:
     """Return all variants, in the order that breaks ties."""
-    # Replicated parameters need `keep=False`, whatever the policy allows.
-    # If memory is counted as the frameworks allocate it, an unsharded secondary copy ties with
-    # `keep=True` in FSDP2. The latter is simpler, and so comes first in that case.
+    # `view.keeps` holds the values of `keep` that the user allows. `False` is always added, because
+    # plans with replicated parameters have nothing to gather.
+    #
+    # Of two plans that tie, the first wins. When memory includes the frameworks' own buffers, FSDP2
+    # ties `keep=True` with an unsharded secondary copy. `True` is simpler, so it then comes first.
     keeps = sorted({False, *view.keeps}, reverse=view.counts_framework_memory)
     choices = itertools.product(range(len(view.schedules)), keeps, range(len(plan_families(view))))
     return tuple(itertools.starmap(Variant, choices))
@@ -66,6 +71,8 @@ class PlanSpace:
     ) -> None:
         self.view = view
         self.vectors = vectors_of(view.layers[0].fanout)
+        """All degree vectors as `table` (vectors, levels), and each one's shards as `product`.
+        The `states` of a batch are four columns of indices into these."""
         self.families = plan_families(view)
         self.variants = variants(view)
         self._batches = batches or functools.partial(candidate_batches, view)
@@ -88,6 +95,8 @@ class PlanSpace:
                     memory = memory + uniform_overheads(
                         view, framework, degrees, variant.keep, schedule.activations
                     )
+
+                # `reserve` is the memory that the user sets aside for whatever is not modelled.
                 memory = memory + schedule.activations + view.reserve
 
                 time = objective_time(view, schedule, durations)
@@ -143,19 +152,20 @@ def has_uniform_plans(view: View) -> bool:
 def uniform_plan_count(view: View) -> int:
     """Return the number of chains times the schedules and `keep` settings."""
     choices = len(view.schedules) * len({False, *view.keeps})
-    if "any" not in view.frameworks:
+    if "any" not in view.frameworks:  # Only chains that the listed frameworks can run count.
         return sum(map(len, candidate_batches(view))) * choices
     return chain_count(view.layers[0].fanout, secondary=view.secondary) * choices
 
 
 def verification_size(view: View) -> int:
     """Return the number of plans by which the effort of a certificate check is estimated."""
-    # The check skips dominated secondary copies, so copies are not counted. Under a limit on
-    # process groups it cannot skip them, because a slower copy may reuse a group.
+    # `view.secondary` allows secondary copies. The check skips dominated ones, so copies are not
+    # counted. It cannot skip them under a limit on process groups (`communicators`), because a
+    # slower copy may reuse a group.
     secondary = view.secondary and view.communicators is not None
     keep_settings = len({False, *view.keeps})
     if view.mixed:
-        # The options of each layer class are priced once, for all schedules.
+        # Layers may be sharded differently. Each class is priced once, for all schedules.
         chains = sum(chain_count(layer.fanout, secondary=secondary) for layer in view.layers)
         return chains * keep_settings
 

@@ -1,4 +1,11 @@
-"""Which leaf each NIC of a job is cabled to, from the pools and a fabric of a `cluster`."""
+"""Which leaf switch each NIC of a job is cabled to, from the description of a `cluster`.
+
+A *pool* is a set of identical nodes, and a `PoolNic` describes the `count` NICs that each of them
+has on one fabric. `cluster.pools` holds all nodes, and `cluster.selected` only those of the job.
+
+In a fabric's fields and in `MOST_HOSTS`, a "host" is a NIC, whereas a pool's `host_names` name its
+nodes. `place` is the path of the fabric in the input, for error messages.
+"""
 
 from collections import defaultdict
 
@@ -12,7 +19,7 @@ from planner.models.descriptions.routes import device_names
 from planner.models.topologies.naming import Naming
 
 MOST_HOSTS = 262_144
-"""NICs on a fabric; each of the job's gets a name."""
+"""The most NICs on a fabric. The limit exists because the job's NICs are named one by one."""
 
 
 def nic_on(pool: Pool, fabric: str) -> PoolNic | None:
@@ -23,9 +30,9 @@ def nic_on(pool: Pool, fabric: str) -> PoolNic | None:
 def hosts_by_leaf(cluster: Cluster, fabric: Fabric, nic: PoolNic) -> dict[str, list[str]]:
     """Return the names of the job's NICs under each leaf, in the order of the leaves.
 
-    The nodes of all pools fill the leaves in order, also those that the job does not have. With
-    rails, a node takes one port on each leaf of a group of neighbouring leaves; without, all its
-    NICs are on one leaf.
+    `nic` describes the NICs of the job's nodes on `fabric`. The nodes of all pools fill the leaves
+    in order, including nodes outside the job. With rails, a node takes one port on each leaf of a
+    group of neighbouring leaves; without, all its NICs are on one leaf.
     """
     place = f'cluster.fabrics["{nic.fabric}"]'
     extra = fabric.model_extra or {}  # The user's keys that `Fabric` itself does not declare.
@@ -37,6 +44,8 @@ def hosts_by_leaf(cluster: Cluster, fabric: Fabric, nic: PoolNic) -> dict[str, l
     leaves = Naming(fabric.leaves or 0, "leaf")
     has_rails = extra.get("rails") is not None
     rails = nic.count if has_rails else 1
+
+    # The user need not give the number of rails, but it must match a node's NICs if given.
     if _count(extra, "rails.count", place) not in (None, rails):
         message = f"a node has {nic.count} NICs on `{nic.fabric}`, one for each rail"
         raise ExpansionError(f"{place}.rails", message, f"Write `count: {nic.count}`.")
@@ -45,8 +54,8 @@ def hosts_by_leaf(cluster: Cluster, fabric: Fabric, nic: PoolNic) -> dict[str, l
         fix = "Set `leaves` to the total over all rails."
         raise ExpansionError(f"{place}.leaves", message, fix)
 
-    # On a fabric that the cluster lists, the nodes of all pools take ports. An unlisted fabric has
-    # one switch per rail, so the nodes outside the job do not matter.
+    # On a fabric that `cluster.fabrics` describes, the nodes of all pools take ports. One that only
+    # the NICs name has one switch per rail, so the nodes outside the job do not matter.
     pools = cluster.pools if nic.fabric in cluster.fabrics else cluster.selected
     ports = _ports(pools, nic.fabric, has_rails)
     group_of = _groups(ports, len(leaves) // rails, fabric, place)
@@ -55,9 +64,9 @@ def hosts_by_leaf(cluster: Cluster, fabric: Fabric, nic: PoolNic) -> dict[str, l
     # is on the k-th of them. Without, `rails` is 1, and the group is a single leaf.
     names_by_leaf: dict[int, list[str]] = defaultdict(list)
     for pool in cluster.selected:
-        for host in pool.host_names:
-            for number, name in enumerate(device_names([host], nic.count)):
-                names_by_leaf[group_of[host] * rails + number % rails].append(name)
+        for node in pool.host_names:
+            for number, name in enumerate(device_names([node], nic.count)):
+                names_by_leaf[group_of[node] * rails + number % rails].append(name)
     return {leaves[leaf]: names_by_leaf[leaf] for leaf in sorted(names_by_leaf)}
 
 
@@ -70,7 +79,8 @@ def _ports(pools: tuple[Pool, ...], fabric: str, has_rails: bool) -> dict[str, i
         fix = "Write `topology` with `hosts_per_leaf` in place of `cluster`."
         raise ExpansionError("cluster.pools", message, fix, code="out-of-range")
 
-    # A node whose NICs are all down (`count: 0`) is still cabled, so it keeps its ports.
+    # A node whose NICs are all down (`count: 0`) is still cabled, so it keeps its ports. It is
+    # taken to have as many NICs as the best-equipped node.
     most_nics = max(nic.count for _, nic in wired)
     ports: dict[str, int] = {}
     for pool, nic in wired:
@@ -84,7 +94,7 @@ def _groups(ports: dict[str, int], groups: int, fabric: Fabric, place: str) -> d
     capacity = _count(fabric.model_extra or {}, "hosts_per_leaf", place)
     if capacity is None:  # The nodes are spread evenly.
         nodes_per_group = -(-len(ports) // groups)  # Rounded up.
-        return {host: at // nodes_per_group for at, host in enumerate(ports)}
+        return {node: position // nodes_per_group for position, node in enumerate(ports)}
 
     # Otherwise each leaf is filled before the next, and no node is split over two.
     group_of = {}
@@ -104,7 +114,7 @@ def _groups(ports: dict[str, int], groups: int, fabric: Fabric, place: str) -> d
 
 
 def _count(extra: dict[str, object], path: str, place: str) -> int | None:
-    """Return an integer among the fields of a fabric that `Fabric` does not validate."""
+    """Return the positive integer at a dotted `path` of the `extra` keys; `None` if absent."""
     try:
         return TypeAdapter[int | None](Count | None).validate_python(given_at(extra, path))
     except ValidationError:

@@ -11,8 +11,8 @@ may start in one of two ways:
 - It runs only its first piece, and then waits at the tail.
 
 Either way, all queued jobs must still meet their deadlines and budgets, and none may need a qubit
-in which a paused job stores a pair. The published code differs in keeping no fixed order among
-paused jobs.
+in which a paused job stores a pair. Unlike this queue, the paper's own code keeps no fixed order
+among paused jobs.
 """
 
 import heapq
@@ -35,7 +35,11 @@ from planner.solvers.entanglement_scheduling.common.edf.tasks import PeriodicTas
 
 @dataclass(slots=True)
 class ActiveJob:
-    """A released repetition, with its progress and its remaining preemption budget."""
+    """A released repetition, with its progress and its remaining preemption budget.
+
+    A `Piece` covers the slots from `begin` to `end` of the protocol. It lists the intervals that it
+    needs as `reserved`, each (qubit, begin, end), and the qubits that stay held after it as `kept`.
+    """
 
     task: PeriodicTask
     pieces: tuple[Piece, ...]
@@ -90,17 +94,19 @@ class _Processor:
         self._now = 0
 
         # A job moves through three collections. Until its release, it is in the heap `_future`, as
-        # (release, deadline, position in `tasks`). It then waits in the heap `_ready`, as
-        # (deadline, rank, position), where the rank breaks ties. Finally it joins `_started`.
+        # (release, deadline, index into `tasks`). It then waits in the heap `_ready`, as
+        # (deadline, rank, index), where the task's rank breaks ties. Finally it joins `_started`.
         self._future = [(0, task.period, index) for index, task in enumerate(tasks)]
         heapq.heapify(self._future)
         self._ready: list[tuple[int, tuple[str, int], int]] = []
 
         self._started: list[ActiveJob] = []
+
+        # The finished jobs. `task.index` is the task's number in the workload, not in `tasks`.
         self._executions: dict[int, list[Execution]] = {task.index: [] for task in tasks}
 
     def run(self) -> dict[int, list[Execution]] | None:
-        """Return the execution of each repetition, or `None` if one misses its deadline."""
+        """Return the execution of each repetition by task, or `None` if one misses its deadline."""
         while self._future or self._ready or self._started:
             self._tick()
 
@@ -168,6 +174,7 @@ class _Processor:
 
     def _tolerates_delay(self, slots: int) -> bool:
         """Return whether all started jobs keep their deadlines and budgets under this delay."""
+        # Each job waits for the delay, and for all jobs before it in the queue.
         wait = slots
         for job in self._started:
             finish = wait + job.remaining

@@ -30,7 +30,7 @@ from planner.solvers.contract import Answer, Run
 TOLERANCE = 1e-4
 """Accuracy of the fixed point during the search, and the least relative gain of a move."""
 CHUNK = 500_000
-"""The `work_size` of the allocations that are evaluated between two checks of the time limit."""
+"""Array entries between two checks of the time limit; an allocation takes `traffic.work_size`."""
 SHORTLIST = 3
 """Number of best donors, and of best receivers, whose pairs are all tried. A tuning value."""
 FIRST_STEP_DIVISOR = 6
@@ -39,6 +39,8 @@ FIRST_STEP_DIVISOR = 6
 
 def even_answer(network: Network) -> Answer:
     """Return the even allocation, or the given memories if there is no budget."""
+    # `network.even` is the network with its spare memories spread evenly, or `None` without any.
+    # `communication` is the number of memories of each router.
     memories = (network.even or network).communication
     return Answer(plan=AllocationPlan(routers=network.names, memories=memories))
 
@@ -62,10 +64,13 @@ def solve(instance: EntanglementScheduling, run: Run) -> Answer:
 def _improvements(
     traffic: Traffic, minimum: IntArray, even: IntArray, run: Run
 ) -> Iterator[tuple[IntArray, float]]:
-    """Yield ever better allocations, each with its grants per second."""
+    """Yield ever better allocations, each with its grants per second.
+
+    `minimum` is the fewest memories that each router may have, and `even` the even allocation.
+    """
     by_load = _by_load(traffic, minimum, budget=int(even.sum()))
 
-    best_grants = -1.0
+    best_grants = -1.0  # Below that of any allocation.
     for start in (by_load, even):
         for memories, grants in _ascent(traffic, start, minimum, run):
             if grants <= best_grants:
@@ -78,7 +83,8 @@ def _by_load(traffic: Traffic, minimum: IntArray, budget: int) -> IntArray:
     """Return an allocation by load, in which as many callers as possible can be served at all.
 
     `apportion(start, total, load)` adds to `start` until it sums to `total`, each time to the
-    router with the highest load per memory.
+    router with the highest load per memory. `traffic.load` is the mean number of memories that
+    each router has in use if no request is refused.
     """
     # With `ample` memories, a router hardly ever refuses a request.
     ample = np.maximum(minimum, traffic.ample)
@@ -105,11 +111,13 @@ def _stream_needs(traffic: Traffic) -> IntArray:
     retries until it succeeds, and so gets stuck on an impossible request. Each of its streams
     therefore needs enough memories for all of them.
     """
+    # `use` (streams, n) is the memories per unit of size: 1 at an end, 2 between the ends, and else
+    # 0. `smallest` (streams, 1) is the size of each stream's smallest request.
     own_needs = traffic.use * traffic.smallest
 
     # The streams of a caller are consecutive, and begin at its entry of `traffic.first`.
     needs_by_caller = np.maximum.reduceat(own_needs, traffic.first)  # (callers, n)
-    is_poisson = traffic.arrivals[:, None] != 0
+    is_poisson = traffic.arrivals[:, None] != 0  # The arrival rate is 0 for callers that retry.
     return np.where(is_poisson, own_needs, needs_by_caller[traffic.caller])
 
 
@@ -121,7 +129,8 @@ def _shortfall(needs: IntArray, memories: IntArray) -> IntArray:
 def _cover_needs(needs: IntArray, offered: FloatArray, minimum: IntArray, budget: int) -> IntArray:
     """Return memories that cover the needs of all streams, or of as many as the budget allows.
 
-    In the latter case, streams are taken greedily by their shortfall per `offered` request.
+    In the latter case, streams are taken greedily by the least shortfall / `offered`, where
+    `offered` is each stream's grants per second if no request is refused.
     """
     covers_all: IntArray = np.maximum(minimum, needs.max(axis=0))
     if covers_all.sum() <= budget:
@@ -172,6 +181,8 @@ def _ascent(
             grants[chunk] = fixed_point.grants.sum(axis=1)
         return grants
 
+    # A fixed point has `grants` as (allocations, streams). `log_fit` holds the unknowns that it
+    # solves for: the logarithms of the probabilities that a request fits into a router.
     state = equilibrium(traffic, memories[None])
     yield memories, state.grants.sum()
 
@@ -197,7 +208,7 @@ def _ascent(
 def _steps(traffic: Traffic, memories: IntArray) -> IntArray:
     """Return the sizes of a transfer, halving down to the unit: [12, 6, 3] for a unit of 3."""
     unit = _size_unit(traffic)
-    smallest_request = traffic.sizes[0]
+    smallest_request = traffic.sizes[0]  # The sizes ascend.
     max_step = max(memories.mean() / FIRST_STEP_DIVISOR, smallest_request, 2 * unit)
     doublings = int(np.log2(max_step / unit))
     return np.asarray(unit * 2 ** np.arange(doublings, -1, -1))
@@ -216,7 +227,7 @@ def _moves(
     donors = np.argsort(-grants_with_less, kind="stable")
     receivers = np.argsort(-grants_with_more, kind="stable")
 
-    yield np.zeros_like(memories)
+    yield np.zeros_like(memories)  # Staying put.
     for donor, receiver in itertools.product(donors[:SHORTLIST], receivers[:SHORTLIST]):
         yield one_step[receiver] - one_step[donor]
 

@@ -30,31 +30,37 @@ from planner.solvers.flow_splitting.common.subflows import explicit_plan, max_li
 
 # The constants below are tuning values.
 ROUTED_WORK = 8
-"""Work per subflow on a topology other than two tiers, on which a subflow counts as 1."""
+"""Work per subflow on a graph, fat-tree or multi-plane fabric. On two tiers it is 1."""
 CALL_WORK = 4_000
 """Fixed work per sample on those topologies."""
 
 
 class Sampler:
-    """Monte Carlo samples of one step under ECMP, for any number of subflows per flow."""
+    """Monte Carlo samples of one step (a set of concurrent flows) under ECMP.
+
+    `subflows` is one number for all flows, or one for each. With `is_weighted`, a leaf of a
+    two-tier fabric hashes in proportion to the link rates of the spines.
+    """
 
     def __init__(self, view: View, step: Step, *, is_weighted: bool = False) -> None:
         self.hashed: LeafSpineHash | HashedHops | Routes
         """The paths on two tiers, on a graph, or on a fat-tree or parallel networks (planes)."""
         self._flows = len(step.traffic)
 
-        if view.fabric is None:
+        if view.fabric is None:  # A graph.
             assert view.network is not None
             self.hashed = HashedHops(view.network, step.flows)
-        elif view.fabric.is_tiered:
+        elif view.fabric.is_tiered:  # A fat-tree, or planes.
             self.hashed = Routes(view.fabric, step.flows)
         else:
             self.hashed = replace(hash_of(view.fabric, step), is_weighted=is_weighted)
 
     def work(self, subflows: PerFlow) -> int:
-        """Return the cost of one sample, in random numbers and links."""
+        """Return the effort of one sample, as the random numbers drawn plus the links visited."""
         if isinstance(self.hashed, LeafSpineHash):
-            return replace(self.hashed, subflows=subflows).work + self.hashed.fabric.up.size
+            random_numbers = replace(self.hashed, subflows=subflows).work
+            uplinks = self.hashed.fabric.up.size
+            return random_numbers + uplinks
         return ROUTED_WORK * round(self._flows * float(np.mean(subflows))) + CALL_WORK
 
     def times(self, subflows: PerFlow, draws: int, rng: np.random.Generator) -> FloatArray:
@@ -102,7 +108,7 @@ def sample_plan(
     fabric = view.fabric
     plan = join_steps(graph_steps) if fabric is None else explicit_plan(fabric, fabric_steps)
 
-    # A plan must declare that two subflows of a flow may take the same path.
+    # The plan's flag `hashed` declares that two subflows of a flow may take the same path.
     if not merge and any(np.max(subflows) > 1 for _, subflows in steps):
         plan = plan.model_copy(update={"hashed": True})
     return plan, link_times
@@ -111,6 +117,9 @@ def sample_plan(
 def draw_plan(hashed: LeafSpineHash, rng: np.random.Generator, *, merge: bool = True) -> Routed:
     """Return one sample; `merge` joins the subflows of a flow that take the same path."""
     fabric = hashed.fabric
+
+    # `hashed.flow` lists the flows that leave their leaf, and `pair_of` their pairs of leaves.
+    # `position` has an entry per subflow: the index of its flow in these two lists.
     position = hashed.subflow_positions()
     spine, up_lane, down_lane = hashed.choose(hashed.pair_of[position], rng)
 
@@ -123,8 +132,8 @@ def draw_plan(hashed: LeafSpineHash, rng: np.random.Generator, *, merge: bool = 
         position, spine, up_lane, down_lane = np.unravel_index(key, shape)
 
     flow = hashed.flow[position]
-    size = (hashed.step.flows.size / hashed.subflows)[flow]
-    return on_paths(fabric, flow, spine, count * size, up_lane, down_lane)
+    subflow_size = (hashed.step.flows.size / hashed.subflows)[flow]
+    return on_paths(fabric, flow, spine, count * subflow_size, up_lane, down_lane)
 
 
 def _may_merge_subflows(instance: FlowSplitting) -> bool:
@@ -132,8 +141,8 @@ def _may_merge_subflows(instance: FlowSplitting) -> bool:
     if instance.view.splitting == "equal":
         return False  # Merging would make their sizes unequal.
 
-    # If a simulation gives each connection its own fair share of a link, a merged subflow would
-    # get only one share.
+    # Workloads with `jobs` or `fluid` are timed by a fluid simulation. With `counts_connections`,
+    # it gives each subflow its own fair share of a link, and a merged one would get only one share.
     workload = instance.workload
     is_simulated = workload.jobs or workload.fluid
     return not (is_simulated and workload.counts_connections)

@@ -26,9 +26,12 @@ def step_prefix(view: View, number: int) -> str:
 def named_shares(
     instance: FlowSplitting, steps: Sequence[Step], models: list[StepModel]
 ) -> tuple[dict[tuple[object, ...], object], dict[str, tuple[str, str]]]:
-    """Return the share variables by (flow, spine) or (flow, tail, head), and each flow's ends."""
+    """Return the share variables by (flow, spine) or (flow, tail, head), and each flow's ends.
+
+    A share is the fraction of a flow that takes one *choice*: a spine, or an arc of a graph.
+    """
     choice_names = _choice_names(instance)
-    node_names = Labels(instance).ends
+    node_names = Labels(instance).ends  # Of the leaves of a fabric, or the nodes of a graph.
 
     shares: dict[tuple[object, ...], object] = {}
     ends: dict[str, tuple[str, str]] = {}
@@ -36,6 +39,7 @@ def named_shares(
         prefix = step_prefix(instance.view, number)
         flow_names = [prefix + name for name in _flow_names(step.flows)]
 
+        # Like the model, `crossing` has only the flows that leave their leaf or node.
         sources, targets, _ = step.flows.crossing
         for name, source, target in zip(flow_names, sources, targets, strict=True):
             ends[name] = node_names[source], node_names[target]
@@ -47,7 +51,7 @@ def named_shares(
 def named_times(
     view: View, models: list[StepModel], lower_bounds: list[float], link_times: dict[Any, Any]
 ) -> dict[str, Any]:
-    """Return expressions for the times of steps and links, or for rates their utilisations.
+    """Return expressions for the times of steps and links; utilisations if demands are rates.
 
     `model.time` is in multiples of the step's lower bound, so users get its product with that
     bound. The variable itself is renamed in place, which shows only in solver files.
@@ -78,8 +82,9 @@ def named_link_rows(
         An expression for load / rate, under the same keys.
     limit
         The data that turn dual values into shadow prices. The shadow price of a link is the change
-        of the objective if its rate grows by 1 Gbit/s, or by 1 in a normalised instance. It has a
-        part from the link's capacity row, and a part from the rows that the user adds.
+        of the objective if its rate grows by one unit: 1 Gbit/s, or 1 in a normalised instance.
+        One part of it comes from the slack that the link's capacity row gains (`_added_slack`).
+        The other comes from the user's own rows that contain the link's time (`_add_marker`).
     """
     view = instance.view
     labels = Labels(instance)
@@ -110,6 +115,8 @@ def named_link_rows(
             slack_per_unit[key] = _added_slack(model, row, rate, unit_rate)
 
     name_variables({"capacity": rows})
+
+    # The slack is a PuLP expression, whose value is read once the model is solved.
     return rows, link_times, Limit(unit, lambda key: slack_per_unit[key].value(), markers)
 
 
@@ -117,7 +124,8 @@ def _link_time(model: StepModel, row: Any, lower_bound: float) -> Any:
     """Return a link's time, load / rate, as an expression that is read from its capacity row.
 
     The row is `scaled_load - time_coefficient * model.time <= 0`. So the link's time is
-    `scaled_load / time_coefficient` in the unit of `model.time`, which is `lower_bound`.
+    `scaled_load / time_coefficient` in the unit of `model.time`, which is `lower_bound`. Indexing
+    a PuLP row by a variable gives that variable's coefficient.
     """
     time_coefficient = -row[model.time]
     scaled_load = row.expr + time_coefficient * model.time  # `expr` is the row's left side.
@@ -159,7 +167,7 @@ def _link_name_and_rate(
 
     # A lane is one of several parallel links. A key without one stands for all of them together.
     is_down, leaf, spine, *lane = link
-    rates = view.fabric.down if is_down else view.fabric.up
+    rates = view.fabric.down if is_down else view.fabric.up  # By [leaf, spine, lane].
     rate = rates[(leaf, spine, *lane)].sum()
 
     name: tuple[Any, ...] = labels.ends[leaf], labels.spine_above(leaf, spine)

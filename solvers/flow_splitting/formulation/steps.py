@@ -4,8 +4,9 @@ The kinds are the LP of splittable flows on a leaf-spine fabric, the ILP of unsp
 such a fabric, and the arc-flow program on a graph. Each measures time in multiples of a lower
 bound, which keeps its coefficients near one.
 
-The searches group equal flows, and reduce the LP by its symmetries. Here every flow has its own
-variables, so that a user's constraint can single it out.
+Every flow has its own variables, so that a user's constraint can single it out. Only flows that
+leave their leaf or node are modelled: `flows.crosses` holds their numbers, and `flows.crossing`
+their sources, targets and sizes.
 """
 
 from collections.abc import Callable, Mapping
@@ -45,7 +46,9 @@ class StepModel:
     time: Any
     """The duration of the step, in multiples of its lower bound."""
     shares: Mapping[Any, Any]
-    """The variables by (flow, spine) or (flow, arc); a flow is an index of `flows.crosses`."""
+    """The fraction of a flow that takes a spine or an arc, by (flow, spine) or (flow, arc).
+
+    A flow is given by its position in `flows.crosses`."""
     capacity: Mapping[Any, Any]
     """The row of each link. The key is (arc,) on a graph, and (is_down, leaf, spine) on a fabric.
 
@@ -58,8 +61,8 @@ def time_units(view: View) -> list[float]:
     """Return the unit of each step's time: a lower bound, which is zero without traffic."""
     units = []
     for step, proof in zip(view.steps, simple_proofs(view), strict=True):
-        # `proof.value` is the step's closed-form bound. Unlike the time of a plan, a lower bound
-        # stays valid when a user adds constraints.
+        # `proof.value` is a closed-form bound from the links. `nic_time` is that of the busiest
+        # NIC, or `None` if NICs have no rate. Both stay valid when a user adds constraints.
         lower_bound = max(proof.value, nic_time(view, step) or 0.0)
         # Twelve digits undo the outward rounding of the proofs, which would clutter exported files.
         units.append(float(f"{lower_bound:.12g}"))
@@ -78,9 +81,10 @@ def step_model(view: View, flows: Flows, lower_bound: float) -> StepModel:
 
 
 def _unsplittable_model(fabric: Fabric, flows: Flows, lower_bound: float) -> StepModel:
-    """Return the ILP of `fabric_ilp.py`."""
+    """Return the ILP in which each flow takes one path through the fabric."""
     program = build_fabric_ilp(_one_per_flow(flows), fabric, lower_bound)
 
+    # `program.capacity` holds the rows of the uplinks, and then those of the downlinks.
     capacity = {}
     for is_down, row_of_link in enumerate(program.capacity):
         for (leaf, spine, lane), row in row_of_link.items():
@@ -91,20 +95,24 @@ def _unsplittable_model(fabric: Fabric, flows: Flows, lower_bound: float) -> Ste
 
 
 def _splittable_model(fabric: Fabric, flows: Flows, lower_bound: float) -> StepModel:
-    """Return the LP of `fabric_lp.py`, converted from sparse arrays to PuLP."""
+    """Return the LP that divides each flow over the spines, converted from arrays to PuLP."""
+    # `up_total` and `down_total` are the rates by [leaf, spine], summed over parallel links.
     load_problem = LoadProblem(*flows.crossing, fabric.up_total, fabric.down_total)
     program = build_fabric_lp(load_problem, reference=lower_bound, lower_bound=lower_bound)
+
+    # There is a column for each flow and each spine that connects its two leaves.
     flow, spine = load_problem.choices
 
     # The last column is the time. It alone has a cost, and a lower limit of one instead of zero.
     cost = np.append(np.zeros(len(flow)), 1.0)
-    column_lower = cost
+    column_lower = cost  # The same values: 0 for a share, and 1 for the time.
     column_upper = np.full(len(cost), np.inf)
     arrays = make_linear(
         cost, program.matrix, program.lower, program.upper, column_lower, column_upper
     )
 
-    # The assignment rows come first, and then one row for each link (is_down, leaf, spine).
+    # The assignment rows come first, and then one row for each link. `program.links` holds flat
+    # indices into [is_down, leaf, spine].
     assignment_rows = len(flows.crosses)
     links = list(zip(*np.unravel_index(program.links, (2, *fabric.up_total.shape)), strict=True))
     row_names = [f"assignment_{row}" for row in range(assignment_rows)]
@@ -123,7 +131,7 @@ def _splittable_model(fabric: Fabric, flows: Flows, lower_bound: float) -> StepM
 def _graph_model(
     network: ArcNetwork, flows: Flows, lower_bound: float, *, is_unsplittable: bool
 ) -> StepModel:
-    """Return the ILP of `graph_ilp.py`, or its relaxation, the multi-commodity flow LP."""
+    """Return the arc-flow ILP, or its relaxation, the multi-commodity flow LP."""
     program = build_graph_ilp(network, _one_per_flow(flows), lower_bound, flows.pins)
     if not is_unsplittable:
         for variable in program.shares.values():
@@ -135,5 +143,6 @@ def _graph_model(
 
 
 def _one_per_flow(flows: Flows) -> FlowClasses:
-    """Return a class of its own for each flow that leaves its leaf or node."""
-    return FlowClasses(*flows.crossing, np.ones(len(flows.crosses), dtype=np.int64), flows.crosses)
+    """Return the flows as the classes of equal flows that the ILPs take, with one flow in each."""
+    flows_per_class = np.ones(len(flows.crosses), dtype=np.int64)
+    return FlowClasses(*flows.crossing, flows_per_class, flows.crosses)

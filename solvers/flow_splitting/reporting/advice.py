@@ -7,7 +7,7 @@ of ECMP over that of the plan. Both include the start-up time, which no routing 
 
 A flow is pinned if the plan fixes its path; `instance.pin` holds the user's own pins. A plan may
 leave some flows to ECMP (`uses_ecmp`). Each function returns a changed copy of the answer's
-`Headline`, called `summary`.
+`Headline`, called `summary`, whose first baseline is tuned ECMP.
 """
 
 from dataclasses import replace
@@ -38,30 +38,35 @@ def with_advice(
 ) -> Headline:
     """Advise the plan if it or one of its jobs gains 5 %, and otherwise say that ECMP will do."""
     startup = stated_startup(instance, outcome.metrics)
-    plan_time = outcome.value + startup
-    gain = (tuning.time + startup) / (plan_time or 1.0)
+    plan_time = outcome.value + startup  # `outcome.value` is the plan's transfer time.
+    workload_gain = (tuning.time + startup) / (plan_time or 1.0)  # The time is 0 without traffic.
     jobs = job_times(instance, outcome, tuning)
     summary = _with_slower_jobs(summary, jobs)
 
     # If the workload as a whole neither gains nor loses, the gain of one job justifies the plan.
-    is_about_as_fast = gain * MAX_LOSS >= 1 and gain < NEGLIGIBLE_RATIO
+    deciding_gain = workload_gain
+    is_about_as_fast = workload_gain * MAX_LOSS >= 1 and workload_gain < NEGLIGIBLE_RATIO
     winner = max(jobs, key=lambda job: job.gain, default=None)
     if is_about_as_fast and winner is not None and winner.gain >= NEGLIGIBLE_RATIO:
-        gain = winner.gain
-        faster = f"{gain:.1f}x faster than with {summary.baselines[0].name}"
+        deciding_gain = winner.gain
+        faster = f"{deciding_gain:.1f}x faster than with {summary.baselines[0].name}"
         summary = replace(summary, reason=f"the job `{winner.name}` is {faster}")
 
-    is_worthwhile = gain >= NEGLIGIBLE_RATIO or bool(instance.pin)  # ECMP cannot keep the pins.
-    is_faster = tuning.time > outcome.value * FULL_UTILISATION  # By more than rounding error.
+    # The user's own pins always justify the plan, since ECMP cannot keep them.
+    is_worthwhile = deciding_gain >= NEGLIGIBLE_RATIO or bool(instance.pin)
+    rounding_margin = FULL_UTILISATION  # A factor just above 1.
+    is_faster = tuning.time > outcome.value * rounding_margin
 
-    # The remark `SMALL_GAIN` below offers `nccl-env` alone, but weighted ECMP needs weights too.
+    # ECMP that is weighted by link bandwidth needs more than `nccl-env`, so the remark `SMALL_GAIN`
+    # would be wrong for it. Advise it directly instead.
     if tuning.is_weighted and not is_worthwhile:
         return _advising_ecmp(instance, plan, summary, tuning)
 
     # The plan pins some flows, and leaves the others to ECMP.
     if uses_ecmp(plan):
         summary = _with_failed_pins(instance, plan, summary)
-        # A route needs an address as its target, and only hosts have one.
+        # A route needs an address as its target, and only hosts have one. `target_host` is -1 for
+        # a flow that ends at a leaf as a whole.
         all_targets_are_hosts = all(
             step.flows.target_host.min() >= 0 for step in instance.view.steps
         )
@@ -74,8 +79,9 @@ def with_advice(
     # The plan gives every flow its paths.
     if is_worthwhile:
         return with_deployment(instance, plan, summary, tuning)
-    # With `may_hash`, the user asked for routes per target or ECMP. The switches can then load the
-    # plan, so both exports are offered even for a small gain.
+
+    # With `may_hash`, the user asked for a plan that gives each target one route or leaves it to
+    # ECMP. Switches can load such a plan, so both exports are offered even for a small gain.
     if instance.view.may_hash and is_faster:
         return replace(with_remark(summary, SMALL_GAIN), exports=["frr-policy", "nccl-env"])
     return _advising_ecmp(instance, plan, summary, tuning)

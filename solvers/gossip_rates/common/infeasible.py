@@ -1,4 +1,9 @@
-"""Infeasibility detection, which every method runs first, with a certificate for each cause."""
+"""Infeasibility detection, which every method runs first, with a certificate for each cause.
+
+A plan gives each edge of a graph a rate of exchanges. The edges in use must connect all nodes, and
+the rates must keep within budgets: one for their total cost, and one for each node. An edge may
+have a minimum rate. `view.ends` holds the two nodes of each edge, as (edges, 2).
+"""
 
 import numpy as np
 
@@ -36,7 +41,8 @@ def prove_infeasible(instance: GossipRates) -> Answer | None:
     """
     view = instance.view
 
-    # Minimum rates. A `LeastCertificate` names the budget that they exceed, by default the total.
+    # Minimum rates. A `LeastCertificate` names the exceeded limit: that of a `node`, that of
+    # a set of `members`, or else the total budget. Without one, `total_utilisation` is `None`.
     node_utilisation, total_utilisation = min_rate_loads(view)
     busiest_node = int(node_utilisation.argmax())
     if total_utilisation is not None and total_utilisation > 1 + ROUNDING:
@@ -46,13 +52,14 @@ def prove_infeasible(instance: GossipRates) -> Answer | None:
     if (members := _overloaded_odd_set(view)) is not None:
         return _min_rates_answer(instance, LeastCertificate(members=members))
 
-    # A disconnected graph. The certificate lists the nodes of one component.
+    # A disconnected graph. An edge is unavailable if it is forbidden, or if the minimum rates of
+    # others leave it no budget. The certificate lists the nodes of the component numbered 0.
     component = components(view.nodes, view.ends[available_edges(view)])
     if component.max() > 0:
         cut = PiecesCertificate(side=np.flatnonzero(component == 0))
         return Answer(infeasible=True, certificate=cut, reasons=(disconnected_reason(instance),))
 
-    # Too few edges may be selected to connect the graph.
+    # The limit on the number of selected edges is too low to connect the graph.
     if view.max_edges is not None and edges_needed(view) > view.max_edges:
         proof = FewEdgesCertificate()
         return Answer(infeasible=True, certificate=proof, reasons=(few_edges_reason(instance),))
@@ -62,20 +69,22 @@ def prove_infeasible(instance: GossipRates) -> Answer | None:
 def _overloaded_odd_set(view: NetworkView) -> IntArray | None:
     """Return a node set of odd size whose minimum rates do not fit into matchings, or `None`.
 
-    A matching has at most (|S| - 1) / 2 edges within such a set S. Higher rates only add to the
-    load, so it suffices to test the minimum rates.
+    With `view.is_matching`, exchanges run in rounds, in each of which a node has at most one peer.
+    A round then has at most (|S| - 1) / 2 exchanges within a set S of odd size. Higher rates only
+    add to the load, so it suffices to test the minimum rates.
     """
     nodes_with_min_rate = np.unique(view.ends[view.min_rate > 0])
     if not view.is_matching or not 2 < len(nodes_with_min_rate) <= MAX_SEPARATION_NODES:
         return None
     from planner.solvers.gossip_rates.common.matchings.odd_sets import violated_sets
 
+    # Rate times the duration of an exchange is the share of the rounds in which an edge is active.
     violated = violated_sets(view, view.min_rate * view.duration)
     if not violated:
         return None
 
-    # Confirm the excess from the load that the certificate's check computes, and with the relative
-    # tolerance of the other limits.
+    # Recompute the worst set's mean exchanges per round, and divide them by (|S| - 1) / 2. The
+    # excess must pass the same relative tolerance as for the other limits.
     worst_set = violated[0]
     utilisation = 2 * exchanges_within(view, worst_set) / (len(worst_set) - 1)
     return worst_set if utilisation - 1 > ROUNDING else None

@@ -1,9 +1,14 @@
 """Initial solution: uniform rates, with a dual bound from a shortest-path embedding on a line.
 
 A method reports this answer before it searches, so that even a very short time limit gives a plan
-and a bound. The bound uses the Rayleigh quotient: for any centred positions x of the nodes, the
-algebraic connectivity is at most sum_e rate_e (x_i - x_j)^2 / sum_i x_i^2. If no edge is longer
-than the square root of its cost, the numerator is at most the total cost of the rates.
+and a bound. A plan gives each of the m edges between the n nodes a rate of exchanges.
+
+The bound uses the Rayleigh quotient. Give each node i a position x_i, with mean 0, and each edge
+e = (i, j) the length h_e = |x_i - x_j|. The algebraic connectivity is then at most
+
+    sum_e rate_e h_e^2 / sum_i x_i^2.
+
+If h_e^2 <= cost_e on every edge, the numerator is at most the total cost, sum_e rate_e cost_e.
 """
 
 from dataclasses import replace
@@ -62,8 +67,8 @@ def initial_answer(instance: GossipRates, run: Run) -> Answer | None:
         answer = replace(answer, plan=plan, notes=notes)
     run.report("first plan", answer=answer, bound=None if proof is None else proof.value)
 
-    # Finding a better plan takes at least one more evaluation, besides the final verification. The
-    # search is skipped unless there is time for both.
+    # Finding a better plan takes at least one more evaluation, besides the final verification.
+    # `deadline` ends that much before the run's time limit; if it has passed, there is no search.
     deadline = run.part(recheck=2 * verification_seconds(view))
     if deadline.stopping() is None:
         return None
@@ -72,15 +77,18 @@ def initial_answer(instance: GossipRates, run: Run) -> Answer | None:
 
 def _rule_based_plan(view: NetworkView) -> GossipPlan | None:
     """Return the simplest plan of the kind that the instance asks for; `None` if none is quick."""
-    if view.objective == "edge_selection":
+    if view.objective == "edge_selection":  # No simple rule chooses a subset of the edges.
         return None
 
     if view.objective in SYNCHRONOUS:
-        # Scaling the weights of a mixing matrix needs all eigenvalues.
+        # Synchronous averaging needs the weights of a mixing matrix. Finding the best multiple of
+        # the Metropolis weights takes all eigenvalues, which is slow on a large graph.
         if view.nodes > FULL_SPECTRUM_NODES:
             return None
         return RatesPlan(rate=best_multiple(view, metropolis_weights(view)))
 
+    # Exchanges run in rounds, each of which is a matching. Equal rounds are the colours of an edge
+    # colouring, with the same share of the time each.
     if view.is_matching:
         if view.min_rate.any():
             # Schedule the minimum rates greedily, and fill the remaining time with equal rounds.
@@ -88,8 +96,11 @@ def _rule_based_plan(view: NetworkView) -> GossipPlan | None:
             return first_rounds(view, minimum_schedule)
         return equal_rounds(view)
 
+    # With clocks, each node starts a limited number of exchanges (calls) per unit of time.
     if view.clock is not None:
         return uniform_calls_plan(view)
+
+    # A plan lists the edges that it does not keep, which here are those with a maximum rate of 0.
     return RatesPlan(rate=equal_rates(view), dropped=forbidden(view))
 
 
@@ -113,8 +124,8 @@ def equal_rates(view: NetworkView) -> FloatArray:
 
 def distance_certificate(view: NetworkView) -> EmbeddingCertificate | None:
     """Return the distance embedding as a certificate; `None` if it cannot bound the objective."""
-    # The dual of the total cost is 1, since no squared length exceeds its edge's cost.
-    # `with_bound` computes the bound, and stores it as `value`.
+    # The dual variable of the total budget (`total_price`) is 1, since h_e^2 <= 1 * cost_e.
+    # `value=0.0` is a placeholder, which `with_bound` replaces by the bound that it computes.
     proof = EmbeddingCertificate(value=0.0, points=distance_embedding(view), total_price=1.0)
     return with_bound(view, proof)
 
@@ -128,7 +139,7 @@ def distance_embedding(view: NetworkView) -> FloatArray:
     from scipy import sparse
     from scipy.sparse import csgraph
 
-    i, j = view.ends[view.usable].T
+    i, j = view.ends[view.usable].T  # The two nodes of each edge that may have a rate.
     length = np.sqrt(view.cost[view.usable])
     graph = sparse.csr_array((length, (i, j)), shape=(view.nodes, view.nodes))
 

@@ -1,12 +1,12 @@
 """Exposes the gossip SDP to `planner.formulate`: named CVXPY variables, and a plan decoder.
 
 Users add their own constraints to the model, solve it, and decode the solution into a plan. This
-module therefore presents the variables and budgets of `sdp` by node names and in the instance's
-units, and says for which plans the model's optimum is a bound (its scope).
+module therefore presents the variables and budgets of the program (`sdp`) by node names and in the
+instance's units, and says for which plans the model's optimum is a bound (its scope).
 
 The model counts rates in multiples of `program.unit`, and has variables only for the edges
-`program.used`. If workers have clocks, it also has "calls": how often each end of an edge starts an
-exchange, listed for all first ends and then for all second ends.
+`program.used`. If `view.clock` limits how often each worker starts an exchange, it also has
+"calls": that rate for each end of an edge, listed for all first ends and then for all second ends.
 """
 
 from collections.abc import Callable
@@ -37,6 +37,7 @@ _RELATIVE = (
     "every choice of rates up to a common factor, which `plan` sets to reach the limits; constrain "
     "only ratios of rates"
 )
+"""The scope of a model whose rates are relative."""
 _FIXED_EDGES = PlanWarning(
     code="model-restricted",
     field="topology.edges",
@@ -48,6 +49,7 @@ _FIXED_EDGES = PlanWarning(
 
 
 Search = Callable[[GossipRates, Run], Answer]
+"""A solve method. It is run only to choose which slow links to drop."""
 
 
 def sdp_builder(search: Search) -> Builder:
@@ -66,12 +68,14 @@ def _refuses(instance: GossipRates) -> str | None:
 def _build(search: Search, instance: GossipRates, *, every_edge: bool = False) -> Formulation:
     """Return the model of an instance; with `every_edge`, it keeps the slow links too."""
     dropped = NO_EDGES if every_edge else _links_to_drop(search, instance)
-    view = subgraph(instance.view, dropped)
+    view = subgraph(instance.view, dropped)  # Edges keep their numbers; dropped ones are unusable.
     program = sdp.build(view)
 
     names = instance.topology.names()
     edges = [(names[first], names[second]) for first, second in view.ends[program.used].tolist()]
     dropped_edges = [(names[first], names[second]) for first, second in view.ends[dropped].tolist()]
+
+    # Synchronous averaging chooses the weights of a mixing matrix instead of rates.
     quantity = "weight" if view.objective in SYNCHRONOUS else "rate"
     variables = _variables(program, quantity, edges, dropped_edges)
     constraints = _limit_constraints(program, names, edges)
@@ -84,6 +88,8 @@ def _build(search: Search, instance: GossipRates, *, every_edge: bool = False) -
         constraints = {}
         scope = _RELATIVE
 
+    # `scope` describes the model to the user. `bound_scope` restricts the plans for which its
+    # optimum is a bound, and `_fixed_choices` warns of what was decided before the user's changes.
     depends_on_kept_edges = _depends_on_kept_edges(view)
     return Formulation(
         library="cvxpy",
@@ -104,7 +110,9 @@ def _build(search: Search, instance: GossipRates, *, every_edge: bool = False) -
 def _links_to_drop(search: Search, instance: GossipRates) -> IntArray:
     """Return the slow links whose removal improves the objective, according to `search`.
 
-    This choice is not convex, so the model cannot make it.
+    Accelerated gossip sets its momentum by the largest effective resistance of any kept link, even
+    an unused one. Dropping a link can therefore help, but that choice is not convex, so the model
+    cannot make it.
     """
     if not slow_sets(instance.view):  # No link is a candidate.
         return NO_EDGES
@@ -175,6 +183,8 @@ def _limit_constraints(
 ) -> dict[str, Any]:
     """Return the constraints of the budgets and maximum rates, by name and by worker or edge."""
     constraints: dict[str, Any] = {}
+
+    # `named` gives the rows of one kind by node or edge index. The total budget has a single row.
     for budget in sdp.BUDGETS:
         for node, row in program.named(budget).items():
             key = "all" if budget == "total" else names[node]
@@ -236,7 +246,8 @@ def _feasible_plan(program: sdp.GossipSdp) -> RatesPlan:
     if view.clock is None:
         return RatesPlan(rate=rate)
 
-    # A plan stores only the calls of each edge's first end; the second end makes the rest.
+    # A plan stores only the calls of each edge's first end; the second end makes the rest. Calls
+    # are listed once for each end, so their edges are `program.used` twice over.
     directed_calls = np.maximum(program.calls.value, 0.0) * program.unit
     calls = first_end_calls(view, np.tile(program.used, 2), directed_calls)
     return RatesPlan(rate=rate, calls=np.minimum(calls, rate))

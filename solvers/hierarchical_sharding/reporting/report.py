@@ -32,6 +32,7 @@ from planner.solvers.hierarchical_sharding.reporting.runners_up import (
 from planner.solvers.hierarchical_sharding.reporting.verdict import Verdict, verdicts
 
 STATES = ("parameters", "secondary", "gradients", "optimizer")
+"""What a plan shards. `secondary` is a second, less sharded copy of the parameters (hpZ)."""
 
 
 def report(instance: HierarchicalSharding, plan: ShardingPlan) -> Mapping[str, Any]:
@@ -73,7 +74,11 @@ def report(instance: HierarchicalSharding, plan: ShardingPlan) -> Mapping[str, A
 
 
 def plan_values(plan: UniformPlan, view: View) -> dict[str, Any]:
-    """Return a uniform plan as plain values: vectors, keep, schedule, micro-batches, bits."""
+    """Return a uniform plan as plain values.
+
+    `keep` says whether gathered parameters stay in memory for the backward pass. A schedule is a
+    micro-batch size with a recomputation, and `bits` is the number width of each collective.
+    """
     sharding = plan.sharding
     schedule = view.schedules[plan.schedule]
     return {
@@ -86,7 +91,12 @@ def plan_values(plan: UniformPlan, view: View) -> dict[str, Any]:
 
 
 def verdict_values(verdict: Verdict, view: View) -> dict[str, Any]:
-    """Return a verdict as plain values."""
+    """Return a verdict as plain values.
+
+    `nearest` is the plan itself if the framework can run it, or else the framework's best plan that
+    fits in memory, if any. The metrics are those of `nearest`; `lost_time` and `lost_memory` are
+    its excess over the plan.
+    """
     nearest = verdict.nearest
     metrics = ("time", "memory", "lost_time", "lost_memory", "overhead", "fits")
     return {
@@ -106,7 +116,11 @@ def _nearest_values(plan: ShardingPlan, view: View) -> dict[str, Any]:
 
 
 def _states(view: View, share: Share) -> dict[str, Any]:
-    """Return the shard count and the replica count of each state."""
+    """Return the shard count and the replica count of each state, for some layers.
+
+    A `share` is `count` layers of the class `layer` that have the same sharding. The `fanout` of a
+    class is its number of data-parallel devices or groups at each level.
+    """
     layer = next(layer for layer in view.layers if layer.name == share.layer)
     devices = int(np.prod(layer.fanout))
     shards = {state: int(np.prod(getattr(share.sharding, state))) for state in STATES}
@@ -140,14 +154,16 @@ def _alternatives(view: View, time: float, memory: float) -> dict[str, Any]:
         return {"front": None, "runner_ups": None, "front_note": why_no_uniform_optimum(view)}
 
     def is_other(candidate: Candidate) -> bool:
+        """Return whether it differs from the plan by more than the relative tolerance `TIE`."""
         same_time = abs(candidate.time - time) <= TIE * time
         return not (same_time and abs(candidate.memory - memory) <= TIE * memory)
 
     front = [_candidate_values(candidate, view) for candidate in alternatives.front]
-    if alternatives.near is None:
+    if alternatives.near is None:  # There are too many plans to enumerate the runners-up.
         return {"front": front, "runner_ups": None, "front_note": why_not_enumerable(view)}
 
-    # The plan is no runner-up of itself, so it leaves both the list and the total count.
+    # `near` lists the best of the `near_count` plans within `MAX_SLOWDOWN` of the optimum. The plan
+    # is no runner-up of itself, so it leaves both the list and the count.
     others = [candidate for candidate in alternatives.near if is_other(candidate)]
     count = alternatives.near_count - (len(alternatives.near) - len(others))
     return {
@@ -161,6 +177,7 @@ def _alternatives(view: View, time: float, memory: float) -> dict[str, Any]:
 
 
 def _candidate_values(candidate: Candidate, view: View) -> dict[str, Any]:
+    """Return a candidate's costs, and its plan where that is known."""
     costs = {"memory": candidate.memory, "time": candidate.time}
     return costs if candidate.plan is None else costs | plan_values(candidate.plan, view)
 
@@ -192,6 +209,7 @@ def deepspeed_estimate(view: View) -> Mapping[str, float]:
     """
     parameters = view.parameters
     devices = view.machine.devices
+    # A layer's `unit` is the most parameters that it gathers at once.
     largest_layer = max(layer.unit for layer in view.layers)
     return {
         "stage_2": 2 * parameters + 18 * parameters / devices,

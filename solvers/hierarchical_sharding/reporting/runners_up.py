@@ -3,6 +3,9 @@
 A uniform plan shards all layers alike. The front holds the plans that no other beats in both memory
 and time, whether or not they fit. The runners-up are the plans that fit in memory and are almost as
 fast as the optimum. Values within the relative tolerance `TIE` count as equal.
+
+Plans are enumerated in batches of `Points`. These are columns of `memory` and `time`, and of each
+plan's position in the enumeration: `plan` for its sharding, and `variant` for its other choices.
 """
 
 from dataclasses import dataclass
@@ -38,9 +41,9 @@ class Candidate:
     memory: float
     """Bytes per device."""
     time: float
-    """Seconds, of the objective."""
+    """The time that the objective minimises, in seconds."""
     plan: UniformPlan | None
-    """`None` on a front from dynamic programming, except for the optimum."""
+    """`None` if only the costs are known: dynamic programming recovers only the optimum's plan."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,16 +53,18 @@ class Alternatives:
     front: tuple[Candidate, ...]
     """The Pareto front, by increasing memory."""
     near: tuple[Candidate, ...] | None
-    """The optimum and its runners-up, one per distinct (time, memory) and in that order.
+    """The optimum and its runners-up, one per distinct (time, memory), sorted by that pair.
 
     `None` if there are too many plans to enumerate.
     """
     near_count: int
-    """Their number before the list is truncated."""
+    """The number of such plans before `near` is truncated; 0 if `near` is `None`."""
 
 
 def landscape(view: View) -> Alternatives | None:
     """Return the front and the runners-up, or `None` where the front is not known."""
+    # Each `why_...` gives a reason, or `None`. The first rules out both enumeration and dynamic
+    # programming, and the second only enumeration.
     if why_no_uniform_optimum(view) is not None:
         return None
     if why_not_enumerable(view) is not None:
@@ -71,7 +76,7 @@ def landscape(view: View) -> Alternatives | None:
     near_batches = [NO_POINTS]
     for points in space.points():
         front = merge_front(front, points)
-        fitting = points.fitting(view.memory)
+        fitting = points.fitting(view.memory)  # Those within the memory limit of a device.
         best_time = float(fitting.time.min(initial=best_time))
         near_batches.append(_near(fitting, best_time))
 
@@ -87,6 +92,7 @@ def _front_by_dp(view: View) -> Alternatives | None:
     if optimum is None:
         return None
 
+    # `optimum.best` is the index in the front of the fastest plan that fits, or `None`.
     points = zip(optimum.front.memory.tolist(), optimum.front.time.tolist(), strict=True)
     front = tuple(
         Candidate(memory, time, optimum.plan(index) if index == optimum.best else None)

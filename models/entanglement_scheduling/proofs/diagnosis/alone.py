@@ -4,12 +4,11 @@ A demand has two targets: a rate of entangled pairs, and a minimum fidelity. If 
 user wants to know what to change. `attainable` bisects on the targets, and tests each time whether
 the demand is served alone. It also tries other settings:
 
-- the other mode, that is, standing reservations instead of a timetable or vice versa;
+- the other mode: a timetable (demands share qubits) or reservations (each holds its own);
 - DEJMPS distillation in addition to BBPSSW;
 - other periods, generation times or slots.
 
-Such a change is called an override, and is written as the argument of `--set`. `in_words` phrases
-the findings.
+Such a change is an *override*, and is written as the argument of the command-line option `--set`.
 
 An instance is *fitted* if the time that a link spends on generating a pair is adapted to each
 demand's period. Instances are immutable: `_with_fields` and `_with_chosen` return changed copies.
@@ -80,7 +79,8 @@ def _timing_overrides(instance: Fields) -> Iterator[tuple[str, Fields]]:
         fitted = instance._with_chosen("hardware", link_success="fitted")
         yield "hardware.link_success=fitted", fitted
 
-    # Suggest a shorter slot, unless a `fine_slot` already offers the planner one.
+    # Suggest a slot of about 1 / `FINE_RESOLUTION` of the time of a generation and a swap. That is
+    # needless if the instance has a `fine_slot`, a shorter slot that the planner tries by itself.
     slot = derived_slot(instance, FINE_RESOLUTION)
     if slot < instance.hardware.slot and not instance.hardware.fine_slot:
         finer = instance._with_chosen("hardware", slot=slot)
@@ -92,7 +92,7 @@ def _variants(view: View, instance: Fields) -> dict[str, Fields]:
 
     DEJMPS is added only to a fitted instance whose one distillation scheme is BBPSSW.
     """
-    variants = {"": instance}
+    variants = {"": instance}  # The empty override changes nothing.
     if not instance._against_reservations():  # No setting rules reservations out.
         other_mode = "timetable" if instance.mode == "reservations" else "reservations"
         variants[f"mode={other_mode}"] = instance._with_fields(mode=other_mode)
@@ -130,7 +130,7 @@ class _TargetSearch:
         return lowered or self._lower_both()
 
     def _highest_fidelity_at_requested_rate(self) -> float | None:
-        """Bisect on the quick instance, and then in coarser steps above its result."""
+        """Bisect on `quick_instance`, and then on `instance` above that result, to two decimals."""
         rate = self.requested.rate
         quick_fidelity = self._highest_quick_fidelity(rate)
         if not quick_fidelity:
@@ -142,6 +142,7 @@ class _TargetSearch:
 
     def _lower_both(self) -> list[Targets]:
         """Return the best fidelity at a modest rate, with the best rate at that fidelity."""
+        # Pairs are entangled only above `SEPARABLE_FIDELITY`, so that is the weakest useful target.
         rate_of_any_entanglement = self._highest_rate(self.quick_instance, SEPARABLE_FIDELITY)
         if not rate_of_any_entanglement:
             return []
@@ -154,11 +155,14 @@ class _TargetSearch:
         return [Targets(rate, fidelity)] if rate else []
 
     def _highest_rate(self, instance: Fields, fidelity: float) -> float | None:
+        """Return the highest rate below the requested one that holds; `None` if none is found."""
+        # `slower` is a copy of the demand with the rate that the bisection tries.
         return highest_rate(
             self.demand, lambda slower: self._holds(instance, slower.requested_rate, fidelity)
         )
 
     def _highest_quick_fidelity(self, rate: float) -> float | None:
+        """Return the highest fidelity below the requested one that holds on `quick_instance`."""
         holds = partial(self._holds, self.quick_instance, rate)
         return highest_fidelity(holds, self.requested.fidelity)
 
@@ -177,6 +181,8 @@ def attainable(view: View, demand: DemandSpec) -> list[Attainable]:
     no entangled pairs arrive at a useful rate.
     """
     requested = requested_targets(demand)
+
+    # Keep the demand's period only if the user gave it, and not if the planner chose it.
     instance = without_chosen_periods(view, demand)
     if not is_thorough(view):
         # To save time, search only the shortest route, and only for protocols without distillation.

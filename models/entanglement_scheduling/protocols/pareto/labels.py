@@ -10,7 +10,7 @@ one set with every label of another, and keep the results that are not dominated
 qubit time.
 
 The search ranks labels by qubit time, not by rate, so the trees of swaps and distillations have a
-placeholder rate of zero. BBPSSW, DEJMPS and EPL are the three schemes of distillation.
+placeholder rate of zero. A tree's `path_time` is the length of its critical path, in seconds.
 """
 
 from collections.abc import Callable
@@ -75,7 +75,7 @@ def concatenate(label_sets: list[Labels]) -> Labels:
 
 
 def link_labels(chain: Chain) -> Labels:
-    """Return one label per setting of a chain's only link."""
+    """Return one label per setting (a fidelity with its rate) of a chain's only link."""
     settings = chain.settings[0]
     slots = np.array([setting.slots for setting in settings], dtype=np.int64)
     trees = tuple(
@@ -90,9 +90,11 @@ def link_labels(chain: Chain) -> Labels:
         for index, setting in enumerate(settings)
     )
     return Labels(
+        # A fresh pair is in a Werner state.
         state=np.array([physics.werner(setting.fidelity) for setting in settings]),
         left_slots=slots,
         right_slots=slots,
+        # `chain.communication` is the number of communication qubits of each node.
         load=_ceil_divide(slots, min(chain.communication)),
         total_slots=slots,
         generations=np.ones(len(settings), dtype=np.int64),
@@ -103,6 +105,8 @@ def link_labels(chain: Chain) -> Labels:
 def swap_labels(chain: Chain, node: int, first: Labels, second: Labels) -> Labels:
     """Return the non-dominated swaps of the labels of two subchains that meet at `node`."""
     i, j = _index_pairs(first, second)
+
+    # The middle node generates for both subchains, and divides that over its communication qubits.
     slots_at_node = first.right_slots[i] + second.left_slots[j]
     load_at_node = _ceil_divide(slots_at_node, chain.communication[node])
     combined = Labels(
@@ -128,7 +132,10 @@ def swap_labels(chain: Chain, node: int, first: Labels, second: Labels) -> Label
 
 
 def distil_labels(chain: Chain, first: Labels, second: Labels, scheme: Scheme) -> Labels:
-    """Return the non-dominated distillations of two labels that improve on both inputs."""
+    """Return the non-dominated distillations of two labels that improve on both inputs.
+
+    Both sets of labels span the whole of `chain`. The `scheme` is BBPSSW, DEJMPS or EPL.
+    """
     i, j = _index_pairs(first, second)
     state, success = _distillation_outcomes(chain, scheme, first, second, i, j)
 
@@ -153,7 +160,7 @@ def distil_labels(chain: Chain, first: Labels, second: Labels, scheme: Scheme) -
         other = second.trees[int(j[row])]
         fidelity = float(combined.state[row, FIDELITY])
         path_time = max(one.path_time, other.path_time) + distil_time
-        inputs = ((one, 0), (other, 0))
+        inputs = ((one, 0), (other, 0))  # Both subtrees begin at the first node.
         return ProtocolTree(
             "distil",
             one.hops,
@@ -258,6 +265,8 @@ def _bright_links(chain: Chain, labels: Labels) -> dict[int, physics.BrightPair]
     for index, tree in enumerate(labels.trees):
         if tree.kind != "link":
             continue
+
+        # A label that is one generation spans a chain of one link, which has the index 0.
         setting = chain.settings[0][tree.setting]
         if setting.bright is not None:
             pairs[index] = physics.bright_pair(setting.fidelity, setting.bright)

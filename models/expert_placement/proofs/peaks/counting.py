@@ -1,8 +1,8 @@
 """Counting bounds on the peak GPU load of one layer, as for makespan on parallel machines.
 
-A layer has E experts, and G GPUs with c slots each. Of the G c slots, G c - E are *spare* and hold
-extra replicas of experts. An expert's *weight* is its load, which its replicas divide. The *peak*
-is the maximum over the GPUs of load / speed.
+A layer has E experts, and G GPUs with c slots each (`view.slots`). Of the G c slots, G c - E are
+*spare* and hold extra replicas of experts. An expert's *weight* is its load, which its replicas
+divide. The *peak* is the maximum over the GPUs of load / speed.
 
 `counting_bound` bounds it by the mean load, and by the GPUs that hold the heaviest replicas. It
 treats n independent rows of weights at once.
@@ -21,12 +21,13 @@ def share_divisors(view: View, limit: int) -> tuple[FloatArray, FloatArray]:
     w / heavy_divisor[r - 1], and every replica at least w / light_divisor[r - 1].
     """
     counts = np.arange(1.0, limit + 1)
-    engine_rule = view.planning_rule  # How the serving engine divides an expert's tokens.
-    if view.splits_evenly:
+    engine_rule = view.planning_rule  # A serving engine's rule for dividing tokens, or `None`.
+    if view.splits_evenly:  # Each of r replicas takes exactly 1 / r.
         return counts, counts
 
-    # A replica may get no tokens, unless an engine's rule guarantees it a share. Those guarantees
-    # assume that the replicas are on different GPUs.
+    # The heaviest replica takes at least 1 / r, but another may get no tokens. It is guaranteed a
+    # share only if a serving engine's rule divides the tokens, and the replicas must be on
+    # different GPUs (`distinct_gpus`).
     if engine_rule is None or not view.fields.limits.distinct_gpus:
         return counts, np.full(limit, np.inf)
 
@@ -87,10 +88,12 @@ def _load_with_heaviest_replica(
         if other_slots > 0:
             slots_left = spare_slots - j
             reachable_replicas = np.minimum(replicas + slots_left, max_replicas)
+            # The least load of a replica of each expert, as [n, E] in ascending order.
             lightest = np.sort(weights / light_divisor[reachable_replicas - 1], axis=1)
             if distinct_gpus:
                 gpu_load += lightest[:, :other_slots].sum(axis=1)
             else:
+                # All other slots may hold replicas of the same expert.
                 gpu_load += other_slots * lightest[:, 0]
         bound = np.minimum(bound, gpu_load)
 
@@ -113,7 +116,8 @@ def unreplicated_bound(weights: FloatArray, speed: FloatArray, slots: int) -> Fl
         _load_with_heavy_pair(ascending, len(speed), slots) / fastest_first[0],
     )
 
-    # An integer peak allows rounding up. The factor keeps rounding error from adding a token.
+    # With unit speeds and integer weights, the peak is an integer, so the bound can be rounded up.
+    # The factor keeps floating-point error from raising it by one.
     if (speed == 1).all() and (weights == np.rint(weights)).all():
         bound = np.ceil(bound * (1 - 1e-12))
     return np.asarray(bound)
@@ -129,6 +133,8 @@ def _mean_load_of_heavy_gpus(
     """
     k = np.arange(1, len(fastest_first) + 1)
     descending = ascending[:, ::-1]
+
+    # Both are [n, G], with a column for each k.
     heavy_total = descending.cumsum(axis=1)[:, k - 1]
     light_total = ascending.cumsum(axis=1)[:, k * (slots - 1) - 1]
     return np.asarray(((heavy_total + light_total) / fastest_first.cumsum()).max(axis=1))
@@ -149,6 +155,8 @@ def _load_with_heavy_pair(ascending: FloatArray, gpus: int, slots: int) -> Float
     """
     k = np.arange(1, gpus + 1)
     descending = ascending[:, ::-1]
+
+    # Both are [n, G], with a column for each k.
     heavy = descending[:, k - 1]
     partner = ascending[:, k * (slots - 1) - 1]
     gpu_load = (heavy + partner).max(axis=1)

@@ -26,8 +26,10 @@ from planner.models.heterogeneous_training.proofs.effort import Effort
 
 def has_faster_graph(graph: LayerGraph, value: float, effort: Effort) -> bool:
     """Return whether a plan takes less than `value` seconds per micro-batch."""
-    cuts = graph.cuts()
-    tensors = {tensor for _, tensor in graph.variants}
+    cuts = graph.cuts()  # Every cut comes after its subsets.
+    tensors = {tensor for _, tensor in graph.variants}  # Its keys are (layer, tensor degree).
+
+    # Every replica needs a device, and the first stage holds r micro-batches of the step's total.
     max_replicas = min(graph.devices, graph.micro_batches)
 
     # `min_devices[cut][r]` is the fewest devices for the layers after a cut, if the data degrees
@@ -45,10 +47,11 @@ def has_faster_graph(graph: LayerGraph, value: float, effort: Effort) -> bool:
                 continue
 
             for data, max_in_flight in _data_degrees(graph, end - start, tensor, value, effort):
-                # Each replica holds ceil(r / data) micro-batches, so its memory limits r. Entry r
-                # of `start` follows from entry r - data of `end`, and is updated in place.
+                # Each replica holds ceil(r / data) micro-batches, so its memory requires
+                # r <= data * max_in_flight. For each such r from `data` on, entry r of `start`
+                # becomes at most entry r - data of `end`, plus the devices of this stage.
                 stop = int(min(data * max_in_flight + 1, max_replicas + 1))
-                best = min_devices[start][data:stop]
+                best = min_devices[start][data:stop]  # A view, which is updated in place.
                 with_stage = min_devices[end][: len(best)] + data * tensor
                 np.minimum(best, with_stage, out=best)
 
@@ -69,13 +72,18 @@ def _data_degrees(
     # These arrays have one entry for each combination of variants.
     weights, activations, fixed_memory = np.array(list(time_by_memory)).T
     times = np.array(list(time_by_memory.values()))
+
+    # A replica needs fixed_memory + in_flight * activations bytes. 1e-30 avoids dividing by zero.
     in_flight = np.floor((graph.memory_limit - fixed_memory) / np.maximum(activations, 1e-30))
 
-    for data in graph.datas:
+    for data in graph.datas:  # The data degrees that divide the number of micro-batches.
         if data * tensor > graph.devices:
             continue
 
         effort.spend(6 + len(time_by_memory) // 100)  # In steps of about a microsecond.
+
+        # `sync_seconds` is the all-reduce time per byte of weights and micro-batch. The replicas
+        # take micro-batches in turn, which divides the stage's time by `data`.
         is_fast_enough = (times + sync_seconds(graph, data) * weights) / data < value
         feasible_in_flight = in_flight[is_fast_enough]
         if len(feasible_in_flight):
@@ -96,6 +104,8 @@ def _variant_combinations(
 
         for variant in graph.variants.get((layer, tensor), {}).values():
             effort.spend(2 + len(without_layer))
+
+            # This includes the layer's transfers to and from layers outside the stage.
             layer_time = layer_seconds(graph, layer, variant, layers)
 
             for (weights, activations, fixed_memory), time in without_layer.items():

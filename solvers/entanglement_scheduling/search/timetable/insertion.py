@@ -1,10 +1,12 @@
 """Greedy first-fit insertion of periodic jobs, and the priority rules that order them.
 
-A job is a demand that runs one of its modes (protocols) once per period. A mode's shape says when
-it holds qubits of which pool. `PartialSchedule` keeps a table of the free qubits of every pool in
-every slot of the hyperperiod, and inserts a job at the earliest starts that fit, without moving any
-other. A schedule (`Starts`) maps each admitted demand to the index of its protocol among the
-demand's alternatives, and to the first slot of each repetition.
+A demand has several candidate protocols, and an *alternative* is the index of one. Its *shape*,
+`view.shapes[demand][alternative]`, lists intervals (pool, begin, end) that each hold one qubit. A
+*job* is a demand that is to run once per period, and its *modes* are the alternatives to try.
+
+`PartialSchedule` keeps a table of the free qubits of every pool in every slot of the hyperperiod,
+and inserts a job at the earliest starts that fit, without moving any other. A schedule (`Starts`)
+maps each admitted demand to its alternative and the first slot of each repetition.
 """
 
 from collections.abc import Callable, Iterable
@@ -57,8 +59,9 @@ class PartialSchedule:
     def has_qubit_assignment(self) -> bool:
         """Return whether every interval can keep one physical qubit of its pool.
 
-        Enough free qubits in every slot guarantee this, unless repetitions wrap around the cycle.
-        Even then it is enough if all pools have one qubit, as there is no qubit to choose.
+        Enough free qubits in every slot guarantee this, unless repetitions may wrap around the end
+        of the hyperperiod (`view.wraps`). Even then they do if no pool has more than one qubit, as
+        there is no qubit to choose.
         """
         view = self.view
         if not view.wraps or not (view.capacity > 1).any():
@@ -94,6 +97,7 @@ class PartialSchedule:
         for pool, begin, end in zip(
             shape.pool.tolist(), shape.begin.tolist(), shape.end.tolist(), strict=True
         ):
+            # The sum is [repetition, slot of the interval].
             slots = (first[:, None] + np.arange(begin, end)).ravel() % self.view.hyperperiod
             # No slot is repeated, since a protocol ends before its next repetition starts.
             self.free[pool, slots] -= sign
@@ -103,6 +107,8 @@ def by_density(jobs: Iterable[Job]) -> list[Job]:
     """Return the jobs, mandatory ones first, then by decreasing value per qubit-slot."""
 
     def priority(job: Job) -> tuple[bool, float]:
+        # A mode's value is its term in the objective. It holds qubit-slots / period qubits on
+        # average, and the density is the value divided by that.
         density = max(mode.value * job.period / max(1, _qubit_slots(mode)) for mode in job.modes)
         return not job.mandatory, -density
 
@@ -110,6 +116,7 @@ def by_density(jobs: Iterable[Job]) -> list[Job]:
 
 
 def _qubit_slots(mode: Mode) -> int:
+    """Return the slots for which one repetition holds qubits, summed over all pools."""
     return sum(end - begin for _, spans in mode.held for begin, end in spans)
 
 
@@ -138,11 +145,11 @@ def greedy_schedule(view: View, jobs: Iterable[Job], should_stop: Callable[[], o
 
 
 def warm_start(view: View, *, strict: bool = False) -> Starts:
-    """Return the timetable that the choice of periods has found, as far as it is valid in a view.
+    """Return the timetable of an earlier search, as far as it is valid in a view.
 
-    The choice of periods is an earlier search, which stores its timetable on the instance. A demand
-    is left out if its protocol is not among the view's candidates. With `strict`, it is also left
-    out if it has jitter, which means that its starts are not exactly one period apart.
+    That search chose the demands' periods, and stored its timetable as `_warm_start`. A demand is
+    left out if its protocol is not among the view's candidates. With `strict`, it is also left out
+    if it has jitter, which means that its starts are not exactly one period apart.
     """
     starts: Starts = {}
     instance = cast("EntanglementScheduling", view.instance)
@@ -172,7 +179,7 @@ def strictly_periodic(view: View, starts: Starts) -> Starts:
 
 def best_schedule(view: View, *schedules: Starts) -> Starts:
     """Return the first schedule of the best value, if possible with all mandatory demands."""
-    sign = -1 if view.instance.objective == "latency" else 1
+    sign = -1 if view.instance.objective == "latency" else 1  # Only latency is minimised.
 
     def rank(starts: Starts) -> tuple[bool, float]:
         return admits_mandatory(view, starts), sign * schedule_value(view, starts)

@@ -1,11 +1,12 @@
 """The method `halving`: very many flows on two tiers, routed by recursive bisection of the spines.
 
-Flows are counted per pair of leaves, and the counts are divided among ever smaller sets of spines
-(see `bisection`). The effort thus grows with the pairs, not with the flows.
+Flows are counted per pair of leaves, and the counts are divided among ever smaller sets of spines.
+The effort thus grows with the pairs, not with the flows. Each step (a set of concurrent flows) has
+a `LinearState`, which keeps the best plan submitted to it, and that plan's time as `objective`.
 
 Bisection needs a target time, which gives each link a capacity. The first target is the lower
 bound. With few failed links it is nearly always met, which proves the plan optimal; otherwise the
-target is raised a few times. Freely splittable flows are left to `splittable_lp`.
+target is raised a few times. Freely splittable flows are routed by an LP instead.
 """
 
 from dataclasses import replace
@@ -47,6 +48,9 @@ def refuses(instance: FlowSplitting) -> str | None:
     for step in view.steps:
         if crosses_fabric(step.traffic) and equal_size(step.traffic) is None:
             return f"the flows differ in size (step `{step.label}`); `routing` handles any sizes"
+
+    # With very many flows, the plan is aggregated: it gives only amounts per pair of leaves and
+    # spine. It then cannot say which of several parallel links (`lanes`) a flow takes.
     if view.fabric.lanes > 1 and is_aggregated(view):
         return "there are too many flows to list them on parallel links"
 
@@ -61,6 +65,7 @@ def suits(instance: FlowSplitting) -> bool:
 
 def solve(instance: FlowSplitting, run: Run) -> Answer:
     """Return a plan by bisection; only freely splittable flows are split."""
+    # `precheck` returns a proof of infeasibility if there is one, and otherwise raises any refusal.
     if (infeasible := precheck(instance, refuses(instance))) is not None:
         return infeasible
     if instance.view.splitting == "free":
@@ -86,8 +91,9 @@ def _bisect_without_lp(state: LinearState) -> float:
     target = best_simple_proof(replace(state.view, splitting="whole"), state.step).value
     increase = FIRST_INCREASE
     while True:
-        # The result is `None` as long as some leaf or pair lacks the capacity for its flows. Any
-        # other result is accepted, since the state has no plan yet.
+        # `rounder` turns the counts into unsplit flows on spines. It returns `None` as long as some
+        # leaf or pair lacks the capacity for its flows. `submit_subflows` accepts any other result,
+        # since the state has no plan yet.
         subflows = state.rounder.unsplit_by_bisection(target, state.run, skip_lp=True)
         if state.submit_subflows(subflows):
             return target
@@ -102,4 +108,4 @@ def bisect_at_rising_targets(state: LinearState, target: float) -> None:
         if state.objective <= target * (1 + TIME_TOLERANCE) or state.run.stopping() is not None:
             return
         state.submit_subflows(state.rounder.unsplit_by_bisection(target, state.run))
-        target += state.rounder.flow_time()
+        target += state.rounder.flow_time()  # The time of one flow on the fastest link.

@@ -37,7 +37,11 @@ class _PathIncidence:
 
 
 class EqualSplitRouting:
-    """How each flow is split over the candidates in `paths`, and the load of each arc."""
+    """How each flow is split over its candidate paths, and the load of each arc.
+
+    Flows with the same two ends share their candidates. `paths.pair[flow]` numbers that pair of
+    nodes, and `paths.paths[pair]` lists its candidates, each as a sequence of arcs.
+    """
 
     def __init__(self, flows: Flows, paths: PathSet) -> None:
         self.flows = flows
@@ -57,7 +61,7 @@ class EqualSplitRouting:
         """Replace the splits of all flows, and recompute the loads."""
         self._load[:] = 0.0
         self.chosen = [()] * len(chosen)
-        for flow in self.flows.largest_first:
+        for flow in self.flows.largest_first:  # Flow numbers, by descending size.
             self.put(flow, chosen[flow])
 
     def put(self, flow: int, chosen: PathChoice) -> None:
@@ -81,7 +85,7 @@ class EqualSplitRouting:
         """Return the least bottleneck utilisation for a removed flow, and the split that has it."""
         utilisation, is_picked = self._evaluate_splits(flow)
 
-        # `argmax` finds the first of the best splits, which has the fewest subflows.
+        # `argmax` finds the first split that is best up to rounding error: that of fewest subflows.
         best = int(np.argmax(utilisation <= utilisation.min() / IMPROVEMENT_FACTOR))
         return float(utilisation[best]), _as_split(is_picked[best])
 
@@ -125,7 +129,11 @@ class EqualSplitRouting:
         return any(arc in candidates[number] for number in self.chosen[flow])
 
     def _evaluate_splits(self, flow: int) -> tuple[FloatArray, NDArray[np.bool_]]:
-        """Return the bottleneck utilisation[k - 1] and is_picked[k - 1, path] of k-way splits."""
+        """Evaluate a removed flow's k-way split, for each k up to its number of candidates.
+
+        Returns two arrays whose row k - 1 describes that split: the highest utilisation of any arc
+        that it uses, and a mask of the paths that it picks.
+        """
         incidence = self._incidence_of(flow)
         load = self._load[incidence.arcs]
         k = np.arange(1, len(incidence.matrix) + 1)
@@ -134,14 +142,17 @@ class EqualSplitRouting:
         # Judge each path by its bottleneck with one subflow added, and pick the k best paths.
         arc_utilisation = (load + subflow_size) / incidence.rate  # By [k - 1, arc].
         on_paths = arc_utilisation[:, None, :] * incidence.matrix  # By [k - 1, path, arc].
-        path_utilisation = on_paths.max(axis=2)
+        path_utilisation = on_paths.max(axis=2)  # By [k - 1, path].
         best_first = np.argsort(path_utilisation, axis=1, kind="stable")
+
+        # Mark the first k paths of each row's ranking. For k = 2, the ranking [2, 0, 1] gives the
+        # mask [True, False, True].
         is_picked = np.empty(best_first.shape, dtype=bool)
         is_among_first_k = k[None, :] <= k[:, None]  # By [k - 1, position in `best_first`].
         np.put_along_axis(is_picked, best_first, is_among_first_k, axis=1)
 
         # The picked paths may share arcs, which then carry several subflows.
-        subflows_on_arc = is_picked.astype(float) @ incidence.matrix
+        subflows_on_arc = is_picked.astype(float) @ incidence.matrix  # By [k - 1, arc].
         utilisation = (load + subflow_size * subflows_on_arc) / incidence.rate
         return np.where(subflows_on_arc > 0, utilisation, 0.0).max(axis=1), is_picked
 
@@ -159,7 +170,7 @@ class EqualSplitRouting:
 
     def plan(self) -> ExplicitPathsPlan:
         """Return the subflows of all flows as a plan."""
-        flows = self.flows.crosses
+        flows = self.flows.crosses  # The numbers of the flows whose two ends differ.
         subflow_paths = []
         for flow, pair in zip(flows.tolist(), self.paths.pair[flows].tolist(), strict=True):
             for number in self.chosen[flow]:

@@ -8,6 +8,8 @@ by the cost
 where the excess is the traffic that an arc carries above its rate. For splittable flows this is a
 minimum-cost multi-commodity flow, solved by column generation. Other plans are improved by local
 search, which moves a subflow to a cheaper path and may eject other subflows to make space there.
+
+The `GraphState` holds the best plan as `best`, and its highest arc utilisation as `objective`.
 """
 
 from collections.abc import Iterable
@@ -40,9 +42,9 @@ HOP_COST = 1e-5
 MIN_DETOUR = HOP_COST / 2
 """Differences of path costs below half a hop count as rounding errors."""
 UTILISATION_SLACK = 1 + COMBINATORIAL / 4
-"""Factor by which rounding errors may raise the utilisation."""
+"""Factor by which rounding errors may raise the utilisation; `COMBINATORIAL` is a tolerance."""
 _ACCEPTED_SLACK = UTILISATION_SLACK**2
-"""The same for a finished plan, which may have used up the slack before it is evaluated again."""
+"""The factor allowed for a finished plan: once for the search, and once for evaluating it again."""
 MAX_SEARCHES = 10_000
 """Most shortest-path searches of the local search; a tuning value."""
 
@@ -54,13 +56,15 @@ def minimise_latency(state: GraphState) -> None:
     if not (has_path_costs(state) and isinstance(plan, ExplicitPathsPlan) and len(plan.flow)):
         return
 
-    # A commodity is a pair of nodes, and its first path is its cheapest one in an empty network.
+    # A commodity is a pair of nodes, and its first path is its cheapest one in an empty network,
+    # where an arc costs `costs.unit` per unit of traffic. The paths come from shortest-path trees.
     costs = _arc_costs(state)
     demand = demand_of(state.network, flows)
     _, trees = demand.trees(costs.unit)
     commodities = commodities_on_trees(demand, flows, trees)
 
-    # `of_flow` is indexed by position in `flows.crosses`, the flows whose two ends differ.
+    # `of_flow` gives the commodity of each entry of `flows.crosses`, the sorted list of the
+    # flows whose two ends differ.
     commodity_of_subflow = commodities.of_flow[np.searchsorted(flows.crosses, plan.flow)]
 
     # Nothing can be gained if all subflows are on cheapest paths and there is no excess.
@@ -70,11 +74,13 @@ def minimise_latency(state: GraphState) -> None:
     if detour.max() < MIN_DETOUR and not _is_overloaded(state):
         return
 
+    # Freely splittable flows go to the LP. Column generation starts from the plan's paths, and
+    # yields ever cheaper master LPs, each with its highest utilisation as `value`.
     if state.view.splitting == "free":
         known = PathFlows(commodity_of_subflow, plan.size, paths)
         for master in cheaper_flows(commodities, known, costs, state.objective, state.run):
             _replace_plan(state, master_plan(master), master.value)
-            state.backends |= master.backends
+            state.backends |= master.backends  # Records which solvers were used.
 
     # Local search takes over if the LP does not apply, or has given no plan.
     if state.best is plan:
@@ -91,7 +97,8 @@ def has_path_costs(state: GraphState) -> bool:
 def _is_overloaded(state: GraphState) -> bool:
     """Return whether this is a WAN whose demands are rates, and exceed the rate of some arc."""
     view = state.view
-    return view.is_steady and view.hosts is None and state.objective > FULL_UTILISATION
+    is_wan = view.hosts is None  # A WAN is a graph without hosts.
+    return view.is_steady and is_wan and state.objective > FULL_UTILISATION
 
 
 def _arc_costs(state: GraphState) -> ArcCosts:
@@ -261,6 +268,8 @@ class _LocalSearch:
 
     def _excess(self, added: float = 0.0) -> FloatArray:
         """Return the excess traffic[arc], if each arc also carried `added`."""
+        # With max_excess = max_load - capacity and headroom = max_load - load, their difference is
+        # load - capacity.
         return (self._max_excess - self._headroom + added).clip(0)
 
     def _put(self, subflow: int, path: list[int]) -> None:

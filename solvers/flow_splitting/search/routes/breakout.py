@@ -7,6 +7,9 @@ A *group* is the traffic of all steps from one leaf to one target, and takes one
 the number of a path. A route has one link in each *tier*, such as the uplinks and the downlinks.
 Groups with the same target that meet at a switch must leave it on the same link. An *entry* is a
 group together with a step in which it sends.
+
+For each step, the `search` holds its time under the best routes (`times`), a lower bound on that
+time (`bound`), and how often the step runs (`repeat`).
 """
 
 import numpy as np
@@ -29,10 +32,11 @@ PENALTY = 0.2
 
 
 def tighten_each_step(search: DestinationRoutingSearch) -> None:
-    """Halve the gap of one step at a time, since not all steps may reach their bounds."""
+    """Halve the gap to the bound of one step at a time, since not all may reach their bounds."""
     largest_gap_first = np.argsort(search.repeat * (search.bound - search.times))
     for step in largest_gap_first:
-        # Continue while the step is above its bound and the last descent has shortened it.
+        # Continue while the last descent has shortened the step, and it is above its bound by more
+        # than rounding error (`FIT_FACTOR`).
         previous_time = np.inf
         while (
             search.bound[step] * FIT_FACTOR < search.times[step] < previous_time
@@ -47,7 +51,8 @@ def tighten_each_step(search: DestinationRoutingSearch) -> None:
 def _descend(search: DestinationRoutingSearch, goal_times: FloatArray) -> None:
     """Search from the best routes for some in which no link exceeds goal_times[step].
 
-    The cost is the sum over steps and links of repeat / goal time * excess time ** 2.
+    A link's time is its load / rate, and its excess is max(link time - goal time, 0). The cost is
+    the sum over steps and links of (repeat / goal time) * excess ** 2.
     """
     route = search.best_route.copy()
 
@@ -59,6 +64,8 @@ def _descend(search: DestinationRoutingSearch, goal_times: FloatArray) -> None:
     cost_at_last_progress = np.inf
     stalled_rounds = 0
     while stalled_rounds < PATIENCE and search.rounds_left > 0 and search.run.stopping() is None:
+        # `submit` keeps the routes if they are the best so far. It returns time[step, link] and
+        # link[tier, group].
         link_time, links = search.submit(route)
         is_overloaded = link_time > limit * FIT_FACTOR
         if not is_overloaded.any():
@@ -104,6 +111,7 @@ def _move(
     `excess` is the time of a link above its goal time, and `weight` that of its square in the
     cost. Both are by [step, link].
     """
+    # A candidate is a position in `groups`. The first flow of a group stands for all its flows.
     all_links = search.routes.every(search.first_flow[groups])  # By [tier, candidate, route].
     cost = _route_costs(search, route, groups, all_links, excess, weight)
     cost += 1e-12 * cost.max() * search.rng.random(cost.shape)  # Breaks ties.
@@ -128,7 +136,8 @@ def _barred_routes(
     search: DestinationRoutingSearch, route: IntArray, groups: IntArray, all_links: IntArray
 ) -> BoolArray:
     """Return by [candidate, route] whether a link is down, or contradicts another group."""
-    # For each of `all_links`, look up the next hop that other groups have fixed at its switch.
+    # `next_hop[candidate, switch]` is the link on which other groups with the same target leave the
+    # switch, or `NO_LINK`. Look it up at the sending switch of each of `all_links`.
     next_hop = search.next_hops_of_others(route, groups)
     candidate = np.arange(len(groups))[:, None]
     required_link = next_hop[candidate, search.switch_of_link[all_links]]
@@ -147,7 +156,8 @@ def _route_costs(
     weight: FloatArray,
 ) -> FloatArray:
     """Return the cost[candidate, route] that each of `groups` adds if it is reinserted."""
-    # List the entries of these candidates. Links and times are by [tier, entry, route].
+    # List the entries of these candidates, from the bytes `size[group, step]`. Links and times are
+    # by [tier, entry, route].
     candidate, step = np.nonzero(search.size[groups])
     group = groups[candidate]
     links = all_links[:, candidate]

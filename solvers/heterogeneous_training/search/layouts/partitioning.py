@@ -38,12 +38,13 @@ _MIN_GAIN = 1e-12
 
 def scores(pipeline: PlacedPipeline, costs: StageCosts) -> FloatArray:
     """Return each plan's longest path, with a tie-break and a penalty for memory overflow."""
-    paths = path_bounds(pipeline, costs)  # [bottleneck stage, plan]
+    # For each stage, the length of the schedule's critical path if that stage is the bottleneck.
+    paths = path_bounds(pipeline, costs)  # [stage, plan]
     longest = paths.max(axis=0)
 
     # If several stages have the longest path, relieving one of them leaves `longest` unchanged, and
-    # a descent would stall. So a plan with fewer bottlenecks gets a small discount. The high power
-    # is 1 for a bottleneck, and near 0 for a much faster stage.
+    # a descent would stall. So a plan with fewer bottlenecks gets a small discount. Raised to a
+    # high power, path / longest is 1 for a bottleneck, and near 0 for a much faster stage.
     bottleneck_share = ((paths / longest) ** parameters.TIE_BREAK_EXPONENT).mean(axis=0)
     discount = parameters.TIE_BREAK_WEIGHT * (1 - bottleneck_share)
 
@@ -61,10 +62,11 @@ def best_partition(pipeline: PlacedPipeline, layers: IntArray) -> Candidate:
 
 def balanced_partition(pipeline: PlacedPipeline) -> Candidate | None:
     """Return the best of several greedy partitions; `None` if there are too few layers."""
-    # A stage's load is its time for one micro-batch. Its closing time is its gradient
-    # synchronisation and update. Both are [stage, layer count], for layers with the model's mean
-    # mix of kinds, such as dense and MoE.
+    # `kinds` gives each layer's kind, such as dense or MoE, as an index.
     layers_by_kind = np.bincount(pipeline.view.prices.kinds)
+
+    # A stage's load is its time for one micro-batch. Its closing time is its gradient
+    # synchronisation and update. Both are [stage, layer count], for the model's mean mix of kinds.
     load, closing = costs_by_layer_count(pipeline, layers_by_kind / layers_by_kind.sum())
 
     # Every stage starts with its minimum of layers, and only the spare ones are allocated.
@@ -78,6 +80,7 @@ def balanced_partition(pipeline: PlacedPipeline) -> Candidate | None:
     best = best_partition(pipeline, np.array(partitions))
 
     has_unequal_layers = len(layers_by_kind) > 1
+    # The probe gives each stage one run of consecutive layers, so it cannot handle interleaving.
     if has_unequal_layers and pipeline.chunks == 1:
         return bisect_partition(best)
     return best
@@ -91,8 +94,9 @@ def _greedy_partitions(
     balanced = _allocate(pipeline, penalised_load, spare_layers)
     partitions = [balanced]
 
-    # The variants estimate the other stages' times from `balanced`. An interleaved stage has
-    # several chunks of layers; any other stage is one chunk.
+    # The variants estimate the other stages' times from `balanced`. A stage has `pipeline.chunks`
+    # runs of layers, which is 1 without interleaving. The minimum keeps the load finite where the
+    # layers overflow memory.
     stages = np.arange(pipeline.stages)
     chunk_seconds = np.minimum(load[stages, balanced], OUT_OF_MEMORY) / pipeline.chunks
     upstream_seconds = chunk_seconds.cumsum() - chunk_seconds  # One chunk of each earlier stage.
@@ -104,11 +108,12 @@ def _greedy_partitions(
     if pipeline.chunks > 1:
         # Balance the critical path through each stage: all its micro-batches, one round trip
         # through the earlier stages, and its exposed synchronisation.
-        own_seconds = pipeline.batches * penalised_load
+        own_seconds = pipeline.batches * penalised_load  # `batches` counts the micro-batches.
         path = own_seconds + upstream_seconds[:, None] + np.maximum(exposed_sync, 0)
         partitions.append(_allocate(pipeline, path, spare_layers))
 
-    # Balance the loads under several limits on the exposed synchronisation, unless it is tiny.
+    # Balance the loads under several limits on the exposed synchronisation, each a share of its
+    # maximum under `balanced`. Skip this if that maximum is tiny.
     max_exposed = exposed_sync[stages, balanced].max()
     bottleneck_seconds = pipeline.batches * pipeline.chunks * chunk_seconds.max()
     if max_exposed > parameters.NEGLIGIBLE_SYNC * bottleneck_seconds:
@@ -209,7 +214,8 @@ def _most_urgent_donors(pipeline: PlacedPipeline, layers: IntArray, donors: IntA
     urgency = path_bounds(pipeline, costs)[:, 0] + penalty
     slowest = donors[np.argsort(-urgency[donors])[: max_donors - 1]]
 
-    # The last is the stage whose closing time most outlasts the backward passes up to it.
+    # One more is the stage with the most exposed synchronisation: its closing time minus the
+    # backward passes of the stages up to it.
     first_chunk_backward = costs.backward[0, :, 0]  # From [chunk, stage, plan] to [stage].
     overhang = costs.closing[:, 0] - first_chunk_backward.cumsum()
     return np.append(slowest, donors[overhang[donors].argmax()])

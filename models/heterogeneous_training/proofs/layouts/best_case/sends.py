@@ -6,7 +6,11 @@ The time of a transfer depends on the kind of stage that sends it:
 - A *mixed* stage has replicas in several clusters.
 - A *sharing* stage is mixed, and has a neighbour with the same mix in the same NVLink domain.
 
-One call evaluates many *families*, which are combinations of parallelism degrees.
+A stage's *mix* is its number of replicas in each cluster. One call evaluates many *families*, which
+are combinations of parallelism degrees.
+
+A transfer of b bytes occupies its link for b x `busy` seconds, and arrives a further
+`latency` + b x `handling` seconds later, where `handling` is software overhead.
 """
 
 import functools
@@ -40,8 +44,9 @@ class BoundaryTimes(NamedTuple):
     outer_busy: FloatArray
     """The part of `outer` for which the transfer occupies the link."""
     nic: FloatArray
+    """From a pure stage over NICs, whether within its cluster or out of it."""
     nic_busy: FloatArray
-    """Like `outer` and `outer_busy`, for any transfer over NICs, even within the cluster."""
+    """The part of `nic` for which the transfer occupies the link."""
     exchange: FloatArray
     """The all-reduce of a tied embedding over NICs."""
 
@@ -65,13 +70,14 @@ class BestCaseSends:
         """Return the times to send `sent` bytes between stages with their family's TP degree."""
         busy, handling, latency = self._send_table(families, is_interleaved)
 
-        # Each coefficient is given for three distances: within an NVLink domain, within the
-        # cluster, and out of the cluster. A send takes `latency` + bytes x (`busy` + `handling`).
+        # Each coefficient is `[distance, cluster, family]`, for three distances: within an NVLink
+        # domain, within the cluster, and out of the cluster.
         in_domain, in_cluster, outer = latency + sent * (busy + handling)
         _, in_cluster_busy, outer_busy = busy
         over_nics = np.minimum(in_cluster, outer)
 
         # Two stages can use NVLink if they fit into one domain. Spread stages of any size can.
+        # `width` is the GPUs of a cluster's domain, and `domain_gpus` is `[cluster, 1]`.
         domain_gpus = np.array([[self.view.network.width[cluster]] for cluster in self.clusters])
         shares_domain = (2 * families.stage_gpus <= domain_gpus) | self.covers_spread
         inner = np.where(shares_domain, np.minimum(in_domain, over_nics), over_nics)
@@ -79,7 +85,7 @@ class BestCaseSends:
         # A boundary takes as long as its slowest replica, and some replica of a mixed stage sends
         # over NICs. It sends within the cluster if the neighbour has the same mix, and otherwise
         # between two clusters, which may be any two.
-        between_any_clusters = outer.min(axis=0)
+        between_any_clusters = outer.min(axis=0)  # [family]
         mixed = np.minimum(in_cluster, between_any_clusters)
 
         return BoundaryTimes(
@@ -97,6 +103,7 @@ class BestCaseSends:
         self, families: Families, busy: FloatArray, is_interleaved: bool
     ) -> FloatArray:
         """Return the time of a tied embedding's all-reduce over NICs, given the sends' `busy`."""
+        # These are the bytes of its gradient, or 0 unless the first and last stage both train it.
         exchanged_bytes = self.view.prices.exchanged_bytes
         if is_interleaved and exchanged_bytes:
             # Interleaved boundaries share the link between clusters. The exchange follows the last
@@ -109,7 +116,9 @@ class BestCaseSends:
     def _send_table(self, families: Families, is_interleaved: bool) -> FloatArray:
         """Return `_best_sends` for every family, as `[coefficient, distance, cluster, family]`."""
         best_sends = functools.partial(self._cached_best_sends, is_interleaved)
-        replicas = families.data * families.context
+        replicas = families.data * families.context  # The TP groups of a stage.
+
+        # This calls `best_sends` once per distinct pair, and reverses the axes of its result.
         return map_distinct_pairs(best_sends, families.tensor, replicas)
 
     def _best_sends(
@@ -128,6 +137,7 @@ class BestCaseSends:
 
         def fastest(places: list[Place], neighbours: list[Place]) -> list[float]:
             """Return the minimum of each coefficient over all pairs, in both directions."""
+            # `network.send` is `None` for stages without a common fabric, which leaves `NEVER`.
             coefficients = [(NEVER, NEVER, NEVER)]
             for place, neighbour in product(places, neighbours):
                 for sender, receiver in ((place, neighbour), (neighbour, place)):
@@ -142,7 +152,8 @@ class BestCaseSends:
         def border_stages(cluster: int) -> list[Place]:
             """Return the stages of a cluster that may send fastest to another cluster."""
             place = stage(cluster, 0, replicas)
-            if self.covers_spread:  # Spreading single TP groups reaches the most nodes.
+            if self.covers_spread:
+                # `spread` GPUs at a time go to each node; single TP groups reach the most nodes.
                 return [place, place._replace(spread=tensor)]
             return [place]
 

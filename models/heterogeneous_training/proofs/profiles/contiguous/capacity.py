@@ -1,7 +1,7 @@
 """Upper bounds on the layers that pipeline stages can hold within memory and a cutoff time.
 
-The search for contiguous plans uses them to discard a partial pipeline whose remaining stages
-cannot hold the remaining layers. From the lowest possible costs of n layers (`LeastLayerCosts`),
+The search for plans that fill the clusters in order discards a partial pipeline whose remaining
+stages cannot hold the remaining layers. From the lowest costs of any n layers (`LeastLayerCosts`),
 `LayerCapacity` derives each stage's *capacity*: the most layers that it can hold.
 
 A *runner* is a cluster with a TP degree, and a *slot* is the GPUs of one stage on a runner. A stage
@@ -61,6 +61,11 @@ def _trial_slot_values(capacity: IntArray) -> IntArray:
 class LayerCapacity:
     """The capacities of the stages of one configuration, if it must beat `cutoff` seconds.
 
+    The tables of `costs` are `[runner, n - 1]`, for n layers and one micro-batch: the seconds of
+    both passes (`work`) and of the `backward` pass, and the bytes of `activations`. Likewise,
+    `free_memory` is the bytes left for activations, and `sync` the exposed seconds of gradient
+    synchronisation per iteration.
+
     Attributes
     ----------
     is_enough
@@ -71,7 +76,7 @@ class LayerCapacity:
         self._costs = costs
         self._stages = config.stages
         view = costs.view
-        batches = view.batches(config.data, config.micro_batch)
+        batches = view.batches(config.data, config.micro_batch)  # Micro-batches per iteration.
 
         # Only the layer counts are kept whose passes alone beat the cutoff on some runner.
         max_count = max(1, int((batches * costs.work <= cutoff).sum(axis=1).max()))
@@ -88,19 +93,20 @@ class LayerCapacity:
         is_allowed = fits_memory & fits_time
 
         # The round trip is the time of one micro-batch through all layers and back. A stage adds
-        # least to it with the most micro-batches in flight.
+        # least to it with the most micro-batches in flight, which is `extra_warmup` more than 1F1B.
         max_in_flight = np.minimum(min_in_flight + view.search.extra_warmup, batches)
         backward = costs.backward[:, :max_count]
         beyond_round_trip = _time_beyond_round_trip(work, backward, max_in_flight, batches)
 
         # Capacities give lower bounds on the round trip and on the layers before each stage. These
-        # lower the capacities in turn.
+        # lower the capacities in turn. `remaining_work[i]` is the least time of both passes through
+        # the layers from i on.
         model_work = costs.remaining_work[0]
         round_trip = model_work
         layers_before = stage  # Each earlier stage has at least one.
         for _ in range(_PROPAGATION_ROUNDS):
-            # A stage waits for the first chunk of each earlier stage, forward and backward. These
-            # count as 1 / `interleave` of the work upstream.
+            # Each stage runs its layers in `interleave` chunks. It waits for the first chunk of
+            # each earlier stage, forward and backward: 1 / `interleave` of the work upstream.
             upstream_work = model_work - costs.remaining_work[layers_before]
             upstream_wait = upstream_work / config.interleave
             is_allowed &= upstream_wait[:, None, None] + batches * work <= cutoff
@@ -126,6 +132,7 @@ class LayerCapacity:
         by_speed = np.argsort(layer_time)
 
         # Each runner takes as many layers as its slots can hold, until the model is used up.
+        # `all_slots` is the number of slots of each runner, if it gets its whole cluster.
         runner_capacity = self._capacity.max(axis=0) * costs.all_slots
         cumulative_layers = np.minimum(runner_capacity[by_speed].cumsum(), costs.view.layers)
         runner_layers = cumulative_layers - np.append(0, cumulative_layers[:-1])
@@ -150,6 +157,7 @@ class LayerCapacity:
 
         # Step 1, for several guesses at once. The runners of a cluster share its GPUs, so the
         # cluster takes the highest value that any of them gives it, and divides it over its slots.
+        # Runners are sorted by cluster, and `first_runners` is the index of each cluster's first.
         runner_values = _trial_slot_values(capacity) * costs.all_slots  # [guess, runner]
         cluster_values = np.maximum.reduceat(runner_values, costs.first_runners, axis=1)
         slot_values = cluster_values[:, costs.cluster_of] / costs.all_slots
@@ -192,6 +200,8 @@ class LayerCapacity:
 
         # Each later stage is given the highest capacity that any of them has on a runner.
         later_capacity = np.minimum(within_time, self._capacity[stage + 1 :].max(axis=0)[:, None])
+
+        # The slots that the remaining GPUs make on each usable runner, as `[runner, pipeline]`.
         slots = np.where(later_capacity > 0, costs.slots(gpus), 0.0)
         bound = self._layers_of_equal_stages(later_stages, later_capacity, slots)
         later_layers = np.minimum(bound, self._suffix_capacity[stage + 1])

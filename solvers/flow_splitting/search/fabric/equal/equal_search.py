@@ -4,8 +4,8 @@ A flow may be split into k equal subflows on k different paths. Each step of the
 state with its best solution and its lower bound, and is closed once the two meet. A stage is a
 function that submits better solutions or bounds to a state. The search runs in this order:
 
-1. Constructions: the closed form of `equal_parts`, Ethereal's rule, and every flow split over all
-   its paths.
+1. Constructions: a closed form for flows of one size (`equal_parts`), the round robin of Ethereal
+   (arXiv 2407.00550), and every flow split over all its paths.
 2. An unsplit routing, in which only the flows that overflow their links are then split.
 3. The bound of the flow LP, and greedy insertion with bisection on the time.
 4. More tabu search on unsplit flows, and exact methods on small steps.
@@ -60,14 +60,17 @@ def is_small(instance: FlowSplitting) -> bool:
     if fabric is None:
         return False
 
-    # For each possible number of subflows, a flow has one variable per path and one more.
+    # A path is a spine with one of the parallel links (`lanes`) up to it, and one down from it.
     paths = fabric.spines * fabric.lanes**2
+
+    # For each possible number of subflows, a flow has one variable per path and one more.
     flows = max(len(step.traffic) for step in instance.view.steps)
     return flows * paths * (paths + 1) <= MAX_VARIABLES
 
 
 def solve(instance: FlowSplitting, run: Run) -> Answer:
     """Return the fastest equal splits found, with few subflows, and their bounds."""
+    # `precheck` returns a proof of infeasibility if there is one, and otherwise raises any refusal.
     if (infeasible := precheck(instance, refuses(instance))) is not None:
         return infeasible
 
@@ -79,7 +82,7 @@ def solve(instance: FlowSplitting, run: Run) -> Answer:
         submit_plan(search.states, equal_parts.solve(instance, Run()).plan)
     if count_path_choices(instance.view) <= MAX_CONSTRUCTED_SUBFLOWS:
         if ethereal_rule.why_not_covered(instance) is None:
-            ethereal = plan_by_step(instance, Run(), ethereal_rule.plan_step, None)
+            ethereal = plan_by_step(instance, Run(), ethereal_rule.plan_step, refusal=None)
             submit_plan(search.states, ethereal.plan)
         for state in search.open_steps():
             _split_over_all_paths(state)
@@ -91,7 +94,7 @@ def solve(instance: FlowSplitting, run: Run) -> Answer:
     search.run_stages(EXACT_STAGES)
     search.run_stages(SUBFLOW_STAGES, where=_may_improve)
 
-    # A stop matters even at the optimal time, since it may have left too many subflows.
+    # Report an early stop even if the time is optimal, since the subflows may still be too many.
     return replace(search.answer(), stopped_by=run.stopping())
 
 
@@ -101,18 +104,23 @@ def _split_over_all_paths(state: FabricState) -> None:
     A slot is a path through one spine that takes the same one of the parallel links up and down.
     """
     fabric = state.fabric
+
+    # `flow` lists the flows that leave their leaf, sorted by pair of leaves. Each pair has
+    # `pairs.count` of them.
     pairs, flow = group_by_pair(state.flows, fabric.leaves)
     pair_of_flow = np.repeat(np.arange(len(pairs)), pairs.count)
     is_usable = pair_rates(fabric, pairs) > 0  # By [pair of leaves, slot].
 
     subflow_size = state.flows.size[flow] / is_usable.sum(axis=1)[pair_of_flow]
+
+    # Each subflow has a slot, and the position of its flow in `flow`.
     position, slot = np.nonzero(is_usable[pair_of_flow])
     subflows = on_slots(fabric, flow[position], slot, subflow_size[position])
     state.submit_subflows(concatenate_by_flow([subflows]))
 
 
 def bisect_by_insertion(state: FabricState) -> None:
-    """Insert all flows within target times between the bound and the incumbent."""
+    """Bisect between the bound and the best time, and try to insert all flows within each time."""
     for subflows in bisect_on_time(state.fabric, state.flows, state.best, state.bound, state.run):
         state.submit_subflows(subflows)
 

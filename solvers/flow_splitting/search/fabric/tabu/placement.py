@@ -5,7 +5,8 @@ of a routing is the sum over the links of weight * max(utilisation - 1, 0) ** 2.
 subflow another route, and a *swap* exchanges the routes of a subflow and its *partner*.
 
 A route is the number of a path, and has one link in each tier. A tier is one layer of links in one
-direction, such as all uplinks of the leaves.
+direction, such as all uplinks of the leaves. `Routes.links(flow, route)` gives these links, with
+the tier as a new first axis, and `Routes.every(flow)` gives them for all routes.
 """
 
 import numpy as np
@@ -20,7 +21,11 @@ MAX_PARTNERS = 512
 
 
 class Placement:
-    """The current route of each subflow, with the change in cost of moves and swaps."""
+    """The current route of each subflow, with the change in cost of moves and swaps.
+
+    `subflows` has the columns `flow`, `route` and `size`, and is sorted by flow. `time` is the
+    target time.
+    """
 
     def __init__(self, routes: Routes, subflows: Routed, time: float) -> None:
         self._routes = routes
@@ -35,7 +40,7 @@ class Placement:
         np.divide(1 / time, routes.rate, out=self.scale, where=routes.rate > 0)
         self.utilisation = routes.loads(subflows) * self.scale
         self.weight = np.ones_like(self.utilisation)
-        """Weight[link] of its squared overload."""
+        """Weight[link] of its squared overload, which the search may change."""
 
     def subflows_near(self, link: int) -> tuple[IntArray, IntArray]:
         """Return the subflows on a link, and their *neighbours*, which are the partners for swaps.
@@ -45,7 +50,8 @@ class Placement:
         tier = self.tier_of(link)
         links = self.links[tier]
 
-        # Within a tier, the links are numbered node by node.
+        # Within a tier, the links are numbered node by node, from `first_of_tier` on. Every node
+        # has the same number of them, so the rates of node 0 give that number.
         first_of_tier = self._routes.first[tier]
         rates_by_node = self._routes.tiers[tier]
         links_per_node = rates_by_node[0].size
@@ -59,7 +65,8 @@ class Placement:
     ) -> FloatArray:
         """Return the cost change[subflow, route] of moves; infinite unless they avoid `link`.
 
-        A term of the order of `tie_weight` favours the least utilised route, or a random one.
+        To break ties, a route also costs `tie_weight` times the sum of its links' utilisations
+        after the move, plus a little noise.
         """
         size = self.size[subflows, None]
         old_links = self.links[:, subflows, None]
@@ -76,6 +83,7 @@ class Placement:
         """Make change[subflow, route] infinite where the subflow's flow uses that route already."""
         flow = self._flow
         for row, subflow in enumerate(subflows):
+            # The subflows of one flow are consecutive.
             start, end = np.searchsorted(flow, [flow[subflow], flow[subflow] + 1])
             change[row, self.route[start:end]] = np.inf
 
@@ -117,6 +125,8 @@ class Placement:
         partners = rng.permutation(neighbours[is_smaller])[:MAX_PARTNERS]
         swap_change = self.swap_costs(subflows, partners).sum(axis=0)
         swap_change[size[subflows, None] <= size[partners]] = np.inf
+
+        # A swap gives the subflow its partner's route, so these columns are [subflow, partner].
         swap_change[is_too_slow[:, self.route[partners]]] = np.inf
 
         # Ties are broken as for moves, by the sum of the utilisations along the new route. A swap
@@ -144,6 +154,7 @@ class Placement:
 
     def _overloads_alone(self, subflows: IntArray) -> NDArray[np.bool_]:
         """Return by [subflow, route] whether the subflow overloads even the empty route."""
+        # Take the slowest link of each route over the tiers. `FIT_FACTOR` is 1 plus rounding error.
         bottleneck_scale = self.scale[self._routes.every(self._flow[subflows])].max(axis=0)
         return np.asarray(self.size[subflows, None] * bottleneck_scale > FIT_FACTOR)
 
