@@ -21,6 +21,7 @@ _MAX_DIGITS = 18
 
 
 def _form(value: object) -> str:
+    """Return the tag by which pydantic validates a value as a list of names, or as a count."""
     return "names" if isinstance(value, list | tuple) else "count"
 
 
@@ -80,7 +81,10 @@ class Naming(Sequence[str]):
         return found
 
     def positions(self, column: NDArray[Any]) -> IntArray:
-        """Return the position of each entry of a column of names or positions; -1 for others."""
+        """Return the position of each node in a column of a table; -1 for an unknown node.
+
+        The column gives its nodes either by name or by position.
+        """
         kind = column.dtype.kind
         if kind in "US":  # Text or bytes. Each distinct name is looked up once.
             texts = np.char.decode(column, "utf-8") if kind == "S" else column.astype(str)
@@ -130,14 +134,15 @@ def unknown_node(loc: tuple[str | int, ...], name: str, kind: str, *groups: Nami
 
 def suggest(name: str, *groups: Naming) -> str:
     """Return a fix for an unknown name: the nearest known one, or what the names are."""
-    # A bare number is looked up only in the first group that has nodes. For the groups (hosts,
-    # leaves), it thus means a leaf only if there are no hosts.
+    # The name may be a bare number, such as `3` for `host3`. It is looked up only in the first
+    # group that has nodes: for the groups (hosts, leaves), it is a leaf only without hosts.
     meant = next((names.numbered(name) for names in groups if len(names)), None)
     if meant is not None:
         return f"Did you mean `{meant}`?"
 
     tried = [candidate for names in groups for candidate in _candidates(name, names)]
     folded = {candidate.lower(): candidate for candidate in tried}
+    # The comparison ignores case, and all but the first 200 characters of the unknown name.
     near = difflib.get_close_matches(name.lower()[:200], list(folded), n=1, cutoff=0.7)
     if near:
         return f"Did you mean `{folded[near[0]]}`?"

@@ -1,11 +1,11 @@
 """Exact mean-square convergence rate of randomised gossip, plain and accelerated (A2CiD2).
 
-Edge e, with incidence vector b_e, fires at Poisson rate lambda_e and applies a linear update J_e to
-the states. Their covariance C therefore obeys dC/dt = sum_e lambda_e (J_e C J_e^T - C) plus drift.
+Edge e, with incidence vector b_e, fires at the Poisson rate r_e and applies a linear update J_e to
+the states. Their covariance C therefore obeys dC/dt = sum_e r_e (J_e C J_e^T - C) plus drift.
 The convergence rate is minus the rightmost eigenvalue of this linear operator, found with ARPACK.
 Matrices are dense, which is faster on graphs small enough to store C.
 
-The graph has n nodes. `ends` (m, 2) holds the nodes of each edge, `rate` (m,) the lambda_e, and L
+The graph has n nodes. `ends` (m, 2) holds the nodes of each edge, `rate` (m,) the r_e, and L
 is the Laplacian with these weights. Only deviations from the mean decay, so C is centred with the
 projection I - 11^T / n.
 """
@@ -36,7 +36,7 @@ class A2cid2Constants:
     """The constants of A2CiD2 (Nabli, Belilovsky, Oyallon 2023, arXiv 2306.08289)."""
 
     chi1: float
-    """1 / lambda_2, in units of time."""
+    """The inverse of the second-smallest eigenvalue of L, in units of time."""
     chi2: float
     """Half the largest effective resistance of an edge, in units of time."""
 
@@ -57,7 +57,7 @@ class A2cid2Constants:
 
     @property
     def guaranteed_rate(self) -> float:
-        """Rate at which the energy falls at least, 1 / (2 sqrt(chi1 chi2))."""
+        """Lower bound on the decay rate of the error, 1 / (2 sqrt(chi1 chi2))."""
         return self.eta
 
 
@@ -87,7 +87,7 @@ def plain_decay(nodes: int, ends: IntArray, rate: FloatArray) -> Decay:
 
     The operator is self-adjoint:
 
-        dC/dt = -(L C + C L) / 2 + sum_e rate_e (b_e^T C b_e) b_e b_e^T / 4.
+        dC/dt = -(L C + C L) / 2 + sum_e r_e (b_e^T C b_e) b_e b_e^T / 4.
 
     Raises `ValueError` for rates that leave the network disconnected, and `ArithmeticError` if the
     eigenvalue is not found.
@@ -151,6 +151,7 @@ def accelerated_decay(
         image: FloatArray = derivative.ravel() + jumps.ravel()
         return image
 
+    # The eigensolver starts from the covariance of centred, white states with xt = x.
     start = np.tile(centring, (2, 2)).ravel()
     value, vector = _rightmost_eigenpair(apply, start, 1e-11, symmetric=False)
     return Decay(-value, _unit_trace(vector.reshape(2 * nodes, 2 * nodes)))
@@ -174,6 +175,7 @@ def _rightmost_eigenpair(
 
     size = len(start)
     operator = LinearOperator((size, size), matvec=apply, dtype=np.float64)
+    # ARPACK's "LA" and "LR" ask for the largest algebraic value and the largest real part.
     iteration, which = (eigsh, "LA") if symmetric else (eigs, "LR")
     try:
         value, vector = iteration(
@@ -198,7 +200,7 @@ def _rightmost_eigenpair(
 def _jump_operator(
     nodes: int, ends: IntArray, rate: FloatArray
 ) -> Callable[[FloatArray], FloatArray]:
-    """Return the map from C to the sum of rate_e (b_e^T C b_e) b_e b_e^T, both of shape (n, n)."""
+    """Return the map from C to the sum of r_e (b_e^T C b_e) b_e b_e^T, both of shape (n, n)."""
     # b_e b_e^T is +1 at (i, i) and (j, j), and -1 at (i, j) and (j, i). `flat_index` (4, m) holds
     # these positions in the flattened matrix.
     i, j = ends.T
@@ -223,5 +225,6 @@ def _unit_trace(matrix: FloatArray) -> FloatArray:
 
 
 def _require_connected(nodes: int, ends: IntArray, rate: FloatArray) -> None:
-    if components(nodes, ends[rate > 0]).max() > 0:
+    component_of_node = components(nodes, ends[rate > 0])  # Numbered from 0.
+    if component_of_node.max() > 0:
         raise ValueError("the network is disconnected")

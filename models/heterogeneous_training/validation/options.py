@@ -25,7 +25,9 @@ def _conflict(field: str, message: str, fix: str, record: str = "training") -> I
 
 def option_issues(recipe: Recipe, model: Transformer) -> Iterator[Issue]:
     """Yield the options that contradict each other, or that cannot be priced together."""
-    framework = recipe.effective_framework
+    framework = recipe.effective_framework  # The user's choice, or else the default.
+
+    # Only the weights that an adapter freezes can be quantised; `bf16` means that they are not.
     if recipe.frozen_precision != "bf16" and recipe.adapter is None:
         fix = "Add `adapter: {rank: 16}`, or remove it."
         yield _conflict("frozen_precision", "no weights are frozen without an `adapter`", fix)
@@ -47,8 +49,8 @@ def option_issues(recipe: Recipe, model: Transformer) -> Iterator[Issue]:
 
     yield from _adapter_issues(recipe, model)
 
-    # `has_moving_peak` marks fine-tuning outside Megatron-LM and TorchTitan, whose peak memory is
-    # computed phase by phase.
+    # Multi-token prediction is not priced for adapters. Nor is it for other fine-tuning outside
+    # Megatron-LM and TorchTitan, which is what `has_moving_peak` detects.
     if model.prediction_layers and (recipe.adapter or Layout(recipe=recipe).has_moving_peak):
         message = "fine-tuning is planned without multi-token prediction"
         yield _conflict("prediction_layers", message, "Set it to 0.", record="model")
@@ -61,11 +63,12 @@ def _adapter_issues(recipe: Recipe, model: Transformer) -> Iterator[Issue]:
         return
 
     if not trainable_parameters(model, recipe):
+        # A projection is a weight matrix of a kind of layer, and `path` is the name of its module.
+        # Suggest those that have `targets`: short names, such as `q`, by which adapters select one.
         projections = [each for kind in widths_of(model).kinds for each in kind.projections]
-        # Suggest the modules that an adapter can train, which are those that some target selects.
         paths = dict.fromkeys(each.path for each in projections if each.targets)
         fix = f"Its modules include {', '.join(paths)}."
-        if adapter.named_targets is None:
+        if adapter.named_targets is None:  # The adapter selects by short names, not by modules.
             fix = "Add `q` or `v` to `targets`, which never select routed experts."
         yield _conflict("adapter", "the model has none of the targeted matrices", fix)
 
@@ -79,8 +82,8 @@ def _adapter_issues(recipe: Recipe, model: Transformer) -> Iterator[Issue]:
 
 
 def data_issues(recipe: Recipe, sequence: int) -> Iterator[Issue]:
-    """Yield what contradicts the description of the samples."""
-    for name in DATA_OPTIONS:
+    """Yield the errors in the options on training data, for samples of up to `sequence` tokens."""
+    for name in DATA_OPTIONS:  # The fields for kinds of data that need Trainer.
         if getattr(recipe, name) and not recipe.uses_trainer:
             fix = "Remove it, or use the framework `transformers` or `deepspeed`."
             yield _conflict(name, f"it is not planned for `{recipe.effective_framework}`", fix)
@@ -95,6 +98,8 @@ def _offload_issues(recipe: Recipe) -> Iterator[Issue]:
     """Check the offload of optimizer state or weights to the host, by DeepSpeed or FSDP2."""
     framework = recipe.effective_framework
     offloads_state = recipe.offload != "none"
+
+    # FSDP2, which the framework `transformers` uses, offloads state and weights only together.
     is_fsdp = framework == "transformers" and offloads_state and recipe.offload_weights
     if framework != "deepspeed" and not is_fsdp:
         fix = "Use the framework `deepspeed`; FSDP2 needs both `offload` and `offload_weights`."

@@ -2,9 +2,9 @@
 
 A placement [L, G, c] holds one of E experts in each of c slots of G GPUs in L layers. A *move* is
 an expert that a GPU has to fetch, because it does not hold it in the current placement
-(`view.held` [L, G, E]). Moves may have a price, a total limit, and a limit per GPU and layer. The
-cost of a layer is its peak GPU load: one peak for each recorded step if `view.sums_steps`, and
-otherwise one for the total loads.
+(`view.held` [L, G, E]). Moves may have a price (`view.price`), a total limit, and a limit per GPU
+and layer. The cost of a layer is its peak GPU load. If `view.sums_steps`, it is the sum of the
+peaks of all recorded inference steps, and otherwise the peak under the total loads.
 
 1. `repair_current` makes the current placement feasible with few moves, as after a GPU failure.
 2. A descent from there gives each layer a sequence of candidates that trade moves for peak load.
@@ -86,6 +86,7 @@ def plan_migration(
     candidates = []
     for layer, trajectory in enumerate(trajectories):
         # The candidates are points along the descent, its end, and `fresh` if that may be used.
+        # A second copy of the end fills the place of a `fresh` that may not.
         stride = len(trajectory) // CHECKPOINTS + 1 if view.sums_steps else 1
         end = trajectory[-1]
         placements = [*trajectory[:-1:stride], end, fresh[layer] if may_use_fresh else end]
@@ -99,12 +100,14 @@ def plan_migration(
 
 def _may_use_fresh(view: View, run: Run) -> bool:
     """Return whether the placement that ignores moves competes with those of the descent."""
-    if view.fields.limits_moves:
+    has_move_limit = view.fields.limits_moves  # In total, or per GPU.
+    if has_move_limit:
         return True  # It may be the only candidate that meets the limit.
     if view.price > 0:
         # It could beat an interrupted descent merely because that did not get far. The user would
         # then pay for many moves that a finished descent does not need.
-        return run.stopping() is None
+        has_descent_finished = run.stopping() is None
+        return has_descent_finished
     return True  # Moves are free.
 
 
@@ -139,11 +142,17 @@ def _descend_from(view: View, start: IntArray, depth: Effort, run: Run) -> list[
 def _evaluate_candidates(view: View, layer: int, placed: IntArray) -> _Candidates:
     """Return the placements [n, G, c] of one layer with their moves and exact costs."""
     if view.sums_steps:
+        # `shares` [n, G, c] is each slot's share of its expert's tokens. The serving engine may
+        # have a `rule` for dividing them among the replicas; otherwise the shares are equal.
         shares = view.rule.shares(placed) if view.rule else even_shares(placed)
-        peaks = step_peaks(view.profile.by_step(layer), placed, shares, view.speed).sum(axis=1)
+        tokens = view.profile.by_step(layer)  # [steps, E]
+        peak_by_step = step_peaks(tokens, placed, shares, view.speed)  # [n, steps]
+        peaks = peak_by_step.sum(axis=1)
     else:
-        peaks = split_peaks(view, np.tile(view.profile.weights[layer], (len(placed), 1)), placed)
+        total_loads = np.tile(view.profile.weights[layer], (len(placed), 1))  # [n, E]
+        peaks = split_peaks(view, total_loads, placed)  # [n]
 
+    # `holdings` [n, G, E] says whether a GPU holds an expert, so `gpu_moves` is [n, G].
     gpu_moves = (holdings(placed, view.experts) & ~view.held[layer]).sum(axis=2)
     total_moves = gpu_moves.sum(axis=1)
     costs = peaks + view.price * total_moves

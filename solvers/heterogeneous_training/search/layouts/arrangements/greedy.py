@@ -34,9 +34,9 @@ def initial_arrangements(arranger: Arranger, seconds: float) -> list[Arrangement
     arrangements: list[Arrangement] = []
     for tensor in arranger.degrees.tensors:
         arrangements += _with_common_tensor(arranger, tensor, seconds)
-    # A configuration has several TP degrees if its stages may differ in theirs. The
-    # combinations of these are enumerated only for a few clusters.
-    if len(arranger.degrees.tensors) > 1 and _has_few_clusters(arranger):
+
+    may_stages_differ_in_tensor = len(arranger.degrees.tensors) > 1
+    if may_stages_differ_in_tensor and _has_few_clusters(arranger):
         arrangements += _with_tensor_per_cluster(arranger)
 
     complete = (stages for stages in arrangements if len(stages) == arranger.degrees.stages)
@@ -83,16 +83,16 @@ def _layer_capacity(
     arranger: Arranger, tensor: int, cluster: int, seconds: float
 ) -> tuple[float, float]:
     """Estimate the layers that a pure stage can process in `seconds`, and their sync time."""
-    stage = arranger.factory.stage(
-        arranger.degrees, Place(tensor, (Part(cluster, 0, arranger.replicas),))
-    )
-    if stage is None:
+    all_replicas = Part(cluster, first=0, replicas=arranger.replicas)  # From the first GPU on.
+    stage = arranger.factory.stage(arranger.degrees, Place(tensor, (all_replicas,)))
+    if stage is None:  # The stage cannot run on this cluster.
         return 0.0, np.inf
 
-    # Take the costs [part of the model, metric] of the first recomputation in the only cluster.
-    # The rows before `OVERHEAD` are the kinds of layer, such as dense and MoE.
-    part_costs = stage.parts[0, 0]
-    layer = part_costs[:OVERHEAD].mean(axis=0)
+    # The table of costs is [recomputation mode, cluster, component of the model, metric]. Take the
+    # first mode and the stage's only cluster. The components before `OVERHEAD` are the kinds of
+    # layer, such as dense and MoE, whose mean is the cost of a typical layer by metric.
+    component_costs = stage.parts[0, 0]
+    layer = component_costs[:OVERHEAD].mean(axis=0)
 
     # A layer computes once per micro-batch, and synchronises its gradients once per iteration.
     # The tuning value `SYNC_WEIGHT` exceeds 1, which penalises clusters with slow networks.
@@ -141,7 +141,7 @@ def _greedy_choices(
 ) -> list[list[Allocation]]:
     """Return the stages of one pipeline from each filling, with the best stage first."""
     fillings = _fillings(arranger, tensor, best_first)
-    if arranger.view.search.every_cluster:
+    if arranger.view.search.every_cluster:  # The user requires a plan to use all clusters.
         fillings = [_one_of_each_first(stages) for stages in fillings]
     return [stages[: arranger.degrees.stages] for stages in fillings]
 
@@ -172,7 +172,10 @@ def _in_several_orders(
 
 
 def _sort_by_cluster(stages: list[Allocation], order: Sequence[int]) -> Arrangement:
-    """Sort stages by an order of the clusters; a mixed stage lies between its clusters."""
+    """Sort stages by an order of the clusters; a mixed stage lies between its clusters.
+
+    A stage is a TP degree and its `parts`, which are pairs (cluster, number of replicas).
+    """
 
     def mean_position(stage: Allocation) -> float:
         return sum(order.index(cluster) for cluster, _ in stage.parts) / len(stage.parts)
@@ -192,6 +195,7 @@ def _with_tensor_per_cluster(arranger: Arranger) -> Iterator[Arrangement]:
     for tensors in combinations_with_replacement(arranger.degrees.tensors, len(arranger.clusters)):
         supply: list[Allocation] = []
         for cluster, tensor in zip(arranger.clusters, tensors, strict=True):
-            count = arranger.view.usable[cluster] // (tensor * arranger.replicas)
+            usable_gpus = arranger.view.usable[cluster]
+            count = usable_gpus // (tensor * arranger.replicas)
             supply += [arranger.pure_stage(tensor, cluster)] * count
         yield tuple(supply[: arranger.degrees.stages])
