@@ -45,11 +45,16 @@ PLANS = (Placement,)
 
 
 def held_out_pair(view: View, plan: Placement) -> tuple[View, Placement] | None:
-    """Return a view with held-out tokens and a plan that has not seen them; `None` without one."""
+    """Return a view with held-out tokens and a plan that has not seen them; `None` without one.
+
+    A view is the instance as arrays. Its `profile` is the traffic for planning, and its
+    `evaluation` is the held-out traffic, if there is any.
+    """
     if view.evaluation is not None:  # The plan itself was made without the held-out tokens.
         return view, plan
 
-    # Otherwise use the trial plan, provided that it was made from the steps of the trial view.
+    # For `step_load`, `view.trial` is the same view with the last steps held out. The checksum
+    # tells whether the plan's trial was made from the steps that remain in it.
     trial = plan.trial
     if view.trial is None or trial is None or trial.checksum != view.trial.profile.checksum:
         return None
@@ -63,13 +68,16 @@ def changes(old: Placement, new: Placement) -> int | None:
 
 
 def into_slots(view: View, gpu_of: IntArray) -> IntArray:
-    """Return the placement [L, G, c] that has each expert on its GPU `gpu_of` [L, E or more]."""
+    """Return the placement [L, G, c] that has expert e of layer l on the GPU `gpu_of[l, e]`.
+
+    Columns of `gpu_of` beyond the E experts are ignored. Slots that stay empty hold -1.
+    """
     placed = np.full((len(gpu_of), view.gpus, view.slots), -1)
     for layer, gpu_of_expert in enumerate(gpu_of[:, : view.experts]):
         experts = np.argsort(gpu_of_expert, kind="stable")
         gpus = gpu_of_expert[experts]
 
-        # An expert's slot is its position after the first expert of the same GPU.
+        # Number the experts of each GPU from 0: the sorted GPUs [0, 0, 1] give the slots [0, 1, 0].
         slots = np.arange(len(gpus)) - np.searchsorted(gpus, gpus)
         placed[layer, gpus, slots] = experts
     return placed
@@ -81,5 +89,6 @@ def contiguous(view: View) -> IntArray:
         gpu_of = np.arange(view.experts) * view.gpus // view.experts
         return into_slots(view, np.tile(gpu_of, (view.layers, 1)))
 
-    expert_of_slot = np.arange(view.width) % view.experts
+    slots_per_layer = view.width
+    expert_of_slot = np.arange(slots_per_layer) % view.experts
     return np.tile(expert_of_slot.reshape(view.gpus, view.slots), (view.layers, 1, 1))

@@ -3,6 +3,8 @@
 A backend (HiGHS or CBC) solves a scaled copy of the program; see `scaling`. Its output is an
 untrusted `Claim`. `appraise` checks the values against the constraints, recomputes the objective
 and an LP's bound, and derives the status from the gap between them. All programs are minimisations.
+
+The methods of `Scaling` that end in `_out` convert from scaled to original units.
 """
 
 import logging
@@ -79,11 +81,14 @@ def appraise(
 
     # A lower bound can exceed the objective of a feasible solution only by rounding error.
     if bound is not None and bound > objective:
-        if not is_closed(objective, bound, FEASIBLE, noise):
+        is_rounding_error = is_closed(objective, bound, gap=FEASIBLE, noise=noise)
+        if not is_rounding_error:
             message = f"the bound {bound} excludes the backend's own solution of {objective}"
             raise BackendError(f"{blank.backend} contradicts itself: {message}")
         bound = objective
 
+    # The status is optimal only if the bound meets the objective. `gap_stop` is the stop reason
+    # "gap" if the backend ended because it was within the requested gap, and otherwise `None`.
     status, gap_stop = grade(claim.status, objective, bound, gap=gap, noise=noise)
     stopped_by = None
     if status is not Status.OPTIMAL:
@@ -110,7 +115,10 @@ def appraise(
 def _unscaled_bound(
     claim: Claim, values: FloatArray | None, scaling: Scaling, scaled: Linear
 ) -> float | None:
-    """Return the backend's bound for a MILP, and the bound from the dual variables for an LP."""
+    """Return the backend's bound for a MILP, and the bound from the dual variables for an LP.
+
+    The feasible `values`, if any, help to limit an LP's unbounded variables. `None` means no bound.
+    """
     if scaled.is_mixed_integer:
         bound = claim.bound
     elif claim.prices is not None:

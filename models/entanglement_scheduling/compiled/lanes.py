@@ -8,7 +8,7 @@ A request may also ask that every time window brings its k = ceil(R * window) pa
 probability. The n attempts within a window succeed binomially, and P(at least k succeed) is the
 regularised incomplete beta function I_s(k, n - k + 1).
 
-Periods are in slots throughout, and `success` is s.
+In the code, `success` is s, and a `period` is counted in time slots of `slot` seconds.
 """
 
 import bisect
@@ -37,7 +37,7 @@ class RateRequest:
     window: float | None = None
     """Seconds; any interval of this length should bring `rate` * `window` pairs."""
     confidence: float | None = None
-    """Required probability that a window brings these pairs."""
+    """Required probability that a window brings these pairs; `None` asks only for the mean rate."""
 
     def attempts(self, success: float, period: int | IntArray) -> FloatArray:
         """Return the attempts per period that the request needs; infinite where none suffice.
@@ -50,6 +50,7 @@ class RateRequest:
             if self.confidence is None:
                 return for_mean_rate
 
+            # A window that holds no whole period divides by zero, which gives infinity.
             per_window = _fewest_attempts(self._pairs_per_window(), success, self.confidence)
             return np.maximum(for_mean_rate, per_window / self._whole_periods(periods))
 
@@ -83,10 +84,11 @@ class RateRequest:
         return _binomial_tail(attempts, success, self._pairs_per_window())
 
     def _pairs_per_slot(self) -> float:
-        """Return the requested pairs per slot, less the allowance for rounding errors."""
+        """Return the requested pairs per slot, less the relative rounding tolerance `RATE_SLACK`."""
         return self.rate * self.slot / (1 + float(RATE_SLACK))
 
     def _pairs_per_window(self) -> int:
+        """Return k, with the same tolerance, so that rounding error does not add a pair."""
         assert self.window is not None
         return math.ceil(Fraction(self.rate) * Fraction(self.window) / (1 + RATE_SLACK))
 

@@ -56,9 +56,10 @@ class Demands(Record):
 class Random(Record):
     """Random demands, sampled until their rates reach the load (as in arXiv 2111.13124).
 
-    Pairs of end nodes are uniform. The rate is one of 1 / (slot 2^i), i = 0 ... 9, that the pair's
-    published protocol can sustain and that fits in the remaining load, or the smallest if none
-    does. Pairs that no protocol serves are resampled.
+    The two end nodes of a demand are drawn uniformly, and drawn again if no protocol serves them.
+    The possible rates are one pair every 2^i time slots, for i = 0 ... 9. The demand gets one that
+    its protocol (see `served_by`) can sustain and that fits in the remaining load, or the smallest
+    if none does.
     """
 
     kind: Literal["random"]
@@ -69,8 +70,9 @@ class Random(Record):
     seed: Annotated[int, Field(strict=True, ge=0, le=2**32), WHOLE] = 0
     """Random seed."""
     served_by: Literal["published", "swaps"] = "published"
-    """`swaps` samples what a protocol without distillation delivers under noise, instead. The
-    published protocols need storage qubits at repeaters, and ignore noise."""
+    """The protocol that decides which rates two end nodes can sustain. `published` is that of the
+    paper, which needs storage qubits at repeaters and ignores noise. `swaps` is a protocol without
+    distillation, under noise."""
 
 
 class Task(_AdmissionFields):
@@ -85,14 +87,15 @@ class Task(_AdmissionFields):
     min_fidelity: Fidelity | None = None
     """Fidelity of its pairs, which is not checked."""
     rate: Frequency | None = None
-    """Requested pairs per second, at most one per period. One per period is always scheduled and
-    counted."""
+    """Requested pairs per second, at most one per period. Even if it is lower, the task is
+    scheduled once per period, and counts as delivering one pair each time."""
     period: Periods
     """Period, in slots."""
     length: Periods
     """Duration in slots; a task longer than its period is rejected."""
     busy: Mapping[NodeName, tuple[tuple[Slot, Slot], ...]]
-    """Qubit (`<node>-C<i>` or `<node>-S<i>`) -> half-open intervals of slots from the start."""
+    """For each qubit, the half-open intervals of slots in which the task holds it, counted from the
+    task's start. `<node>-C<i>` is a communication qubit, and `<node>-S<i>` a storage qubit."""
 
 
 class Tasks(Record):
@@ -127,11 +130,13 @@ class Callers(Record):
     targets: NodeNames | None = Field(alias="to", default=None)
     """Equally likely destinations; by default all other end nodes."""
     size: Annotated[tuple[Size, Size], _RANGE] = (10, 24)
-    """Memories at each end, as a number or an inclusive range. A swap needs twice as many."""
+    """Quantum memories that a request holds at each end, as a number or an inclusive range. A node
+    that swaps needs twice as many."""
     duration: Annotated[Seconds, Field(ge=1e-6)] = 15.0
     """Mean time for which a granted request holds its memories."""
     lead: Seconds = 1.45
-    """Mean time from the end of a reservation to the start of the next, if granted at once."""
+    """Mean time from when a caller releases its memories until it holds the next ones, if its next
+    request is granted at once."""
     retry: Annotated[Seconds, Field(ge=1e-6)] = 1.0
     """Pause after a refusal."""
     arrival_rate: Annotated[Frequency, Field(ge=1e-9, le=1e6)] | None = None
@@ -144,7 +149,7 @@ class Requests(Record):
     kind: Literal["requests"]
     callers: Annotated[tuple[Callers, ...], Field(min_length=1, max_length=1_000)] = (Callers(),)
     """Groups of callers."""
-    # This is no input field. Code that reads `workload.demands` finds none, and needs no test.
+    # This empty constant is no input field. It lets code read `demands` from this workload too.
     demands: ClassVar[tuple[Demand, ...]] = ()
 
 

@@ -72,8 +72,8 @@ def bbpssw(x: Bell, y: Bell) -> tuple[Bell, float]:
 def dejmps(x: Bell, y: Bell) -> tuple[Bell, float]:
     """Return the state and the success probability of DEJMPS distillation, which needs no twirl.
 
-    It succeeds if both pairs have the same parity: even (Phi+ or Psi-) or odd (Deutsch et al.,
-    Phys. Rev. Lett. 77, 2818, 1996). If they never do, success probability and fidelity are zero.
+    It succeeds if both pairs are in {Phi+, Psi-}, or both in {Phi-, Psi+} (Deutsch et al., Phys.
+    Rev. Lett. 77, 2818, 1996). If they never are, success probability and fidelity are zero.
     """
     a1, b1, c1, d1 = x
     a2, b2, c2, d2 = y
@@ -169,11 +169,11 @@ def depolarise(state: Bell, time: float) -> Bell:
 
 
 def herald_loss(rate: float, duration: float, decay: float) -> float:
-    """Return the effective wait, in units of T, between a herald and the end of its generation.
+    """Return the effective wait, in units of T, of a pair that arrives before its generation ends.
 
-    A link of `rate` pairs per second stops at its first pair, which is heralded at an exponentially
-    distributed time t within `duration` seconds. The pair then decays at `decay` per second. The
-    result is -ln E[exp(-decay (duration - t))].
+    A link of `rate` pairs per second has `duration` seconds to generate one pair. The pair is
+    *heralded* (reported as made) at an exponentially distributed time t. For the rest of the
+    duration, it decays at `decay` per second. The result is -ln E[exp(-decay (duration - t))].
 
     Let g(x) = (1 - exp(-x)) / x. Given that a pair arrives in time, t has the density
     exp(-rate t) / (duration g(rate duration)). Integrating from 0 to `duration` gives the mean
@@ -197,11 +197,13 @@ def heralded_bright(
     `decays` are the decay rates of its two halves; see `herald_loss` for the units. Both halves
     wait for the same random time, so they do not depolarise independently.
     """
+    # These are probabilities. Both halves stay intact at the sum of their decay rates.
     first_intact, second_intact, both_intact = (
         math.exp(-herald_loss(rate, duration, decay)) for decay in (*decays, sum(decays))
     )
 
-    # Average over which halves have depolarised: none, the second, the first, or both.
+    # Average over which halves have depolarised: none, the second, the first, or both. An infinite
+    # wait depolarises a half completely.
     cases = (
         (both_intact, pair),
         (first_intact - both_intact, wait_bright(pair, 0.0, math.inf)),

@@ -4,7 +4,8 @@ Such a plan has one row per flow, which either pins the flow to a spine or has t
 The switches hash each queue pair of a hashed flow onto a path, and do the same for a flow that is
 pinned to a failed link. Times are therefore means over samples of the hash (`plans/hashing.py`).
 
-A queue pair is one RDMA connection, and theta is the largest load / rate of a link.
+A step is a set of concurrent flows, and a `Routes` object holds its flows with their possible
+paths. A queue pair is one RDMA connection, and theta is the largest load / rate of a link.
 """
 
 from collections.abc import Iterator
@@ -29,7 +30,7 @@ from planner.models.flow_splitting.plans.next_hops import targets
 
 def hashed_violations(context: EvaluationContext, plan: ExplicitPlan) -> list[Violation]:
     """Return the violations of a plan with hashed flows, without sampling the hash."""
-    if not context.view.may_hash:
+    if not context.view.may_hash:  # The instance allows no plan that uses ECMP.
         where = "hashed flows need `per_target_or_ecmp` on Ethernet, without bonds or `pin`"
         return [Violation(code="plan-kind", constraint="workload.routes", where=where)]
 
@@ -37,7 +38,7 @@ def hashed_violations(context: EvaluationContext, plan: ExplicitPlan) -> list[Vi
     steps = [Routes(context.fabric, step.flows) for step in context.steps]
 
     # Check the rows as a plan of unsplit flows, with spine 0 standing in for `HASHED`. ECMP avoids
-    # failed links, so `link-absent` is reported only for flows that have no path at all.
+    # failed links, so `link-absent` is reported only for the flows without any path (`cut_off`).
     unsplit = plan.model_copy(update={"spine": np.where(plan.spine == HASHED, 0, plan.spine)})
     for step, routes in enumerate(steps):
         outcome = evaluate_explicit(context, unsplit, step, rows[step], routes.flows)
@@ -49,7 +50,8 @@ def hashed_violations(context: EvaluationContext, plan: ExplicitPlan) -> list[Vi
         return violations
 
     violations = _captured_flows(context, plan, steps, rows)
-    if not sample_count(context.view, plan):
+    is_too_large_to_sample = not sample_count(context.view, plan)
+    if is_too_large_to_sample:
         where = "the plan hashes too many subflows to sample; use fewer queue pairs"
         violations.append(Violation(code="plan-kind", constraint="plan.queue_pairs", where=where))
     return violations
@@ -86,7 +88,7 @@ def evaluate_hashed(context: EvaluationContext, plan: ExplicitPlan) -> Iterator[
     samples = sample_count(view, plan)
     for step, forwarded in zip(view.steps, forwarding(view, plan), strict=True):
         # The busiest link differs between samples, so theta does not follow from the mean loads.
-        link_times = forwarded.times(samples)
+        link_times = forwarded.times(samples)  # The theta of each sample.
         busiest = busiest_link(context.fabric, expected_loads(forwarded), context.labels)
         busiest = replace(busiest, theta=float(link_times.mean()))
 
@@ -94,17 +96,21 @@ def evaluate_hashed(context: EvaluationContext, plan: ExplicitPlan) -> Iterator[
         # `forwarded.hashed` lists the hashed flows, and `subflows` is their number of queue pairs.
         flows = len(step.traffic)
         flow_of_subflow = forwarded.hashed.repeat(forwarded.subflows)
-        counts, _ = count_subflows(flow_of_subflow, flows, flows - len(forwarded.hashed))
+        unhashed_flows = flows - len(forwarded.hashed)
+        counts, _ = count_subflows(flow_of_subflow, flows, unhashed_flows)
 
+        # A step also lasts as long as its busiest NIC needs; that is `None` without NIC rates.
         step_times = link_times.clip(min=nic_time(view, step) or 0.0)
         yield StepOutcome(busiest, counts, mean_time=float(step_times.mean()))
 
 
 def expected_loads(step: Forwarding) -> Loads:
-    """Return the mean loads of the uplinks and downlinks."""
+    """Return the loads of a step's uplinks and downlinks, as means over the hash."""
     routes = step.routes
     # `Routes` numbers the uplinks from `first[0]` on, and then the downlinks. Lower numbers are
     # placeholders that stand for no link.
     link_loads = step.mean_loads()[routes.first[0] :]
-    up, down = link_loads.reshape(2, *routes.fabric.up.shape)  # Each is [leaf, spine, lane].
+
+    # Each direction is [leaf, spine, parallel link].
+    up, down = link_loads.reshape(2, *routes.fabric.up.shape)
     return Loads(up, down)

@@ -1,7 +1,11 @@
 """The constraints on a simulated pipeline plan: search space, GPUs, memory and connectivity.
 
-A stage's *place* is its GPUs, with one part for each cluster. A *fabric* is a network that joins
-nodes, such as InfiniBand. The codes are documented in `evaluate.VIOLATIONS`.
+An `Iteration` holds a plan, its simulated costs, and the instance as its `view`. The instance's
+field `search` lists the choices that a plan may make.
+
+A stage's *place* is its GPUs. It consists of *parts*, each a range of GPUs in one cluster. A
+*fabric* is a network that joins nodes, such as InfiniBand. The codes are documented in
+`evaluate.VIOLATIONS`.
 """
 
 import math
@@ -23,6 +27,7 @@ def search_space_violations(iteration: Iteration) -> Iterator[Violation]:
     plan = iteration.plan
     search = view.search
 
+    # Each choice must have an allowed value. Stages may differ only in the choices in `per_stage`.
     for name, used, allowed in (
         ("tensor", {stage.tensor for stage in plan.stages}, view.tensors),
         ("recompute", {stage.recompute for stage in plan.stages}, view.recomputes),
@@ -38,11 +43,11 @@ def search_space_violations(iteration: Iteration) -> Iterator[Violation]:
         if len(used) > 1 and name not in search.per_stage:
             yield violation("outside-search", "search.per_stage", f"stages differ in {name}")
 
-    # Which further choices a plan has depends on the cost model.
+    # Check the further choices that are specific to the instance's cost model.
     yield from search_violations(iteration)
 
-    # The last stage may have no extra warm-up. It never rises along a pipeline, so the first stage
-    # has the most.
+    # A stage's `extra_warmup` is its micro-batches in flight beyond those of the 1F1B schedule. The
+    # last stage must have none. No stage has more than the one before, so the first has the most.
     if plan.stages[-1].extra_warmup or plan.stages[0].extra_warmup > search.extra_warmup:
         yield violation(
             "outside-search", "search.extra_warmup", "a stage holds too many micro-batches"
@@ -59,16 +64,20 @@ def _placement_violations(iteration: Iteration) -> Iterator[Violation]:
     if not view.may_mix and max(map(len, stage_clusters)) > 1:
         yield violation("outside-search", "search.mixed_stages", "a stage is in several clusters")
     for index, place in enumerate(iteration.places):
-        # Only cost model 1 allows a stage several ranges of GPUs in one cluster.
-        if not view.costs.may_repeat_cluster and len(stage_clusters[index]) < len(place.parts):
+        # The cost model says whether a stage may have several parts in one cluster.
+        repeats_cluster = len(stage_clusters[index]) < len(place.parts)
+        if not view.costs.may_repeat_cluster and repeats_cluster:
             where = (
                 f"stage {index} names a cluster twice; its GPUs there must be one entry of `hosts`"
             )
             yield violation("outside-search", "clusters", where)
 
+    # `spread` names the clusters in which each stage lies on as many nodes as possible.
     if iteration.plan.spread and not search.spread_stages:
         yield violation("outside-search", "search.spread_stages", "stages are spread over nodes")
-    if search.every_cluster and set(view.alive).difference(*stage_clusters):
+
+    clusters_with_nodes = view.alive
+    if search.every_cluster and set(clusters_with_nodes).difference(*stage_clusters):
         yield violation("outside-search", "search.every_cluster", "a cluster is not used")
 
 
@@ -80,7 +89,7 @@ def gpu_violations(iteration: Iteration) -> Iterator[Violation]:
 
     for part, tensor in sorted(parts):  # By cluster, and then by the first GPU.
         cluster = clusters[part.cluster]
-        end = part.first + part.replicas * tensor
+        end = part.first + part.replicas * tensor  # Each replica takes `tensor` GPUs.
         if part.first < first_unused[part.cluster] or end > cluster.gpus:
             where = f"GPUs {part.first} to {end - 1} of {cluster.name}"
             yield violation("gpus-unavailable", f"clusters[{part.cluster}].nodes", where)
@@ -101,16 +110,21 @@ def memory_violations(iteration: Iteration) -> Iterator[Violation]:
 
 
 def fabric_violations(iteration: Iteration) -> list[Violation]:
-    """Return the GPUs that must communicate and cannot, which makes the time infinite."""
+    """Return violations that say which GPUs share no fabric, for a plan of infinite time.
+
+    Such GPUs make a stage's gradient synchronisation (`sync`) or a transfer (`busy`) take for ever.
+    """
     disconnected = []
     for index, stage in enumerate(iteration.stages):
         if math.isinf(stage.sync):
             disconnected.append(f"replicas of stage {index}")
 
-    # There is a boundary after each chunk; those of later chunks join the same stages again.
+    # An interleaved pipeline passes its stages several times; the first round of boundaries is
+    # enough, since the later ones join the same stages.
     for index, boundary in enumerate(iteration.boundaries[: len(iteration.plan.stages)]):
         if math.isinf(boundary.busy):
             disconnected.append(f"stage {index} and the next")
 
-    places = disconnected or ["two stages"]
-    return [violation("fabric-missing", "clusters", where) for where in places]
+    # The plan is infeasible in any case, so report it even if the cause was not located.
+    locations = disconnected or ["two stages"]
+    return [violation("fabric-missing", "clusters", where) for where in locations]

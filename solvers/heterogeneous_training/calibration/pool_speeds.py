@@ -57,13 +57,16 @@ def loading_plans(instance: HeterogeneousTraining, plan: PipelinePlan) -> Iterat
     if len(plan.clusters) < 2:
         return
 
-    # The searches below keep only the runs that ran out of memory, which lower the memory limits.
+    # Of the measured runs, the searches below see only those that ran out of memory, since these
+    # lower the memory limits. `plan.clusters` and the keys of `known_speeds` are names of pools.
     failures = tuple(run for run in instance.measurements if run.out_of_memory)
     for pool in sorted(plan.clusters - instance.view.corrections.known_speeds.keys()):
         # A search that takes the other pools for slow gives this pool too many layers.
         other_speeds = dict.fromkeys(plan.clusters - {pool}, 1 / OVERLOAD)
         clusters = at_speeds(instance.view.clusters, other_speeds)
         skewed = varied(instance, clusters=clusters, measurements=failures)
+
+        # Search briefly with the plan's parallelism degrees fixed; `ALONE_STEPS` is the effort.
         same_layout = quick_search(narrowed(skewed, pinned_fields(plan)), Run(), ALONE_STEPS)
 
         # In the plan's own layout, the pool may lack the memory for more layers. Another layout
@@ -90,8 +93,9 @@ def with_fitted_speeds(instance: HeterogeneousTraining) -> list[dict[str, Any]]:
     fitted_records = []
     layouts: dict[object, Timings] = defaultdict(lambda: defaultdict(list))
     if len(view.clusters) > 1:
-        for trial in instance.view.corrections.timed:
+        for trial in instance.view.corrections.timed:  # The runs with a measured step time.
             plan = trial.plan
+            # A plan that now has no predicted time gets 0, which differs from the stored time.
             predicted = evaluate(without_measurements, plan).objective.value or 0
             if trial.is_current(predicted):
                 measured_on = trial.on
@@ -121,14 +125,14 @@ def _fitted_speeds(view: View, layouts: list[Timings]) -> tuple[dict[str, float]
 
     Both are empty if the runs cannot determine the speeds, or if speeds do not explain the runs.
 
-    The *error* of a plan is log(measured time / time predicted at the speeds). The fit minimises
-    the sum of three kinds of term:
+    Let v be the speeds. The *error* of plan p is e_p = log(measured time / time predicted at v).
+    Let m_l be the mean error of layout l, M the median error of the plans that span pools, and
+    `NOISE` the assumed relative noise of a run. The fit minimises the sum of these terms:
 
-    1. For each plan, ((its error - mean error of its layout) / NOISE)^2.
-    2. For each layout, the robust Cauchy loss log(1 + d^2). Here d is its mean error less the
-       median error of all plans that span pools, over `LAYOUT_ERROR`.
-    3. For each pool, (log(its speed / lowest speed) / SPEED_SPREAD)^2. Without evidence from the
-       runs, a pool is thus taken to be as slow as the slowest.
+    1. For each plan p, of the layout l: ((e_p - m_l) / NOISE)^2.
+    2. For each layout l, the robust Cauchy loss: log(1 + ((m_l - M) / LAYOUT_ERROR)^2).
+    3. For each pool i: (log(v_i / min v) / SPEED_SPREAD)^2. Without evidence from the runs, a pool
+       is thus taken to be as slow as the slowest.
     """
     plans = [plan for timings in layouts for plan in timings]
     layout_of = np.array([index for index, timings in enumerate(layouts) for _ in timings], int)
@@ -196,7 +200,10 @@ def _is_bottleneck(
 
 
 def _suggests_slow_link(errors: FloatArray, spans_pools: BoolArray) -> bool:
-    """Return whether runs across pools exceed their predictions far more than runs within one."""
+    """Return whether runs across pools exceed their predictions far more than runs within one.
+
+    A slowdown is measured / predicted time, and "far more" is the factor `SLOW_LINK`.
+    """
     slowdown_within = SLOWEST_UNTUNED  # The usual worst case, if no run stays within a pool.
     if not spans_pools.all():
         slowdown_within = np.exp(np.median(errors[~spans_pools]))

@@ -2,7 +2,8 @@
 
 A *trial* is a real run of a plan, and its *ratio* is its measured over its predicted step time. It
 also says something about the plans of the same `Kind`, which have the same TP, PP, EP and use of
-FSDP. A *pool* is a cluster of the instance.
+FSDP. A *pool* is a cluster of the instance. A trial's record `on` holds the circumstances of its
+run: the number of GPUs, the precision and hardware (`conditions`), and the time predicted then.
 """
 
 import math
@@ -27,18 +28,19 @@ LARGEST_NOISE = 2 * NOISE
 
 
 class Scaling:
-    """The factors on predicted times, from the successful runs inside one pool or across pools.
+    """The factors on predicted times that follow from some successful `trials`.
 
     A kind that has run gets the highest ratio of its plans, and any other kind the median ratio.
     If the only two plans that ran are of one kind and had the ratios 1.1 and 1.3, that kind gets
     the factor 1.3, and all others 1.2.
 
-    `is_fitted` says that the speeds of the pools were fitted to the runs.
+    `is_fitted` says that the speeds of the pools were fitted to the runs. Small differences between
+    the kinds are then taken for noise, and removed.
 
     Attributes
     ----------
     ran
-        The trials of each plan of this model, by `plan_key`.
+        The trials of each plan for the neural network that is being planned, by `plan_key`.
     sample
         The trials on which `median` rests.
     conditions
@@ -79,7 +81,10 @@ class Scaling:
         self.least_factor = min([self.median, *self._kind_factors.values()])
 
     def _relevant_trials_by_kind(self, trials: list[Trial]) -> dict[Kind, list[Trial]]:
-        """Group this model's trials by kind, keeping those on as many GPUs if a kind has any."""
+        """Group the trials of the instance's neural network by kind.
+
+        If a kind has trials on as many GPUs as the instance has, its other trials are dropped.
+        """
         by_kind: dict[Kind, list[Trial]] = defaultdict(list)
         for trial in trials:
             if is_of_this_model(self.view, trial):
@@ -141,9 +146,9 @@ class Scaling:
         return self.ran.get(plan_key(self.view, plan), [])
 
     def has_run(self, degrees: Degrees) -> bool:
-        """Return whether a plan of a configuration's kind has run."""
+        """Return whether a plan of the same kind as these parallelism degrees has run."""
         return Kind.of(self.view.given, degrees) in self._kind_factors
 
     def factor(self, degrees: Degrees) -> float:
-        """Return the factor on the predicted time of a configuration's untried plans."""
+        """Return the factor on the predicted time of the untried plans with these degrees."""
         return self._kind_factors.get(Kind.of(self.view.given, degrees), self.median)

@@ -2,7 +2,8 @@
 
 A placement [L, G, c] holds the expert in each of c slots of G GPUs in L layers. The peak GPU load
 of one layer does not depend on the other layers, so each layer is one problem. If groups of experts
-must stay on nodes, and the groups are assigned, then each node of each layer is one problem.
+must each stay on one node (`view.groups` is not 0), and the groups have been assigned to nodes,
+then each node of each layer is one problem.
 
 A *local* placement [problems, GPUs of a problem, c] numbers each problem's experts from 0.
 """
@@ -62,14 +63,15 @@ class Subproblems:
         self.batch = PackingBatch(weights, speed, view.slots, view.fields.limits.distinct_gpus)
 
         if view.allowed is not None:
-            # The pins [L, G, experts] say whether a GPU may hold an expert. Divide the GPUs among
+            # `allowed` [L, G, experts] says whether a GPU may hold an expert. Divide the GPUs among
             # the problems, and keep each problem's own experts: [problems, its GPUs, m].
-            pins = view.allowed[layers].reshape(len(self.experts), -1, view.experts)
-            local_pins = np.take_along_axis(pins, self.experts[:, None], axis=2)
-            self.batch = replace(self.batch, allowed=local_pins)
+            allowed = view.allowed[layers].reshape(len(self.experts), -1, view.experts)
+            local_allowed = np.take_along_axis(allowed, self.experts[:, None], axis=2)
+            self.batch = replace(self.batch, allowed=local_allowed)
 
         # A serving engine may have a rule for the replica that gets each token, such as the nearest
         # one. The rule may depend on an expert's number in the model, which `ids` supplies.
+        # Without a rule, the replicas of an expert get equal shares.
         if rule := view.planning_rule:
             local_rule = rule.within_node() if view.groups else rule
             self.batch = replace(self.batch, rule=local_rule, ids=self.experts)
@@ -79,10 +81,12 @@ class Subproblems:
         """Return the problems of some `layers` of a placement, and their local placement."""
         per_layer = view.nodes if view.groups else 1
         by_problem = placed[layers].reshape(len(layers) * per_layer, -1, view.slots)
-        has_expert = by_expert(by_problem, view.experts) > 0
+        replica_counts = by_expert(by_problem, view.experts)  # [problems, experts of the model]
+        has_expert = replica_counts > 0
         _, experts = np.nonzero(has_expert)
 
         # An expert's local number is its rank among the experts of its problem.
+        # `take_by_row(table, placement)` replaces each expert e of problem p by table[p, e].
         local_number = has_expert.cumsum(axis=1) - 1
         subproblems = cls(view, layers, experts.reshape(len(layers), per_layer, -1))
         return subproblems, take_by_row(local_number, by_problem)
@@ -94,6 +98,8 @@ class Subproblems:
     def keep_if_better(self, local: IntArray, placed: IntArray) -> None:
         """Write a local placement into `placed` [L, G, c], in the layers whose peak it lowers."""
         new_layers = self.to_layers(local)
+
+        # From the experts' loads [layers, experts], `split_peaks` gives each layer's peak GPU load.
         weights = self.view.profile.weights[self.layers]
         new_peaks = split_peaks(self.view, weights, new_layers)
         old_peaks = split_peaks(self.view, weights, placed[self.layers])
@@ -110,7 +116,8 @@ class Subproblems:
 
         # With two slots per GPU, the best packing pairs heavy replicas with light ones. What
         # remains is the number of replicas of each expert, which annealing improves first.
-        has_redundant_slots = self.view.width > self.view.experts
+        slots_per_layer = self.view.width
+        has_redundant_slots = slots_per_layer > self.view.experts
         if batch.slots == 2 and batch.gpus >= MIN_ANNEALING_GPUS and has_redundant_slots:
             unfinished = np.flatnonzero(batch.peaks(local) > problem_target)
             if len(unfinished):
