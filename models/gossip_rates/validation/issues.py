@@ -4,6 +4,7 @@ The schema has already checked each field alone. `find_issues` checks the fields
 error is an `Issue` with a code, the location in the input, a message and a suggested fix.
 
 - `topology.py` checks that the graph, a generated `Family` or an `EdgeList`, is well formed.
+  It also checks the *overlay*, which may let any two workers exchange over a path of edges.
 - `budgets.py` checks that the budgets and rate limits suit the objective and each other.
 - `edge_values.py` checks the bandwidths, costs and rates of the edges.
 """
@@ -94,7 +95,7 @@ INPUT_ERRORS = {
 
 
 def find_issues(instance: Fields) -> Iterator[Issue]:
-    """Yield all validation errors; checks that compile the graph run only if the others pass."""
+    """Yield all validation errors; checks that build the graph run only if the others pass."""
     topology = instance.topology
     if isinstance(topology, Family):
         issues = [*check_family(topology), *check_overlay(instance)]

@@ -37,7 +37,8 @@ def usual_depth(stage: Any, stages: int, interleave: int) -> Any:
     if interleave == 1:
         return stages - stage
 
-    # Megatron-LM's interleaved warm-up, plus the forward pass that begins the steady state.
+    # The first two terms are the warm-up passes of Megatron-LM's interleaved schedule. One more
+    # forward pass begins the steady state.
     return 2 * (stages - stage - 1) + (interleave - 1) * stages + 1
 
 
@@ -76,8 +77,8 @@ def finish_times(
     chunks, plans = forward.shape
     order = pass_order(depths, chunks // stages, batches)
 
-    # The tables have a row for each forward pass, and then for each backward pass in reverse. No
-    # transfer follows the last pass of either direction.
+    # The tables are [step, plan]. The steps of a micro-batch are its forward passes through all
+    # chunks, and then its backward passes. No transfer follows the last pass of either direction.
     no_transfer = np.zeros((1, plans))
     tables = [
         np.vstack([forward, backward[::-1]]),
@@ -92,7 +93,9 @@ def finish_times(
     finish = []
     for plan in range(plans):
         scalar_tables = [table[:, plan].tolist() for table in tables]
-        finish.append(simulate_passes(scalar_tables, order, stages, max, tick, operator.gt))
+        finish.append(
+            simulate_passes(scalar_tables, order, stages, max, tick, may_outlast=operator.gt)
+        )
     return np.array(finish).T
 
 

@@ -6,6 +6,8 @@ topology. Line rates are multiplied by the NICs' efficiency, so the topology hol
 
 The derived fields are added to an `Expansion`, with notes for the user. Throughout, `given` is what
 the user wrote in the instance, and `topology` is the field that is being derived.
+`given_at(fields, "a.b")` reads a nested field, or returns `None`. `quantity` writes a number with
+its unit, as a user would.
 """
 
 from collections.abc import Mapping
@@ -62,11 +64,11 @@ def topology_of(
 ) -> JobFabric:
     """Add `topology` to the expansion, and the `hosts` of a `workload.training` that has none.
 
-    `notes_rate` adds a note on `payload_share`. Raises `ExpansionError` unless one fabric connects
-    the job's nodes.
+    With `notes_rate`, the user is told if links carry less than their line rate. Raises
+    `ExpansionError` unless one fabric connects the job's nodes.
     """
-    pools = working_pools(cluster)
-    nic = common_nic(expansion, cluster, pools)
+    pools = working_pools(cluster)  # The pools in which the job has nodes.
+    nic = common_nic(expansion, cluster, pools)  # One node's NICs on the job's fabric.
     fabric = cluster.fabrics.get(nic.fabric) or _non_blocking(expansion, nic)
 
     efficiency = payload_share(cluster)
@@ -100,7 +102,7 @@ def topology_of(
     elif fabric.kind == "graph":
         expansion.notes.append("A `graph` is used as written: the pools add no hosts to it.")
     else:
-        # The NICs of the pools fill the leaves.
+        # The fabric lists no hosts, so the NICs of the pools are attached to its leaves.
         ranked_nodes = _in_rank_order(nodes, pools, given)
         servers = {node: tuple(device_names([node], nic.count)) for node in ranked_nodes}
         topology["hosts"] = hosts_by_leaf(cluster, _with_given_leaves(fabric, given), nic)
@@ -119,6 +121,8 @@ def topology_of(
         expansion.fields["workload"] = {"training": {"hosts": nodes}}
 
     _add_sources(expansion, cluster, nic)
+
+    # Record that the rates of these lists were scaled, and that `cluster` had an effect.
     expansion.efficiencies |= {"topology.links": efficiency, "topology.arcs": efficiency}
     expansion.uses.add("cluster")
     return JobFabric(servers, is_cabled=cabled is not None)
@@ -137,7 +141,7 @@ def _is_training_without_hosts(given: Mapping[str, Any]) -> bool:
 def _in_rank_order(
     nodes: list[str], pools: tuple[Pool, ...], given: Mapping[str, Any]
 ) -> list[str]:
-    """Return the `nodes` of a training job as they are; other workloads rank them pool by pool."""
+    """Return the job's nodes by rank: `nodes` for a training job, and otherwise pool by pool."""
     if _is_training(given):
         return nodes
     return [host for pool in pools for host in pool.host_names]
@@ -185,7 +189,11 @@ def _add_sources(expansion: Expansion, cluster: Cluster, nic: PoolNic) -> None:
 
 
 def job_nodes(cluster: Cluster) -> list[str]:
-    """Return the names of the job's nodes: in the order of `hosts`, else pool by pool."""
+    """Return the names of the job's nodes: in the order of `cluster.hosts`, else pool by pool.
+
+    `cluster.hosts` is the user's optional list of these nodes. `cluster.selected` holds the pools,
+    each restricted to the job's nodes.
+    """
     return list(cluster.hosts) or [host for pool in cluster.selected for host in pool.host_names]
 
 
@@ -214,7 +222,10 @@ def _pool_rates(
     efficiency: float,
     topology: Mapping[str, Any],
 ) -> dict[str, Any]:
-    """Return `nic_rate` and `host_rates` from the pools, for a fabric that has no `nic_rate`."""
+    """Return the NIC rates from the pools, for a fabric that has none.
+
+    `nic_rate` is the default, and `host_rates` has the rate of each host that differs from it.
+    """
     differing: dict[str, Any] = {}
     for node, node_nic in cluster.nics_on(nic.fabric).items():
         if node_nic.bandwidth != nic.bandwidth:

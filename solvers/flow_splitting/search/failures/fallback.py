@@ -8,7 +8,8 @@ Two reactions are modelled:
 
 `failover` serves studies of failures. `running_plan` and `renumbered` adapt an earlier plan to a
 changed instance. On a fabric, all three work on an `ExplicitPlan`, which has a row for each subflow
-with its spine, or with the spine `HASHED` if the subflow is left to ECMP.
+with the spine to which it is *pinned*, or with the spine `HASHED` if it is left to ECMP. A plan
+uses ECMP if its `queue_pairs`, the number of separately hashed parts of a connection, is not 0.
 """
 
 import functools
@@ -54,7 +55,7 @@ def running_plan(instance: FlowSplitting, plan: FlowPlan) -> FlowPlan:
 
     # Falling back helps only if failed links are the plan's sole defect.
     violations = {violation.code for violation in evaluate(instance, plan).violations}
-    if violations != {"link-absent"}:
+    if violations != {"link-absent"}:  # The code for traffic on a link that is down.
         return plan
 
     explicit = _as_explicit(instance, plan)
@@ -70,8 +71,7 @@ def _as_explicit(instance: FlowSplitting, plan: FlowPlan) -> ExplicitPlan | None
 def _with_ecmp(instance: FlowSplitting, plan: ExplicitPlan) -> ExplicitPlan:
     """Turn ECMP on, so that it carries the rows that are `HASHED` or pinned to a failed link.
 
-    A plan uses ECMP if it has `queue_pairs`, the number of parts of a connection that are hashed
-    separately. It gets the most that are worth trying.
+    The plan gets the most queue pairs that are worth trying.
     """
     queue_pair_counts, _ = usable_counts(instance)
     return plan.model_copy(update={"queue_pairs": max(queue_pair_counts)})
@@ -112,18 +112,21 @@ def renumbered(earlier: FlowSplitting, plan: FlowPlan, instance: FlowSplitting) 
     numbers of the later flows. The switches' tables stay valid, and the plan is translated through
     them. It is returned unchanged if the workload or the shape of the fabric has changed too.
     """
+    # Only striped flows are renumbered, and only routes per target define tables. The field
+    # `planes` lists the failed ports, so the numbers stay the same if it is unchanged.
     if not (instance.view.is_striped and instance.view.per_target and earlier.view.is_striped):
         return plan
     if earlier.workload != instance.workload or earlier.planes == instance.planes:
         return plan
 
+    # The shape of a fabric is that of its uplink rates `up`: [leaf, spine, parallel link].
     assert earlier.view.fabric is not None
     assert instance.view.fabric is not None
     explicit = _as_explicit(earlier, plan)
     if explicit is None or earlier.view.fabric.up.shape != instance.view.fabric.up.shape:
         return plan
 
-    queue_pairs = explicit.queue_pairs or 1
+    queue_pairs = explicit.queue_pairs or 1  # NCCL's default, if the plan did not use ECMP.
     translated = _look_up_routes(earlier.view, pinned_part(explicit), instance.view, queue_pairs)
     if (translated.spine == HASHED).any():
         return translated
@@ -196,15 +199,18 @@ def _with_busiest_lanes_failed(intact: View, failed: View, plan: ExplicitPlan) -
     uplink = source_leaf, plan.spine, plan.up_lane
     downlink = target_leaf, plan.spine, plan.down_lane
 
-    # Load[leaf, spine, lane] in both directions. Lanes that were absent before get an infinite
-    # load, so that they keep the highest numbers.
+    # The traffic of a row counts once for each repetition of its step.
     traffic = plan.size * np.array([step.repeat for step in intact.steps])[plan.step]
+
+    # Load[leaf, spine, lane] in both directions. Lanes that were absent before (their rate `up` is
+    # 0) get an infinite load, so that they keep the highest numbers.
     load = np.where(intact.fabric.up > 0, 0.0, np.inf)
     np.add.at(load, uplink, traffic)
     np.add.at(load, downlink, traffic)
 
     # A leaf and a spine that lost no lane keep their numbering, which equal loads ensure.
-    has_lost_no_lane = failed.fabric.up_total == intact.fabric.up_total  # By [leaf, spine].
+    # `up_total` is the rate[leaf, spine] of all lanes together.
+    has_lost_no_lane = failed.fabric.up_total == intact.fabric.up_total
     load[has_lost_no_lane] = 0.0
 
     new_lane = _ranks(load)  # By [leaf, spine, old lane].
@@ -232,7 +238,8 @@ def _rescale_over_surviving_paths(
 
     # A demand without a surviving path takes a shortest path by OSPF's costs, 1 / rate. There is
     # one tree of shortest paths for each distinct source.
-    stranded = np.setdiff1d(flows.crosses, flow)
+    needs_path = flows.crosses  # The demands whose two ends differ.
+    stranded = np.setdiff1d(needs_path, flow)
     sources, tree_of_demand = np.unique(flows.source[stranded], return_inverse=True)
     _, trees = shortest_trees(network, sources, 1 / network.rate)
     path_end = tree_of_demand * network.nodes + flows.target[stranded]  # Flattens [tree, node].
@@ -250,12 +257,13 @@ def _surviving_paths(
     A network numbers only its working arcs. If arcs 2 and 3 of six fail, the working arcs are
     [0, 1, 4, 5], and the path (0, 4) becomes (0, 2).
     """
+    # `plan.arcs` lists the arcs of all paths in a row, and `path_start` says where each begins.
     working_arcs = _original_arc_numbers(failed)
     planned_arcs = _original_arc_numbers(intact)[plan.arcs]
     paths = Paths(plan.path_start, np.searchsorted(working_arcs, planned_arcs))
 
     has_failed = ~np.isin(planned_arcs, working_arcs)
-    broken = paths.owner[has_failed]
+    broken = paths.owner[has_failed]  # `owner` is the path of each listed arc.
     surviving = np.setdiff1d(np.arange(len(paths)), broken)
     return surviving, paths.take(surviving)
 

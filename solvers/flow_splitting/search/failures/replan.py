@@ -1,7 +1,8 @@
 """Minimum-change rerouting: a plan as fast as a new one that keeps most previous subflows.
 
 After a failure or a change of traffic, every subflow with a new path or size has to be
-reconfigured; it counts as one change. Each step of the workload is treated separately:
+reconfigured; it counts as one change. Each *step* of the workload (a set of concurrent flows) is
+treated separately:
 
 1. A plan from scratch sets the target time, and is the first solution.
 2. Heuristics repair the previous plan. A result is kept if it meets the target with fewer changes.
@@ -27,7 +28,7 @@ from planner.solvers.flow_splitting.search.failures.step_repair import StepRepai
 
 # The constants below are tuning values.
 STAGE_SECONDS = 5.0
-"""Time for the repairs, and again for the MILPs, where the run has no limit."""
+"""Time for each *stage*, the heuristics and then the MILPs, where the run has no limit."""
 SCRATCH_TIME_SHARE, STAGE_TIME_SHARE = 0.5, 0.8
 """Shares of the remaining time for the plan from scratch, and for each stage after it."""
 GAP_SHARE = 0.999
@@ -43,10 +44,12 @@ def solve(
     usable previous plan, the answer is that from scratch, with a note.
     """
     view = instance.view
+
+    # A gap up to `CONTINUOUS`, the numerical tolerance of LP objectives, counts as no gap.
     allowed_slowdown = 1 + run.budget.gap * GAP_SHARE if run.budget.gap > CONTINUOUS else 1.0
 
     # A run keeps the fastest plan that is reported to it. If the repaired plan may be slower, the
-    # plan from scratch must not be reported, or it would win.
+    # plan from scratch must not be reported, or it would win. `relay` passes reports on to `run`.
     scratch_run = run.part(SCRATCH_TIME_SHARE)
     scratch_run.listener = run.relay if allowed_slowdown == 1 else None
     fresh = solve_from_scratch(instance, scratch_run)
@@ -67,9 +70,13 @@ def solve(
     except CapabilityError as error:
         return replace(fresh, notes=(*fresh.notes, f"Planned from scratch: {error}."))
 
+    # Each step's proof has a lower bound on its time as `value`. The step may take as long as in
+    # the new plan, or as long as the gap allows above that bound.
     proofs = fresh.certificate.steps
     repairs = []
     for old, new, proof in zip(old_steps, new_steps, proofs, strict=True):
+        # `routes` numbers the paths that the step's flows may take, given the spines that the user
+        # has fixed. `routed` expresses subflows in these numbers.
         routes = Routes(view.fabric, new.flows, keeps_pins=True)
         new_subflows = new.routed(routes)
         target_time = max(routes.time(new_subflows), proof.value * allowed_slowdown)
@@ -83,6 +90,7 @@ def solve(
     changes = sum(repair.changes for repair in repairs)
 
     # The repairs stop on time limits, so the answer counts as deterministic only if it is minimal.
+    # A repair's `solver_bound` is its counting bound on the changes, raised by the MILP if it ran.
     is_minimal = changes <= sum(repair.solver_bound for repair in repairs)
     return replace(
         fresh,
@@ -99,6 +107,7 @@ def _run_stages(repairs: list[StepRepair], run: Run) -> None:
     for stage in (StepRepair.try_heuristics, StepRepair.solve_milp):
         for number, repair in enumerate(repairs):
             if repair.changes > repair.counting_bound and run.stopping() is None:
+                # The steps that remain share the stage's time equally.
                 steps_left = len(repairs) - number
                 seconds_left = STAGE_SECONDS * steps_left / len(repairs)
                 stage(repair, limited_run(run, STAGE_TIME_SHARE / steps_left, seconds_left))

@@ -1,8 +1,11 @@
 """Grouping of clusters into a few *tiers* by their GPUs, and into a few *regions* by their links.
 
 Tiers go by the speed of the GPUs and then by their memory; tier 0 is the fastest. A region is a set
-of clusters that are joined by fast links. The groups only decide how tight the pooled relaxation
-is, and not whether it is valid.
+of clusters that are joined by fast links.
+
+The *pooled relaxation* bounds the time of pipeline plans by treating similar clusters as one, with
+the lowest costs of any of them. The groups only decide how tight that bound is, and not whether it
+is valid.
 """
 
 import math
@@ -29,6 +32,8 @@ _UNREACHABLE = 1e9
 
 def sample_seconds(view: View, cluster: int) -> float:
     """Return the fewest GPU seconds that a sample takes on a cluster; infinite if it cannot run."""
+    # Try each allowed TP degree and micro-batch size, without recomputation. The costs are seconds
+    # per layer, in which `tensor` GPUs process `micro_batch` samples.
     times = [np.inf]
     for tensor, micro_batch in product(view.tensors, view.micro_batches):
         if not view.cannot_run(cluster, tensor, micro_batch):
@@ -69,10 +74,12 @@ def _merge_similar_times(seconds: dict[int, float]) -> dict[int, float]:
 
 
 def assign_regions(view: View, clusters: Sequence[int]) -> dict[int, int]:
-    """Return the region of each cluster, by single-linkage clustering."""
+    """Return each cluster's region, named after one of its members, by single linkage."""
 
     def seconds(a: int, b: int) -> float:
         """Return the time to send `_PROBE_BYTES` from one cluster to another."""
+        # An instance may describe its links by the bandwidth curves of the planner Sailor. They are
+        # keyed by (sending cluster, its TP degree, receiving cluster, its TP degree).
         if view.sailor_fits:
             fit = sailor.fit_of(view, (a, 1, b, 1))
             return min(float(sailor.transfer(fit, _PROBE_BYTES)), _UNREACHABLE)
