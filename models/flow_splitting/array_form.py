@@ -1,9 +1,11 @@
 """Vectorised evaluation of many routings on a Clos fabric, by sparse incidence matrices.
 
 A routing is an array share[row, route]. There is one row for each flow that uses a link, step by
-step. A route is a way across the fabric, which `Routes` numbers alike for all flows. On a plain
-leaf-spine fabric it is just a spine; on others it also chooses among parallel links, planes or core
-switches. A path is one cell (row, route) of the array.
+step; a step is a set of concurrent flows, which may be repeated.
+
+A route is a way across the fabric, which `Routes` numbers alike for all flows. On a plain
+leaf-spine fabric it is just a spine; on others it also chooses among parallel links (lanes), planes
+or core switches. A path is one cell (row, route) of the array.
 
 Link loads are linear in the shares, so one product with a sparse matrix [path, link] gives the
 loads of a whole batch. A step lasts as long as its busiest link or NIC needs, and the objective is
@@ -92,11 +94,13 @@ class SpineShares(ArrayForm):
         self.flow_of_row = np.concatenate([paths.routed for paths in by_step])
         self.size_of_row = np.concatenate([paths.flows.size[paths.routed] for paths in by_step])
 
+        # The links of every path, as [tier, row, route]; see `_path_links`.
         links = np.concatenate([_path_links(paths) for paths in by_step], axis=1)
         self.link_loads = self._link_loads(links)
         self.is_barred = self._barred_paths(view.fabric)
         self.budgets = list(self._budgets())
         self.next_hops = self._next_hops(links) if view.per_target else None
+        """`None` unless the switches forward by tables with one next hop per target NIC."""
 
         labels = Labels(instance)
         self.axes = {"flow": list(self._flow_names(labels)), "spine": labels.routes(self.routes)}
@@ -107,6 +111,7 @@ class SpineShares(ArrayForm):
         """Evaluate shares[plan, row, route]; the time is NaN if a failed link carries traffic."""
         loads = plans.reshape(len(plans), -1) @ self.link_loads
         loads = loads.reshape(len(plans), len(self.paths_by_step), -1)  # [plan, step, link]
+        # A link's time is load / rate, and is infinite if it is down and carries traffic.
         link_time = self.routes.times(loads).max(axis=2)
         time = np.maximum(link_time, self.nic_time) @ self.repeat
 
@@ -118,7 +123,7 @@ class SpineShares(ArrayForm):
     def plan(self, array: FloatArray) -> ExplicitPlan:
         """Return the plan that lists the positive shares."""
         row, route = np.nonzero(array)
-        up, spine, core, down = self.routes.choices(route)
+        up_lane, spine, core, down_lane = self.routes.choices(route)
         columns: dict[str, Any] = {
             "step": self.step_of_row[row],
             "flow": self.flow_of_row[row],
@@ -126,9 +131,9 @@ class SpineShares(ArrayForm):
             "size": self.size_of_row[row] * array[row, route],
         }
         if self.routes.fabric.lanes > 1:
-            columns |= {"up_lane": up, "down_lane": down}
+            columns |= {"up_lane": up_lane, "down_lane": down_lane}
 
-        if self.routes.fabric.is_tiered:
+        if self.routes.fabric.is_tiered:  # Its paths also choose a core switch or a NIC port.
             return TieredPlan(core=core, **columns)
         return ExplicitPlan(**columns)
 
@@ -139,7 +144,7 @@ class SpineShares(ArrayForm):
 
         shares = []
         for paths, subflows in zip(self.paths_by_step, list_subflows(self.view, plan), strict=True):
-            flow, route, size = subflows.routed(paths)
+            flow, route, size = subflows.routed(paths)  # One entry per subflow.
             if not np.isin(flow, paths.routed).all():
                 raise CapabilityError("the plan routes a flow within one leaf; evaluate it first")
             table = np.zeros((len(paths.flows), paths.count))
@@ -156,6 +161,7 @@ class SpineShares(ArrayForm):
         yield np.abs(plans.sum(axis=2) - 1) > DEMAND_TOLERANCE
         yield is_used[:, self.is_barred]
 
+        # The instance may forbid splitting (`whole`), or require subflows of `equal` size.
         if self.view.splitting == "whole":
             yield extra_subflows > 0
         if self.view.splitting == "equal":
@@ -192,6 +198,7 @@ class SpineShares(ArrayForm):
         """Yield each subflow budget of the instance once for every step."""
         for step, paths in enumerate(self.paths_by_step):
             for budget in budgets(self.view.limits, paths.flows):
+                # `budget.owner` is by flow. Each row has one owner, so this is [1, row].
                 owner = budget.owner[None, paths.routed]
                 row_owners = _incidence(owner, len(budget.allowed_extra))
                 yield _RowBudget(self.step_of_row == step, row_owners, budget.allowed_extra)

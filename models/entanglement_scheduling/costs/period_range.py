@@ -38,7 +38,7 @@ class PeriodRange(NamedTuple):
     longest_period: float
     """The longest period in which a useful protocol reaches the rate."""
     safest_period: float
-    """A period for the protocol that exceeds the rate by most."""
+    """A period in the middle of the range of the protocol that exceeds the rate by most."""
     samples: int
     """Number of sampled protocols that reach the rate."""
 
@@ -59,6 +59,7 @@ def useful_periods(view: View, index: int) -> PeriodRange | None:
     qubit_time_per_pair = serving.load / serving.success
     is_useful = qubit_time_per_pair <= MAX_INEFFICIENCY * qubit_time_per_pair.min()
 
+    # The margin is about the protocol's highest rate over the requested rate.
     # A protocol with the margin k works in periods from its length to about k times its length. The
     # geometric mean is equally far from both ends.
     safest_period = sampled.length[margin.argmax()] * np.sqrt(margin.max())
@@ -72,9 +73,11 @@ def useful_periods(view: View, index: int) -> PeriodRange | None:
 
 
 def _rate_margins(demand: DemandSpec, protocols: Survey, slot: float) -> FloatArray:
-    """Return each protocol's success probability over the least at which it could reach the rate.
+    """Return each protocol's *margin*, s / s_min, which is at least 1 if it reaches the rate.
 
-    A protocol delivers most if it runs back to back, in as many lanes as the qubits allow.
+    Here s is its success probability, and s_min the lowest that would meet the request. A protocol
+    delivers most if it runs back to back, in as many lanes as the qubits allow. `slot` is the
+    length of a time slot; the request counts periods in slots.
     """
     back_to_back_period = np.rint(protocols.length / slot).astype(np.int64)
     all_lanes = protocols.lanes.astype(np.int64)
@@ -94,5 +97,6 @@ def _longest_periods(demand: DemandSpec, protocols: Survey) -> FloatArray:
     if demand.request.window is None:
         return period
 
+    # The window should hold `WINDOW_PERIODS` periods, but no period is shorter than its protocol.
     longest_for_window = np.maximum(protocols.length, demand.request.window / WINDOW_PERIODS)
     return np.asarray(np.minimum(period, longest_for_window))

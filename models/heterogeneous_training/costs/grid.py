@@ -22,10 +22,12 @@ from planner.models.heterogeneous_training.plan import GridPlan
 def pair_costs(scattered: Scattered) -> tuple[FloatArray, FloatArray]:
     """Return the seconds in which two devices exchange gradients, and activations.
 
-    Both arrays have shape (regions, regions), and count a transfer in each direction.
+    Both arrays have shape (regions, regions), and count a transfer in each direction. `scattered`
+    gives the bytes of one stage's `gradients`, and of the `activations` that a device sends to the
+    next stage per iteration. Each region lists its latency and bandwidth to every region.
     """
     latency = np.array([region.latency for region in scattered.regions])
-    # A region of one device may give no bandwidth to itself.
+    # A region of one device may omit the bandwidth to itself, which is never used.
     rate = np.array(
         [[bandwidth or np.inf for bandwidth in region.bandwidth] for region in scattered.regions]
     )
@@ -60,6 +62,8 @@ def evaluate_grid(scattered: Scattered, plan: GridPlan) -> Evaluation:
     """Return the slowest stage's gradient time plus the time of all boundaries."""
     used = Counter(name for stage in plan.regions for name in stage)
     available = Counter({region.name: region.devices for region in scattered.regions})
+
+    # Subtracting counters leaves only the regions of which the plan uses too many devices.
     violations = [
         Violation(code="gpus-unavailable", constraint="scattered.regions", where=name, amount=count)
         for name, count in (used - available).items()

@@ -14,8 +14,7 @@ and minimise the cost tau:
     fastest mixing     minimise tau    L(u) >= P,                        c^T u <= tau,   u >= 0
 
 The iterate z holds u, followed by the auxiliary variables ("extras"): s if there is one, and tau.
-The constraints are those of `exact/`, with derivatives by the class rates instead of edge rates.
-Each adds its term to the matrix of the Newton system in `add_hessian`.
+Each constraint below adds its term to the matrix of the Newton system in `add_hessian`.
 """
 
 from typing import Any
@@ -80,8 +79,9 @@ class EdgeClasses:
 class ClassLmi(LaplacianLmi):
     """S = L(u) + (constant + slope^T extras) P is positive definite on the vectors with sum zero.
 
-    The derivative of S is L_o by the rate of class o, and slope_k P by the extra variable k. The
-    base class keeps the multiplier matrix X as `dual`, and S^-1 as `inverse`.
+    The derivatives are dS/du_o = L_o and dS/d(extra k) = slope_k P. The base class is the same
+    constraint with one rate per edge. It keeps the multiplier matrix X as `dual`, and its `_invert`
+    stores S^-1 as `inverse`.
     """
 
     def __init__(self, classes: EdgeClasses, slope: FloatArray, constant: float = 0.0) -> None:
@@ -129,11 +129,14 @@ class ClassLmi(LaplacianLmi):
 class ClassResistances(ConcaveCone):
     """The slack s - R_{e_o}(u) is positive for every class o.
 
-    `add_hessian` also computes the Jacobian J of the slacks, so it must be called first.
+    The base class keeps the current `slack` and its multiplier `dual`, both of shape (K,).
+    `jacobian[o, p]` is the derivative of slack o by u_p. It is set by `add_hessian`, which must
+    therefore be called before `jacobian_times` and `adjoint_times`.
     """
 
     def __init__(self, classes: EdgeClasses) -> None:
         self.classes = classes
+        # The base class reads the number of constraints as `size`, and that of rates as `edges`.
         self.size = self.edges = classes.count
         self.limit_index = classes.count  # The position of s in z.
 
@@ -154,7 +157,10 @@ class ClassResistances(ConcaveCone):
         return np.concatenate([weight @ self.jacobian, [weight.sum(), 0.0]])
 
     def add_hessian(self, hessian: FloatArray) -> None:
-        """Add the Hessians of the resistances times their duals, and J^T diag(dual / slack) J."""
+        """Add sum_o dual_o H_o + J^T diag(dual / slack) J.
+
+        H_o is the Hessian of R_{e_o}, and J the Jacobian of the slacks by u and s.
+        """
         count = self.size
 
         # Let v be the potentials of edge e_o. Row p of `currents`, shape (K, n), is L_p v. The

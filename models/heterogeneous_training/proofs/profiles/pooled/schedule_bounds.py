@@ -8,6 +8,9 @@ An iteration takes at least as long as any chain of dependent passes and transfe
 algorithm builds pipelines from the last stage backwards, and `ScheduleBounds` keeps track of the
 longest chains through each pipeline suffix. A stage *closes* after its last pass, by synchronising
 its gradients and taking the optimizer step.
+
+A stage holds the layers from `start` to before `end`. The arrays in `tables` give its lowest costs
+as `[kind, start, end]`; `work` is the time of both passes of one of the `batches` micro-batches.
 """
 
 from typing import NamedTuple
@@ -58,14 +61,17 @@ class _StageTimes(NamedTuple):
 
 
 class ScheduleBounds(PrefixBounds):
-    """The bounds of one family of configurations under 1F1B.
+    """The bounds under 1F1B for one *family*: configurations that differ in their DP degree.
+
+    These degrees are `data_degrees`, and `family` is the configuration with the smallest.
 
     The base class bounds the stages before a suffix, from two times of each possible stage:
 
     - The *load* is its part of the round trip of one micro-batch, with a send in each direction.
     - The *tail* is the bound on the iteration time that follows from this stage alone.
 
-    It divides the plans into *boxes* by the range of their largest tail, and bounds each box.
+    It divides the plans into *boxes* by the range of their largest tail, and bounds each box. A box
+    also has a range for the largest load (`peaks`), which this class leaves unlimited.
     """
 
     def __init__(
@@ -76,9 +82,13 @@ class ScheduleBounds(PrefixBounds):
         effort: Effort,
     ) -> None:
         pools = transfers.pools
-        effort.spend(300 + 60 * len(pools.pools) ** 2)
+        effort.spend(300 + 60 * len(pools.pools) ** 2)  # An estimate of the microseconds.
+
+        # A send occupies its link for `_busy` seconds, and has arrived after `_send` seconds. Both
+        # are `[sending kind, receiving kind, layer whose output is sent]`.
         self._busy, self._send = transfers.sends(family.micro_batch, family.data)
         self._ring_per_byte = transfers.rings(family.data)
+        """For each kind, a bound on the seconds per byte of the ring that reduces its gradients."""
         self._blocks_sends = pools.view.blocks_sends(interleave=1)
         """Whether both stages wait for each send; otherwise sends overlap with compute."""
 
@@ -92,10 +102,11 @@ class ScheduleBounds(PrefixBounds):
     def _closing(self, kind: IntArray, start: IntArray, end: IntArray) -> FloatArray:
         """Return the closing time of some stages; infinite if their replicas share no fabric."""
         tables = self.tables
-        is_sharded = self.family.sharded
+        is_sharded = self.family.sharded  # Whether the replicas divide the optimizer step.
         per_byte = self._ring_per_byte[kind]
 
-        # At best, a ring has no latency, and passes of unlimited length to overlap with.
+        # Bound the part of the synchronisation that no pass hides. At best, the `ring` (latency,
+        # seconds per byte) has no latency, and passes of unlimited length to overlap with.
         sync = exposed_sync(
             self.pools.view.training,
             is_sharded,
@@ -117,10 +128,10 @@ class ScheduleBounds(PrefixBounds):
         closing = self._closing(kind, start, end)
         fastest_send = self._send[:, allowed_kinds].min(axis=1, initial=np.inf)  # [kind, layer]
         to_next = fastest_send[kind, end - 1]
-        to_next[end == self.pools.view.layers] = 0
+        to_next[end == self.pools.view.layers] = 0  # The last stage sends nothing.
 
-        # Half of the sends in a load are forward, so the share that holds for all loads is at most
-        # a half.
+        # A load consists of passes and sends. The forward share of the passes is forward / work,
+        # and that of the sends is 1/2. The smallest of these shares holds for every load.
         forward_shares = tables.forward[kind, start, end] / np.maximum(work, _TINY)
         self._forward_share = forward_shares[work > 0].min(initial=0.5)
         self._first_closing = closing[start == 0].min(initial=np.inf)
@@ -144,9 +155,9 @@ class ScheduleBounds(PrefixBounds):
 
     def _first_box(self) -> tuple[float, Boxes]:
         """Return a bound on all plans, and one box that contains them."""
-        # `shares` is each stage's weighted fraction of all GPUs, so those of a plan add up to at
-        # most 1. As a maximum is at least a weighted mean, the largest tail of a plan is at least
-        # its sum of share x tail. `min_sums` minimises that sum over all plans.
+        # `options` are all possible stages, and `shares` their weighted fractions of all GPUs. The
+        # shares of a plan's stages add up to at most 1, so max(tail) >= sum(share * tail).
+        # `min_sums` minimises such a sum over all plans; `min_load_sum` is that of the loads.
         tails = self.options.tail
         min_tail = float(self.min_sums((self.shares * tails)[None])[0])
 
@@ -154,7 +165,7 @@ class ScheduleBounds(PrefixBounds):
         return max(min_tail, self.min_load_sum), box
 
     def _split(self, hull: Boxes, cutoff: float) -> Boxes:
-        """Divide the range of the tail; that of the largest load stays unlimited."""
+        """Divide the single box `hull` by the largest tail, leaving out tails beyond `cutoff`."""
         tails = geometric_edges(hull.low_tail[0], min(hull.high_tail[0], cutoff), _TAIL_INTERVALS)
         return Boxes.grid(peaks=np.array([0, np.inf]), tails=tails)
 
@@ -165,7 +176,11 @@ class ScheduleBounds(PrefixBounds):
     def extend_labels(
         self, times: FloatArray, next_kind: IntArray, stages: StageOptions, stage_count: int
     ) -> FloatArray:
-        """Return the labels after prepending `stages`, which gives `stage_count` stages."""
+        """Prepend one of `stages` to each suffix, and return the new labels.
+
+        `times` holds the labels as `[field of _SuffixTimes, suffix]`. Each suffix begins with a
+        stage of its `next_kind`, and has `stage_count` stages afterwards.
+        """
         suffix = _SuffixTimes(*times)
         tables = self.tables
         table_index = stages.kind, stages.start, stages.end
@@ -173,8 +188,7 @@ class ScheduleBounds(PrefixBounds):
         forward = tables.forward[table_index]
         backward = tables.backward[table_index]
 
-        # A send occupies the link for `busy` seconds, and has arrived after `send` seconds. The
-        # last stage has no send, and no extra warm-up (forward passes beyond those of plain 1F1B).
+        # The last stage has no send, and no extra warm-up (forward passes beyond plain 1F1B).
         busy = send = np.zeros(len(next_kind))
         extra_warmup = 0
         if stage_count > 1:
@@ -191,12 +205,12 @@ class ScheduleBounds(PrefixBounds):
         round_trip = suffix.round_trip + stage.load
         front_time = work + send if self._blocks_sends else work
 
-        # The bottleneck may be this stage, a later stage, the link between them, or the waits for
-        # micro-batches to return.
+        # Each possible bottleneck gives a chain.
         chains = [
-            self.batches * front_time,
-            stage.load + suffix.passes_end,
-            round_trip + (self.batches - 1) * busy,
+            self.batches * front_time,  # This stage.
+            stage.load + suffix.passes_end,  # A later stage.
+            round_trip + (self.batches - 1) * busy,  # The link to the next stage.
+            # The waits for micro-batches to return.
             *self._round_trip_chains(stage, round_trip, depth=stage_count + extra_warmup),
         ]
         if self._blocks_sends:
