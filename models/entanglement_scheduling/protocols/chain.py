@@ -27,6 +27,7 @@ class Chain:
     storage: tuple[int, ...]
     """(n + 1,): storage qubits of each node."""
     physics: Physics
+    """The durations of operations, the coherence times and the gate noise."""
 
     @property
     def hops(self) -> int:
@@ -88,7 +89,10 @@ def network_of(chain: Chain) -> Network:
 
 
 def on_path(protocol: Protocol, network: Network, path: list[int], source: int) -> Protocol:
-    """Translate a chain's protocol to the link indices and orientations of a network's path."""
+    """Translate a chain's protocol to the link indices and orientations of a network's path.
+
+    Only generations (`Link` operations) change, since the others refer to earlier operations.
+    """
     nodes = nodes_on(network, path, source)
     is_forward = [
         int(network.ends[link][0]) == node for link, node in zip(path, nodes[:-1], strict=True)
@@ -97,7 +101,8 @@ def on_path(protocol: Protocol, network: Network, path: list[int], source: int) 
     def moved(operation: Operation) -> Operation:
         if not isinstance(operation, Link):
             return operation
-        # `stored` follows the order of the link's ends, which may be against the path.
+        # `stored` says for each end of the link whether its qubit moves to storage. The network may
+        # list these ends in the opposite order to the path.
         left, right = operation.stored
         stored = (left, right) if is_forward[operation.link] else (right, left)
         return operation.model_copy(update={"link": path[operation.link], "stored": stored})
@@ -108,9 +113,9 @@ def on_path(protocol: Protocol, network: Network, path: list[int], source: int) 
 class ProtocolBuilder:
     """Collects the operations of a protocol on a chain.
 
-    Links are indexed along the chain, and `stored` refers to their left and right node. Operations
-    are built without validation, since their times may exceed the million slots that a plan allows.
-    Protocols of that length are dropped later.
+    Times are in slots, and links are indexed along the chain. Operations are built without
+    validation, since their times may exceed the million slots that a plan allows. Protocols of that
+    length are dropped later.
     """
 
     def __init__(self, chain: Chain) -> None:
@@ -118,7 +123,10 @@ class ProtocolBuilder:
         self.operations: list[Operation] = []
 
     def link(self, link: int, setting: int, start: int, stored: tuple[bool, bool]) -> int:
-        """Add a generation and return its index."""
+        """Add a generation at the link's operating point `setting`, and return its index.
+
+        `stored` says whether the left and the right qubit of the pair move to storage qubits.
+        """
         duration = self.chain.settings[link][setting].slots
         return self._add(
             Link.model_construct(

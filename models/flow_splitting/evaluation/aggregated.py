@@ -60,7 +60,7 @@ VIOLATIONS = {
 def evaluate_aggregated(
     context: EvaluationContext, plan: AggregatedPlan, step: int, rows: IntArray
 ) -> StepOutcome:
-    """Evaluate one step, whose entries are the given `rows` of the plan."""
+    """Evaluate one step (a set of concurrent flows), whose entries are these `rows` of the plan."""
     fabric = context.fabric
     demand = leaf_demand(context.steps[step].traffic, fabric.leaves).ravel()
     entries, violations = _sorted_entries(context, plan, step, rows, demand)
@@ -71,9 +71,11 @@ def evaluate_aggregated(
     shape = (fabric.leaves, fabric.spines)
     up = sum_by(source * fabric.spines + entries.spine, entries.size, *shape)
     down = sum_by(target * fabric.spines + entries.spine, entries.size, *shape)
-    violations += context.absent_violations(up, down)
+    violations += context.absent_violations(up, down)  # Traffic without a working link.
 
     subflows, split_violations = _count_subflows(context, step, entries)
+
+    # Parallel links between a leaf and a spine share its load in proportion to their rates.
     busiest = busiest_link(fabric, shared_loads(fabric, up, down), context.labels)
     return StepOutcome(busiest, subflows, (*violations, *split_violations))
 
@@ -108,13 +110,15 @@ def _sorted_entries(
     repeated = later[path[later] == path[earlier]]
     violations += _bad_entries(context, step, rows[valid[repeated]], "part-repeated", "spine")
 
-    lane = np.zeros(len(valid), dtype=np.int64)  # `with_lanes` chooses parallel links later.
+    # A lane is one of several parallel links. Lane 0 is a placeholder for both directions.
+    lane = np.zeros(len(valid), dtype=np.int64)
     return Entries(pair[valid], spine[valid], size[valid], lane, lane), violations
 
 
 def _bad_entries(
     context: EvaluationContext, step: int, rows: IntArray, code: str, column: str
 ) -> Iterator[Violation]:
+    """Return the violations for `rows` of the plan that have an invalid value in `column`."""
     label = context.labels.step(step)
     return name_each(code, f"plan.{column}", rows, lambda row: f"{label}, entry {row} of the plan")
 
@@ -127,12 +131,12 @@ def _service_violations(
     pairs = len(demand)
     served = sum_by(entries.pair, entries.size, pairs)
 
-    # The tolerance is a share of the pair's smallest flow, so that large flows cannot hide the loss
-    # of a small one. The rounding errors of summing the flows and the entries are added to it, but
-    # the total never exceeds the same share of the whole demand.
-    # `terms` counts the numbers in both sums, by pair.
+    # Rounding error grows with the number of `terms` that are summed: a pair's flows and entries.
     terms, smallest_flow = _flows_by_pair(context.steps[step].traffic, leaves)
     terms += np.bincount(entries.pair, minlength=pairs)
+
+    # The tolerance is a share of the pair's smallest flow, so that large flows cannot hide the loss
+    # of a small one. Rounding error may raise it, up to the same share of the whole demand.
     allowed = np.minimum(
         DEMAND_TOLERANCE * smallest_flow + rounding_error(demand, terms), DEMAND_TOLERANCE * demand
     )
@@ -152,7 +156,7 @@ def _service_violations(
 def _flows_by_pair(traffic: Traffic, leaves: int) -> tuple[IntArray, FloatArray]:
     """Return the number of terms in each pair's demand, and the size of its smallest flow."""
     if isinstance(traffic, AllPairs):
-        # Their demand is a product, which rounds once.
+        # In an all-to-all of equal flows, a pair's demand is one product, which rounds only once.
         return np.ones(leaves**2, dtype=np.int64), np.full(leaves**2, traffic.size)
     pair = traffic.source * leaves + traffic.target
     return np.bincount(pair, minlength=leaves**2), least_by(pair, traffic.size, leaves**2)
@@ -163,6 +167,8 @@ def _count_subflows(
 ) -> tuple[SubflowCounts, list[Violation]]:
     """Return the subflow counts under the wrap-around rule, and any forbidden splits."""
     traffic = context.steps[step].traffic
+
+    # An entry is first divided among the parallel links, each of which is a path of its own.
     cuts = cuts_of(traffic, with_lanes(context.fabric, entries), context.fabric.leaves)
 
     # Both arrays have one entry per split flow.
@@ -172,7 +178,8 @@ def _count_subflows(
     flows = len(traffic)
     most = 1 + int(cut_count.max(initial=0)) if flows else 0
     subflows = SubflowCounts(total=flows + len(cuts.pair), split=len(first_cut), most=most)
-    if context.splitting == "free" or not len(first_cut):
+    allows_any_split = context.splitting == "free"
+    if allows_any_split or not len(first_cut):
         return subflows, []
     return subflows, _split_violations(context, step, cuts, first_cut, cut_count)
 
@@ -188,7 +195,7 @@ def _is_first_of_flow(cuts: Cuts) -> NDArray[np.bool_]:
 def _split_violations(
     context: EvaluationContext, step: int, cuts: Cuts, first_cut: IntArray, cut_count: IntArray
 ) -> list[Violation]:
-    """Return the splits that `splitting: whole` or `equal` forbids.
+    """Return the forbidden splits: all under `splitting: whole`, and uneven ones under `equal`.
 
     The cuts of the i-th split flow are the `cut_count[i]` entries of `cuts` from `first_cut[i]` on.
     """
@@ -196,6 +203,7 @@ def _split_violations(
     leaves = context.fabric.leaves
 
     # With p equal subflows, cut k = 1, ..., p - 1 lies at the fraction k / p of the flow.
+    # `cuts.share` is the fraction at which each cut really lies.
     split_flow = np.repeat(np.arange(len(first_cut)), cut_count)  # By cut.
     k = np.arange(len(cuts.pair)) - first_cut[split_flow] + 1
     p = cut_count[split_flow] + 1

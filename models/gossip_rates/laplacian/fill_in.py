@@ -41,6 +41,8 @@ def has_heavy_fill(nodes: int, ends: IntArray) -> bool:
         return False
 
     graph = sparse.csr_array((np.ones(len(ends)), (ends[:, 0], ends[:, 1])), shape=(nodes, nodes))
+
+    # A level of the breadth-first search is the set of nodes at one distance from node 0.
     distance = csgraph.dijkstra(graph, directed=False, indices=0, unweighted=True)
     level_sizes = np.bincount(distance[np.isfinite(distance)].astype(np.int64))
     if level_sizes.max() <= MAX_LEVEL_WIDTH * np.sqrt(nodes):
@@ -71,17 +73,18 @@ def _elimination_fills_in(nodes: int, ends_bytes: bytes) -> bool:
         if remaining.nnz >= min(max_entries, saturated_entries):
             break
 
-        # The candidates have nearly the minimum degree, or are in the lowest tenth.
-        degree = np.diff(remaining.indptr)
+        # The candidates for elimination have nearly the minimum degree, or one in the lowest tenth.
+        degree = np.diff(remaining.indptr)  # The non-zeros of each row.
         is_candidate = degree <= max(1.1 * degree.min() + 1, np.quantile(degree, 0.1))
 
-        # Candidates that rank before all their neighbours form an independent set, which can be
-        # eliminated at once. `reduceat` takes the minimum over each row of the pattern.
+        # Rank the candidates by degree, with random ties. Those that rank before all their
+        # neighbours form an independent set, which can be eliminated at once. `reduceat` takes the
+        # minimum over each row of the pattern, that is, over a node and its neighbours.
         priority = np.where(is_candidate, degree + rng.random(len(degree)), np.inf)
         lowest_nearby = np.minimum.reduceat(priority[remaining.indices], remaining.indptr[:-1])
         eliminated = is_candidate & (priority <= lowest_nearby)
 
-        # Any two neighbours of an eliminated node become adjacent.
+        # Any two neighbours of an eliminated node become adjacent, which takes degree^2 products.
         neighbours = remaining[eliminated][:, ~eliminated]  # Shape (eliminated, surviving).
         work_left -= int((degree[eliminated].astype(np.int64) ** 2).sum())
         remaining = (remaining[~eliminated][:, ~eliminated] + neighbours.T @ neighbours).tocsr()

@@ -44,8 +44,8 @@ FIT_FACTOR = 1 + 1e-12
 class MatchingDecomposition:
     """The flows that stay unsplit, and the matchings formed by the others.
 
-    Flows are positions in the order of `group_by_pair`, and slots positions in
-    `UniformSpines.slot`.
+    Flows are numbered in the order of their pairs of leaves (`group_by_pair`). Slots are numbered
+    by their position in the list `UniformSpines.slot`.
     """
 
     unsplit: IntArray
@@ -68,6 +68,7 @@ class IdenticalFlows:
 
     size: float
     pairs: LeafPairs
+    """The `source`, the `target` and the `count` of flows of each pair of leaves with traffic."""
     uniform: UniformSpines
 
     @property
@@ -87,9 +88,9 @@ class IdenticalFlows:
     def unsplit_time(self) -> float:
         """Return the least time in which every leaf can send and receive its flows unsplit.
 
-        With S equally fast slots it is the largest ceil(d / S) w / c of any leaf, d being the flows
-        it sends or receives. With slots of different speeds it is the least T with
-        sum of floor(T c_k / w) >= d.
+        Let a leaf of speed v send or receive d flows. With S slots of the same rate c, it needs
+        ceil(d / S) w / (v c), and the slowest leaf counts. If the rates c_k differ, all leaves have
+        v = 1, and the time is the least T with sum_k floor(T c_k / w) >= `degree`.
         """
         uniform = self.uniform
         if not uniform.has_one_speed:
@@ -162,7 +163,8 @@ def decompose(flows: IdenticalFlows, time: float) -> MatchingDecomposition:
     # by pair of leaves, and the last flows of each pair are the ones set aside.
     split_count = take_remainder(graph, flows.degree, r)
     unsplit_count = graph.count - split_count
-    rank_in_pair = np.arange(int(graph.count.sum())) - np.repeat(flows.pairs.first, graph.count)
+    first_of_pair = np.repeat(flows.pairs.first, graph.count)  # By flow: its pair's first flow.
+    rank_in_pair = np.arange(int(graph.count.sum())) - first_of_pair
     is_unsplit = rank_in_pair < np.repeat(unsplit_count, graph.count)
 
     # The unsplit flows get their slots from an equitable colouring, in which the numbers of a
@@ -190,4 +192,5 @@ def _colour_edges(graph: Multigraph, count: IntArray, colours: int) -> IntArray:
         return np.zeros(0, dtype=np.int64)
 
     colouring = colour(Multigraph(graph.left[used], graph.right[used], count[used]), colours)
+    # Each entry of the colouring stands for `count` parallel edges of one colour.
     return np.repeat(colouring.colour, colouring.count)

@@ -1,8 +1,14 @@
 """The conic program with one rate per class of equivalent edges, and its starting point.
 
-Its variables are the class rates u and the total cost tau. It fixes the objective at 1, and
-minimises the tau that this needs. The caller scales the rates to the real budget. lambda_2 is the
-algebraic connectivity of the rates.
+Its variables are the class rates u and the total cost tau. Let lambda_2 be the algebraic
+connectivity at these rates, and R the largest effective resistance of an edge. The speed of gossip
+is lambda_2 for the objective `fastest_mixing`, and sqrt(lambda_2 / R) for the others.
+
+Both are proportional to the rates. So the program fixes the speed at 1, and minimises the tau that
+this needs. The caller scales the rates to the real budget.
+
+`ClassLmi` is the constraint lambda_2 + constant + slope @ extras >= 0, where the extras are the
+variables after u.
 """
 
 from dataclasses import dataclass
@@ -64,14 +70,15 @@ def _mixing_model(classes: EdgeClasses, rate: FloatArray, lambda_2: float) -> Re
 def _messages_model(classes: EdgeClasses, rate: FloatArray, lambda_2: float) -> ReducedModel:
     """Return the program in (u, level, tau) that requires R <= level <= lambda_2.
 
-    R is the largest effective resistance of an edge, so this says sqrt(lambda_2 / R) >= 1. The
-    program serves `gradient_rate`, which maximises that root, and `fewest_messages`, which
-    minimises the total cost divided by it. It starts as `_mixing_model` does.
+    This says sqrt(lambda_2 / R) >= 1. The program serves two objectives: `gradient_rate` maximises
+    that root, and `fewest_messages` minimises the total cost divided by it. It starts from a
+    multiple of `rate`, whose connectivity is the given `lambda_2`.
     """
     potentials = classes.potentials(classes.inverse(rate))
     max_resistance = float(classes.resistances(potentials).max())
 
-    # Scaling the rates divides R and multiplies lambda_2, here to level / 2 and 2 level.
+    # Multiplying the rates by `scale` gives R = level / 2 and lambda_2 = 2 level. They then cost
+    # scale / 2, so tau = scale is feasible.
     scale = 2 * np.sqrt(max_resistance / lambda_2)
     level = np.sqrt(max_resistance * lambda_2)
     start = np.append(rate * scale, [level, scale])
@@ -94,6 +101,7 @@ def _min_cost_program(classes: EdgeClasses, cones: list[Cone], start: FloatArray
         np.arange(count), sign=1.0, limit=np.zeros(count), variable_count=variable_count
     )
 
+    # The row says tau - cost @ u >= 0.
     budget_row = np.zeros((1, variable_count))
     budget_row[0, :count] = -classes.cost
     budget_row[0, -1] = 1.0
@@ -112,7 +120,7 @@ def _starting_rates(classes: EdgeClasses) -> FloatArray:
     """
     uniform = np.full(classes.count, 1 / float(classes.cost.sum()))
     rate = uniform
-    edge_cost = classes.cost / classes.size
+    edge_cost = classes.cost / classes.size  # The cost of a class is that of all its edges.
     for _ in range(D_OPTIMAL_STEPS):
         # The resistance of an edge is the potential difference under a unit current across it.
         potentials = classes.potentials(classes.inverse(rate))
