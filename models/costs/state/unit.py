@@ -8,6 +8,9 @@ ZeRO and FSDP divide the state among a *shard group* of `shards` GPUs. Hybrid sh
 shard groups, and the GPUs with the same shard are its *copies*. Whatever happens among the copies
 is called *outer*.
 
+A `Setting` holds the parallel `layout`, the `links` and the fitted constants (`fit`). A `Ring` is
+the cost of one collective in a group of GPUs: `latency + per_byte * bytes` seconds.
+
 Values may be arrays, with one entry per layout. `only_if(condition, value)` is `value` where the
 condition holds, and otherwise 0.
 """
@@ -32,7 +35,7 @@ class State(NamedTuple):
     """The costs of some parameters on one GPU."""
 
     memory: Memory
-    """Its `buffers` are what stays unsharded between the passes of FSDP."""
+    """Bytes by purpose. Its field `buffers` is what FSDP keeps unsharded between the passes."""
     trained: Values
     """Number of trained parameters, before sharding."""
     gathered: Values
@@ -49,7 +52,7 @@ class State(NamedTuple):
 
 
 def _seconds_per_byte(setting: Setting, ring: Ring) -> Values:
-    """Return a ring's seconds per byte; over NICs, it reaches only `network_efficiency`."""
+    """Return a ring's seconds per byte, divided by `network_efficiency` if it crosses NICs."""
     network_loss = only_if(ring.uses_nics, 1 / setting.fit.network_efficiency - 1)
     return ring.per_byte * (1 + network_loss)
 
@@ -71,8 +74,8 @@ def _transfers(
         outer_gather = outer_latency + outer_per_byte * gathered_bytes
         outer_reduction = outer_latency + outer_per_byte * reduced_bytes
     else:
-        # With overlap, each bucket pays the latency. Without, it is paid once per pipeline stage,
-        # and so is no cost of a unit.
+        # Gradients that overlap with the backward pass are reduced in buckets, and each bucket pays
+        # the latency. Otherwise it is paid once per pipeline stage, and so is no cost of a unit.
         buckets = bucket_count(setting.fit, layout.framework, reduced_bytes, shards)
         latency = only_if(layout.recipe.overlap_gradients, ring.latency * buckets)
         outer_gather = outer_reduction = 0.0
@@ -80,6 +83,8 @@ def _transfers(
     per_byte = _seconds_per_byte(setting, ring)
     gather = latency + per_byte * gathered_bytes
     reduction = latency + per_byte * reduced_bytes
+
+    # Assign these collectives to the passes in which they run.
     return scheduled(layout, unit, gather, reduction, outer_gather, outer_reduction)
 
 
@@ -90,6 +95,8 @@ def _sharded_state(
     layout = setting.layout
     memory = sharded_memory(layout, weights, shards, unit)
 
+    # From ZeRO stage 1 on, a GPU updates only its shard. `outer_shards` is the number of copies
+    # that divide this shard's optimizer state further, and 1 if they do not.
     optimizer_shards = shards * outer_shards(layout) if layout.zero_stage else 1
     update = update_seconds(setting, weights.trained / optimizer_shards)
 
@@ -98,6 +105,7 @@ def _sharded_state(
         update = update + 2 * layout.micro_batches * memory.weights / HOST_LINK_BANDWIDTH
         memory = memory._replace(weights=0.0)
 
+    # `weights.trained` counts parameters, each gathered as `COMPUTED_BYTES`; `frozen` is in bytes.
     return State(
         memory=memory,
         trained=weights.trained,
@@ -126,8 +134,9 @@ def state_of(
     if routed is None:
         return state
 
-    # A routed expert is sharded among the GPUs that compute with it. One set of all experts takes
-    # `expert_gpus` GPUs, so that is one in every `expert_gpus` of all tensor ranks' shard groups.
+    # A routed expert is sharded among the GPUs that compute with it. Each of the `tensor` TP ranks
+    # has its own shard group, and one replica of all experts takes `expert_gpus` GPUs. With 8
+    # shards, TP 2 and 4 GPUs per replica, 16 GPUs hold 4 replicas, so an expert has 4 shards.
     expert_weights = routed_weights(layout, routed)
     gpus_of_shard_groups = layout.shards * layout.tensor
     expert_shards = gpus_of_shard_groups / layout.expert_gpus

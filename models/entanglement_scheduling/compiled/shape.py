@@ -41,7 +41,7 @@ class Shape:
         return Shape(self.length, pool, begin, end, self.lanes * lanes)
 
     def load(self, capacity: IntArray) -> float:
-        """Return the slots per qubit that one repetition takes of its busiest pool."""
+        """Return the busy slots per qubit of the busiest pool: the maximum of busy / capacity."""
         return float((self.busy(len(capacity)) / np.maximum(capacity, 1)).max())
 
     def busy(self, pools: int) -> IntArray:
@@ -63,7 +63,7 @@ class Shape:
 
 def levels_of(shape: Shape) -> Levels:
     """Return the level sets of a shape's resource profile; see `Levels`."""
-    # An empty slot on either side gives every interval a rising and a falling edge.
+    # An empty slot on either side ensures that every interval visibly begins and ends.
     pools = np.unique(shape.pool)
     padded = np.zeros((len(pools), shape.length + 2), dtype=np.int64)
     padded[:, 1:-1] = shape.profile(pools, shape.length)
@@ -72,9 +72,9 @@ def levels_of(shape: Shape) -> Levels:
     for pool, in_use in zip(pools.tolist(), padded, strict=True):
         levels[pool] = []
         for level in range(in_use.max()):
-            # The edges alternate between the begin and the end of an interval above the level.
-            edges = np.flatnonzero(np.diff(in_use > level))
-            levels[pool].append(edges.reshape(-1, 2))
+            # The use crosses the level upwards and downwards in turn, at each begin and end.
+            crossings = np.flatnonzero(np.diff(in_use > level))
+            levels[pool].append(crossings.reshape(-1, 2))
     return levels
 
 
@@ -96,6 +96,7 @@ def peak_use(shape: Shape, pools: int) -> np.ndarray[tuple[int], np.dtype[np.int
 def max_lanes(shape: Shape, capacity: IntArray) -> int:
     """Return how many copies of a shape the pools can hold at once."""
     peak = peak_use(shape, len(capacity))
+    # Indexing by `shape.pool` leaves out the unused pools, whose peak is 0.
     return int((capacity[shape.pool] // peak[shape.pool]).min())
 
 

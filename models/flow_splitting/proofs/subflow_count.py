@@ -49,10 +49,12 @@ MAX_EXACT_GROUPS = 64
 def subflow_bound(view: View, at: float) -> int:
     """Return a lower bound on the subflows of any plan whose objective is at most `at`.
 
-    A step is a set of concurrent flows, and the objective sums repeat * time over the steps. No
-    step is faster than its degree bound, the traffic over the total link rate at the busiest node.
-    The spare time is what remains of `at` if every step meets that bound. One step can use at most
-    all of the spare time, divided among its repeats, which gives it a time limit T.
+    A step i is a set of concurrent flows that is repeated r_i times, and the objective is
+    sum_i r_i time_i. No step is faster than its degree bound b_i, which is the traffic of the
+    busiest node divided by that node's total link rate. Even if all other steps meet their bounds,
+    step i must therefore finish by
+
+        T_i = b_i + spare time / r_i,   where spare time = at - sum_j r_j b_j.
 
     Every flow of every distinct step counts once, including those within a leaf.
     """
@@ -104,6 +106,8 @@ def extra_subflows(group: FlowGroup, time: float, *, exact: bool = True) -> int:
     if not group.is_equal:  # The flows differ in size.
         return group.count - _max_unsplit(group, time)
 
+    # `group.rates` has one rate per working link. `1 + ROUNDING` below keeps rounding error from
+    # losing a flow that fits exactly.
     rates, links = np.unique(group.rates, return_counts=True)
     capacity = time * rates / group.sizes[0]  # In flows per link, for each distinct rate.
     # A state of the dynamic program takes between none and all of the links of each rate.
@@ -118,7 +122,7 @@ def extra_subflows(group: FlowGroup, time: float, *, exact: bool = True) -> int:
 
 def _max_unsplit(group: FlowGroup, time: float) -> int:
     """Return an upper bound on the unsplit flows, by bisection on how many of the smallest fit."""
-    # If any k flows fit, so do the k smallest, which are the last of `group.sizes`. The caller has
+    # If any k flows fit, so do the k smallest; `group.sizes` is in descending order. The caller has
     # found that not all flows fit.
     low, high = 0, group.count - 1
     while low < high:

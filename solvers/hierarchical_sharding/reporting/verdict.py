@@ -36,7 +36,7 @@ class Nearest:
     overhead: float | None
     """Bytes that the framework allocates beyond `memory`; `None` where that is unknown."""
     fits: bool | None
-    """Whether `memory` and `overhead` together are within the limit."""
+    """Whether `memory` and `overhead` together are within the limit; `None` without `overhead`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,8 +47,8 @@ class Verdict:
     refusal: str | None
     """Why it cannot run the plan; `None` if it can."""
     nearest: Nearest | None
-    """The plan itself if it can, else its best plan within the memory limit; `None` if it has none
-    that fits, see `reason`."""
+    """The plan itself if the framework can run it, and otherwise the framework's best plan within
+    the memory limit. It is `None` if there is no such plan."""
     reason: str | None
     """Why there is no nearest plan."""
 
@@ -74,8 +74,8 @@ def verdicts(instance: HierarchicalSharding, plan: ShardingPlan) -> tuple[Verdic
 def verdict(instance: HierarchicalSharding, framework: str, plan: ShardingPlan) -> Verdict:
     """Return whether a framework can run a plan, and the nearest plan that it can.
 
-    The nearest plan is the framework's fastest within the memory limit and the user's other
-    restrictions, such as `policy.keep` and `policy.secondary`.
+    The nearest plan is the framework's fastest within the memory limit and the restrictions in the
+    instance's `policy`.
 
     Ties go to the least memory. Raises `ValueError` for a malformed plan.
     """
@@ -88,19 +88,22 @@ def _verdict(
     view = instance.view
     original_time, original_memory = _costs(evaluation)
 
+    # `shares_of` lists a plan as records (class of layers, number of layers, sharding).
+    framework_plan = plan
     refused = refusal(view, framework, shares_of(view, plan))
     if refused is not None:
         substitute = framework_optimum(view, framework)
         if isinstance(substitute, str):
             return Verdict(framework, refused, nearest=None, reason=substitute)
-        plan = substitute.plan
-        evaluation = evaluate(instance, plan)
+        framework_plan = substitute.plan
+        evaluation = evaluate(instance, framework_plan)
 
-    # From here on, `plan` is the one that the framework would run.
+    # From here on, `evaluation` is that of the plan that the framework would run.
     time, memory = _costs(evaluation)
-    extra = peak_memory.overhead(view, framework, shares_of(view, plan), memory_terms(evaluation))
+    shares = shares_of(view, framework_plan)
+    extra = peak_memory.overhead(view, framework, shares, memory_terms(evaluation))
     nearest = Nearest(
-        plan=plan,
+        plan=framework_plan,
         time=time,
         memory=memory,
         lost_time=time - original_time,
@@ -121,17 +124,21 @@ def _costs(evaluation: Evaluation) -> tuple[float, float]:
 
 def framework_optimum(view: View, framework: str) -> TimedPlan | str:
     """Return a framework's fastest uniform plan that fits and its time, or why there is none."""
-    if not has_uniform_plans(view):
+    if not has_uniform_plans(view):  # No single sharding can serve all layers.
         return "layer classes are replicated over different devices"
 
     optimum = find_optimum(replace(view, frameworks=(framework,)))
-    assert optimum is not None
+    assert optimum is not None  # Only an interrupted search returns `None`.
+
+    # `front` is the Pareto front of time and memory. `best` is the index of its fastest plan that
+    # fits, or `None`.
     if optimum.best is None:
         return _why_no_plan(optimum.front, framework)
     return TimedPlan(optimum.plan(optimum.best), optimum.time)
 
 
 def _why_no_plan(front: Points, framework: str) -> str:
+    """Return why no plan fits, given the Pareto front in the order of increasing memory."""
     if not len(front):
         return f"no plan of {framework} satisfies the policy"
     return f"every plan of {framework} takes at least {front.memory[0] / 1e9:.6g} GB of memory"

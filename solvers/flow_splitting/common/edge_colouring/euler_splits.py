@@ -90,6 +90,9 @@ def take_fraction(
     usually by much less.
     """
     chosen = np.zeros(len(left), dtype=bool)
+
+    # `halve` pairs the edges of a vertex in the order given, so sort them by weight. In the loop,
+    # `share` is the fraction of the undecided edges that is still to be chosen.
     undecided = np.argsort(-weight, kind="stable")
     for _ in range(DIGITS):
         if share <= 0.0 or not len(undecided):
@@ -124,19 +127,21 @@ def take_share(left: IntArray, right: IntArray, count: IntArray, size: int, part
     Returns
     -------
     IntArray
-        How many edges of each entry are chosen. Of a vertex of degree q * size + r (r < size)
-        between q * part and q * part + min(r, part) edges are chosen, and between
-        q * (size - part) and q * (size - part) + min(r, size - part) are left.
+        How many edges of each entry are chosen. Let a vertex have the degree q * size + r, with
+        r < size. From its q full blocks, exactly q * part edges are chosen. Of the other r edges,
+        at most `part` are chosen, and at most size - part are left.
     """
     if part == size:
         return count
 
     # Divide the edges of every vertex into blocks of `size`, each a new vertex (de Werra 1971). An
-    # entry that spans several blocks becomes several pieces. The left vertices are cut first, and
-    # the resulting pieces are cut again at the right vertices.
-    entry, left_block, edges = _cut_blocks(left, count, size)
-    piece, right_block, edges = _cut_blocks(right[entry], edges, size)
-    entry, left_block = entry[piece], left_block[piece]
+    # entry that spans several blocks becomes several pieces. The left vertices are cut first, into
+    # coarse pieces, and these are cut again at the right vertices.
+    coarse_entry, coarse_block, coarse_edges = _cut_blocks(left, count, size)
+    coarse_piece, right_block, edges = _cut_blocks(right[coarse_entry], coarse_edges, size)
+
+    # The pieces form a graph between blocks: `left_block`, `right_block` and the count `edges`.
+    entry, left_block = coarse_entry[coarse_piece], coarse_block[coarse_piece]
     real_pieces = len(left_block)
 
     # Filler edges bring every block up to `size` edges. They are dropped from the result.
@@ -156,6 +161,8 @@ def take_share(left: IntArray, right: IntArray, count: IntArray, size: int, part
     # most half of the dummy edges. There are fewer than 2^rounds of them, so none is left.
     for _ in range(rounds):
         edges = _half_with_fewer_dummies(left_block, right_block, edges, first_dummy)
+
+    # Sum the edges that remain over the pieces of each original entry.
     return np.bincount(entry, edges[:real_pieces], len(left)).astype(np.int64)
 
 
