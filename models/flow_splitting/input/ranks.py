@@ -37,7 +37,10 @@ def host_switches(topology: LeafSpine | Graph) -> IntArray:
 
 
 def rank_hosts(collective: Collective, topology: LeafSpine | Graph) -> IntArray:
-    """Return host[rank]: the named hosts, or a number of them by the rule of `placement`."""
+    """Return host[rank] for the collective's `ranks`, which are names of hosts or a count.
+
+    A count takes every `stride`-th host from `offset` on, in the order that `placement` selects.
+    """
     if isinstance(collective.ranks, tuple):
         names = topology.host_names()
         return np.array([names.find(name) for name in collective.ranks], dtype=np.int64)
@@ -46,7 +49,8 @@ def rank_hosts(collective: Collective, topology: LeafSpine | Graph) -> IntArray:
     hosts = np.arange(len(leaf))
     if collective.placement == "striped":
         # Round-robin: the first host of every leaf, then the second of every leaf, and so on.
-        hosts = np.lexsort((leaf, rank_by(leaf)))
+        position_in_leaf = rank_by(leaf)
+        hosts = np.lexsort((leaf, position_in_leaf))
     return hosts[collective.offset :: collective.stride][: collective.ranks]
 
 
@@ -57,7 +61,7 @@ def rank_ports(collective: Collective, topology: LeafSpine | Graph) -> list[IntA
     rank_of_host[hosts] = np.arange(len(hosts))
 
     servers = []
-    for server_hosts in domain_ports(topology):
+    for server_hosts in domain_ports(topology):  # The hosts of each server.
         used_hosts = server_hosts[rank_of_host[server_hosts] >= 0]
         if len(used_hosts):
             servers.append(used_hosts)
@@ -81,14 +85,17 @@ def channel_ports(servers: list[IntArray], topology: LeafSpine | Graph) -> IntAr
 
 
 def with_nccl_traffic(collective: Collective, topology: LeafSpine | Graph) -> Collective:
-    """Return a valid collective with `per_nic` set, if it is unset and changes the traffic."""
+    """Return a validated collective with the default of `per_nic` filled in, where that matters.
+
+    The default is true, as in NCCL, unless the user has asked for a single channel by a `stride`.
+    """
     if collective.per_nic is not None or not _per_nic_matters(collective, topology):
         return collective
     if not _asks_for_single_channel(collective):
         return collective.model_copy(update={"per_nic": True})
 
-    # Once the instance is stored, a written `stride: 1` looks like the default. The request for a
-    # single channel must then be recorded in `per_nic`.
+    # A stored instance does not show whether a field was written or took its default, which for
+    # `stride` is 1. Only for this value must the request be recorded in `per_nic`.
     if collective.stride == 1:
         return collective.model_copy(update={"per_nic": False})
     return collective
@@ -121,6 +128,7 @@ def traffic_notes(collective: Collective, topology: LeafSpine | Graph) -> Iterat
     if len(servers) == 1:
         return
 
+    # `domains` lists the NVLink domains that span several machines.
     if topology.domains and len(servers) > 2:
         yield (
             "The time may be too short on many NVLink domains: a measured all-reduce took 1.15 "
@@ -138,6 +146,7 @@ def traffic_notes(collective: Collective, topology: LeafSpine | Graph) -> Iterat
             f"`{topology.host_names()[int(smallest[0])]}` has the fewest; `ranks` can leave it out."
         )
 
+    # Under `direct`, ranks send straight to each other, and so also between different rails.
     if collective.algorithm == "direct" and _has_undeclared_rails(topology, largest):
         yield (
             "Messages change rails on the fabric. With NVLink, NCCL's PXN does that within the "

@@ -8,7 +8,8 @@
    Laplacian is the disagreement between workers that decays most slowly.
 
 Each helper returns a `Reason`, or `None` if it has nothing to report. `rate` has one entry per
-edge, and `used` holds the indices of the edges with a positive rate.
+edge, and `used` holds the indices of the edges with a positive rate. `view` is the instance as
+arrays, in which a budget that does not apply is `None`.
 """
 
 import numpy as np
@@ -49,7 +50,7 @@ REASONS = {
 BINDING_TOLERANCE = 1e-6
 """Relative distance from a limit at which it counts as met."""
 MIN_MULTIPLIER_SHARE = 0.01
-"""Share of all multipliers from which an edge is named."""
+"""An edge is named if its resistance constraint has this share of all Lagrange multipliers."""
 MAX_NAMED = 6
 """Entities that are named; the others are counted."""
 
@@ -61,12 +62,14 @@ def explain(
 ) -> list[Reason]:
     """Return the binding constraints of a plan, followed by its bottleneck cut.
 
-    The list is empty for synchronous weights, which have no budget, and for very large graphs.
+    The list is empty for the objectives of synchronous gossip, which have no budget. It is also
+    empty for very large graphs, and for plans that leave the graph disconnected.
     """
     view = instance.view
     if view.objective in SYNCHRONOUS or view.nodes > MAX_SPARSE_NODES:
         return []
 
+    # A plan gives either the rate of each edge, or rounds of matchings from which these follow.
     rate = matching_rates(view, plan) if isinstance(plan, MatchingPlan) else plan.rate
     used = np.flatnonzero(rate > 0)
     connectivity, vector = fiedler(view.nodes, view.ends[used], rate[used])
@@ -81,7 +84,8 @@ def explain(
         limits[0] = limits[0].model_copy(update={"message": f"{limits[0].message} {_SCALING}"})
 
     reasons: list[Reason | None] = [*limits]
-    if view.objective in ("fewest_messages", "gradient_rate"):
+    is_accelerated = view.objective in ("fewest_messages", "gradient_rate")
+    if is_accelerated:
         reasons.append(_most_resistive_edges(instance, rate, used, certificate))
     reasons.append(_fiedler_cut(instance, used, vector))
     return [reason for reason in reasons if reason is not None]
@@ -89,12 +93,16 @@ def explain(
 
 def _scales_all_rates(instance: GossipRates, field: str) -> bool:
     """Return whether all rates can rise in proportion to a field, if it alone is binding."""
-    # Selected edges are already at their maximum rates. The clocks that limit how often workers
-    # call are not among the limits checked here, so they may be binding too.
-    if instance.objective == "edge_selection" or instance.budget.clock:
+    # This objective chooses edges, which then run at their maximum rates.
+    if instance.objective == "edge_selection":
         return False
 
-    # A worker with its own `concurrency` keeps that limit when `budget.node` rises.
+    # `clock` limits how often a worker calls a peer. It is not checked here, and may bind too.
+    if instance.budget.clock:
+        return False
+
+    # `budget.node` is the default limit on a worker's concurrent exchanges. A worker with its own
+    # `concurrency` keeps that limit when the default rises.
     workers = getattr(instance.topology, "workers", ())
     has_worker_overrides = any(worker.concurrency for worker in workers)
     return field == "budget.total" or (field == "budget.node" and not has_worker_overrides)
@@ -141,10 +149,13 @@ def _saturated_nics(instance: GossipRates, rate: FloatArray) -> Reason | None:
 
 def _edges_at_limit(instance: GossipRates, rate: FloatArray) -> Reason | None:
     view = instance.view
+    # An edge with the maximum rate 0 is not `usable`, and is not reported as saturated.
     has_limit = (view.max_rate < NO_LIMIT) & view.usable
     saturated = np.flatnonzero(has_limit & (rate >= view.max_rate * (1 - BINDING_TOLERANCE)))
     if not len(saturated):
         return None
+
+    # `budget.link` limits every edge to one exchange at a time.
     return Reason(
         code="binding-edge",
         constraint="budget.link" if instance.budget.link else "topology.edges",
@@ -160,8 +171,9 @@ def _most_resistive_edges(
     view = instance.view
     resistance = resistances(view.nodes, view.ends[used], rate[used])
 
-    # `binding` indexes `used`. A certificate's `theta` holds the Lagrange multipliers of the
-    # resistance constraints, which also rank the edges by importance.
+    # A certificate's `theta` holds the Lagrange multiplier of each edge's resistance constraint,
+    # which ranks the edges by importance. Without one, take the edges of largest resistance. In
+    # both cases, `binding` holds positions in `used`.
     if isinstance(proof, MessagesCertificate) and len(proof.theta) == view.edges:
         multiplier = proof.theta[used]
         order = np.argsort(-multiplier, kind="stable")

@@ -32,7 +32,12 @@ _RATE = TypeAdapter[float](LinkRate)
 
 
 def common_nic(expansion: Expansion, cluster: Cluster, pools: tuple[Pool, ...]) -> PoolNic:
-    """Return the NICs on the fastest fabric that all the job's nodes have."""
+    """Return the first pool's NICs on the fastest fabric that all the job's `pools` have.
+
+    A `PoolNic` describes all NICs of one node on one fabric: their `count`, the line rate of each
+    (`bandwidth`) and of all (`node_bandwidth`), and their efficiency for large transfers. Raises
+    `ExpansionError` if no single fabric can describe the job's network.
+    """
     select_fix = f"Select one pool with `pool: {pools[0].name}`."
     common = [nic for nic in pools[0].nics if all(nic_on(pool, nic.fabric) for pool in pools)]
     if not common:
@@ -55,6 +60,8 @@ def common_nic(expansion: Expansion, cluster: Cluster, pools: tuple[Pool, ...]) 
         message = f"this problem needs identical NICs, and the pools differ on `{nic.fabric}`"
         raise ExpansionError("cluster.pools", message, select_fix)
 
+    # The user may mark the link between two pools as `down`, or give it a `trunk`: a bandwidth that
+    # all transfers share. A fabric has no place for either.
     for one, other in itertools.combinations(pools, 2):
         if any(link.down or link.trunk for link in links_between(cluster, one, other, nic.fabric)):
             message = f"a fabric cannot express the link between `{one.name}` and `{other.name}`"
@@ -65,6 +72,7 @@ def common_nic(expansion: Expansion, cluster: Cluster, pools: tuple[Pool, ...]) 
 
 def payload_share(cluster: Cluster) -> float:
     """Return the share of their line rate that the NICs and links of the job's fabric carry."""
+    # The notes go to an `Expansion` that is discarded.
     fabric = common_nic(Expansion(), cluster, working_pools(cluster)).fabric
     return min(each.large_efficiency for each in cluster.nics_on(fabric).values())
 
@@ -74,6 +82,7 @@ def with_payload_rates(fields: dict[str, Any], efficiency: float) -> dict[str, A
 
     @functools.cache
     def scaled(rate: object) -> object:
+        """Return a rate as the user wrote it, times `efficiency`, as text with a unit."""
         try:
             return quantity(_RATE.validate_python(rate) * efficiency, RATE)
         except ValidationError:

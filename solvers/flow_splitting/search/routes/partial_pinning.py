@@ -1,8 +1,11 @@
 """Partial pinning: the fastest of the plans that pin all, some or none of the targets.
 
-To pin a target is to give it one fixed next hop in a switch's table. Pinning every target cannot
-spread, say, eight flows evenly over seven spines. The flows whose target is not pinned are hashed
-by ECMP, and can fill the gaps. The time of such a plan is a mean over sampled hashes.
+A target is the destination of some flows. To pin it is to give it one fixed next hop in a switch's
+table. Pinning every target cannot spread, say, eight flows evenly over seven spines. The flows
+whose target is not pinned are hashed by ECMP, and can fill the gaps.
+
+The time of such a plan is a mean over sampled hashes. One time therefore counts as measurably
+shorter than another only if they differ by `NOISE_FACTOR`, which is slightly above 1.
 
 `solve` first pins every target by local search, and then tries leaving some to ECMP. CP-SAT follows
 if full pinning may still win. At last, the routes are made fairer to concurrent jobs.
@@ -46,7 +49,8 @@ def solve(instance: FlowSplitting, run: Run) -> Answer:
     best = _with_exact_pinning(search, best)
     best = with_balanced_jobs(instance, search, best)
 
-    # A deployed plan stays unless the new one is measurably faster.
+    # A deployed plan with ECMP stays unless the new one is measurably faster. `hashed_answer` times
+    # a plan by sampling.
     if uses_ecmp(run.previous):
         deployed = hashed_answer(instance, run.previous)
         if time_of(deployed) < NOISE_FACTOR * time_of(best):
@@ -57,12 +61,13 @@ def solve(instance: FlowSplitting, run: Run) -> Answer:
 
 def _with_exact_pinning(search: DestinationRoutingSearch, best: Answer) -> Answer:
     """Return the faster of `best` and the fully pinned plan, which CP-SAT solves if it is small."""
+    # This lower bound must be below the best time by more than rounding error (`FIT_FACTOR`).
     fully_pinned_bound = search.total_bound
     pinning_may_win = fully_pinned_bound * FIT_FACTOR < time_of(best)
     if not pinning_may_win or search.run.stopping() is not None:
         return best
 
-    # CP-SAT's bound is dropped, as it holds only for plans that pin everything.
+    # `close_gap` runs CP-SAT. Its bound is dropped, as it holds only for plans that pin everything.
     fully_pinned = replace(close_gap(search), solver_bound=None, solver=None)
     return min(fully_pinned, best, key=time_of)
 
@@ -84,14 +89,15 @@ def with_balanced_jobs(
         balanced = hashed_answer(instance, plan)
         return balanced if time_of(balanced) <= NOISE_FACTOR * time_of(best) else best
 
-    # Balancing changes only plans of a single step.
+    # Without ECMP, the new time is that of the busiest link. There is a single step (set of
+    # concurrent flows), since balancing leaves all other plans unchanged.
     (subflows,) = list_subflows(instance.view, plan)
     link_time = search.routes.time(subflows.routed(search.routes))
     return replace(best, plan=plan, objective=completion_time(instance.view, [link_time]))
 
 
 def _jobs_gain(instance: FlowSplitting, old: ExplicitPlan, new: ExplicitPlan, run: Run) -> bool:
-    """Return whether the simulated jobs gain in the geometric mean, and the last is no later.
+    """Return whether `new` lowers the geometric mean of the job times, without delaying the last.
 
     Balancing judges each link by itself, so its result is checked by the simulation whose job times
     the answer reports. Returns `False` if the flows are too many to simulate, or the time runs out.
