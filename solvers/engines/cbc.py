@@ -29,8 +29,9 @@ from planner.solvers.engines.versions import require
 
 _POLL_SECONDS = 0.02
 
-# The grace period is the time that CBC gets to write its solution after SIGINT. These tuning values
-# keep it shorter than that of the worker process around CBC; see `supervision._grace`.
+# The grace period is the time that CBC gets to write its solution after SIGINT. The process that
+# starts CBC is itself killed after a grace period (`supervision._grace`), so these tuning values
+# keep CBC's shorter.
 _INTERRUPT_GRACE = 0.8
 """Seconds of grace after a user's interrupt."""
 _BASE_GRACE = 0.25
@@ -62,6 +63,8 @@ def solve_cbc(program: Linear, *, run: Run, hint: FloatArray | None = None) -> O
     reason = run.stopping()
     if reason is not None:
         return replace(blank, stopped_by=reason)
+
+    # Note the kind of program, the solver and the library, for the record of the engines used.
     record("ILP" if program.is_mixed_integer else "LP", "cbc", "PuLP")
 
     factors = scaling_for(program)
@@ -82,8 +85,10 @@ def solve_cbc(program: Linear, *, run: Run, hint: FloatArray | None = None) -> O
             tail.write_line(line)
         blank = replace(blank, version=files.read_version(log), log=tail.text)
 
-        # Our SIGINT kills a CBC that has not installed its handler yet.
-        if exit_code is None or (exit_code == -signal.SIGINT and run.stopping()):
+        # A stopped CBC leaves no solution in two cases: it overran and was killed, or our SIGINT
+        # reached it before it had installed its handler.
+        was_killed = exit_code is None
+        if was_killed or (exit_code == -signal.SIGINT and run.stopping()):
             return replace(blank, stopped_by=run.stopping())
         if exit_code != 0:
             raise BackendError(f"CBC failed with exit code {exit_code}:\n{tail.text}")
@@ -103,9 +108,11 @@ def _read_outcome(
     blank: Outcome,
 ) -> Outcome:
     """Check CBC's solution of `scaled`, and return the outcome for the original `program`."""
+    # Translate CBC's own status; the log is only for the message if that status is unknown.
     status, stopped_by = verdict("cbc", solution.status, blank.log)
     if status is Status.UNBOUNDED:
-        # HiGHS decides feasibility: CBC may branch on unbounded variables for ever.
+        # This status says only that the relaxation is unbounded, so the program may be infeasible.
+        # HiGHS tests that, without costs, since CBC may branch on unbounded variables for ever.
         return settle_unbounded(blank, solve_linear(without_costs(program), run=run))
     if status is Status.INFEASIBLE:
         return replace(blank, status=status)
@@ -120,6 +127,7 @@ def _read_outcome(
     if stopped_by is None and status is Status.UNKNOWN:
         stopped_by = run.stopping()
 
+    # If CBC found no integer solution, it writes the values of the LP relaxation.
     lacks_integer_solution = solution.is_relaxed and program.is_mixed_integer
     claim = Claim(
         status=status,
@@ -141,7 +149,8 @@ def _command(scaled: Linear, run: Run, folder: Path) -> list[str]:
     if remaining is not None:
         command += ["-sec", f"{remaining:.3f}"]
 
-    # CBC computes its gap without the objective's constant, so with one it could stop too soon.
+    # The requested gap is relative to the bound, and is converted to one relative to the objective.
+    # CBC ignores the objective's constant `offset`, so with one it gets no gap, lest it stop early.
     ratio = gap_of_objective(run.budget.gap) if scaled.offset == 0 else 0.0
     command += ["-timeMode", "elapsed", "-ratio", repr(ratio)]
 

@@ -85,6 +85,7 @@ class Alternatives:
         self.instance = instance
         self.view = instance.view
         self.run = run.part()
+        # The searches for alternatives stop at a small fixed gap, whatever the user's gap is.
         self.run.budget = replace(self.run.budget, gap=parameters.ALTERNATIVE_GAP)
         self._given = given
 
@@ -131,7 +132,10 @@ class Alternatives:
         return ranking
 
     def simplest(self, margin: float = SIMPLICITY_MARGIN) -> TimedPlan:
-        """Return the plan of the least `Complexity` within a share `margin` of the fastest."""
+        """Return the simplest plan that is at most the share `margin` slower than the fastest.
+
+        Plans are compared by their `Complexity`, and then by their time.
+        """
         if margin > self._list_margin:
             self._shortlist(RUNNER_UP_MARGIN)
 
@@ -148,6 +152,7 @@ class Alternatives:
         )
 
     def _kind_of(self, plan: PipelinePlan) -> Kind:
+        """Return the kind of a plan, which also depends on the user's input, `view.given`."""
         return Kind.of(self.view.given, Degrees.of(plan))
 
     def _shortlist(self, margin: float) -> None:
@@ -158,6 +163,7 @@ class Alternatives:
         # evaluator time the same plan differently in the last digits.
         self._listed_below = float(f"{self._given.time * (1 + margin):.9g}")
 
+        # Alternatives may spread each stage over many nodes only if the given plan does.
         may_spread = bool(self._given.plan.spread)
         search = collecting_search(
             self.instance, self.run.part(), self._listed_below, may_spread=may_spread
@@ -181,7 +187,10 @@ class Alternatives:
         return self._candidate_cache[degrees]
 
     def _next_leader(self, seen_kinds: set[Kind], ranking: list[TimedPlan]) -> Candidate | None:
-        """Return the best candidate of an unseen kind that could enter the ranking, or `None`."""
+        """Return the *leader*: the best candidate of an unseen kind that could enter the ranking.
+
+        If there is none, the shortlist is widened where that may help. `None` means no leader.
+        """
         # Once the ranking is full, a further kind must beat its last entry.
         entry_time = ranking[-1].time if len(ranking) == RUNNERS_UP else math.inf
         leader = self._best_candidate(seen_kinds, entry_time)
@@ -193,17 +202,18 @@ class Alternatives:
         return leader
 
     def _best_candidate(self, excluded: set[Kind], entry_time: float) -> Candidate | None:
-        """Return the best candidate below `entry_time` outside the excluded kinds, or `None`."""
+        """Return the best candidate outside the excluded kinds that beats `entry_time`, or `None`.
+
+        `entry_time` is the time of the ranking's last entry, and infinite while it has free places.
+        """
         is_ranking_full = entry_time < math.inf
         is_last_chance = not is_ranking_full and not self._can_widen
 
         best = None
         time_to_beat = min(entry_time, self._listed_below)
         for degrees, bound in self._bounds.items():
-            if (
-                bound * (1 + parameters.ALTERNATIVE_GAP) >= time_to_beat
-                or self._kinds[degrees] in excluded
-            ):
+            gains_at_most_gap = bound * (1 + parameters.ALTERNATIVE_GAP) >= time_to_beat
+            if gains_at_most_gap or self._kinds[degrees] in excluded:
                 continue
 
             # Building candidates takes effort. On the last chance to fill the ranking, it goes on
@@ -235,6 +245,7 @@ class Alternatives:
 
     def _search_kind(self, kind: Kind, start: Candidate | None) -> TimedPlan | None:
         """Return the best plan that a brief search from `start` finds within a kind, or `None`."""
+        # Restrict the choices that the instance allows to those of this kind.
         fields = kind.search_fields(self.view.training, self.view.ranges.shardings)
         instance = narrowed(self.instance, fields)
         search = LayoutSearch(instance, self.run.part(), may_spread=self._search.may_spread)

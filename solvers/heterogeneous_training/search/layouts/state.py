@@ -35,16 +35,16 @@ from planner.solvers.heterogeneous_training.search.layouts import parameters
 class LayoutState(PipelineSearch):
     """The best plan so far, its bound, and the effort that has been spent.
 
-    From its base classes, it has the best plan as `solution` and its time as `objective`, the
-    lower `bound`, and the `target`. That is `objective` less the requested gap, so a configuration
-    whose bound reaches it need not be searched.
+    From its base classes, it has the best plan as `solution`, its time as `objective`, the lower
+    `bound` with its `certificate`, and the relative `tolerance` within which two times tie.
 
     Parameters
     ----------
     cutoff
-        Only plans below this time are wanted. It is the initial `objective`.
+        The initial `objective`: only faster plans are wanted. The property of the same name is
+        not this value, but follows the current `objective`.
     is_collecting
-        If true, the objective stays at the cutoff, and good plans accumulate in `simulated`.
+        If true, `record` leaves `objective` as it is, and only collects plans in `simulated`.
     """
 
     table: FamilyTable
@@ -62,6 +62,7 @@ class LayoutState(PipelineSearch):
         self.objective = cutoff
         self.is_collecting = is_collecting
         self.cluster_count = max(len(self.view.alive), 1)
+        """The number of clusters that have nodes, and at least 1."""
         self.factory = PipelineFactory(self.view)
 
         self.best_in_scope = True
@@ -77,12 +78,15 @@ class LayoutState(PipelineSearch):
 
     @property
     def cutoff(self) -> float:
-        """The time from which no plan can replace the best one, even if it is in scope."""
+        """The time from which no plan can replace the best one.
+
+        It lies above `objective`, since a plan in scope may replace a slightly faster one outside.
+        """
         return self.objective * (1 + parameters.OUT_OF_SCOPE_MARGIN)
 
     @property
     def steps(self) -> int:
-        """The effort so far."""
+        """The effort so far, including a fixed number of steps for each call of the cost model."""
         return self._steps + COST_MODEL_STEPS * self.factory.cost_model_calls
 
     @property
@@ -98,7 +102,9 @@ class LayoutState(PipelineSearch):
     def submit(self, solution: PipelinePlan, objective: float, *, in_scope: bool = True) -> bool:
         """Keep and report a plan if it is the best so far; return whether it is."""
         objective = self.corrected(solution, objective)
-        if objective >= self._time_to_beat(in_scope) * (1 - self.tolerance / 2):
+        if objective >= self._time_to_beat(in_scope) * (
+            1 - self.tolerance / 2
+        ):  # Slower, or a tie.
             return False
 
         self.solution = solution
@@ -125,7 +131,8 @@ class LayoutState(PipelineSearch):
         A candidate is always timed as an untried plan, but a plan that the user has run keeps its
         measured time. So if there are measured runs, the evaluator times the plan again.
         """
-        return Iteration(self.view, plan).time if self.view.corrections.ran else seconds
+        has_measured_runs = bool(self.view.corrections.ran)
+        return Iteration(self.view, plan).time if has_measured_runs else seconds
 
     def submit_measured(self) -> None:
         """Submit the plans that the user has measured."""
@@ -145,6 +152,7 @@ class LayoutState(PipelineSearch):
 
     def simulate(self, candidate: Candidate) -> Candidate:
         """Return a candidate with its simulated time in place of the estimate."""
+        # A pipeline times batches of layer partitions, [partition, stage]; this batch has one.
         costs = candidate.pipeline.stage_costs(candidate.layers[None])
         return candidate._replace(time=float(candidate.pipeline.simulate(costs, self.tick)[0]))
 
