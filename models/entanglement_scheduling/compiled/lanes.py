@@ -84,7 +84,7 @@ class RateRequest:
         return _binomial_tail(attempts, success, self._pairs_per_window())
 
     def _pairs_per_slot(self) -> float:
-        """Return the requested pairs per slot, less the relative rounding tolerance `RATE_SLACK`."""
+        """Return the requested pairs per slot, less the relative tolerance `RATE_SLACK`."""
         return self.rate * self.slot / (1 + float(RATE_SLACK))
 
     def _pairs_per_window(self) -> int:
