@@ -65,9 +65,11 @@ def plot(
     kind = "svg" if path is None else Path(path).suffix.lower()[1:]
     if kind not in KINDS:
         raise CapabilityError(f"`{path}` ends in none of .svg, .png and .pdf.")
+
     picture = drawn(opened(source, path, data_dir), name)[0]
     if isinstance(picture, Undrawn):
         raise CapabilityError(picture.caption)
+
     if path is not None:
         write_file(Path(path), picture.file(kind))
     return picture.figure
@@ -83,11 +85,13 @@ def report(
     from planner.api.report import result_report
     from planner.studies.presentation.report import study_report
 
-    found = opened(source, path, data_dir)
-    if isinstance(found, Result):
-        text = result_report(found)
+    subject = opened(source, path, data_dir)
+    if isinstance(subject, Result):
+        text = result_report(subject)
     else:
-        text = study_report(found.answer, reused=found.tally.reused if found.tally else None)
+        reused = subject.tally.reused if subject.tally else None
+        text = study_report(subject.answer, reused=reused)
+
     if path is not None:
         write_file(Path(path), text)
     return text
@@ -99,21 +103,30 @@ def opened(
     data_dir: str | Path | None,
     store: Path | None = None,
 ) -> Result | StudyRun:
-    """Return the result or the stored cases of a source; no file of it may be the `output`."""
-    read: list[Path] = []
+    """Return the result that a source stands for, or the stored cases if it is a study.
+
+    `output` is the file that the caller is about to write; it is refused if it is one of the files
+    that were read. `store` replaces a study's default store. The errors are those of `plot`.
+    """
+    input_files: list[Path] = []
     if isinstance(source, str | Path):
         file = Path(source)
-        if (stored := stored_result(file)) is None:
+        stored = stored_result(file)
+        if stored is None:
             source = study(file)
         else:
-            source, folder = stored.parse_intact(Result), Path(data_dir or file.parent)
-            read = [file, *(folder / name for name in source.instance._input_files)]
+            source = stored.parse_intact(Result)
+            folder = Path(data_dir or file.parent)
+            input_files = [file, *(folder / name for name in source.instance._input_files)]
     if isinstance(source, Study):
         source = source.results(store)
+
     if isinstance(source, Result):
-        instance_of(source, data_dir)
+        instance_of(source, data_dir)  # This loads the data files, and reports missing ones.
     elif isinstance(source, StudyRun):
-        read = [*source.study.inputs(), *filter(None, [source.store])]
+        input_files = source.study.inputs()
+        if source.store is not None:
+            input_files.append(source.store)
         if not source.rows:
             raise CapabilityError(
                 "no case of the study is stored; `planner study run` solves them."
@@ -122,23 +135,26 @@ def opened(
         raise CapabilityError(
             f"a {type(source).__name__} is no result and no study; solve it first."
         )
+
     if output is not None:
-        keep_inputs(Path(output), read)
+        keep_inputs(Path(output), input_files)
     return source
 
 
 def drawn(source: Result | StudyRun, name: str | None = None) -> "list[Picture]":
-    """Return all pictures, or that of a name; at least one. Errors are those of `plot`."""
+    """Return the default plots, or the plot of a name. The errors are those of `plot`."""
     from planner.studies.presentation.pictures import pictures
 
-    every = name is not None
-    found = (
-        pictures_of(source, every=every) if isinstance(source, Result) else pictures(source.answer)
-    )
-    if not found:
+    if isinstance(source, Result):
+        # A name may also select a plot that is not shown by default.
+        available = pictures_of(source, every=name is not None)
+    else:
+        available = pictures(source.answer)
+    if not available:
         raise CapabilityError(f"there is nothing to plot ({source.summary}); use `report` instead.")
-    named = [each for each in found if name in (None, each.name)]
-    if not named:
-        fix = f"Available plots: {', '.join(each.name for each in found)}."
+
+    selected = [picture for picture in available if name in (None, picture.name)]
+    if not selected:
+        fix = f"Available plots: {', '.join(picture.name for picture in available)}."
         raise refuse("picture-unknown", f"there is no plot `{name}`", fix)
-    return named
+    return selected

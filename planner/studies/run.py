@@ -1,14 +1,19 @@
-"""The cases of a study with what is known of each, and the figures that they can be compared by."""
+"""`StudyRun`: the cases of a study with their stored results, as the Python API returns them.
+
+A case is one variant of the instance, solved by one method with one seed. Its row holds its status
+and metrics; its whole result stays in the store until it is asked for. Tables and texts are
+computed in `planner.studies.presentation`, to which most members of `StudyRun` delegate.
+"""
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from planner.models.base.errors import CapabilityError
 from planner.models.base.evaluation import Objective, PlanWarning
 from planner.results.result import Result
-from planner.studies.definition.cases import Base
+from planner.studies.definition.cases import Base, Variant
 from planner.studies.presentation import across_cases, entries, layout, views
 from planner.studies.presentation.answer import Answer
 from planner.studies.presentation.columns import everything
@@ -42,15 +47,28 @@ class Entry(entries.Entry):
         with self._store.reading():
             document = None if self.row is None else self._store.document(self.row.id)
         if document is None:
-            why = (
-                "only its metrics were stored; run it again with --fresh"
-                if self.holds
-                else self.status
-            )
-            raise CapabilityError(f"case {self.number} has no stored result: {why}.")
+            reason = self.status
+            if self.holds:
+                reason = "only its metrics were stored; run it again with --fresh"
+            raise CapabilityError(f"case {self.number} has no stored result: {reason}.")
+
+        # Cases that differ only in name, description or source share one stored result, so these
+        # texts are replaced by those of this case.
         changes = dict(self.variant.changes)
         about = {key: changes.get((key,), text) for key, text in self._base.about.items()}
         return relabelled(unpack(document, self._base.read), about)
+
+
+class _SolvedInstance(NamedTuple):
+    """Identifies the instance that a row was solved for; a bound is valid only for that one."""
+
+    variant: Variant
+    changing_scheme: str | None
+    """The case's method, if it is a scheme that changes the instance before solving it."""
+    outdated_version: str | None
+    """The planner version of the row, if catalog data or cost models have changed since."""
+    lacks_limits: bool
+    """Whether the row was solved without the limits that the study now passes to the solver."""
 
 
 class StudyRun:
@@ -66,17 +84,20 @@ class StudyRun:
         outdated: Collection[int] = (),
         unlimited: Collection[int] = (),
     ) -> None:
-        # A bound for other figures says nothing, so outdated rows share within their version only.
-        variants = [
-            (
-                case.variant,
-                study._changing_scheme(case),
-                row.version if row and case.number in outdated else None,
-                case.number in unlimited,
+        # `rows` has an entry for each case, which is `None` if the case has not run. `outdated` and
+        # `unlimited` are case numbers; see the last two fields of `_SolvedInstance`.
+        solved_instances = [
+            _SolvedInstance(
+                variant=case.variant,
+                changing_scheme=study._changing_scheme(case),
+                outdated_version=row.version if row and case.number in outdated else None,
+                lacks_limits=case.number in unlimited,
             )
             for case, row in zip(study.cases, rows, strict=True)
         ]
-        rows = across_cases.with_best_bounds(rows, variants)
+        # Methods that solved the same instance share the best of their bounds.
+        rows = across_cases.with_best_bounds(rows, solved_instances)
+
         self.study: Study = study
         self.store = store.path
         self.tally: Tally | None = tally
@@ -95,9 +116,11 @@ class StudyRun:
             )
             for case, row in zip(study.cases, rows, strict=True)
         ]
+
+        # Baselines run only when the table first needs them.
         baselines = Baselines(store, study._batch(), study._baseline_workers)
-        source = StoredPerformances(study.cases, rows, self._result_of, baselines, tally)
-        self.table = CaseTable(study, self._entries, self._result_of, source)
+        performances = StoredPerformances(study.cases, rows, self._result_of, baselines, tally)
+        self.table = CaseTable(study, self._entries, self._result_of, performances)
         self.answer = Answer(self.table)
         self.axes: list[str] = self.table.axes
         """The axes that vary, `method` and `seed` among them."""

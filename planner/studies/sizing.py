@@ -1,4 +1,15 @@
-"""`size`: a study over doubling cluster sizes, with bisection where they cross the deadline."""
+"""`size`: the cheapest cluster that trains a model by a deadline, found by doubling and bisection.
+
+The user gives ranges such as `H100:8..256`. A size is a GPU type with a number of GPUs, and the
+doublings of that range are the sizes with 8, 16, ..., 256 GPUs. The search runs a study with one
+case per size, starting with the doublings. After each run it adds further sizes to try (probes):
+
+- the midpoint between a size that misses the deadline and a larger one that meets it;
+- sizes that divide the global batch;
+- for a size whose plan leaves nodes unused, the same size without those nodes.
+
+It ends when there is no new probe. All runs share one store, so each size is solved only once.
+"""
 
 import math
 import time
@@ -25,7 +36,7 @@ from planner.studies.storage.store import Store
 from planner.studies.study import Study
 
 STEPS = 16
-"""The resolution of the bisection between two doublings, unless a node is larger."""
+"""Grid steps of the bisection between two doublings; fewer if a step would be under one node."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -94,7 +105,8 @@ def size(
 
     """
     end = None if time_limit is None else time.monotonic() + read_seconds(str(time_limit))
-    asked, store = purchase(model, gpus, deadline=deadline, **job), Store(None)
+    asked = purchase(model, gpus, deadline=deadline, **job)
+    store = Store(None)  # In memory.
 
     def fields_of(sizes: Sequence[Gpus]) -> dict[str, Any]:
         fields: dict[str, Any] = asked.study(sizes) | {"methods": [method]}
@@ -109,17 +121,23 @@ def size(
     def solve(sizes: Sequence[Gpus]) -> StudyRun:
         fields = fields_of(sizes)
         if end is not None:
-            fields.setdefault("limits", {})["total_time"] = max(end - time.monotonic(), 1e-3)
+            seconds_left = max(end - time.monotonic(), 1e-3)  # A time limit must be positive.
+            fields.setdefault("limits", {})["total_time"] = seconds_left
         return study_of(fields).run(workers, progress=progress)
 
-    sizes, chosen, stopped_by = search_sizes(asked, solve)
-    final = fields_of(sizes)
-    options = ["--method", method] * (method != AUTO) + ["--gap", str(gap)] * (gap is not None)
+    shown_sizes, chosen, stopped_by = search_sizes(asked, solve)
+    final_fields = fields_of(shown_sizes)
+
+    train_options = []
+    if method != AUTO:
+        train_options += ["--method", method]
+    if gap is not None:
+        train_options += ["--gap", str(gap)]
     return Sizing(
-        run=study_of(final).results(),
+        run=study_of(final_fields).results(),
         gpus=None if chosen is None else str(chosen),
-        command=None if chosen is None else asked.command(chosen, options),
-        study_text=study_text(final),
+        command=None if chosen is None else asked.command(chosen, train_options),
+        study_text=study_text(final_fields),
         stopped_by=stopped_by,
     )
 
@@ -127,46 +145,66 @@ def size(
 def search_sizes(
     asked: Purchase, solve: Callable[[Sequence[Gpus]], StudyRun]
 ) -> tuple[list[Gpus], Gpus | None, str | None]:
-    """Return the sizes to show, the chosen one, and what stopped the search early."""
+    """Return the sizes to show, the chosen one, and what stopped the search early.
+
+    `solve` runs a study in which case number i has the i-th of the given sizes.
+    """
     sizes = asked.sizes
     while True:
         run = solve(sizes)
         assert run.decision is not None
         stopped_by = run.tally.stopped_by if run.tally else None
-        probes, notable = _bisect(asked, sizes, run.decision)
+        probes, notable = _probes_and_notable_sizes(asked, sizes, run.decision)
         if stopped_by or not probes:
             break
-        sizes = sorted({*sizes, *probes}, key=lambda x: (x.name, x.per_node, x.number))
+        sizes = sorted({*sizes, *probes}, key=lambda gpus: (gpus.name, gpus.per_node, gpus.number))
+
     chosen = None if run.decision.chosen is None else sizes[run.decision.chosen]
-    return [each for each in sizes if each in notable], chosen, stopped_by
+    return [gpus for gpus in sizes if gpus in notable], chosen, stopped_by
 
 
-def _bisect(
-    asked: Purchase, sizes: Sequence[Gpus], decision: Decision
+def _probes_and_notable_sizes(
+    asked: Purchase, tried: Sequence[Gpus], decision: Decision
 ) -> tuple[set[Gpus], set[Gpus]]:
     """Return the sizes to try next, and those to show.
 
-    Besides the doublings, the smallest and the cheapest size that meet the deadline are shown, with
-    and without a margin. GPUs may idle, so more of them are never slower.
+    Besides the doublings, the smallest and the cheapest size that meet the deadline are shown.
     """
-    probes, notable = set[Gpus](), set(asked.sizes)
-    for cases in (decision.eligible, decision.safe) if asked.deadline else ():
-        in_time = [sizes[case] for case in cases]
-        for doublings in asked.ranges:
-            notable.update([each for each in in_time if _is_within(each, doublings)][:1])
-        probes.update(_batch_divisors(asked, in_time))
-        for grid in _crossings(asked, in_time):
-            high = next(at for at, each in enumerate(grid) if each in in_time)
-            low = max(at for at in range(high) if grid[at] in sizes)
-            notable.add(grid[high])
-            if high - low > 1:
-                probes.add(grid[(low + high) // 2])
+    probes: set[Gpus] = set()
+    notable = set(asked.sizes)
+    if asked.deadline:
+        # `eligible` cases meet the deadline as predicted, and `safe` ones even at the slow end of
+        # the prediction's likely range. Both lists have the best case first.
+        for cases in (decision.eligible, decision.safe):
+            in_time = [tried[case] for case in cases]
+            notable.update(_first_of_each_range(asked, in_time))
+            probes.update(_batch_divisors(asked, in_time))
+
+            # Bisection is valid because GPUs may idle, so that more of them are never slower.
+            for grid in _bisection_grids(asked, in_time):
+                first_in_time = next(at for at, gpus in enumerate(grid) if gpus in in_time)
+                last_late = max(at for at in range(first_in_time) if grid[at] in tried)
+                notable.add(grid[first_in_time])
+                if first_in_time - last_late > 1:
+                    probes.add(grid[(last_late + first_in_time) // 2])
+
     # The cost leaves out unused nodes, so a size that has some must not be offered at that cost.
-    in_use = dict(_without_unused_nodes(asked, sizes, decision.cases))
-    probes.update(in_use.values())
-    notable = {in_use[each] if in_use.get(each) in sizes else each for each in notable}
-    notable.update(sizes[case] for case in decision.eligible[:1])
-    return probes - set(sizes), notable
+    # Its trimmed size takes its place once that has been tried.
+    trimmed = dict(_without_unused_nodes(asked, tried, decision.cases))
+    probes.update(trimmed.values())
+    notable = {trimmed[gpus] if trimmed.get(gpus) in tried else gpus for gpus in notable}
+
+    if decision.eligible:
+        notable.add(tried[decision.eligible[0]])
+    return probes - set(tried), notable
+
+
+def _first_of_each_range(asked: Purchase, sizes: Sequence[Gpus]) -> Iterator[Gpus]:
+    """Yield, for each range, the first of `sizes` that lies in it."""
+    for doublings in asked.ranges:
+        in_range = [gpus for gpus in sizes if _is_within(gpus, doublings)]
+        if in_range:
+            yield in_range[0]
 
 
 def _batch_divisors(asked: Purchase, in_time: Collection[Gpus]) -> Iterator[Gpus]:
@@ -176,36 +214,55 @@ def _batch_divisors(asked: Purchase, in_time: Collection[Gpus]) -> Iterator[Gpus
     """
     with without_notes():
         batch = asked.question.instance().view.training.global_batch
-    for sizes in asked.ranges:
-        if numbers := [each.number for each in in_time if _is_within(each, sizes)]:
-            largest = sizes[-1]
-            for number in range(min(numbers), min(2 * min(numbers), largest.number)):
-                if batch % number == 0 and number % largest.per_node == 0:
-                    yield largest._replace(number=number)
+
+    for doublings in asked.ranges:
+        gpu_counts = [gpus.number for gpus in in_time if _is_within(gpus, doublings)]
+        if not gpu_counts:
+            continue
+        fewest = min(gpu_counts)
+        largest = doublings[-1]
+        for count in range(fewest, min(2 * fewest, largest.number)):
+            if batch % count == 0 and count % largest.per_node == 0:
+                yield largest._replace(number=count)
 
 
 def _without_unused_nodes(
     asked: Purchase, sizes: Sequence[Gpus], table: CaseTable
 ) -> Iterator[tuple[Gpus, Gpus]]:
-    """Yield each size whose plan leaves nodes unused, and the rest of it if that is in a range."""
-    for whole, entry in zip(sizes, table, strict=True):
-        nodes = math.ceil((whole.number - idle_gpus(entry)) / whole.per_node)
-        used = whole._replace(number=nodes * whole.per_node)
-        if used.number < whole.number and any(_is_within(used, each) for each in asked.ranges):
-            yield whole, used
+    """Yield each size whose plan leaves nodes unused, paired with the size without these nodes.
+
+    A pair is left out if the smaller size lies in none of the user's ranges.
+    """
+    for gpus, entry in zip(sizes, table, strict=True):
+        used_nodes = math.ceil((gpus.number - idle_gpus(entry)) / gpus.per_node)
+        trimmed = gpus._replace(number=used_nodes * gpus.per_node)
+        if trimmed.number >= gpus.number:
+            continue
+        if any(_is_within(trimmed, doublings) for doublings in asked.ranges):
+            yield gpus, trimmed
 
 
-def _is_within(gpus: Gpus, sizes: Sequence[Gpus]) -> bool:
-    low, high = sizes[0], sizes[-1]
+def _is_within(gpus: Gpus, doublings: Sequence[Gpus]) -> bool:
+    """Return whether a size lies in the range that has these doublings."""
+    low, high = doublings[0], doublings[-1]
     is_same_kind = (gpus.name, gpus.per_node) == (low.name, low.per_node)
     return is_same_kind and low.number <= gpus.number <= high.number
 
 
-def _crossings(asked: Purchase, in_time: Collection[Gpus]) -> Iterator[list[Gpus]]:
-    """Yield the sizes from each doubling that misses the deadline to the next, if that meets it."""
-    for low, high in (pair for sizes in asked.ranges for pair in pairwise(sizes)):
-        if low not in in_time and high in in_time:
+def _bisection_grids(asked: Purchase, in_time: Collection[Gpus]) -> Iterator[list[Gpus]]:
+    """Yield the sizes from each doubling that misses the deadline to the next, if that meets it.
+
+    For 32 and 64 GPUs in nodes of 8, the grid has 32, 40, 48, 56 and 64 GPUs.
+    """
+    for doublings in asked.ranges:
+        for low, high in pairwise(doublings):
+            if low in in_time or high not in in_time:
+                continue
+
             nodes = low.number // low.per_node
-            step = low.per_node * max(nodes // STEPS, 1) if nodes else 1
-            numbers = range((low.number // step + 1) * step, high.number, step)
-            yield [low, *(low._replace(number=number) for number in numbers), high]
+            step = 1  # Sizes below one node grow by single GPUs.
+            if nodes:
+                step = low.per_node * max(nodes // STEPS, 1)
+            next_multiple = (low.number // step + 1) * step
+            counts = range(next_multiple, high.number, step)
+            yield [low, *(low._replace(number=count) for count in counts), high]

@@ -9,14 +9,14 @@ from typing import Any
 from planner.api.sources import asked_in
 from planner.loading.changes.written import for_change
 from planner.loading.data_files.sidecars import FolderReader, KnownReader
-from planner.loading.documents.document import from_data, from_text, load_document
+from planner.loading.documents.document import Document, from_data, from_text, load_document
 from planner.loading.documents.paths import parse_path
 from planner.loading.validation.versions import with_default_head
 from planner.models.base.errors import InputError, refuse
 from planner.models.base.instance import Instance
 from planner.results.instance import instance_of
 from planner.results.result import Result
-from planner.studies.definition.definition import Where
+from planner.studies.definition.selection import Where
 from planner.studies.study import Study
 
 
@@ -47,43 +47,68 @@ def study(
     if given.findings:
         raise InputError(given.findings)
     if isinstance(source, Instance | Result):
-        if isinstance(source, Result):
-            instance, data = instance_of(source), asked_in(source)
-        else:
-            paths = (parse_path(key)[0] for key in _keys(given.data.get("axes")))
-            instance, data = source, for_change(source, *filter(None, paths))
-        document = from_data({"study": 1, "instance": data, **given.data})
-        return Study(document, sidecars=KnownReader(instance, FolderReader(Path())), where=where)
-    path = None
+        return _study_of_object(source, given.data, where)
+
+    document, path = _read_source(source)
+    if keys and isinstance(document.data, dict):
+        # Only an instance or a result has the key `problem`. It is wrapped in an empty study.
+        if "problem" in document.data:
+            instance = with_default_head(document).data if path is None else str(path)
+            document = from_data({"study": 1, "instance": instance})
+            path = None
+        # Errors in these keys are attributed to this call, not to a line of the file.
+        touched = tuple((key,) for key in keys)
+        document = document.changed(document.data | given.data, touched=touched, touched_by="study")
+
+    new_study = Study(document, path, where=where)
+    # The study repeats this call when one of its files has been edited.
+    new_study._reopen = functools.partial(study, source, where=where, **given.data)
+    return new_study
+
+
+def _study_of_object(source: Instance | Result, keys: dict[str, Any], where: Where | None) -> Study:
+    """Return a study that has a loaded instance, or that of a result, inline."""
+    if isinstance(source, Result):
+        instance = instance_of(source)
+        data = asked_in(source)
+    else:
+        # A shorthand such as `gpu: H100-80G` must be written out if an axis sets a field in it.
+        instance = source
+        parsed_keys = map(parse_path, _nested_keys(keys.get("axes")))
+        data = for_change(instance, *(path for path, _ in parsed_keys if path))
+
+    document = from_data({"study": 1, "instance": data, **keys})
+    return Study(document, sidecars=KnownReader(instance, FolderReader(Path())), where=where)
+
+
+def _read_source(source: str | Path | Mapping[str, Any]) -> tuple[Document, Path | None]:
+    """Return the document of some data, of a text or of a file; for a file, also its path."""
     if isinstance(source, Mapping):
-        document = from_data({"study": 1, **source} if "instance" in source else source)
-    elif isinstance(source, str) and "\n" in source:
+        # The data of a study may leave out the version of its format.
+        data = {"study": 1, **source} if "instance" in source else source
+        return from_data(data), None
+
+    if isinstance(source, str) and "\n" in source:
         document = from_text(source, "<text>")
         if document.findings:
             raise InputError(document.findings)
-    elif isinstance(source, str | os.PathLike):
-        document = load_document(source)
-        path = Path(source)
-    else:
-        message = f"a study cannot vary an object of the type `{type(source).__name__}`"
-        fix = (
-            "Give an instance, a result, a file or its data. State the constraints of a "
-            "formulation as fields of its instance, or call `formulate` in a loop."
-        )
-        raise refuse("wrong-type", message, fix, "source")
-    if keys and isinstance(document.data, dict):
-        if "problem" in document.data:
-            inner = with_default_head(document).data if path is None else str(path)
-            document, path = from_data({"study": 1, "instance": inner}), None
-        touched = tuple((key,) for key in keys)
-        document = document.changed(document.data | given.data, touched=touched, touched_by="study")
-    found = Study(document, path, where=where)
-    found._reopen = functools.partial(study, source, where=where, **given.data)
-    return found
+        return document, None
+
+    if isinstance(source, str | os.PathLike):
+        return load_document(source), Path(source)
+
+    message = f"a study cannot vary an object of the type `{type(source).__name__}`"
+    fix = (
+        "Give an instance, a result, a file or its data. State the constraints of a "
+        "formulation as fields of its instance, or call `formulate` in a loop."
+    )
+    raise refuse("wrong-type", message, fix, "source")
 
 
-def _keys(axes: Any) -> Iterator[str]:
+def _nested_keys(axes: Any) -> Iterator[str]:
     """Yield the keys of nested mappings, among which are all paths that the axes set."""
-    for key, value in axes.items() if isinstance(axes, dict) else ():
+    if not isinstance(axes, dict):
+        return
+    for key, value in axes.items():
         yield key
-        yield from _keys(value)
+        yield from _nested_keys(value)

@@ -1,4 +1,13 @@
-"""`--vary PATH=2,4,8`: the study file that a what-if on the command line stands for."""
+"""Turns the options `--vary` and `--set` into a study file.
+
+For `fabric.yaml --vary topology.spines=2,4,8`, the file `fabric.study-1.yaml` holds these keys:
+
+    study: 1
+    instance: fabric.yaml
+    axes:
+      topology.spines: [2, 4, 8]
+    store: fabric.results.db
+"""
 
 import os
 from collections.abc import Sequence
@@ -14,7 +23,8 @@ from planner.loading.words import quote
 from planner.models.base.errors import refuse
 from planner.studies.study import Study
 
-_OWN_KEYS = {"method": "methods", "seed": "seeds"}
+_TOP_LEVEL_KEYS = {"method": "methods", "seed": "seeds"}
+"""The axes that a study file lists under a key of their own, instead of under `axes`."""
 
 
 def varied(file: Path, options: Sequence[str], fixed: Sequence[str] = ()) -> Study:
@@ -27,33 +37,28 @@ def varied(file: Path, options: Sequence[str], fixed: Sequence[str] = ()) -> Stu
     document = load_document(file)
     folder = file.parent
     stem = file.stem
-    if not isinstance(document.data, dict) or "problem" in document.data:
+    is_study = isinstance(document.data, dict) and "problem" not in document.data
+    if not is_study:
+        # The new study goes into the working directory, to which the path `file` is relative.
         document = from_data({"study": 1, "instance": file.as_posix()})
         folder = Path()
         stem = stem.removesuffix(".result")
-    axes = {format_path(path): [value] for path, value in parse_overrides(fixed, "--set")}
-    for name, values in _axes(options).items():
-        if name in axes:
-            fix = "Give it to either `--set` or `--vary`."
-            raise refuse("axis-form", f"{quote(name)} is both set and varied", fix)
-        axes[name] = values
-    keys: dict[str, Any] = {key: axes.pop(name) for name, key in _OWN_KEYS.items() if name in axes}
-    touched = (*((key,) for key in keys), *(("axes", name) for name in axes))
-    if isinstance(written := document.data.get("axes") or {}, dict):
-        # New axes come first, because a scenario must see what they change.
-        keys["axes"] = {name: axes[name] for name in axes if name not in written} | written | axes
-    data = document.data | keys
+
+    data, touched = _with_axes(document.data, _set_and_varied_axes(options, fixed))
     data.setdefault("store", f"{stem}.results.db")
     text = "".join(instance_text({key: value}) for key, value in data.items())
-    number = 1
-    while os.path.lexists(path := folder / f"{stem}.study-{number}.yaml"):
-        if path.is_file() and path.read_bytes() == text.encode():
-            break
-        number += 1
-    flags = " or ".join(flag for flag, given in (("--set", fixed), ("--vary", options)) if given)
-    study = Study(document.changed(data, touched=touched, touched_by=flags), path)
+    path = _study_path(folder, stem, text)
+
+    # Errors in the new keys are attributed to the options that set them.
+    flags = []
+    if fixed:
+        flags.append("--set")
+    if options:
+        flags.append("--vary")
+    study = Study(document.changed(data, touched=touched, touched_by=" or ".join(flags)), path)
+
     if not path.exists():
-        study.check()
+        study.check()  # An invalid study is not saved.
         try:
             write_file(path, text)
         except OSError as error:
@@ -61,33 +66,86 @@ def varied(file: Path, options: Sequence[str], fixed: Sequence[str] = ()) -> Stu
     return study
 
 
+def _set_and_varied_axes(options: Sequence[str], fixed: Sequence[str]) -> dict[str, Any]:
+    """Return the axes of `--set`, and then those of `--vary`."""
+    axes = {format_path(path): [value] for path, value in parse_overrides(fixed, "--set")}
+    for name, values in _axes(options).items():
+        if name in axes:
+            fix = "Give it to either `--set` or `--vary`."
+            raise refuse("axis-form", f"{quote(name)} is both set and varied", fix)
+        axes[name] = values
+    return axes
+
+
+def _with_axes(
+    data: dict[str, Any], given: dict[str, Any]
+) -> tuple[dict[str, Any], tuple[tuple[str, ...], ...]]:
+    """Return the data of a study with the `given` axes, and the paths that these have changed."""
+    keys = {key: given[name] for name, key in _TOP_LEVEL_KEYS.items() if name in given}
+    axes = {name: values for name, values in given.items() if name not in _TOP_LEVEL_KEYS}
+    touched = (*((key,) for key in keys), *(("axes", name) for name in axes))
+
+    old_axes = data.get("axes") or {}
+    if isinstance(old_axes, dict):  # Anything else is left for validation to report.
+        # New axes come first, because a scenario sees only what the axes before it change.
+        # An axis that the study has already keeps its position, and gets the given values.
+        new_axes = {name: values for name, values in axes.items() if name not in old_axes}
+        keys["axes"] = new_axes | old_axes | axes
+    return data | keys, touched
+
+
+def _study_path(folder: Path, stem: str, text: str) -> Path:
+    """Return the first path `STEM.study-N.yaml` that is free or already holds `text`."""
+    number = 1
+    while True:
+        path = folder / f"{stem}.study-{number}.yaml"
+        if not os.path.lexists(path):
+            return path
+        if path.is_file() and path.read_bytes() == text.encode():
+            return path
+        number += 1
+
+
 def _axes(options: Sequence[str]) -> dict[str, Any]:
+    """Parse the options of `--vary`: `a.b=2,4` gives the axis `{"a.b": [2, 4]}`."""
     axes: dict[str, Any] = {}
     for option in options:
         path, rest = parse_path(option)
-        name, texts = format_path(path), _split(rest[1:])
+        name = format_path(path)
+        texts = _split(rest.removeprefix("="))
+
         fix = "Give each path once, with all its values: `--vary topology.spines=2,4,8`."
         if not (path and rest.startswith("=") and all(texts)):
             raise refuse("axis-form", f"{quote(option)} is not `PATH=VALUE,VALUE,...`", fix)
         if name in axes:
             raise refuse("axis-form", f"{quote(name)} is varied twice", fix)
-        values = [value for _, value in parse_overrides([f"{name}={x}" for x in texts], "--vary")]
+
+        assignments = [f"{name}={text}" for text in texts]
+        values = [value for _, value in parse_overrides(assignments, "--vary")]
         # A single list, range or scenario is the whole axis, as in a study file.
-        is_whole = len(values) == 1 and isinstance(values[0], list | dict)
-        axes[name] = values[0] if is_whole else values
+        is_whole_axis = len(values) == 1 and isinstance(values[0], list | dict)
+        axes[name] = values[0] if is_whole_axis else values
     return axes
 
 
 def _split(text: str) -> list[str]:
     """Split at the commas outside brackets and quotes, so that `gpu[01-04,09]` is one value."""
-    values, depth, open_quote = [""], 0, ""
-    for sign in text:
-        if sign in "\"'" and open_quote in ("", sign):
-            open_quote = "" if open_quote else sign
-        elif not open_quote:
-            depth += (sign in "[{") - (sign in "]}")
-        if sign == "," and not depth and not open_quote:
+    values = [""]
+    depth = 0
+    open_quote = None
+    for character in text:
+        if open_quote:
+            if character == open_quote:
+                open_quote = None
+        elif character in "\"'":
+            open_quote = character
+        elif character in "[{":
+            depth += 1
+        elif character in "]}":
+            depth -= 1
+
+        if character == "," and not depth and not open_quote:
             values.append("")
         else:
-            values[-1] += sign
+            values[-1] += character
     return [value.strip() for value in values]

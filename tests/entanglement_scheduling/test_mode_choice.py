@@ -17,7 +17,9 @@ from planner.models.entanglement_scheduling.proofs.certificate import NodeUseCer
 from planner.solvers.contract import Budget, Run
 from planner.solvers.entanglement_scheduling.search.timing import preparation
 from planner.studies.definition.cases import Base
-from planner.studies.running.batch import Batch, Task, unpack, work
+from planner.studies.running.batch import Batch, Task
+from planner.studies.running.work import work
+from planner.studies.storage.rows import unpack
 
 pytestmark = pytest.mark.usefixtures("in_process")
 DUMBBELL = Path(__file__).parents[2] / "instances/entanglement_scheduling/dumbbell.yaml"

@@ -10,7 +10,7 @@ from study_runs import QUIET_DASK, local_cluster
 
 import planner as pl
 from planner.service import runner
-from planner.studies.running import cluster
+from planner.studies.running import cluster_tasks
 
 pytestmark = QUIET_DASK
 
@@ -24,7 +24,7 @@ class Gate:
     def __init__(self):
         self.solved = []
         self.opened = threading.Event()
-        self._attend = cluster.attend
+        self._attend = cluster_tasks.attend
 
     def attend(self, batch, stop, seconds):
         if len(self.solved) >= 3 and not self.opened.is_set():
@@ -37,7 +37,7 @@ class Gate:
 @pytest.fixture
 def gate(monkeypatch):
     gate = Gate()
-    monkeypatch.setattr(cluster, "attend", gate.attend)
+    monkeypatch.setattr(cluster_tasks, "attend", gate.attend)
     return gate
 
 

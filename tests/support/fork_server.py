@@ -16,7 +16,7 @@ from planner.solvers.child import Child
 PRELOADED = [
     "pytest",  # multiprocessing imports the main script in every process.
     "planner.solvers.worker",
-    "planner.studies.running.batch",
+    "planner.studies.running.work",
     "planner.service.studies",
     "planner.pictures.picture",
     "planner.solvers.rcpsp",

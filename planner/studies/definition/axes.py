@@ -1,4 +1,16 @@
-"""The axes of a study: values of one field, named sets of changes, or a problem's scenario."""
+"""Reads the axes of a study. Each axis becomes a list of levels: labelled changes to the instance.
+
+    axes:
+      topology.spines: [2, 4, 8]                                  # Values of one field.
+      link.bandwidth: {from: 1 Gbit/s, to: 64 Gbit/s, factor: 2}  # A range of values.
+      design:                                                     # Labelled sets of changes.
+        small: {topology.leaves: 4, topology.hosts_per_leaf: 8}
+        large: {topology.leaves: 16}
+      failure: {scenario: single_link_failures}                   # A scenario.
+
+A scenario is a function of the problem that generates levels from an instance, such as one for
+each link that may fail. It is given the instance as the axes before it have changed it.
+"""
 
 import inspect
 from collections import Counter
@@ -40,7 +52,13 @@ INPUT_ERRORS = {
 UNCHANGED = "none"
 """Label of the case of a scenario in which nothing happens."""
 
-_OWN_KEYS = {"method": "methods", "seed": "seeds", "instance": "instance", "problem": "instance"}
+_RESERVED_NAMES = {
+    "method": "methods",
+    "seed": "seeds",
+    "instance": "instance",
+    "problem": "instance",
+}
+"""Names that no axis may have, each with the key of the study file to use instead."""
 _FORMS = "Give a list, a range, `label: {path: value}` entries, or `{scenario: NAME}`."
 
 
@@ -59,64 +77,81 @@ class Level:
 
 @dataclass(frozen=True, slots=True)
 class Axis:
-    """An axis with its levels, or with what makes them from the instance so far."""
+    """An axis with its levels, or with the scenario that generates them."""
 
     name: str
     levels: tuple[Level, ...] = ()
     scenario: Callable[[Instance], Iterator[Level]] | None = None
 
 
-def read_axis(document: Document, name: str, problem: Problem, most: int) -> Axis:
-    """Return an axis of a study; raises `InputError` with a code of `INPUT_ERRORS`."""
-    written, place = document.data["axes"][name], ("axes", name)
-    if name in _OWN_KEYS:
-        fix = f"List them under `{_OWN_KEYS[name]}`, beside `axes`."
+def read_axis(document: Document, name: str, problem: Problem, max_values: int) -> Axis:
+    """Return an axis of a study; raises `InputError`, also for a range of over `max_values`."""
+    written = document.data["axes"][name]
+    place = ("axes", name)
+    if name in _RESERVED_NAMES:
+        fix = f"List them under `{_RESERVED_NAMES[name]}`, beside `axes`."
         if name == "problem":
             fix = "Change `problem` in a copy of the instance, and study that."
         raise document.error("axis-form", place, f"`{name}` is not a valid axis name", fix)
+
     if isinstance(written, dict) and isinstance(written.get("scenario"), str):
         return Axis(name, scenario=_scenario(document, place, written, problem))
+
     if isinstance(written, dict) and _is_range(written):
         try:
-            written = expand_range(written, most)
+            written = expand_range(written, max_values)
         except ValueError as error:
             fix = "Write it as `{from: 1 Gbit/s, to: 64 Gbit/s, factor: 2}`."
             raise document.error("axis-range", place, str(error), fix) from None
-    if isinstance(written, dict):
-        levels = [
-            _level(document, (*place, label), label, {name: own} if _is_value(own) else own)
-            for label, own in written.items()
-        ]
-    else:
-        values = written if isinstance(written, list) else [] if written is None else [written]
-        levels = [
-            _level(document, (*place, at), label_of(value), {name: value})
-            for at, value in enumerate(values)
-        ]
+
+    levels = _listed_levels(document, name, written)
     if not levels:
         raise document.error("axis-form", place, "the axis has no values", _FORMS)
-    label, times = Counter(level.label for level in levels).most_common(1)[0]
-    if times > 1:
+    label, count = Counter(level.label for level in levels).most_common(1)[0]
+    if count > 1:
         raise document.error("axis-form", place, f"{quote(label)} stands twice", "Keep one.")
     return Axis(name, tuple(levels))
 
 
+def _listed_levels(document: Document, name: str, written: Any) -> list[Level]:
+    """Return the levels of an axis that has labelled entries, a list of values, or one value."""
+    place = ("axes", name)
+    if written is None:
+        return []
+
+    if isinstance(written, dict):
+        levels = []
+        for label, entry in written.items():
+            fields = {name: entry} if _is_value(entry) else entry
+            levels.append(_level(document, (*place, label), label, fields))
+        return levels
+
+    values = written if isinstance(written, list) else [written]
+    return [
+        _level(document, (*place, index), label_of(value), {name: value})
+        for index, value in enumerate(values)
+    ]
+
+
 def _is_range(written: Mapping[str, Any]) -> bool:
+    """Return whether a mapping is a range; a key such as `step` with a mapping is a label."""
     return any(not isinstance(written[key], dict) for key in RANGE_KEYS & written.keys())
 
 
-def _is_value(labelled: Any) -> bool:
-    """Return whether a label names a value of the axis's own field, and not a set of changes."""
-    return isinstance(labelled, list) or is_node_link(labelled) or is_table(labelled)
+def _is_value(entry: Any) -> bool:
+    """Return whether an entry is a list, graph or table for the axis's field, not some changes."""
+    return isinstance(entry, list) or is_node_link(entry) or is_table(entry)
 
 
 def _level(document: Document, place: Path, label: str, fields: Any) -> Level:
+    """Return the level that sets `fields`, a mapping from paths to values; `None` sets nothing."""
     if not isinstance(fields, dict | None):
         raise document.error("axis-form", place, f"{quote(label)} names no fields", _FORMS)
+
     changes = []
     for text, value in (fields or {}).items():
-        path, rest = parse_path(text)
-        if rest or not path or path == ("problem",):
+        path, unparsed = parse_path(text)
+        if unparsed or not path or path == ("problem",):
             fix = "Name a field as `--set` does, for example `topology.link_rate`."
             raise document.error(
                 "axis-form", place, f"{quote(text)} is not a field that can be varied", fix
@@ -128,34 +163,41 @@ def _level(document: Document, place: Path, label: str, fields: Any) -> Level:
 def _scenario(
     document: Document, place: Path, written: Mapping[str, Any], problem: Problem
 ) -> Callable[[Instance], Iterator[Level]]:
+    """Validate a scenario axis, and return the function that yields its levels for an instance."""
     name = written["scenario"]
     if name not in problem.scenarios:
         fix = suggest(name, problem.scenarios, "scenarios") if problem.scenarios else _FORMS
         message = f"`{problem.name}` has no scenario {quote(name)}"
         raise document.error("scenario-unusable", (*place, "scenario"), message, fix)
+
+    # The other keys are arguments of the scenario's function, whose first parameter is the
+    # instance. They are validated against its type annotations.
     generate = resolve(problem.scenarios[name])
-    known = dict(list(inspect.signature(generate, eval_str=True).parameters.items())[1:])
-    given = {key: value for key, value in written.items() if key != "scenario"}
+    signature = inspect.signature(generate, eval_str=True)
+    parameters = dict(list(signature.parameters.items())[1:])
+    arguments = {key: value for key, value in written.items() if key != "scenario"}
     fix = f"`planner methods {problem.name}` lists its arguments."
-    for key, value in given.items():
-        if key not in known:
+    for key, value in arguments.items():
+        if key not in parameters:
             message = f"`{name}` has no argument {quote(key)}"
             raise document.error("scenario-unusable", (*place, key), message, fix)
-        if known[key].annotation is not inspect.Parameter.empty:
-            try:
-                given[key] = TypeAdapter(known[key].annotation).validate_python(value)
-            except ValidationError as error:
-                message = f"{quote(value)} is invalid: {error.errors()[0]['msg'].lower()}"
-                raise document.error("scenario-unusable", (*place, key), message, fix) from None
+        annotation = parameters[key].annotation
+        if annotation is inspect.Parameter.empty:
+            continue
+        try:
+            arguments[key] = TypeAdapter(annotation).validate_python(value)
+        except ValidationError as error:
+            message = f"{quote(value)} is invalid: {error.errors()[0]['msg'].lower()}"
+            raise document.error("scenario-unusable", (*place, key), message, fix) from None
 
     def levels(instance: Instance) -> Iterator[Level]:
         yield Level(UNCHANGED, (), place)
         try:
-            for label, fields in generate(instance, **given):
+            for label, fields in generate(instance, **arguments):
                 yield replace(_level(document, place, label, fields), builds_on_earlier=True)
         except InputError as error:
-            found = error.findings[0]
-            raise document.error("scenario-unusable", place, found.message, found.fix) from None
+            finding = error.findings[0]
+            raise document.error("scenario-unusable", place, finding.message, finding.fix) from None
         except ValueError as error:
             raise document.error("scenario-unusable", place, str(error).rstrip("."), fix) from None
 

@@ -26,14 +26,18 @@ class Inputs:
         """Read and record the file of an instance or a result; raises `InputError`."""
         document = load_document(file)
         self.add(file)
-        is_result = isinstance(document.data, dict) and "provenance" in document.data
-        if is_result and (stored := stored_result(file)):
-            result = stored.parse_intact(Result)
-            if missing := [x for x in result.instance.sidecars if not (file.parent / x).exists()]:
+        may_be_result = isinstance(document.data, dict) and "provenance" in document.data
+        stored = stored_result(file) if may_be_result else None
+        if not stored:
+            return document
+
+        # A result stands for its instance, whose data files must lie beside it.
+        result = stored.parse_intact(Result)
+        for name in result.instance.sidecars:
+            if not (file.parent / name).exists():
                 fix = "Move the result to the folder of its instance, or vary the instance file."
-                raise document.error("sidecar-missing", (), f"there is no `{missing[0]}`", fix)
-            return Document(data=asked_in(result), file=str(file))
-        return document
+                raise document.error("sidecar-missing", (), f"there is no `{name}`", fix)
+        return Document(data=asked_in(result), file=str(file))
 
     def reader(self, folder: Path) -> SidecarReader:
         """Return a reader of the data files in a folder that records each of them."""
@@ -47,7 +51,7 @@ class Inputs:
         return read
 
     def have_changed(self) -> bool:
-        """Return whether a file has other content now; one that is gone still counts as read."""
+        """Return whether a file has other content now; one that is gone counts as unchanged."""
         return any(_digest(file) not in (known, None) for file, known in self._digests.items())
 
 

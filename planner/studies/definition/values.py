@@ -1,4 +1,11 @@
-"""Values along an axis: their labels, when two are the same, and ranges in exact decimals."""
+"""Values along an axis: their labels, the quantities that labels stand for, and ranges.
+
+A label is the text of a value, such as `16`, `40 %` or `400 Gbit/s`. A range is written as
+
+    {from: 1 Gbit/s, to: 64 Gbit/s, factor: 2}
+
+and is expanded in decimal arithmetic, so that steps of 0.1 lead to exactly 0.3.
+"""
 
 import contextlib
 import functools
@@ -6,7 +13,7 @@ import json
 import re
 from collections.abc import Hashable, Mapping
 from decimal import Context, Decimal, DecimalException
-from typing import Annotated, Any
+from typing import Annotated, Any, NamedTuple
 
 from pydantic import TypeAdapter
 
@@ -23,8 +30,18 @@ _NUMBERS: tuple[TypeAdapter[float], ...] = (
     TypeAdapter(Annotated[float, NUMBER]),
     TypeAdapter(Annotated[float, SHARE]),
 )
-_WRITTEN = re.compile(r"\s*([+-]?(?:\d[\d_]*\.?\d*|\.\d+)(?:[eE][+-]?\d{1,2})?)(\D*)")
-_DIGITS = Context(prec=15)
+"""Parsers of values without a dimension: plain numbers, and shares such as `40 %`."""
+_NUMBER_AND_UNIT = re.compile(r"\s*([+-]?(?:\d[\d_]*\.?\d*|\.\d+)(?:[eE][+-]?\d{1,2})?)(\D*)")
+"""A number, and the unit after it."""
+_FLOAT_DIGITS = Context(prec=15)
+"""Rounds to the number of decimal digits that a float always preserves."""
+
+
+class Magnitude(NamedTuple):
+    """A number in the base unit of its dimension, which is `None` for a plain number."""
+
+    value: float
+    dimension: Dimension | None
 
 
 def label_of(value: Any) -> str:
@@ -39,29 +56,33 @@ def label_of(value: Any) -> str:
 
 
 @functools.lru_cache(maxsize=65_536)
-def magnitude(label: str) -> tuple[float, Dimension | None] | None:
-    """Return what a label measures, in its base unit; `None` where it is no number or quantity."""
-    if _WRITTEN.fullmatch(label) is None:
+def magnitude(label: str) -> Magnitude | None:
+    """Return the number or quantity that a label stands for; `None` for any other label."""
+    if _NUMBER_AND_UNIT.fullmatch(label) is None:
         return None
+
     dimension = dimension_of(label)
     if dimension is None:
-        for number in _NUMBERS:
+        for parser in _NUMBERS:
             with contextlib.suppress(ValueError):
-                return number.validate_python(label), None
-    if dimension is None or (dimension.name == "rate" and "B" not in label):
-        dimension = LINK_RATE
+                return Magnitude(parser.validate_python(label), None)
+        dimension = LINK_RATE  # Only link rates have a short form, such as `400G`.
+    elif dimension.name == "rate" and "B" not in label:
+        dimension = LINK_RATE  # A rate in bits, not bytes, is taken to be that of a link.
+
     try:
-        return parse(label, dimension), dimension
+        return Magnitude(parse(label, dimension), dimension)
     except ValueError:
         return None
 
 
 def is_integer(label: str) -> bool:
     """Return whether a label is that of an integer: `16` or `1.5e9`, but not `1.0` or `16 GB`."""
-    found = magnitude(label)
-    if found is None or not re.fullmatch(r"-?(\d+|[\d.]+e\d+)", label):
+    number = magnitude(label)
+    if number is None or not re.fullmatch(r"-?(\d+|[\d.]+e\d+)", label):
         return False
-    return found[0].is_integer() and abs(found[0]) <= 2**53
+    # Beyond 2^53, a float cannot represent every integer.
+    return number.value.is_integer() and abs(number.value) <= 2**53
 
 
 def threshold(written: Any, unit: Unit) -> float:
@@ -69,20 +90,29 @@ def threshold(written: Any, unit: Unit) -> float:
     dimension = shown.dimension_of(unit)
     if dimension is not None and dimension != PERCENT:
         return parse(written, dimension)
+
+    # A unit without prefixes may follow the number: `periods` as it is, and `1/s` as `/s`.
     text = label_of(written)
     if unit not in ("1", PERCENT):
         text = text.removesuffix(str(unit).removeprefix("1")).strip()
-    found = magnitude(text)
-    if found is None or found[1] is not None:
+
+    number = magnitude(text)
+    if number is None or number.dimension is not None:
         fix = "Write it as in `150000`, `1.5e5` or `40 %`."
         raise field_error("quantity-syntax", f"{quote(written)} is not a plain number", fix)
-    return found[0]
+    return number.value
 
 
 def meaning(label: str) -> Hashable:
-    """Return what equal values share however they are written: `1000 Mbit/s`, `1 Gbit/s`."""
-    found = magnitude(label)
-    return label if found is None else (found[0], found[1] and found[1].unit)
+    """Return a key that is the same for equal values, such as `1000 Mbit/s` and `1 Gbit/s`."""
+    quantity = magnitude(label)
+    if quantity is None:
+        return label
+    return quantity.value, _base_unit(quantity)
+
+
+def _base_unit(quantity: Magnitude) -> str | None:
+    return None if quantity.dimension is None else quantity.dimension.unit
 
 
 def expand_range(written: Mapping[str, Any], most: int) -> list[Any]:
@@ -91,60 +121,89 @@ def expand_range(written: Mapping[str, Any], most: int) -> list[Any]:
     Both ends are included, also where the last step is a shorter one. Values have the unit of
     `from`. Raises `ValueError` with what is wrong, also for more than `most` values.
     """
-    kinds = written.keys() - {"from", "to"}
-    if not {"from", "to"} <= written.keys() <= RANGE_KEYS or len(kinds) > 1:
+    has_both_ends = "from" in written and "to" in written
+    spacing_keys = written.keys() - {"from", "to"}
+    if not has_both_ends or len(spacing_keys) > 1 or not spacing_keys.issubset(RANGE_KEYS):
         raise ValueError("a range has `from`, `to` and one of `step`, `factor` and `points`")
+
     first, unit = _split(written["from"])
-    if not first and not unit:  # Zero needs no unit.
-        unit = _split(written["to"])[1]
+    if not first and not unit:  # Zero needs no unit, so the range takes that of `to`.
+        _, unit = _split(written["to"])
     last = _in_unit(written["to"], unit)
-    factor, step = Decimal(1), Decimal(0)
+
+    factor, step, step_count = _progression(written, first, last, unit)
+    if step_count >= most:
+        raise ValueError(f"the range has more than {most:,} values")
+    numbers = [first * factor**index + step * index for index in range(int(step_count) + 1)]
+
+    # A step such as 1/3 has no exact decimals. The inner values are then rounded to the fourth
+    # significant digit of the step, and the final value gives way to `last`.
+    if step != step.normalize(_FLOAT_DIGITS):
+        resolution = Decimal(1).scaleb(step.adjusted() - 3)
+        inner = [round(number / resolution) * resolution for number in numbers[1:-1]]
+        numbers = [numbers[0], *inner]
+
+    values = (_joined(number, unit) for number in (*numbers, last))
+    return list(dict.fromkeys(values))  # The steps may have reached `last` already.
+
+
+def _progression(
+    written: Mapping[str, Any], first: Decimal, last: Decimal, unit: str
+) -> tuple[Decimal, Decimal, Decimal]:
+    """Return the factor, the step, and the number of steps to `last`, which may be fractional.
+
+    A geometric range has the step 0, and an arithmetic one the factor 1.
+    """
+    factor = Decimal(1)
+    step = Decimal(0)
     try:
         if "factor" in written:
             factor = _in_unit(written["factor"], "")
-            steps = (last / first).ln() / factor.ln()
+            step_count = (last / first).ln() / factor.ln()
         elif "points" in written:
-            steps = _in_unit(written["points"], "") - 1
-            if steps % 1:
+            step_count = _in_unit(written["points"], "") - 1
+            if step_count % 1:
                 raise ValueError("`points` is not an integer")
-            step = (last - first) / steps
+            step = (last - first) / step_count
         else:
             size = _in_unit(written["step"], unit) if "step" in written else Decimal(1)
             step = size.copy_sign(last - first)
-            steps = (last - first) / step
-    except DecimalException:
-        steps = Decimal(-1)
-    if steps < 0 or factor <= 0 or not steps.is_finite():
+            step_count = (last - first) / step
+    except DecimalException:  # Such as a division by a step of 0.
+        reaches_last = False
+    else:
+        reaches_last = step_count >= 0 and factor > 0 and step_count.is_finite()
+
+    if not reaches_last:
         raise ValueError("these steps do not lead from `from` to `to`")
-    if steps >= most:
-        raise ValueError(f"the range has more than {most:,} values")
-    numbers = [first * factor**count + step * count for count in range(int(steps) + 1)]
-    if step != step.normalize(_DIGITS):  # Thirds have no exact decimals: four digits of the step.
-        grain = Decimal(1).scaleb(step.adjusted() - 3)
-        numbers[1:] = [round(number / grain) * grain for number in numbers[1:-1]]
-    return list(dict.fromkeys(_joined(number, unit) for number in (*numbers, last)))
+    return factor, step, step_count
 
 
 def _split(value: Any) -> tuple[Decimal, str]:
-    match = _WRITTEN.fullmatch(str(value))
+    """Return the number and the unit of a value; the unit keeps the space before it."""
+    match = _NUMBER_AND_UNIT.fullmatch(str(value))
     if match is None:
         raise ValueError(f"{quote(value)} is neither a number nor a quantity")
     return Decimal(match[1]), match[2].rstrip()
 
 
 def _in_unit(value: Any, unit: str) -> Decimal:
-    number, own = _split(value)
-    if own.strip() == unit.strip() or not number:
+    """Convert a value to a number of `unit`, which is empty for a plain number."""
+    number, written_unit = _split(value)
+    if written_unit.strip() == unit.strip() or not number:
         return number
-    ours, theirs = magnitude(f"1{unit}"), magnitude(f"1{own}")
-    if not (ours and theirs) or (ours[1] and ours[1].unit) != (theirs[1] and theirs[1].unit):
+
+    target = magnitude(f"1{unit}")
+    source = magnitude(f"1{written_unit}")
+    if target is None or source is None or _base_unit(target) != _base_unit(source):
         wanted = f"in `{unit.strip()}`, the unit of `from`" if unit else "as a bare number"
         raise ValueError(f"{quote(value)} cannot be expressed {wanted}")
-    return number * Decimal(repr(theirs[0])) / Decimal(repr(ours[0]))
+    return number * Decimal(repr(source.value)) / Decimal(repr(target.value))
 
 
 def _joined(number: Decimal, unit: str) -> Any:
-    number = number.normalize(_DIGITS)
+    """Return a value as a user would write it: a text if it has a unit, or else a number."""
+    number = number.normalize(_FLOAT_DIGITS)
     if unit:
         return f"{number:f}{unit}"
     return int(number) if number == number.to_integral() else float(number)

@@ -1,6 +1,7 @@
 """Runs the baselines of stored cases in workers, and adds the comparisons to the store.
 
-A case is stored before its baselines run, so a baseline that crashes or hangs loses no plan.
+A baseline is a plan of current practice, with which a case's plan is compared. A case is stored
+before its baselines run, so a baseline that crashes or hangs loses no plan.
 """
 
 import logging
@@ -12,12 +13,13 @@ from dataclasses import dataclass, replace
 from planner.models.base.performance import Performance
 from planner.solvers.contract import Run
 from planner.studies.definition.cases import Case
-from planner.studies.running.batch import Batch, Task, batch_size, work
+from planner.studies.running.batch import Batch, Task, batch_size
 from planner.studies.running.local import Local
+from planner.studies.running.work import work
 from planner.studies.storage.rows import Row
 from planner.studies.storage.store import Store
 
-LEAST_TIME_LIMIT = 600.0
+MIN_TIME_LIMIT = 600.0
 """Seconds for the baselines of a case, however short the limit of its search is."""
 
 log = logging.getLogger(__name__)
@@ -30,7 +32,7 @@ class Comparison:
         self.performances: dict[str, Performance | None] = {}
         """`None` where the baselines failed. A case without a stored plan has no entry."""
         self._store = store
-        time_limit = max(LEAST_TIME_LIMIT, batch.budget.time_limit or 0.0)
+        time_limit = max(MIN_TIME_LIMIT, batch.budget.time_limit or 0.0)
         self._batch = replace(batch, budget=replace(batch.budget, time_limit=time_limit))
         self._cases = {row.id: (case, row) for case, row in cases}
 
@@ -39,11 +41,12 @@ class Comparison:
         cases = list(self._cases.values())
         size = batch_size(len(cases), workers)
         for start in range(0, len(cases), size):
-            tasks = [
-                Task(id=row.id, base=case.variant.base, stored=document, only_compares=True)
-                for case, row in cases[start : start + size]
-                if (document := self._store.document(row.id))
-            ]
+            tasks = []
+            for case, row in cases[start : start + size]:
+                document = self._store.document(row.id)
+                if document:
+                    base = case.variant.base
+                    tasks.append(Task(id=row.id, base=base, stored=document, only_compares=True))
             if tasks:
                 yield replace(self._batch, tasks=tuple(tasks))
 

@@ -1,41 +1,28 @@
-"""Cases in a worker process, one after the other: load, take an offer or solve, judge, pack."""
+"""The messages that a study sends to its workers: tasks, grouped into batches.
 
-import contextlib
-import time
-from collections.abc import Iterator, Mapping
+A task is one case (an instance with some changes, a method and a seed) with all that the store
+knows about it. A worker handles the tasks of a batch in order, and replies to each with a `Row`.
+
+A case can often skip its search by reusing the plan and certificate of another case, its donor.
+Results travel as documents, which are results packed into bytes.
+"""
+
+from collections.abc import Mapping
 from dataclasses import dataclass, replace
-from typing import Any
+from typing import Any, Self
 
 from planner.api.anytime import CUTOFF
-from planner.api.request import AUTO, Request, choose_method, prepared, variants
-from planner.api.running import Finished, run_method
-from planner.api.schemes import with_scheme
-from planner.api.solve import solve_loaded
-from planner.catalog import get
-from planner.catalog.problem import resolve
+from planner.api.request import AUTO
+from planner.api.running import Finished
 from planner.loading.changes.overrides import Override
-from planner.models.base.errors import (
-    AuditError,
-    BackendError,
-    CapabilityError,
-    InputError,
-    PlannerError,
-)
-from planner.models.base.instance import Instance
-from planner.results.performance import performance_of
-from planner.results.result import Result
-from planner.results.verify import verify
-from planner.solvers.contract import Budget, Method, Run
-from planner.solvers.failover import Failover
-from planner.studies.definition.cases import Base
-from planner.studies.running.deployed import evaluate_failover, failover_of
-from planner.studies.running.offers import Offer
-from planner.studies.storage.rows import Origin, Outcome, Row, filled, unpack
+from planner.solvers.contract import Budget
+from planner.studies.definition.cases import Base, Case
+from planner.studies.storage.rows import Outcome, Row
 
 BEGUN, ENDED = "method begun", "method ended"
-"""Phases that are reported before and after a method; the deadline holds between them."""
-LONGEST = 32
-"""Cases of a batch at most."""
+"""Phases that a worker reports before and after a method; the time limit applies in between."""
+MAX_BATCH_SIZE = 32
+"""Maximum number of tasks in a batch; a tuning value."""
 BATCHES_PER_WORKER = 4
 """Several batches for each worker even out their different run times."""
 
@@ -51,30 +38,55 @@ class Donor:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Task:
-    """One case, with all that is known of it."""
+    """One case to solve, unless `only_compares` or `deployed` asks for something else."""
 
     id: str
+    """The identity of the case, under which its row is stored."""
     name: str = ""
     base: int = 0
+    """The index in `Batch.bases` of the instance to which `changes` apply."""
     changes: tuple[Override, ...] = ()
     method: str = AUTO
     seed: int = 0
     attempt: int = 1
+    """2 for a case that is tried again after a crash."""
+
     equal: Donor | None = None
-    """A case that is the same up to names."""
+    """A case whose instance is the same up to names."""
     neighbour: Donor | None = None
+    """An earlier case of the sweep, whose plan may be optimal for this one too."""
     follows: bool = False
-    """Whether the task before it in its batch is its neighbour."""
+    """Whether the task before it in its batch becomes its `neighbour` once that is solved."""
+
     previous: bytes | None = None
-    """A packed result whose plan is kept unless a better one is found."""
+    """The result of an unfinished attempt, whose plan is kept unless a better one is found."""
     stored: bytes | None = None
-    """Its result from another version of the planner, kept if it still holds."""
+    """Its result from another version of the planner, kept if it still passes verification."""
     rescued: Finished | None = None
-    """The best answer of a worker that was lost, which only has to be judged."""
+    """The best answer of a worker that crashed or was killed; it only has to be verified."""
+
     only_compares: bool = False
     """Whether to run the baselines of `stored`; the row then has only a `performance`."""
     deployed: bytes | None = None
-    """The intact system's result, to be evaluated on this case; the row then has only `running`."""
+    """For a case with a failure: the result without the failure, whose plan is to be evaluated on
+    this case. The row then has only `running`."""
+
+    @classmethod
+    def for_case(cls, identity: str, case: Case) -> Self:
+        """Return the task that solves a case from scratch."""
+        return cls(
+            id=identity,
+            name=case_title(case),
+            base=case.variant.base,
+            changes=case.variant.changes,
+            method=case.method,
+            seed=case.seed or 0,
+        )
+
+
+def case_title(case: Case) -> str:
+    """Return the name by which notes refer to a case, such as `spines = 4, leaves = 8`."""
+    return ", ".join(f"{name} = {level.label}" for name, level in case.variant.levels.items())
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,14 +101,21 @@ class Batch:
 
     @property
     def search_budget(self) -> Budget:
-        """The budget of the methods, which would spread their work over a default time limit."""
+        """The budget of the methods.
+
+        A method plans its work to fill a time limit. The default limit is only a safeguard against
+        endless cases, so it is passed on as a cutoff, which stops a method but adds no work.
+        """
         if not self.budget.is_safeguard:
             return self.budget
         return replace(self.budget, time_limit=None, cutoff=self.budget.time_limit)
 
     @property
     def effort(self) -> float:
-        """The seconds of search that a case is offered; a default limit offers those of `solve`."""
+        """The seconds of search that a row records, so that a later run can tell if it has more.
+
+        Under the default limit, `auto` searches as without one, which is for `CUTOFF` seconds.
+        """
         limit = self.budget.time_limit or 0.0
         return min(limit, CUTOFF) if self.budget.is_safeguard else limit
 
@@ -116,7 +135,7 @@ class Batch:
         )
 
     def after(self, row: Row) -> "Batch":
-        """Return what is left when the first task has ended with `row`."""
+        """Return the remaining batch, after the first task has ended with `row`."""
         done, *rest = self.tasks
         if rest and rest[0].follows and row.document is not None:
             donor = Donor(name=done.name, base=done.base, document=row.document)
@@ -126,142 +145,4 @@ class Batch:
 
 def batch_size(tasks: int, workers: int) -> int:
     """Return how many of some independent tasks go into one batch."""
-    return max(1, min(LONGEST, tasks // (BATCHES_PER_WORKER * workers)))
-
-
-def work(batch: Batch, run: Run) -> Iterator[Row]:
-    """Yield the rows of a batch; the first in any case, further ones until `run` is to stop."""
-    offers: dict[bytes, Offer] = {}
-    failovers: dict[bytes, Failover | None] = {}
-    while batch.tasks:
-        task = batch.tasks[0]
-        begun = time.perf_counter()
-        try:
-            if task.only_compares:
-                row = _compared(batch, task, run)
-            elif task.deployed is not None:
-                row = _without_replanning(batch, task, failovers)
-            else:
-                result, origin = _verified_answer(batch, task, offers, run)
-                row = filled(batch.blank("answered", origin=origin), result)
-                if row.document is not None and not task.equal:
-                    offers = {row.document: Offer(task.name, result)}
-        except (CapabilityError, InputError) as error:
-            row = batch.blank("refused", str(error))
-        except PlannerError as error:
-            row = batch.blank("crashed" if isinstance(error, BackendError) else "error", str(error))
-        earlier = 0.0 if task.rescued is None else task.rescued.seconds
-        yield replace(row, seconds=earlier + time.perf_counter() - begun)
-        if run.stopping() or row.has_crashed or row.stopped_by == "memory":
-            return
-        batch = batch.after(row)
-
-
-def _compared(batch: Batch, task: Task, run: Run) -> Row:
-    assert task.stored is not None
-    result = unpack(task.stored, batch.bases[task.base].read)
-    run.report(BEGUN)  # Baselines never poll the run, so a stop has to end their worker.
-    return batch.blank("answered", performance=performance_of(result))
-
-
-def _without_replanning(batch: Batch, task: Task, failovers: dict[bytes, Failover | None]) -> Row:
-    assert task.deployed is not None
-    base = batch.bases[task.base]
-    if task.deployed not in failovers:
-        failovers[task.deployed] = failover_of(unpack(task.deployed, base.read))
-    asked = Request(budget=batch.search_budget, seed=task.seed, options=batch.options)
-    failed, _, _ = with_scheme(base.changed(task.changes), task.method, asked)
-    return batch.blank("answered", running=evaluate_failover(failovers[task.deployed], failed))
-
-
-def _verified_answer(
-    batch: Batch, task: Task, offers: dict[bytes, Offer], run: Run
-) -> tuple[Result, Origin]:
-    """Return `_answer`; a rescued plan loses its bound if the two together fail verification."""
-    try:
-        return _answer(batch, task, offers, run)
-    except AuditError:
-        if task.rescued is None or task.rescued.answer.plan is None:
-            raise
-    # The lost worker may have prepared the instance further, and proved its bound for that one.
-    note = "The bound of the stopped search failed verification, and was dropped."
-    answer = replace(task.rescued.answer, certificate=None, solver_bound=None, solver=None)
-    answer = replace(answer, notes=(*answer.notes, note))
-    task = replace(task, rescued=replace(task.rescued, answer=answer))
-    return _answer(batch, task, offers, run)
-
-
-def _answer(
-    batch: Batch, task: Task, offers: dict[bytes, Offer], run: Run
-) -> tuple[Result, Origin]:
-    """Return the result of a task, and where it comes from."""
-    base, begun = batch.bases[task.base], time.perf_counter()
-    if (stored := _opened(task.stored, base)) is not None and verify(stored):
-        return stored, "rechecked"
-    budget = batch.search_budget
-    asked = Request(budget=budget, seed=task.seed, options=batch.options, progress=run.listener)
-    changed, name, asked = with_scheme(base.changed(task.changes), task.method, asked)
-    first, *others = _variants(changed, task)
-    instance = prepared(first, batch.budget.time_limit)
-    load = time.perf_counter() - begun
-
-    def offered(donor: Donor | None) -> Result | None:
-        # A proof for one variant says nothing about the others.
-        if donor is None or task.rescued is not None or others or len(changed._attempts()) > 1:
-            return None
-        if donor.document not in offers:
-            if (result := _opened(donor.document, batch.bases[donor.base])) is None:
-                return None
-            offers[donor.document] = Offer(donor.name, result)
-        return offers[donor.document].judged(instance, renamed=donor is task.equal)
-
-    if (found := offered(task.equal)) is not None:
-        return found, "offered"
-    method, note = choose_method(get(batch.problem), instance, name)
-    # A quick method answers sooner than an offer is refused.
-    is_slow = method.isolated or not method.is_quick(instance)
-    if is_slow and (found := offered(task.neighbour)) is not None:
-        return found, "offered"
-
-    def runner(method: Method, instance: Instance, asked: Request, **more: Any) -> Finished:
-        if task.rescued is not None:
-            return task.rescued
-        # The first case of a worker is to have as much time as the others.
-        with contextlib.suppress(ImportError):
-            resolve(method.entry)
-        run.report(BEGUN)
-        try:
-            return run_method(method, instance, asked, within=run, **more)
-        finally:
-            run.report(ENDED)
-
-    options = {key: value for key, value in asked.options.items() if key in method.options}
-    earlier = _opened(task.previous, base)
-    previous = None if earlier is None else earlier.plan
-    picked = None if others else (method, note)
-    return solve_loaded(
-        changed if others else instance,
-        name,
-        replace(asked, options=options),
-        previous=previous,
-        load=load,
-        picked=picked,
-        runner=runner,
-        may_continue=task.rescued is None,
-    ), "solved"
-
-
-def _variants(instance: Instance, task: Task) -> list[Instance]:
-    """Return the variants to solve, or the one that a rescued answer belongs to."""
-    named = variants(instance, task.method)
-    if task.rescued is None or task.rescued.answer.plan is None:
-        return list(named.values())
-    plan = task.rescued.answer.plan
-    return [named.get(plan.kind, next(instance._preparations_for(plan)))]
-
-
-def _opened(document: bytes | None, base: Base) -> Result | None:
-    try:
-        return None if document is None else unpack(document, base.read)
-    except InputError:
-        return None
+    return max(1, min(MAX_BATCH_SIZE, tasks // (BATCHES_PER_WORKER * workers)))

@@ -1,7 +1,11 @@
-"""Batches on a `dask.distributed` cluster that exists already.
+"""The client side of running batches on an existing `dask.distributed` cluster.
 
-A task of Dask only attends a warm worker of ours, so that a crash or hang of a solver never takes
-a worker of Dask with it. Rows come back to the client, which alone writes: no disk is shared.
+Each batch of cases becomes one Dask task (see `cluster_tasks`). A task works for a few seconds and
+returns the rows that it has; the rest of its batch is then resubmitted. Only the client writes to
+the store, so no disk is shared.
+
+The client keeps a bounded number of tasks in flight. If some workers have other package versions,
+each task is restricted to the usable ones. A batch is also resubmitted when its workers leave.
 """
 
 import contextlib
@@ -13,15 +17,16 @@ import threading
 import time
 import uuid
 from collections import Counter, deque
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from concurrent.futures import CancelledError
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
 from typing import Any, Self
 
 from planner.models.base.errors import BackendError, refuse
 from planner.studies.running.batch import Batch
-from planner.studies.running.cluster_workers import Workers, versions
-from planner.studies.running.local import TICK, TO_KEEP, attend
+from planner.studies.running.cluster_tasks import close_run, end_run, portable_task
+from planner.studies.running.cluster_workers import Workers
+from planner.studies.running.local import TICK, TO_KEEP
 from planner.studies.storage.rows import Row
 
 INPUT_ERRORS = {
@@ -33,15 +38,13 @@ INPUT_ERRORS = {
     ),
 }
 
-SLICE = 2.0
-"""Seconds after which a task sends its rows home, and the rest of its batch is resubmitted."""
 TASKS_PER_THREAD = 16
 """Tasks in flight. An adaptive cluster asks for one thread for every 5 s of submitted work."""
 RESTRICTED_TASKS_PER_THREAD = 2
 """The same for tasks that name their workers, and so cannot move to one that joins later."""
-LEAST_THREADS = 16
+MIN_THREADS = 16
 """Work is divided and submitted for at least so many threads, because a cluster may grow."""
-MOST_LOSSES = 3
+MAX_LOSSES = 3
 """Times that a batch may lose all its workers before it counts as their cause, as in Dask."""
 TO_CONNECT = 10.0
 """Seconds for the scheduler to answer."""
@@ -72,10 +75,10 @@ class Cluster:
     """
 
     def __init__(self, address: str, pause: threading.Event | None) -> None:
-        self.workers = LEAST_THREADS
+        self.workers = MIN_THREADS
         self._address = address
         self._pause = pause or threading.Event()
-        self._run = uuid.uuid4().hex
+        self._run_id = uuid.uuid4().hex
         self._bases: Any = None
         """The future of the pickled instances, which all batches share."""
         self._submissions = 0
@@ -83,7 +86,9 @@ class Cluster:
         self._in_flight: dict[Any, _Submitted] = {}
         self._to_resubmit: deque[Batch] = deque()
         self._ended: queue.SimpleQueue[Any] = queue.SimpleQueue()
+        """The futures of tasks that have ended."""
         self._losses = Counter[str]()
+        """How often a batch has lost all its workers, by the identity of its first case."""
 
     def __enter__(self) -> Self:
         require_dask()
@@ -95,6 +100,8 @@ class Cluster:
             fix = "Give the address that `dask scheduler` prints."
             message = f"no scheduler answers at `{self._address}` ({error})"
             raise refuse("cluster-unusable", message, fix) from None
+
+        # The client is closed if the check fails; otherwise `pop_all` leaves that to `__exit__`.
         self._workers = Workers(self._client, self._address)
         with contextlib.ExitStack() as stack, self._connected():
             stack.callback(self._client.close)
@@ -105,11 +112,11 @@ class Cluster:
     def __exit__(self, *error: object) -> None:
         if self._client.status == "running":
             with contextlib.suppress(OSError):
-                self._client.run(_end_run, self._run, on_error="ignore")
+                self._client.run(end_run, self._run_id, on_error="ignore")
         self._client.close()
 
     def rows(self, batches: Iterator[Batch], stop: threading.Event) -> Iterator[Row | None]:
-        """Yield rows as `Local.rows` does; raises `SchedulerLost`."""
+        """Yield rows as they arrive, and `None` at least every `TICK`; raises `SchedulerLost`."""
         if stop.is_set() or self._pause.is_set():
             return
         with self._connected():
@@ -117,9 +124,10 @@ class Cluster:
             yield from self._drain(stop)
 
     def _run_batches(self, batches: Iterator[Batch], stop: threading.Event) -> Iterator[Row | None]:
+        """Submit batches and yield their rows, until all are done or the run is to end."""
         while not (stop.is_set() or self._pause.is_set()):
             if time.monotonic() > self._checked_at + TICK:
-                self._check_workers()  # Workers of a batch queue come and go.
+                self._check_workers()  # Workers that a job scheduler starts come and go.
                 yield from self._take_back_stranded()
             self._fill_window(batches)
             if not self._in_flight and not self._to_resubmit:
@@ -133,12 +141,15 @@ class Cluster:
         while self._in_flight and time.monotonic() < deadline:
             if stop.is_set():
                 deadline = min(deadline, time.monotonic() + TO_KEEP)
+
             # This is repeated, because the task of a worker that dies returns to Dask's queue.
             replies = self._client.run(
-                _close_run, self._run, interrupts=stop.is_set(), on_error="ignore"
+                close_run, self._run_id, interrupts=stop.is_set(), on_error="ignore"
             )
             begun = {key for keys in replies.values() for key in keys}
-            self._cancel([x for x in self._in_flight if x.key not in begun and not x.done()])
+            unfinished = (future for future in self._in_flight if not future.done())
+            self._cancel([future for future in unfinished if future.key not in begun])
+
             yield from self._next_rows()
             while not self._ended.empty():
                 yield from self._next_rows()
@@ -146,14 +157,18 @@ class Cluster:
     def _check_workers(self) -> None:
         self._workers.check()
         self._checked_at = time.monotonic()
-        self.workers = max(LEAST_THREADS, self._workers.threads)
+        self.workers = max(MIN_THREADS, self._workers.threads)
 
     def _fill_window(self, batches: Iterator[Batch]) -> None:
         """Submit batches until enough are in flight; the next one waits in `_to_resubmit`."""
         window = TASKS_PER_THREAD * self.workers
         if self._workers.restriction is not None:
             window = RESTRICTED_TASKS_PER_THREAD * self._workers.threads
-        while batch := self._to_resubmit.popleft() if self._to_resubmit else next(batches, None):
+
+        while True:
+            batch = self._to_resubmit.popleft() if self._to_resubmit else next(batches, None)
+            if batch is None:
+                return
             if len(self._in_flight) >= window:
                 self._to_resubmit.appendleft(batch)
                 return
@@ -163,18 +178,19 @@ class Cluster:
         if self._bases is None:
             # Unlike scattered data, the result of a task is recomputed when its worker dies.
             self._bases = self._client.submit(bytes, pickle.dumps(batch.bases), pure=False)
+
         key = f"topoplan-{uuid.uuid4().hex}"
         restriction = self._workers.restriction
         self._submissions += 1
         future = self._client.submit(
-            _portable_task(),
-            self._run,
+            portable_task(),
+            self._run_id,
             key,
             self._bases,
             pickle.dumps(replace(batch, bases=())),  # Dask would take dataclasses apart.
             key=key,
             workers=restriction,
-            # A new study's first tasks pass the backlog of a long one.
+            # Priority falls with each task, so a new study overtakes the backlog of a long one.
             priority=-self._submissions,
         )
         self._in_flight[future] = _Submitted(batch, restriction)
@@ -190,10 +206,11 @@ class Cluster:
         for future, submitted in list(self._in_flight.items()):
             if submitted.restriction is None or submitted.restriction & self._workers.usable:
                 continue
+
             self._cancel([future])
             first = submitted.batch.tasks[0]
             self._losses[first.id] += 1
-            if self._losses[first.id] > MOST_LOSSES:
+            if self._losses[first.id] > MAX_LOSSES:
                 yield from self._split_or_fail(submitted.batch)
             else:
                 self._to_resubmit.append(submitted.batch)
@@ -215,7 +232,7 @@ class Cluster:
         from distributed import KilledWorker
 
         try:
-            # Dask would repeat a lost task, but perhaps only after a wait in the batch queue.
+            # Dask would recompute a lost result, but may first have to wait long for a new worker.
             content = future.result(timeout=TICK if future.status == "lost" else TO_KEEP)
         except TimeoutError:  # Its worker has left with the finished rows.
             future.cancel()
@@ -224,7 +241,8 @@ class Cluster:
         except KilledWorker:
             yield from self._split_or_fail(batch)
             return
-        if content is None:
+
+        if content is None:  # The worker has other package versions, and has done nothing.
             self._workers.distrust()
         else:
             for row in pickle.loads(content):
@@ -246,66 +264,10 @@ class Cluster:
         try:
             yield
         except Exception as error:
-            if self._client.status == "running" and not isinstance(error, OSError | CancelledError):
+            is_connection_error = isinstance(error, OSError | CancelledError)
+            if self._client.status == "running" and not is_connection_error:
                 raise
             raise SchedulerLost(
                 f"the connection to the scheduler at `{self._address}` was lost. Finished cases "
                 "are stored: run the study again."
             ) from error
-
-
-def _portable_task() -> Callable[..., Any]:
-    """Return a function that calls `_task`, or returns `None` on a worker with other versions.
-
-    Being local, it is pickled by value. A scheduler or worker without topoplan can load it, whereas
-    a worker that cannot unpickle its task shuts down.
-    """
-    module_name = __name__
-    wanted = versions()
-
-    def task(*arguments: object) -> object:
-        try:
-            module = importlib.import_module(module_name)
-            is_usable = module.versions() == wanted
-        except Exception:  # A broken installation can raise anything; `Workers.check` reports it.
-            return None
-        return module._task(*arguments) if is_usable else None
-
-    return task
-
-
-@dataclass(slots=True)
-class _RunState:
-    """What a worker of Dask knows of one run."""
-
-    stop: threading.Event = field(default_factory=threading.Event)
-    is_closed: bool = False
-    begun: list[str] = field(default_factory=list)
-    """The keys of its tasks, finished ones included: their rows may not have arrived yet."""
-
-
-_runs: dict[str, _RunState] = {}
-
-
-def _task(run: str, key: str, bases: bytes, content: bytes) -> bytes:
-    """Return the pickled rows of one `SLICE` of a batch."""
-    state = _runs.setdefault(run, _RunState())
-    state.begun.append(key)  # First, so that `_close_run` cannot miss a task that goes on.
-    if state.is_closed:
-        return pickle.dumps([])
-    batch = replace(pickle.loads(content), bases=pickle.loads(bases))
-    return pickle.dumps(list(attend(batch, state.stop, seconds=SLICE)))
-
-
-def _close_run(run: str, *, interrupts: bool) -> list[str]:
-    """Let no further task begin, and return the keys of those that have."""
-    state = _runs.setdefault(run, _RunState())
-    state.is_closed = True
-    if interrupts:
-        state.stop.set()
-    return list(state.begun)
-
-
-def _end_run(run: str) -> None:
-    _close_run(run, interrupts=True)
-    _runs[run].begun.clear()

@@ -1,4 +1,8 @@
-"""Which workers of a Dask cluster have the same package versions as this process."""
+"""Tracks which workers of a Dask cluster are usable.
+
+A worker is usable if it has the same versions of Python, the planner and the numerical packages as
+this process, since other versions could give other answers. Workers are known by their address.
+"""
 
 import contextlib
 import functools
@@ -22,7 +26,7 @@ class Workers:
     def __init__(self, client: Any, address: str) -> None:
         self.usable: set[str] = set()
         self.threads = 0
-        """Those of the usable workers."""
+        """The total number of threads of the usable workers."""
         self._client = client
         self._address = address
         self._mismatches: dict[str, str | None] = {}
@@ -36,25 +40,33 @@ class Workers:
         return self.usable if any(self._mismatches.values()) else None
 
     def check(self) -> None:
-        """Compare the versions of new workers; raises `InputError` if the first all differ."""
-        threads = self._client.nthreads()
-        self._mismatches = {name: why for name, why in self._mismatches.items() if name in threads}
-        found = self._compare_versions(threads.keys() - self._mismatches.keys())
-        self._mismatches |= found
-        usable = {name for name, why in self._mismatches.items() if why is None}
-        self._has_had_usable |= bool(usable)
-        for why in filter(None, found.values()):
-            # An adaptive cluster would go on starting workers like this one.
+        """Compare the versions of new workers, and forget those that have left.
+
+        Raises `InputError` if a worker is unusable and there has never been a usable one.
+        """
+        threads_of = self._client.nthreads()
+        self._mismatches = {
+            name: mismatch for name, mismatch in self._mismatches.items() if name in threads_of
+        }
+        new_workers = self._compare_versions(threads_of.keys() - self._mismatches.keys())
+        self._mismatches |= new_workers
+        usable = {name for name, mismatch in self._mismatches.items() if mismatch is None}
+        if usable:
+            self._has_had_usable = True
+
+        for mismatch in filter(None, new_workers.values()):
+            # Waiting would not help: an adaptive cluster would start more workers like this one.
             if not self._has_had_usable:
-                raise refuse("cluster-unusable", why, _SAME)
-            log.warning("%s; the study continues without it. %s", why, _SAME)
+                raise refuse("cluster-unusable", mismatch, _SAME)
+            log.warning("%s; the study continues without it. %s", mismatch, _SAME)
         if self.usable and not usable:
             log.warning("the last usable worker was lost; finished cases are stored.")
         if usable and self._is_waiting:
             log.warning("a worker has joined; the study continues.")
             self._is_waiting = False
+
         self.usable = usable
-        self.threads = sum(threads[name] for name in usable)
+        self.threads = sum(threads_of[name] for name in usable)
 
     def distrust(self) -> None:
         """Check the usable workers again next time: another may have taken over an address."""
@@ -68,6 +80,7 @@ class Workers:
             self._is_waiting = True
 
     def _compare_versions(self, names: set[str]) -> dict[str, str | None]:
+        """Return the mismatch of each named worker that replies; `None` if it is usable."""
         if not names:
             return {}
         # All are asked, since Dask would wait for a named worker that has just left.
@@ -91,6 +104,7 @@ def versions() -> dict[str, str]:
 
 
 def _mismatch(worker: str, theirs: object) -> str | None:
+    """Return why a worker is unusable, given its `versions` or the exception that this raised."""
     if not isinstance(theirs, dict):
         return f"the worker {worker} cannot run the planner ({theirs})"
     for name in {**versions(), **theirs}:

@@ -1,4 +1,8 @@
-"""The plan of an intact system, evaluated after a failure with the problem's hook `failover`."""
+"""Evaluates the plan of an intact system after a failure, before anyone plans again.
+
+A problem's hook `failover` models how a deployed plan reacts on its own, for example by moving
+the traffic of a failed link to the remaining paths.
+"""
 
 from planner.catalog import get
 from planner.models.base.instance import Instance
@@ -21,13 +25,16 @@ def evaluate_failover(failover: Failover | None, failed: Instance) -> Running:
     """Return the values of the running plan, which are unknown if it violates a constraint."""
     if failover is None:
         return Running()
+
     instance, plan = failover.after(failed)
-    result = judge(
-        instance, Answer(plan=plan), Circumstances(method="given", may_break_limits=True)
-    )
-    if (performance := figures_of(result)) is None:
+    circumstances = Circumstances(method="given", may_break_limits=True)
+    result = judge(instance, Answer(plan=plan), circumstances)
+    performance = figures_of(result)
+    if performance is None:  # The plan is infeasible.
         return Running()
-    values = {name: x for name, x in result.metrics.items() if isinstance(x, float)}
-    figures = (performance.figure, *performance.others)
-    values |= {each.name: each.value for each in figures if each.value is not None}
+
+    values = {name: value for name, value in result.metrics.items() if isinstance(value, float)}
+    for figure in (performance.figure, *performance.others):
+        if figure.value is not None:
+            values[figure.name] = figure.value
     return Running(values=values, assumption=failover.assumption)

@@ -1,4 +1,10 @@
-"""The round of a study in which each failure is evaluated under the intact system's plan."""
+"""The round of a study in which each failure is evaluated under the intact system's plan.
+
+A case with a failure has been solved like any other, which gives the best plan after replanning.
+This round adds to its row what the plan of the intact case (the same case without the failure)
+achieves in the meantime. That value records the `Row.stamp` of the intact case, so it is computed
+again if that case gets a new plan. Cases are referred to by their identity in the store.
+"""
 
 import logging
 from collections.abc import Iterator, Mapping, Sequence
@@ -15,7 +21,11 @@ log = logging.getLogger(__name__)
 
 
 class FailureRound:
-    """Adds `Row.running` to the stored failures that lack it for the present intact plan."""
+    """Adds `Row.running` to the stored failures that lack it for the present intact plan.
+
+    `identities` has the identity of each case, and `intact_of` maps the number of each case with a
+    failure to that of its intact case.
+    """
 
     def __init__(
         self,
@@ -33,7 +43,8 @@ class FailureRound:
         """The failures that await a reply, each with the `Row.stamp` of its intact case."""
         if get(batch.problem).solver.failover:
             for failed, intact in intact_of.items():
-                self.failures.setdefault(identities[intact], {})[identities[failed]] = cases[failed]
+                its_failures = self.failures.setdefault(identities[intact], {})
+                its_failures[identities[failed]] = cases[failed]
 
     def batches(self, workers: int) -> Iterator[Batch]:
         """Return the work that is left once the cases are solved."""
@@ -42,24 +53,34 @@ class FailureRound:
         starts = range(0, len(tasks), size)
         return (replace(self._batch, tasks=tuple(tasks[at : at + size])) for at in starts)
 
-    def _tasks(self, identity: str) -> list[Task]:
-        intact = self._store.row(identity, with_document=True)
+    def _tasks(self, intact_identity: str) -> list[Task]:
+        """Return the tasks for the failures of one intact case, and mark them as pending."""
+        # Only a row with a feasible plan has a `performance`.
+        intact = self._store.row(intact_identity, with_document=True)
         if intact is None or intact.performance is None or intact.document is None:
             return []
+
         tasks = []
-        for failed, case in self.failures[identity].items():
-            row = self._store.row(failed)
-            if row is None or row.performance is None or failed in self.pending:
+        for identity, case in self.failures[intact_identity].items():
+            row = self._store.row(identity)
+            if row is None or row.performance is None:
                 continue
-            if row.running_under(intact) is None:
-                variant = case.variant
-                task = Task(
-                    id=failed, base=variant.base, changes=variant.changes, method=case.method
-                )
-                tasks.append(replace(task, deployed=intact.document))
+            if identity in self.pending or row.running_under(intact) is not None:
+                continue  # It is being evaluated, or has been.
+            task = Task(
+                id=identity,
+                base=case.variant.base,
+                changes=case.variant.changes,
+                method=case.method,
+                deployed=intact.document,
+            )
+            tasks.append(task)
         if not tasks:
             return []
-        if failover_of(unpack(intact.document, self._batch.bases[tasks[0].base].read)) is None:
+
+        # The problem may not model how this particular plan reacts to failures.
+        base = self._batch.bases[tasks[0].base]
+        if failover_of(unpack(intact.document, base.read)) is None:
             return []
         self.pending |= {task.id: intact.stamp for task in tasks}
         return tasks
@@ -68,6 +89,7 @@ class FailureRound:
         """Store a worker's reply. After an error or a stop, the next run tries again."""
         if reply.stopped_by == "interrupt":
             return
+
         stamp = self.pending.pop(reply.id)
         if reply.running is None:
             log.warning("a failure was not evaluated under the running plan: %s", reply.message)

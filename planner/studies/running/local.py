@@ -1,4 +1,13 @@
-"""Batches on this machine: a thread for each worker keeps its time, and outlives its crashes."""
+"""Runs batches of cases in worker processes on this machine, and survives their crashes and hangs.
+
+Each batch gets a thread of this process, which runs `attend`: it sends the batch to a worker, reads
+one row for each case, and kills the worker if a case overruns its deadline. Methods report each
+new best plan, so the last one can be rescued from a worker that is lost. The next worker verifies
+that plan and continues the batch. Workers are kept between batches ("warm"), to save start-up time.
+
+There are two ways to end early: after `pause` running cases finish, and after `stop` they are
+interrupted and keep their best plan.
+"""
 
 import itertools
 import math
@@ -22,11 +31,16 @@ from planner.studies.running.batch import BEGUN, ENDED, Batch
 from planner.studies.storage.rows import WITHOUT_PLAN, Row
 
 TICK = 0.2
-"""Seconds between two looks at the clock."""
-AROUND = 60.0
+"""Seconds between two checks of deadlines and stop requests."""
+OVERHEAD_SECONDS = 60.0
 """Seconds beyond the time limit for start-up, loading, plan reuse and verification."""
-TO_STOP, TO_KEEP = 1.0, 15.0
-"""Seconds after a stop for the method to end, and for its plan to be judged."""
+OVERRUN_FACTOR = 1.1
+OVERRUN_SECONDS = 0.5
+"""A method is killed after `OVERRUN_FACTOR` times its limit plus these seconds; tuning values."""
+TO_STOP = 1.0
+"""Seconds after a stop for a running method to end."""
+TO_KEEP = 15.0
+"""Seconds after a stop for a plan to be verified and returned."""
 
 
 class Local:
@@ -49,6 +63,7 @@ class Local:
 
     def rows(self, batches: Iterator[Batch], stop: threading.Event) -> Iterator[Row | None]:
         """Yield rows as they arrive, and `None` each `TICK` in which none does."""
+        # Each thread sends its rows, perhaps an exception, and at last `None`.
         arrived: queue.SimpleQueue[Row | Exception | None] = queue.SimpleQueue()
 
         def drive(batch: Batch) -> None:
@@ -62,14 +77,18 @@ class Local:
             arrived.put(None)
 
         batches = self._with_forked_workers(batches)
-        busy = 0
+        busy_workers = 0
         while True:
-            is_open = not (stop.is_set() or self._pause.is_set())
-            while is_open and busy < self.workers and (batch := next(batches, None)):
+            may_begin = not (stop.is_set() or self._pause.is_set())
+            while may_begin and busy_workers < self.workers:
+                batch = next(batches, None)
+                if batch is None:
+                    break
                 threading.Thread(target=drive, args=(batch,), daemon=True).start()
-                busy += 1
-            if not busy:
+                busy_workers += 1
+            if not busy_workers:
                 return
+
             try:
                 item = arrived.get(timeout=TICK)
             except queue.Empty:
@@ -77,11 +96,15 @@ class Local:
                 continue
             if isinstance(item, Exception):
                 raise item
-            busy -= item is None
+            if item is None:
+                busy_workers -= 1
             yield item
 
     def _with_forked_workers(self, batches: Iterator[Batch]) -> Iterator[Batch]:
-        """Yield the batches, after forking a worker for each of the first where that is safe."""
+        """Yield the batches, after forking a worker for each of the first where that is safe.
+
+        A process with threads cannot fork safely, so this must precede the first `drive` thread.
+        """
         first = list(itertools.islice(batches, self.workers))
         if self._threads == 1:
             forked.make_spares(len(first))
@@ -98,82 +121,129 @@ def attend(
 ) -> Iterator[Row]:
     """Yield the rows of a batch from a warm worker, in order; a crash or hang ends only its case.
 
-    The best plan of such a case is judged by the next worker. No case is begun once `stop` is set,
-    or after `seconds`. `listener` hears the progress of the methods. `supervise` is called at least
-    every `TICK`; an exception from it ends the worker.
+    No case is begun once `stop` is set, or after `seconds`. `listener` receives the progress of the
+    methods. `supervise` is called at least every `TICK`; an exception from it ends the worker.
     """
-    whole, left = Run(Budget(time_limit=seconds), stop=stop), len(batch.tasks)
+    batch_run = Run(Budget(time_limit=seconds), stop=stop)
+    task_count = len(batch.tasks)
     while batch.tasks:
+        # A rescued plan is verified even after a stop, and `seconds` allows at least one case.
         task = batch.tasks[0]
-        if task.rescued is None and (
-            stop.is_set() or (whole.stopping() and len(batch.tasks) < left)
-        ):
-            return
+        if task.rescued is None:
+            has_done_a_case = len(batch.tasks) < task_count
+            if stop.is_set() or (batch_run.stopping() and has_done_a_case):
+                return
+
         with worker(batch.budget.workers, fresh=task.attempt > 1) as child:
-            sent = replace(batch, tasks=(task,)) if task.rescued else batch
-            ask(child, "planner.studies.running.batch:work", sent, whole)
-            while (ended := _next(child, batch, stop, listener, supervise)) is not None:
-                if isinstance(ended, Finished):
-                    first = replace(batch.tasks[0], rescued=ended)
-                    batch = replace(batch, tasks=(first, *batch.tasks[1:]))
-                    break
-                yield ended
-                batch = batch.after(ended)
-                if ended.has_crashed or ended.outcome == "memory" or child.has_ended:
+            request = replace(batch, tasks=(task,)) if task.rescued else batch
+            ask(child, "planner.studies.running.work:work", request, batch_run)
+            while (reply := _await_task(child, batch, stop, listener, supervise)) is not None:
+                if isinstance(reply, Finished):
+                    # The worker is lost. The next one gets the same task with the rescued plan.
+                    with_rescued = replace(batch.tasks[0], rescued=reply)
+                    batch = replace(batch, tasks=(with_rescued, *batch.tasks[1:]))
                     break
 
+                yield reply
+                batch = batch.after(reply)
+                if reply.has_crashed or reply.outcome == "memory" or child.has_ended:
+                    break  # The rest of the batch goes to another worker.
 
-def _next(
+
+class _Watchdog:
+    """Kills a worker that overruns the deadline of a task, or does not react to a stop.
+
+    Times are seconds since the start of the task.
+    """
+
+    def __init__(self, time_limit: float) -> None:
+        self.kill_reason: StopReason | None = None
+        self._time_limit = time_limit
+        self._deadline = time_limit + OVERHEAD_SECONDS
+        self._grace_after_stop = TO_KEEP
+        self._first_method_began = math.inf
+        self._stopped_at = math.inf
+
+    def method_begun(self, now: float) -> None:
+        """Tighten the deadline. The methods of `auto` share a limit, counted from the first."""
+        self._first_method_began = min(self._first_method_began, now)
+        end_of_search = self._first_method_began + OVERRUN_FACTOR * self._time_limit
+        self._deadline = max(end_of_search, now) + OVERRUN_SECONDS
+        self._grace_after_stop = TO_STOP
+
+    def method_ended(self, now: float) -> None:
+        """Relax the deadline, to leave time for verification."""
+        self._deadline = now + self._time_limit + OVERHEAD_SECONDS
+        self._grace_after_stop = TO_KEEP
+
+    def check(self, child: Child, stop: threading.Event, now: float) -> None:
+        """Pass a new stop on to the worker, and kill the worker if it is overdue."""
+        if stop.is_set() and self._stopped_at == math.inf:
+            self._stopped_at = now
+            child.ask_to_stop()
+
+        if now > min(self._deadline, self._stopped_at + self._grace_after_stop):
+            if self.kill_reason is None:
+                self.kill_reason = "time" if now > self._deadline else "interrupt"
+            child.end_after_message()
+
+
+def _await_task(
     child: Child,
     batch: Batch,
     stop: threading.Event,
     listener: Listener | None,
     supervise: Callable[[Child], object],
 ) -> Row | Finished | None:
-    """Return the row of the first task, or what is left of it; `None` at the end of a request."""
-    limit, run = batch.budget.time_limit or math.inf, Run(listener=listener)
-    deadline, grace, stopped = limit + AROUND, TO_KEEP, math.inf
-    began = math.inf
-    reason: StopReason | None = None
+    """Return the row of the first task, or its best answer if the worker is lost after a plan.
+
+    `None` means that the worker has finished its request.
+    """
+    run = Run(listener=listener)  # It collects the best plan that the worker reports.
+    watchdog = _Watchdog(batch.budget.time_limit or math.inf)
     while True:
         message = child.next_message(TICK)
         now = run.elapsed()
-        if isinstance(message, Part):
+        if isinstance(message, Part):  # One of the rows that `work` yields.
             row: Row = message.value
             return row
+
         if isinstance(message, Report):
             if message.progress.phase == BEGUN:
-                # The methods of `auto` share one limit, which starts with the first.
-                began = min(began, now)
-                deadline, grace = max(began + 1.1 * limit, now) + 0.5, TO_STOP
+                watchdog.method_begun(now)
             elif message.progress.phase == ENDED:
-                deadline, grace = now + limit + AROUND, TO_KEEP
+                watchdog.method_ended(now)
             run.relay(message.progress, message.answer)
         elif message is not None:
-            is_over = isinstance(message, Answer) or not batch.tasks
-            return None if is_over else _lost(child, batch, run, message, reason)
+            # An empty `Answer` follows the last row. Any other message means a lost worker, which
+            # does no harm if no task is left.
+            if isinstance(message, Answer) or not batch.tasks:
+                return None
+            return _rescue(child, batch, run, message, watchdog.kill_reason)
+
         supervise(child)
-        if stop.is_set() and stopped > now:
-            stopped = now
-            child.ask_to_stop()
-        if now > min(deadline, stopped + grace):
-            reason = reason or ("time" if now > deadline else "interrupt")
-            child.end_after_message()
+        watchdog.check(child, stop, now)
 
 
-def _lost(
-    child: Child, batch: Batch, run: Run, message: Failure | Gone, reason: StopReason | None
+def _rescue(
+    child: Child, batch: Batch, run: Run, message: Failure | Gone, kill_reason: StopReason | None
 ) -> Row | Finished:
+    """Return the best answer of a lost worker, or a row that says why its task has none."""
     child.end()
     try:
-        if reason is not None:
-            answer = kept(run, reason)
+        if kill_reason is not None:
+            answer = kept(run, kill_reason)
+        elif isinstance(message, Failure):
+            answer = failed(message, run)
         else:
-            answer = failed(message, run) if isinstance(message, Failure) else crashed(child, run)
+            answer = crashed(child, run)
     except BackendError as error:
         return batch.blank("crashed", str(error), seconds=run.elapsed())
+
     if run.incumbent is not None:
         return Finished(replace(answer, trace=tuple(run.trace)), run.elapsed(), None)
-    outcome, why = WITHOUT_PLAN[answer.stopped_by]
-    why = limit_message() if child.is_over_limit else why
-    return batch.blank(outcome, why, stopped_by=answer.stopped_by, seconds=run.elapsed())
+
+    outcome, explanation = WITHOUT_PLAN[answer.stopped_by]
+    if child.is_over_limit:  # A server limits the memory of its workers.
+        explanation = limit_message()
+    return batch.blank(outcome, explanation, stopped_by=answer.stopped_by, seconds=run.elapsed())

@@ -1,4 +1,14 @@
-"""Plan and proof of one case, judged on another: a wrong offer costs time, never truth."""
+"""Reuse of one case's plan and certificate for another case, which then needs no search.
+
+The result of a donor case is offered in two situations:
+
+- The other instance is equal up to names, such as a fabric in which a symmetric link has failed.
+  The plan and certificate are renamed, and should come out as good as they were for the donor.
+- The other instance is a neighbour in the sweep. The plan and certificate are used as they are,
+  and must prove the plan optimal there.
+
+Both are always verified on the new instance, so an unsuitable offer only costs time.
+"""
 
 import functools
 import logging
@@ -17,7 +27,7 @@ from planner.results.recompute import Findings, recompute
 from planner.results.result import Result
 from planner.results.shown import measures_of
 from planner.solvers.contract import Answer, Spread
-from planner.studies.definition.cases import canonical
+from planner.studies.definition.identity import canonical
 
 log = logging.getLogger(__name__)
 
@@ -26,86 +36,121 @@ SAMPLING_NOISE = 1.01
 
 
 def takes_offers(problem: Problem, method: str) -> bool:
-    """Return whether any optimal plan may stand for a method's; a baseline has to run."""
+    """Return whether any optimal plan may replace a method's own.
+
+    That holds for `auto` and exact methods. Heuristics and schemes are studied for their own plans.
+    """
     if method in problem.schemes():
         return False
     return method == AUTO or find_method(problem, method).proves == "exact"
 
 
 class Offer:
-    """The result of the case `name`, for other cases to try."""
+    """The result of the donor case `name`, for other cases to try."""
 
     def __init__(self, name: str, result: Result) -> None:
-        self._name, self._result = name, result
-        self._warnings = tuple(each for each in result.warnings if each.code == "ecmp-excluded")
-        self._has_failed = any(each.code == "solver-failed" for each in result.warnings)
+        self._name = name
+        self._donor = result
+        # Most warnings follow from the plan. This one comes from the search, so it is copied.
+        self._search_warnings = tuple(
+            warning for warning in result.warnings if warning.code == "ecmp-excluded"
+        )
+        self._solver_failed = any(warning.code == "solver-failed" for warning in result.warnings)
 
     def judged(self, instance: Instance, *, renamed: bool) -> Result | None:
         """Return the result on another instance if a search would do no better, else `None`.
 
-        It is `renamed` for an instance that is equal up to names, where later objectives have to
-        come out the same; on any other it must be optimal, also in those that have a bound.
+        `renamed` is true for an instance that is equal up to names, and false for a neighbour.
         """
-        given = self._result
-        # An equal instance would get the same search, unless a limit or a failure ended that.
-        is_complete = given.status == "feasible" and given.stopped_by is None
-        is_final = given.is_optimal or (renamed and is_complete and not self._has_failed)
-        # Reasons for rejected demands are a method's own, and refer to its instance.
-        if not (is_final and given.bound_verified) or given.why:
+        if not self._is_reusable(renamed=renamed):
             return None
-        # So is this warning, which an equal instance shares.
-        if self._warnings and not renamed:
-            return None
-        if given.certificate is not None and not given.certificate._is_transferable:
-            return None
+
         try:
-            result = self._judged(instance, renamed=renamed)
-        except Exception:  # Evaluators owe nothing to plans of other shapes.
+            result = self._transfer(instance, renamed=renamed)
+        except Exception:  # An evaluator may raise anything for a plan of another shape.
             log.debug("the offer of %s does not fit", self._name, exc_info=True)
             return None
-        if result is None or not result.verified:
+
+        if result is None or not self._is_as_good_as_a_search(result, renamed=renamed):
             return None
-        if not (result.is_optimal or _has_same_gap(result, given)):
-            return None
-        # No certificate shows that the plan also wins the tie between optimal plans here.
-        tie_breaks = {name for name, each in measures_of(given.problem).items() if each.breaks_ties}
+        return result
+
+    def _is_reusable(self, *, renamed: bool) -> bool:
+        """Return whether the donor's result is worth verifying on another instance."""
+        donor = self._donor
+        # An equal instance would get the same search, so even a result with an open gap is final
+        # there, unless a limit or a failure ended that search.
+        has_finished = donor.status == "feasible" and donor.stopped_by is None
+        is_final = donor.is_optimal or (renamed and has_finished and not self._solver_failed)
+        if not is_final or not donor.bound_verified:
+            return False
+
+        # The reasons that a method gives, and the warnings of its search, refer to its own
+        # instance. Only the warnings carry over, and only to an equal instance.
+        if donor.why:
+            return False
+        if self._search_warnings and not renamed:
+            return False
+
+        # Some certificates cover only a class of plans that was chosen for the donor's instance.
+        return donor.certificate is None or donor.certificate._is_transferable
+
+    def _is_as_good_as_a_search(self, result: Result, *, renamed: bool) -> bool:
+        """Return whether the transferred result is as good in every objective as a new one."""
+        donor = self._donor
+        if not result.verified:
+            return False
+        if not (result.is_optimal or _has_same_gap(result, donor)):
+            return False
+
+        # Methods may choose among optimal plans by a further metric. No certificate shows that the
+        # donor's plan also wins that tie on a neighbour.
+        measures = measures_of(donor.problem)
+        tie_breaks = {name for name, measure in measures.items() if measure.breaks_ties}
         if not renamed and tie_breaks & result.metrics.keys():
-            return None
-        pairs = zip(result.objectives[1:], given.objectives[1:], strict=False)
-        is_as_good = all(
-            matches(
-                own.value,
-                theirs.value if renamed or own.bound is None else own.bound,
-                given.gap_tolerance,
-            )
-            for own, theirs in pairs
-        )
-        return result if is_as_good else None
+            return False
+
+        # On a neighbour, each later objective must reach its bound. Where it has none, and on an
+        # equal instance, it must have the donor's value.
+        for objective, donors in zip(result.objectives[1:], donor.objectives[1:], strict=False):
+            target = donors.value if renamed or objective.bound is None else objective.bound
+            if not matches(objective.value, target, donor.gap_tolerance):
+                return False
+        return True
 
     @functools.cached_property
     def _numbering(self) -> Any:
-        return canonical(instance_of(self._result))[1]
+        """The canonical numbering of the donor's instance, from which its plan is renamed."""
+        _, numbering = canonical(instance_of(self._donor))
+        return numbering
 
-    def _judged(self, instance: Instance, *, renamed: bool) -> Result | None:
-        given, problem = self._result, get(instance.problem)
-        plan, certificate = given.plan, given.certificate
+    def _transfer(self, instance: Instance, *, renamed: bool) -> Result | None:
+        """Evaluate the donor's plan and certificate on an instance; `None` if they do not fit."""
+        donor = self._donor
+        problem = get(instance.problem)
+        plan = donor.plan
+        certificate = donor.certificate
         if renamed and problem.rename is not None:
             rename = resolve(problem.rename)
-            plan, certificate = rename(plan, certificate, self._numbering, canonical(instance)[1])
+            _, new_numbering = canonical(instance)
+            plan, certificate = rename(plan, certificate, self._numbering, new_numbering)
+
         evaluation, _ = recompute(problem, instance, Answer(plan=plan))
         if evaluation is None or evaluation.violations:
             return None
-        # A proof names the value that it proves, so that it is not worth checking for another.
-        if not renamed and not matches(
-            evaluation.objective.value, given.value, given.gap_tolerance
-        ):
-            return None
+
+        # A certificate states the value that it proves. If the plan has another value on a
+        # neighbour, checking the certificate is not worth the time.
+        if not renamed:
+            if not matches(evaluation.objective.value, donor.value, donor.gap_tolerance):
+                return None
         _, checked = recompute(problem, instance, Answer(certificate=certificate))
-        about = Circumstances(
-            method=given.method,
-            gap=given.gap_tolerance,
-            seed=given.provenance.seed,
-            options=given.provenance.options,
+
+        circumstances = Circumstances(
+            method=donor.method,
+            gap=donor.gap_tolerance,
+            seed=donor.provenance.seed,
+            options=donor.provenance.options,
             notes=(
                 f"The plan and certificate are reused from the case {self._name}, and were "
                 "verified for this one.",
@@ -114,29 +159,31 @@ class Offer:
         answer = Answer(
             plan=plan,
             certificate=certificate,
-            warnings=self._warnings,
-            statistics=_scaled_statistics(given, evaluation.objective) if renamed else {},
-            deterministic=given.deterministic,
-            programs=frozenset(given.provenance.programs or ()),
+            warnings=self._search_warnings,
+            statistics=_scaled_statistics(donor, evaluation.objective) if renamed else {},
+            deterministic=donor.deterministic,
+            programs=frozenset(donor.provenance.programs or ()),
         )
-        return judge(instance, answer, about, Findings(evaluation=evaluation, checked=checked))
+        findings = Findings(evaluation=evaluation, checked=checked)
+        return judge(instance, answer, circumstances, findings)
 
 
-def _has_same_gap(result: Result, given: Result) -> bool:
+def _has_same_gap(result: Result, donor: Result) -> bool:
     """Return whether the copy of a plan with an open gap is as close to its own bound."""
-    if given.is_optimal or result.gap is None or given.gap is None:
+    if donor.is_optimal or result.gap is None or donor.gap is None:
         return False
-    return 1 + result.gap <= SAMPLING_NOISE * (1 + given.gap)
+    return 1 + result.gap <= SAMPLING_NOISE * (1 + donor.gap)
 
 
-def _scaled_statistics(given: Result, objective: Objective) -> dict[str, Spread]:
+def _scaled_statistics(donor: Result, objective: Objective) -> dict[str, Spread]:
     """Return the spread of a sampled objective, which equal instances share up to a factor."""
-    sampled = given.baselines.get(given.method)
+    sampled = donor.baselines.get(donor.method)
     metrics: Mapping[str, Any] = sampled.metrics if sampled else {}
     name = objective.name
-    if f"{name}_draws" not in metrics or not given.value or objective.value is None:
+    if f"{name}_draws" not in metrics or not donor.value or objective.value is None:
         return {}
-    factor = objective.value / given.value
+
+    factor = objective.value / donor.value
     spread = Spread(
         mean=objective.value,
         p5=factor * metrics[f"{name}_p5"],

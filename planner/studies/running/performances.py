@@ -1,4 +1,8 @@
-"""Computes and stores the figures and baselines that the rows of a study lack."""
+"""Computes and stores the performances that the rows of a study lack, when a table needs them.
+
+The performance of a case has two parts. Its figures, such as the throughput, follow from the plan
+and are cheap. Its comparison with current practice needs the baselines to run, which can be slow.
+"""
 
 from collections.abc import Callable, Sequence
 from contextlib import suppress
@@ -33,10 +37,10 @@ class StoredPerformances:
         """Return the figures of a case that an earlier version stored without them."""
         row = self.rows[case]
         with suppress(CapabilityError, InputError):  # A study may store only the metrics.
-            found = figures_of(self.result_of(case))
-            if row is not None and found is not None:
-                self.baselines.store.keep_performance(row, found)
-            return found
+            performance = figures_of(self.result_of(case))
+            if row is not None and performance is not None:
+                self.baselines.store.keep_performance(row, performance)
+            return performance
         return None
 
     def compared(self, cases: Sequence[int]) -> dict[int, Performance | None]:

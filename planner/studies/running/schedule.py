@@ -1,12 +1,16 @@
-"""Which cases are left to do, in which batches, and with which offers.
+"""One run of a study: finds the cases that the store lacks, has them solved, and stores their rows.
 
-Batches and neighbours follow from the order of the cases alone, never from time or from what was
-stored before: one core, a cluster, and a run that was killed give the same table.
+Cases are referred to by their identity, the key of their row in the store. Several cases may have
+the same identity, and are then solved once. The work is done in rounds, one after the other:
+
+1. All cases, except those that are equal up to names to an earlier one.
+2. Those other cases, which are offered the result of that earlier one.
+3. A second attempt at each case that crashed.
+4. The evaluation of each case with a failure under the plan of the intact system.
+5. The baselines of the first cases, if the caller asks for them.
 """
 
-import functools
 import itertools
-import statistics
 import threading
 import time
 from collections import Counter
@@ -16,22 +20,16 @@ from typing import Literal, Protocol
 
 from planner.api.interrupts import held
 from planner.catalog import get
-from planner.models.base.errors import CapabilityError
 from planner.results.version import build
 from planner.studies.definition.cases import Case
 from planner.studies.definition.fields import Fields
+from planner.studies.running.backlog import Backlog, need_of
 from planner.studies.running.baselines import Comparison
-from planner.studies.running.batch import Batch, Donor, Task, batch_size
+from planner.studies.running.batch import Batch
 from planner.studies.running.failures import FailureRound
-from planner.studies.running.local import attend
 from planner.studies.running.offers import takes_offers
 from planner.studies.storage.rows import Row
 from planner.studies.storage.store import Store
-
-CHAIN_WORKERS = 8
-"""Chains of offers are divided for this many workers, so that no plan depends on the machine."""
-
-Need = Literal["solve", "continue", "recheck", "retry"]
 
 
 class Executor(Protocol):
@@ -65,7 +63,20 @@ class Tally:
 
 
 class Schedule:
-    """One run of a study on an open store."""
+    """One run of a study on an open store.
+
+    Parameters
+    ----------
+    batch
+        A batch without tasks, which holds what all tasks share.
+    identities
+        For each case its identity, and a key that cases share which are equal up to names.
+    spent
+        Seconds of the study's total time that earlier runs have used.
+    intact_of
+        Maps the number of each case with a failure to that of the same case without any.
+
+    """
 
     def __init__(
         self,
@@ -78,219 +89,179 @@ class Schedule:
         intact_of: Mapping[int, int],
     ) -> None:
         self.tally = Tally(len(cases))
-        self._store, self._batch, self._fields = store, batch, fields
-        self._begun = time.monotonic() - spent
-        self._keys = dict(identities)
-        self._times = Counter(identity for identity, _ in identities)
-        self._cases: dict[str, Case] = {}
-        for case, (identity, _) in zip(cases, identities, strict=True):
-            self._cases.setdefault(identity, case)
-        self._needs: dict[str, Need] = {}
-        self._leader: dict[str, str] = {}
-        """The first case of those that are equal up to names, for each of the others."""
-        self._leaders: set[str] = set()
-        in_order = [identity for identity, _ in identities]
-        self._failures = FailureRound(store, batch, cases, in_order, intact_of)
+        self._store = store
+        self._batch = batch
+        self._fields = fields
+        self._start = time.monotonic() - spent
 
-    def take_stock(self, *, fresh: bool, retry_failed: bool) -> None:
-        """Find out what the store lacks."""
+        case_identities = [identity for identity, _ in identities]
+        self._keys = dict(identities)
+        self._case_counts = Counter(case_identities)
+        self._cases: dict[str, Case] = {}
+        """The first case of each identity."""
+        for case, identity in zip(cases, case_identities, strict=True):
+            self._cases.setdefault(identity, case)
+
+        self._backlog = Backlog(store, batch, self._cases)
+        self._failures = FailureRound(store, batch, cases, case_identities, intact_of)
+        self._needed_later: set[str] = set()
+        """The cases whose whole result a later round reads."""
+
+    def find_pending(self, *, fresh: bool, retry_failed: bool) -> None:
+        """Put the cases that need work into the backlog, and count the others as finished."""
+        needs = self._backlog.needs
         for identity in self._cases:
             row = None if fresh else self._store.row(identity)
             if row is None:
-                self._needs[identity] = "solve"
+                needs[identity] = "solve"
                 continue
-            is_other = row.version != build()
-            need = _need(row, self._batch.effort, retry_failed=retry_failed or is_other)
-            if need or is_other:
-                self._needs[identity] = need or "recheck"
+
+            # A case that failed with another version of the planner may succeed with this one.
+            is_other_version = row.version != build()
+            need = need_of(row, self._batch.effort, retry_failed=retry_failed or is_other_version)
+            if need:
+                needs[identity] = need
+            elif is_other_version:
+                needs[identity] = "recheck"
             else:
                 self._count(row, is_new=False)
 
     def work(
         self,
-        execute: Executor,
+        executor: Executor,
         *,
         offers: bool,
-        compared: int,
+        cases_with_baselines: int,
         progress: Callable[[Tally], None] | None,
         stop: threading.Event,
     ) -> None:
-        """Run and store what is lacking, until `stop`, Ctrl-C or the total time.
+        """Run all rounds and store their rows, until `stop`, Ctrl-C or the total time limit.
 
-        The first `compared` cases also get their baselines.
+        With `offers`, cases may reuse each other's results.
         """
-        problem = get(self._batch.problem)
-        takers = {name for name in self._fields.methods if offers and takes_offers(problem, name)}
-        first: dict[object, str] = {}
-        for identity, case in self._cases.items():
-            if (key := self._keys[identity]) is not None and case.method in takers:
-                leader = first.setdefault((key, case.method, case.seed), identity)
-                if leader != identity:
-                    self._leader[identity] = leader
-        self._leaders = {*self._leader.values(), *self._failures.failures}
-        most = self._fields.limits.total_time
-        with held(stop.set):
+        if offers:
+            problem = get(self._batch.problem)
+            methods = {name for name in self._fields.methods if takes_offers(problem, name)}
+            self._backlog.allow_reuse(methods, self._keys)
+        self._needed_later = {*self._backlog.leader_of.values(), *self._failures.failures}
+
+        with held(stop.set):  # Ctrl-C sets `stop` instead of raising an exception.
             try:
-                for batches, keep in self._rounds(takers, execute.workers, compared):
-                    for row in execute.rows(batches, stop):
+                for batches, store_row in self._rounds(executor.workers, cases_with_baselines):
+                    for row in executor.rows(batches, stop):
                         if row is not None:
-                            keep(row)
+                            store_row(row)
                         self._store.commit_if_due()
-                        self.tally.seconds = time.monotonic() - self._begun
-                        if most is not None and self.tally.seconds > most and not stop.is_set():
-                            self.tally.stopped_by = "time"
-                            stop.set()
+                        self._check_total_time(stop)
                         if progress is not None:
                             progress(self.tally)
                     self._store.try_commit()  # Preparing the next round may take long.
             except BaseException:
                 stop.set()
                 raise
-        self.tally.seconds = time.monotonic() - self._begun
-        is_unfinished = self._needs or self._failures.pending
-        self.tally.stopped_by = (self.tally.stopped_by or "interrupt") if is_unfinished else None
+
+        # A run counts as stopped only if work is left.
+        self.tally.seconds = time.monotonic() - self._start
+        if self._backlog.needs or self._failures.pending:
+            self.tally.stopped_by = self.tally.stopped_by or "interrupt"
+        else:
+            self.tally.stopped_by = None
+
+    def _check_total_time(self, stop: threading.Event) -> None:
+        """Update the elapsed time, and stop the run if it exceeds the study's limit."""
+        self.tally.seconds = time.monotonic() - self._start
+        limit = self._fields.limits.total_time
+        if limit is not None and self.tally.seconds > limit and not stop.is_set():
+            self.tally.stopped_by = "time"
+            stop.set()
 
     def _rounds(
-        self, takers: set[str], workers: int, compared: int
+        self, workers: int, cases_with_baselines: int
     ) -> Iterator[tuple[Iterator[Batch], Callable[[Row], None]]]:
-        """Yield rounds that follow each other: their batches, and what stores their rows."""
-        own = [identity for identity in self._cases if identity not in self._leader]
-        yield self._batches(own, takers, workers), self._keep
-        followers = sorted(self._leader, key=self._leader.__getitem__)
-        yield self._batches(followers, set(), workers), self._keep
-        # Alone and in a fresh worker: another case may have spoilt the process, or filled memory.
-        for identity in [each for each, need in self._needs.items() if need == "retry"]:
-            yield iter([replace(self._batch, tasks=(self._task(identity),))]), self._keep
+        """Yield each round's batches, and the function that stores its rows."""
+        yield self._backlog.first_batches(workers), self._keep
+        yield self._backlog.follower_batches(workers), self._keep
+
+        # Each retry runs alone and in a fresh worker, since another case may have corrupted the
+        # process or filled the memory.
+        for batch in self._backlog.retry_batches():
+            yield iter([batch]), self._keep
+
         yield self._failures.batches(workers), self._failures.keep
-        comparison = Comparison(self._store, self._batch, self._uncompared(compared))
+        comparison = Comparison(self._store, self._batch, self._uncompared(cases_with_baselines))
         yield comparison.batches(workers), comparison.keep
 
     def _uncompared(self, count: int) -> Iterator[tuple[Case, Row]]:
-        """Yield those of the first cases that have a feasible plan, but no baselines yet."""
+        """Yield those of the first `count` cases that have a feasible plan, but no baselines."""
         for identity, case in itertools.islice(self._cases.items(), count):
             row = self._store.row(identity)
             if row and row.performance and not row.performance.is_final:
                 yield case, row
 
-    def _batches(self, listed: Sequence[str], takers: set[str], workers: int) -> Iterator[Batch]:
-        lines: dict[tuple[str, int | None], list[str]] = {}
-        for identity in listed:
-            case = self._cases[identity]
-            lines.setdefault((case.method, case.seed), []).append(identity)
-        for (method, _), line in lines.items():
-            is_chain = method in takers
-            size = batch_size(len(line), CHAIN_WORKERS if is_chain else workers)
-            for start in range(0, len(line), size):
-                if tasks := self._tasks(line[start : start + size], is_chain=is_chain):
-                    yield replace(self._batch, tasks=tasks)
+    def _keep(self, reply: Row) -> None:
+        """Store a worker's row for a case, and update the backlog and the tally."""
+        row = self._merged_with_stored(reply)
+        if row is None:
+            return
 
-    def _tasks(self, listed: Sequence[str], *, is_chain: bool) -> tuple[Task, ...]:
-        tasks: list[Task] = []
-        donor = functools.cache(self._donor)
-        for at, identity in enumerate(listed):
-            if self._needs.get(identity, "retry") == "retry":
-                continue
-            task = self._task(identity)
-            if identity in self._leader:
-                task = replace(task, equal=donor(self._leader[identity]))
-            elif is_chain and at and tasks and tasks[-1].id == listed[at - 1]:
-                task = replace(task, follows=True)
-            elif is_chain and at:
-                task = replace(task, neighbour=donor(listed[at - 1]))
-            tasks.append(task)
-        return tuple(tasks)
+        # A study may ask to store only metrics. A stopped case still needs its plan to continue.
+        is_needed = row.id in self._needed_later or row.stopped_by
+        keeps_result = self._fields.keep == "results" or is_needed
+        self._store.defer(row if keeps_result else replace(row, document=None))
 
-    def _task(self, identity: str) -> Task:
-        task, need = _task(identity, self._cases[identity]), self._needs[identity]
-        if need == "solve":
-            return task
-        if need == "recheck":
-            return replace(task, stored=self._store.document(identity))
-        attempt = 2 if need == "retry" else 1
-        return replace(task, previous=self._store.document(identity), attempt=attempt)
-
-    def _donor(self, identity: str) -> Donor | None:
-        document, case = self._store.document(identity), self._cases[identity]
-        return (
-            Donor(name=_name(case), base=case.variant.base, document=document) if document else None
-        )
-
-    def _keep(self, row: Row) -> None:
-        if old := self._store.row(row.id, with_document=True):
-            goes_on = self._needs[row.id] in ("continue", "retry")
-            # A stop takes nothing away that the store had.
-            if row.stopped_by == "interrupt" and not (goes_on and row.outcome == "answered"):
-                return
-            if row.origin == "rechecked":
-                row = replace(row, seconds=old.seconds, time_limit=old.time_limit)
-            elif goes_on and _is_setback(row, old):
-                reason = row.stopped_by or "crash"
-                row = replace(
-                    old, stopped_by=reason, time_limit=row.time_limit, attempts=row.attempts
-                )
-        is_wanted = self._fields.keep == "results" or row.id in self._leaders or row.stopped_by
-        self._store.defer(row if is_wanted else replace(row, document=None))
-        if need := _need(row, self._batch.effort, retry_failed=False):
-            self._needs[row.id] = need
+        need = need_of(row, self._batch.effort, retry_failed=False)
+        if need:
+            self._backlog.needs[row.id] = need
         else:
-            del self._needs[row.id]
+            del self._backlog.needs[row.id]
             self._count(row, is_new=row.origin != "rechecked")
 
+    def _merged_with_stored(self, new: Row) -> Row | None:
+        """Return the row to store, given the case's stored row; `None` leaves that unchanged."""
+        old = self._store.row(new.id, with_document=True)
+        if old is None:
+            return new
+
+        # An interrupted row may be worse than the stored one, unless its search started from the
+        # stored plan and returned an answer.
+        started_from_old = self._backlog.needs[new.id] in ("continue", "retry")
+        if new.stopped_by == "interrupt":
+            if not started_from_old or new.outcome != "answered":
+                return None
+
+        # A result that was only verified again keeps the times of its original search.
+        if new.origin == "rechecked":
+            return replace(new, seconds=old.seconds, time_limit=old.time_limit)
+
+        # The old answer stays, but records the new attempt, so that this is not repeated.
+        if started_from_old and _is_setback(new, old):
+            reason = new.stopped_by or "crash"
+            return replace(old, stopped_by=reason, time_limit=new.time_limit, attempts=new.attempts)
+        return new
+
     def _count(self, row: Row, *, is_new: bool) -> None:
+        """Count all cases of a finished row. If this run found it, all but the first are reused."""
+        case_count = self._case_counts[row.id]
         if row.has_failed:
-            self.tally.failed += self._times[row.id]
-            return
-        self.tally.reused += self._times[row.id] - is_new
-        self.tally.offered += is_new and row.origin == "offered"
-        self.tally.solved += is_new and row.origin == "solved"
-
-
-def trial(batch: Batch, cases: Sequence[Case]) -> float:
-    """Return the mean seconds of the first, the middle and the last case in a warm worker.
-
-    Raises `CapabilityError` if none of them has an answer.
-    """
-    chosen = dict.fromkeys(cases[at] for at in (0, len(cases) // 2, -1))
-    batch = replace(batch, tasks=tuple(_task("", case) for case in chosen))
-    rows = list(attend(batch, threading.Event()))
-    if all(row.has_failed for row in rows):
-        raise CapabilityError(f"none of the sampled cases has an answer: {rows[0].message}")
-    seconds = statistics.fmean(row.seconds for row in rows)
-    if seconds < 3:  # Most of it may have been the loading of solvers.
-        seconds = statistics.fmean(row.seconds for row in attend(batch, threading.Event()))
-    return seconds
-
-
-def _need(row: Row, limit: float, *, retry_failed: bool) -> Need | None:
-    """Return what is left to do for a case that has a row."""
-    if row.has_crashed and row.attempts == 1:
-        return "retry"
-    if row.stopped_by == "interrupt" or (row.stopped_by == "time" and row.time_limit < limit):
-        return "continue"
-    if (row.has_failed or row.stopped_by in ("crash", "memory")) and retry_failed:
-        return "continue"
-    return None
+            self.tally.failed += case_count
+        elif not is_new:
+            self.tally.reused += case_count
+        else:
+            self.tally.reused += case_count - 1
+            if row.origin == "offered":
+                self.tally.offered += 1
+            elif row.origin == "solved":
+                self.tally.solved += 1
 
 
 def _is_setback(new: Row, old: Row) -> bool:
-    """Return whether a further attempt was cut off short of the plan or bound that is stored."""
-    is_cut = new.stopped_by or new.has_crashed
-    if not is_cut or old.outcome != "answered" or old.version != new.version:
+    """Return whether a further attempt ended early, with less than the stored answer."""
+    has_ended_early = new.stopped_by or new.has_crashed
+    has_comparable_answer = old.outcome == "answered" and old.version == new.version
+    if not has_ended_early or not has_comparable_answer:
         return False
-    is_looser = old.gap is not None and (new.gap is None or new.gap > old.gap)
-    return new.outcome != "answered" or (new.objective == old.objective and is_looser)
+    if new.outcome != "answered":
+        return True
 
-
-def _task(identity: str, case: Case) -> Task:
-    return Task(
-        id=identity,
-        name=_name(case),
-        base=case.variant.base,
-        changes=case.variant.changes,
-        method=case.method,
-        seed=case.seed or 0,
-    )
-
-
-def _name(case: Case) -> str:
-    return ", ".join(f"{name} = {level.label}" for name, level in case.variant.levels.items())
+    has_weaker_bound = old.gap is not None and (new.gap is None or new.gap > old.gap)
+    return new.objective == old.objective and has_weaker_bound

@@ -1,4 +1,8 @@
-"""Lock files beside a store: one for each run, visible even to a host that cannot see the lock."""
+"""Lock files beside a store, named `.STORE.WHO.lock`, with one file for each running study.
+
+The holder has a kernel lock (`flock`) on its file, which is released even if it is killed. On a
+network disk, other hosts may not see that lock, but they do see the file.
+"""
 
 import glob
 import os
@@ -10,7 +14,7 @@ from pathlib import Path
 from planner.models.base.errors import InputError, refuse
 
 OPENING = "opening"
-"""The holder of the lock under which runs take their own locks, and check the store."""
+"""The name of the lock that a run holds briefly, while it takes its own and checks the store."""
 
 
 def holders(store: Path) -> set[str]:
@@ -22,6 +26,7 @@ def holders(store: Path) -> set[str]:
 
 def remove_stale(store: Path) -> None:
     """Remove the lock files of killed runs; the caller holds `OPENING`."""
+    # Taking a lock fails if its holder is alive, and releasing it removes the file.
     for who in holders(store) - {OPENING}:
         with suppress(InputError, OSError), locked(store, who):
             pass
@@ -29,7 +34,7 @@ def remove_stale(store: Path) -> None:
 
 @contextmanager
 def locked(store: Path, who: str, *, wait: bool = False) -> Iterator[None]:
-    """Hold a lock of the kernel, which any death frees, on a file that goes with it."""
+    """Hold the lock of `who`; if it is taken, raise `InputError` unless `wait` is true."""
     import fcntl
 
     store = store.resolve()
@@ -40,12 +45,15 @@ def locked(store: Path, who: str, *, wait: bool = False) -> Iterator[None]:
                 fcntl.flock(file, fcntl.LOCK_EX | (0 if wait else fcntl.LOCK_NB))
             except BlockingIOError:
                 file.seek(0)
-                message = (
-                    f"{file.read() or 'another process'} is running the same study on `{store}`"
-                )
+                holder = file.read() or "another process"
+                message = f"{holder} is running the same study on `{store}`"
                 raise refuse("store-busy", message, "Wait for it, or stop it.") from None
-            if not os.fstat(file.fileno()).st_nlink:
-                continue  # Its last holder has removed it in between.
+
+            # The last holder may have removed the file since we opened it. A lock on a removed
+            # file excludes nobody, so start again.
+            if os.fstat(file.fileno()).st_nlink == 0:
+                continue
+
             file.truncate(0)
             file.write(f"process {os.getpid()} on {socket.gethostname()}")
             file.flush()

@@ -2,6 +2,13 @@
 
 An ordinary connection recovers a journal or a write-ahead log whose writer holds no lock. Where
 locks are local to each host, that writer may be alive, and the recovery would damage the file.
+So the file is opened in one of three ways:
+
+- read-only, which is the normal case;
+- through a temporary copy, in which SQLite does the recovery, if there is a write-ahead log or the
+  journal of a killed writer;
+- as immutable, if it is in write-ahead mode but has no log. SQLite then ignores any later change,
+  so we watch for changes ourselves.
 """
 
 import shutil
@@ -29,6 +36,7 @@ class Stamp(NamedTuple):
 
 
 _SUFFIXES = ("", "-wal", "-journal")
+"""The endings of these three files, in the order of the fields of `Stamp`."""
 
 
 class RecoveredCopy:
@@ -43,10 +51,12 @@ class RecoveredCopy:
                 Path(f"{self.path}{suffix}").unlink(missing_ok=True)
                 with suppress(FileNotFoundError):
                     shutil.copyfile(f"{source}{suffix}", f"{self.path}{suffix}")
-            # A log may grow during the copy, but a changed file no longer matches it.
+            # A log may grow during the copy. But if the database itself has changed, the copied
+            # files may not fit together, and are copied again.
             if _stamp(source).file == self.stamp.file:
                 break
 
+        # Opening the copy and leaving write-ahead mode performs the recovery.
         with closing(sqlite3.connect(self.path)) as db:
             db.execute("PRAGMA journal_mode = DELETE")
 
@@ -60,7 +70,7 @@ class Reader:
         self._open()
 
     def execute(self, query: str, values: Sequence[object] = ()) -> list[Any]:
-        """Return the rows of a query, which is repeated if a commit came in its way."""
+        """Return the rows of a query, which is repeated if a writer's commit made it fail."""
         if self._is_immutable and _stamp(self._path) != self._stamp:
             self.close()
             self._open()
@@ -70,9 +80,12 @@ class Reader:
             try:
                 return self._db.execute(query, values).fetchall()
             except sqlite3.DatabaseError:
+                # No writer can be the cause if the files are at rest, or if we read a copy.
                 is_at_rest = _stamp(self._path) == self._stamp and not self._stamp.journal
                 if is_at_rest or self.copy:
                     raise
+
+            # Poll until the commit ends. If it does not, its writer is taken to be dead.
             time.sleep(TO_COMMIT / 50)
             self.close()
             self._open(must_copy=time.monotonic() > deadline)
@@ -84,7 +97,7 @@ class Reader:
     def _open(self, *, must_copy: bool = False) -> None:
         self._stamp = _stamp(self._path)
         if self.copy and self.copy.stamp != self._stamp:
-            self.copy = None
+            self.copy = None  # It is out of date.
         if not self.copy and (must_copy or self._stamp.log):
             self.copy = RecoveredCopy(self._path)
 
@@ -108,12 +121,13 @@ def lenient_text(raw: bytes) -> str:
 
 
 def _is_in_log_mode(path: Path) -> bool:
+    """Return whether a file is in write-ahead mode, which SQLite refuses to open without locks."""
     # Reading the header ourselves would drop this process's locks when we close the file.
     try:
         with closing(connect(path, "mode=ro&nolock=1")) as db:
             db.execute("PRAGMA schema_version")
     except sqlite3.DatabaseError as error:
-        return error.sqlite_errorcode == sqlite3.SQLITE_CANTOPEN  # A log needs locks.
+        return error.sqlite_errorcode == sqlite3.SQLITE_CANTOPEN
     return False
 
 

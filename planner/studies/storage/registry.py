@@ -1,4 +1,11 @@
-"""Which rows of a store belong to the cases of a study."""
+"""Finds the rows of a store that belong to the cases of a study.
+
+The key of a row is the identity of its case, a digest of the loaded instance and the solver
+settings. Loading every instance is slow, so a run registers the identities in the store, under a
+name that is cheap to compute: a digest of the study as it was written and of the planner's version.
+A registration also lists the digests of the data files (side-cars), and is valid only while these
+are unchanged.
+"""
 
 import hashlib
 from collections.abc import Callable, Sequence
@@ -15,7 +22,7 @@ from planner.studies.storage.rows import Row, unpack
 from planner.studies.storage.store import Store
 
 Identities = list[tuple[str, str | None]]
-"""What `identify` returns."""
+"""For each case its identity, and a key that cases share which are equal up to names."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,22 +37,24 @@ class Registry:
     """Computes the identities, which loads every variant."""
 
     def name(self, version: str) -> str:
-        """Return a name that changes with the identity of any case, side-cars apart."""
-        found = hashlib.sha256(version.encode())
-        found.update(to_json([base.data for base in self.bases]))
-        if limits := self.bases[0].limits:
-            found.update(to_json(limits))
+        """Return the name under which a version of the planner registers this study."""
+        digest = hashlib.sha256(version.encode())
+        digest.update(to_json([base.data for base in self.bases]))
+        limits = self.bases[0].limits  # All bases have the same.
+        if limits:
+            digest.update(to_json(limits))
         for case in self.cases:
-            found.update(to_json([case.variant.base, case.variant.changes, self.setting(case)]))
-        return found.hexdigest()
+            digest.update(to_json([case.variant.base, case.variant.changes, self.setting(case)]))
+        return digest.hexdigest()
 
     def register(self, store: Store) -> Identities:
         """Return the identities, and keep them in a store that is open for writing."""
-        identities = self._known(store, build())
+        identities = self._registered(store, build())
         if identities is None:
             identities = self.identify()
             files = [
-                {file: car.sha256 for file, car in base.sidecars.items()} for base in self.bases
+                {file: content.sha256 for file, content in base.sidecars.items()}
+                for base in self.bases
             ]
             labels = (case.labels for case in self.cases)
             store.register(self.name(build()), files, identities, labels)
@@ -54,45 +63,60 @@ class Registry:
     def rows(self, store: Store) -> tuple[list[Row | None], set[int]]:
         """Return the stored row of each case, and the numbers of the outdated ones.
 
-        A corrected table or cost gives a case a new identity. Until it is solved again, it shows
-        the row that an earlier version stored for the same study.
+        A release that corrects a catalog or a cost model gives a case a new identity. Until it is
+        solved again, the case is outdated: it has the row that an earlier version stored for it.
         """
         try:
-            identities = self._known(store, build()) or self.identify()
+            identities = self._registered(store, build()) or self.identify()
             rows = [store.row(identity) for identity, _ in identities]
         except InputError:
-            # With today's figures a variant may be invalid that was solved before.
-            if not any(self._known(store, version) for version in store.versions()):
+            # The present catalogs may make a study invalid that an earlier version has solved.
+            if not any(self._registered(store, version) for version in store.versions()):
                 raise
             rows = [None] * len(self.cases)
+
         outdated = set()
-        for version in store.versions() if None in rows else ():
+        if None in rows:
+            outdated = self._fill_from_other_versions(store, rows)
+
+        rows_with_warnings = [
+            None if row is None else self._with_warnings(store, case, row)
+            for case, row in zip(self.cases, rows, strict=True)
+        ]
+        return rows_with_warnings, outdated
+
+    def _fill_from_other_versions(self, store: Store, rows: list[Row | None]) -> set[int]:
+        """Fill gaps in `rows` from the latest version that has a row; return their case numbers."""
+        filled = set()
+        for version in store.versions():
             if version == build():
                 continue
-            for number, (identity, _) in enumerate(self._known(store, version) or ()):
-                if rows[number] is None and (row := store.row(identity)) is not None:
-                    rows[number] = row
-                    outdated.add(number)
-        cases = zip(self.cases, rows, strict=True)
-        return [row and self._with_warnings(store, case, row) for case, row in cases], outdated
+            identities = self._registered(store, version) or []
+            for number, (identity, _) in enumerate(identities):
+                if rows[number] is not None:
+                    continue
+                rows[number] = store.row(identity)
+                if rows[number] is not None:
+                    filled.add(number)
+        return filled
 
     def _with_warnings(self, store: Store, case: Case, row: Row) -> Row:
-        """Return a row that was stored without warnings with those of its plan."""
+        """Return the row, with warnings derived from its plan if an old release stored none."""
         if row.warnings is None and (document := store.document(row.id)):
             with suppress(InputError):
                 result = unpack(document, self.bases[case.variant.base].read)
                 return replace(row, warnings=derived_warnings(result))
         return row
 
-    def _known(self, store: Store, version: str) -> Identities | None:
+    def _registered(self, store: Store, version: str) -> Identities | None:
         """Return the identities that a version has registered, unless a side-car has changed."""
         files, identities = store.registered(self.name(version))
         try:
-            is_same = all(
+            has_same_files = all(
                 base.read(file).sha256 == sha256
-                for base, own in zip(self.bases, files, strict=False)
-                for file, sha256 in own.items()
+                for base, digests in zip(self.bases, files, strict=False)
+                for file, sha256 in digests.items()
             )
-        except PydanticCustomError:
+        except PydanticCustomError:  # A side-car can no longer be read.
             return None
-        return identities if is_same and len(identities) == len(self.cases) else None
+        return identities if has_same_files and len(identities) == len(self.cases) else None

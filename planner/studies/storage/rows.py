@@ -1,4 +1,8 @@
-"""What is kept of one case: the figures that tables need, and its whole result, packed."""
+"""`Row`: what a store keeps of one case of a study, and its conversion from a `Result`.
+
+A row has the status and the metrics that tables need, so that they can be shown without unpacking
+any result. The whole result, with its plan and certificate, is packed into `Row.document`.
+"""
 
 import time
 import zlib
@@ -32,6 +36,19 @@ WITHOUT_PLAN: Mapping[str | None, tuple[Outcome, str]] = {
     "memory": ("memory", "out of memory; allow more, or run fewer cases at a time"),
     "crash": ("crashed", "the method or its verification crashed"),
 }
+"""The outcome and the message of a case without a plan, by what stopped its search."""
+
+_COPIED = (
+    "method",
+    "status",
+    "stopped_by",
+    "bound",
+    "gap",
+    "bound_source",
+    "bound_scope",
+    "verified",
+)
+"""The fields that a row takes from its result under the same name."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -48,7 +65,7 @@ class Running:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Row:
-    """One row of the store. Figures are those of `Result`, in base units; unknown is `None`."""
+    """One row of the store. Values are those of `Result`, in base units; unknown is `None`."""
 
     id: str
     problem: str
@@ -61,7 +78,7 @@ class Row:
     status: str | None = None
     stopped_by: str | None = None
     objective: float | None = None
-    """Of a stochastic baseline the mean over its draws."""
+    """For a stochastic method, the mean over its draws."""
     objective_name: str | None = None
     unit: str = "1"
     sense: Literal["min", "max"] = "min"
@@ -71,7 +88,8 @@ class Row:
     bound_scope: str | None = None
     verified: bool = False
     origin: Origin = "solved"
-    """`offered`: plan and proof are another case's; `rechecked`: another version's."""
+    """`offered` if the plan and certificate come from another case, and `rechecked` if they come
+    from another version of the planner."""
     seconds: float = 0.0
     attempts: int = 1
     message: str | None = None
@@ -86,7 +104,7 @@ class Row:
     document: bytes | None = None
     """The result as JSON, compressed with zlib."""
     running: Running | None = None
-    """Of a failure, the values without planning again; read it with `running_under`."""
+    """For a case with a failure, the values without replanning; read it with `running_under`."""
 
     @property
     def stamp(self) -> str:
@@ -99,12 +117,12 @@ class Row:
 
     @property
     def has_crashed(self) -> bool:
-        """Whether its process or method failed, be it after a first plan."""
+        """Whether its process or method crashed, with or without a plan."""
         return self.outcome == "crashed" or self.stopped_by == "crash"
 
     @property
     def has_failed(self) -> bool:
-        """Whether it came to its end without an answer."""
+        """Whether it ended without an answer, other than by the user's interrupt."""
         return self.outcome != "answered" and self.stopped_by != "interrupt"
 
 
@@ -115,23 +133,10 @@ def filled(row: Row, result: Result) -> Row:
     message = reasons[0].message if reasons else None
     if result.status == "unknown":
         outcome, message = WITHOUT_PLAN.get(result.stopped_by, ("error", "no plan was found"))
-    copied = ("method", "status", "stopped_by", "bound", "gap", "bound_source", "bound_scope")
-    values = {name: getattr(result, name) for name in (*copied, "verified")}
+
+    values = {name: getattr(result, name) for name in _COPIED}
     if result.objective is not None:
-        reached = baseline_of(result)
-        first = reached.objective
-        if first.value != result.value and reached.keeps_limits:
-            values |= {"status": "feasible", "gap": relative_gap(first.value, result.bound)}
-        metrics = {each.name: each.value for each in result.objectives} | dict(reached.metrics)
-        metrics[first.name] = first.value
-        values |= {
-            "objective": first.value,
-            "objective_name": first.name,
-            "unit": first.unit,
-            "sense": first.sense,
-            "metrics": _single(result, metrics),
-            "performance": figures_of(result),
-        }
+        values |= _plan_values(result)
     return replace(
         row,
         outcome=outcome,
@@ -140,6 +145,44 @@ def filled(row: Row, result: Result) -> Row:
         document=pack(result),
         **values,
     )
+
+
+def _plan_values(result: Result) -> dict[str, Any]:
+    """Return the fields of a row that describe a result's plan."""
+    # These are the plan's own values, except for a stochastic method: its plan is only one draw,
+    # so the means over all draws are reported.
+    reported = baseline_of(result)
+    objective = reported.objective
+    values: dict[str, Any] = {}
+    is_mean = objective.value != result.value
+    if is_mean and reported.keeps_limits:  # The status and gap of that one draw do not apply.
+        values = {"status": "feasible", "gap": relative_gap(objective.value, result.bound)}
+
+    metrics = {each.name: each.value for each in result.objectives} | dict(reported.metrics)
+    metrics[objective.name] = objective.value
+    return values | {
+        "objective": objective.value,
+        "objective_name": objective.name,
+        "unit": objective.unit,
+        "sense": objective.sense,
+        "metrics": _scalar_metrics(result, metrics),
+        "performance": figures_of(result),
+    }
+
+
+def _scalar_metrics(result: Result, metrics: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the metrics that are single values; the index of a part becomes that part's name."""
+    measures = measures_of(result.problem)
+    scalars = {}
+    for name, value in metrics.items():
+        if isinstance(value, list | None):
+            continue
+        if name == "changed_parts":  # It compares with an earlier attempt at the same case.
+            continue
+
+        is_index = name in measures and measures[name].names is not None
+        scalars[name] = metric(value, measures[name], instance_of(result)) if is_index else value
+    return scalars
 
 
 def pack(result: Result) -> bytes:
@@ -156,15 +199,22 @@ def unpack(document: bytes, sidecars: SidecarReader | None) -> Result:
 
 
 def relabelled(result: Result, about: Mapping[str, str | None]) -> Result:
-    """Return a reused result under the present name, description and source of its instance."""
+    """Return a reused result under the present name, description and source of its instance.
+
+    `about` has these three texts by field, with `None` for a field that the instance lacks.
+    """
     record = result.instance
     if all(record.data.get(key) == text for key, text in about.items()):
         return result
 
     def updated(values: Mapping[str, Any]) -> dict[str, Any]:
         merged = {**values, **about}
-        return {key: each for key, each in merged.items() if key not in about or each is not None}
+        for key, text in about.items():
+            if text is None:
+                del merged[key]
+        return merged
 
+    # The digests of the instance and of the result cover these texts, and are computed again.
     data = updated(record.data)
     changed = {
         "name": data["name"],
@@ -176,14 +226,3 @@ def relabelled(result: Result, about: Mapping[str, str | None]) -> Result:
     if record.written_sha256 is not None:
         record = record.with_written_digest()
     return result.model_copy(update={"instance": record}).sealed()
-
-
-def _single(result: Result, metrics: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the metrics that are no lists, with names for places."""
-    measures, found = measures_of(result.problem), {}
-    for name, value in metrics.items():
-        # `changed_parts` tells of an earlier run of the case, not of the case.
-        if not isinstance(value, list | None) and name != "changed_parts":
-            is_place = name in measures and measures[name].names is not None
-            found[name] = metric(value, measures[name], instance_of(result)) if is_place else value
-    return found

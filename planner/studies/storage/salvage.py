@@ -1,4 +1,8 @@
-"""Rebuilds a damaged store from its intact rows, and counts those that are lost."""
+"""Rebuilds a damaged store from its intact rows, and counts those that are lost.
+
+The rows are read straight from the pages of the file, in which each table and each index is a
+B-tree. Those that pass their table's check are copied to a new file, which replaces the old one.
+"""
 
 import itertools
 import logging
@@ -9,7 +13,7 @@ from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any
 
-from planner.studies.storage.sqlite_pages import Pages
+from planner.studies.storage.sqlite_pages import SCHEMA_PAGE, Pages
 
 log = logging.getLogger(__name__)
 
@@ -23,54 +27,62 @@ def salvage(
     intact row meets. If the new store cannot be written, the old one stays in place.
     """
     draft = path.with_name(f".{path.name}.repair")
-    names = (Path(f"{path}.damaged{count or ''}") for count in itertools.count())
-    aside = next(name for name in names if not name.exists())
+    backup_names = (Path(f"{path}.damaged{count or ''}") for count in itertools.count())
+    backup = next(name for name in backup_names if not name.exists())
     wal = path.with_name(path.name + "-wal")
     try:
         draft.unlink(missing_ok=True)  # An earlier repair may have been killed.
+        # Entering the connection `new` makes the whole copy one transaction.
         with closing(create(draft)) as new, new, path.open("rb") as file:
-            summary = _copy(Pages(file, wal.read_bytes() if wal.exists() else b""), new, checks)
+            old = Pages(file, wal.read_bytes() if wal.exists() else b"")
+            summary = _copy(old, new, checks)
+
         shutil.copymode(path, draft)
-        for tail in ("", "-journal", "-wal", "-shm"):
+        for suffix in ("", "-journal", "-wal", "-shm"):
             with suppress(FileNotFoundError):
-                Path(f"{path}{tail}").rename(f"{aside}{tail}")
+                Path(f"{path}{suffix}").rename(f"{backup}{suffix}")
         draft.rename(path)
     finally:
-        for tail in ("", "-journal"):
-            Path(f"{draft}{tail}").unlink(missing_ok=True)
-    log.warning("`%s` was damaged and is kept as `%s`. %s", path, aside.name, summary)
+        for suffix in ("", "-journal"):
+            Path(f"{draft}{suffix}").unlink(missing_ok=True)
+    log.warning("`%s` was damaged and is kept as `%s`. %s", path, backup.name, summary)
 
 
 def _copy(old: Pages, new: sqlite3.Connection, checks: Mapping[str, str]) -> str:
     """Copy the intact rows; return how many of each table were recovered and lost."""
     trees = {name: old.tree(root) for name, root in _roots(old, new).items()}
-    # Pages below a damaged one. Only the shape of their rows tells which table they belong to.
-    orphans = old.in_use().difference({1}, *(tree.pages for tree in trees.values()))
+    # Orphans are the pages below a damaged one, which no tree reaches. They are tried for each
+    # incomplete table, since only the shape of their rows tells where they belong.
+    orphans = old.in_use().difference({SCHEMA_PAGE}, *(tree.pages for tree in trees.values()))
+
     recovered = []
     lost = []
     for table, check in checks.items():
-        kept = _insert(new, table, check, old.records(trees[table].pages))
+        copied = _insert(new, table, check, old.records(trees[table].pages))
         if not trees[table].is_complete:
-            kept += _insert(new, table, check, old.records(orphans))
-        if kept:
-            recovered.append(f"{table} {kept:,}")
-        # Each index has an entry per row, so it counts the rows of unreadable pages too.
+            copied += _insert(new, table, check, old.records(orphans))
+        if copied:
+            recovered.append(f"{table} {copied:,}")
+
+        # The table and each of its indexes have one record per row, so any of these trees that is
+        # complete tells how many rows there were.
         names = new.execute("SELECT name FROM sqlite_master WHERE tbl_name = ?", (table,))
-        totals = [trees[name].records for (name,) in names if trees[name].is_complete]
-        if not totals:
+        row_counts = [trees[name].records for (name,) in names if trees[name].is_complete]
+        if not row_counts:
             lost.append(f"{table} (number unknown)")
-        elif max(totals) > kept:
-            lost.append(f"{table} {max(totals) - kept:,}")
+        elif max(row_counts) > copied:
+            lost.append(f"{table} {max(row_counts) - copied:,}")
     return f"Rows recovered: {', '.join(recovered) or 'none'}. Lost: {', '.join(lost) or 'none'}."
 
 
 def _roots(old: Pages, new: sqlite3.Connection) -> dict[str, int]:
     """Return the root page of each table and index.
 
-    Where the old schema is unreadable the new one tells: tables are always created in one order.
+    Where the old schema is unreadable, the root in the new store is used. It is the same page,
+    because tables are always created in the same order.
     """
     roots = dict(new.execute("SELECT name, rootpage FROM sqlite_master"))
-    for record in old.records(old.tree(1).pages):
+    for record in old.records(old.tree(SCHEMA_PAGE).pages):
         match record:
             case [_kind, str(name), _table, int(root), _sql]:
                 roots[name] = root
@@ -80,6 +92,8 @@ def _roots(old: Pages, new: sqlite3.Connection) -> dict[str, int]:
 def _insert(db: sqlite3.Connection, table: str, check: str, records: Iterable[list[Any]]) -> int:
     """Insert the records that have the table's columns and meet `check`; return how many."""
     columns = [name for (name,) in db.execute("SELECT name FROM pragma_table_info(?)", (table,))]
+    # The inner SELECT gives the parameters their column names, to which `check` refers.
     named = ", ".join(f'? AS "{name}"' for name in columns)
     query = f"INSERT OR IGNORE INTO {table} SELECT * FROM (SELECT {named}) WHERE {check}"
-    return db.executemany(query, (each for each in records if len(each) == len(columns))).rowcount
+    fitting = (record for record in records if len(record) == len(columns))
+    return db.executemany(query, fitting).rowcount

@@ -9,7 +9,7 @@ import pytest
 from study_runs import QUIET_DASK, local_cluster, process, table, until
 
 import planner as pl
-from planner.studies.running import cluster, cluster_workers
+from planner.studies.running import cluster, cluster_tasks, cluster_workers
 
 pytestmark = QUIET_DASK
 
@@ -50,7 +50,7 @@ def test_an_empty_cluster_sees_all_work_which_is_cancelled_at_once(write, event)
 @pytest.mark.exhaustive
 def test_a_pause_finishes_the_running_case_and_cancels_the_others(write, calls, monkeypatch):
     begun, pause = threading.Event(), threading.Event()
-    attend = cluster.attend
+    attend = cluster_tasks.attend
     study = pl.study(write(range(10), limits=SAFEGUARD))
     with local_cluster(1) as dask:
 
@@ -62,7 +62,7 @@ def test_a_pause_finishes_the_running_case_and_cancels_the_others(write, calls, 
                 until(lambda: len(submitted(dask)) == 1)
             return attend(*arguments, **options)
 
-        monkeypatch.setattr(cluster, "attend", attend_after_the_pause)
+        monkeypatch.setattr(cluster_tasks, "attend", attend_after_the_pause)
         run = study.run(cluster=dask.scheduler_address, pause=pause)
         assert run.statuses == {"optimal": 1, "not run": 9}
         assert study.run(cluster=dask.scheduler_address).statuses == {"optimal": 10}
@@ -82,7 +82,7 @@ def test_a_stop_keeps_the_best_plan_of_the_running_case(write, calls):
 @pytest.mark.exhaustive
 def test_a_cluster_that_starts_only_unusable_workers_is_refused(write, calls, monkeypatch):
     monkeypatch.setattr(cluster_workers, "_mismatch", lambda *_: "a worker has another numpy")
-    monkeypatch.setattr(cluster, "versions", lambda: {"numpy": threading.get_ident()})
+    monkeypatch.setattr(cluster_tasks, "versions", lambda: {"numpy": threading.get_ident()})
     study = pl.study(write(range(3), limits=SAFEGUARD))
     with local_cluster(0) as dask:
         dask.adapt(minimum=0, maximum=1, interval="50 ms", wait_count=100)
@@ -97,8 +97,8 @@ def test_dask_waits_for_workers_and_skips_a_mismatched_one(write, caplog, monkey
     monkeypatch.setattr(cluster_workers, "_mismatch", lambda *_: next(verdicts, None))
     # On each message, the cluster is scaled to so many workers.
     script = [("waiting for workers", 1), ("has joined", 0), ("was lost", 1), ("without it", 2)]
-    attend = cluster.attend
-    monkeypatch.setattr(cluster, "attend", lambda *x, **y: () if script else attend(*x, **y))
+    attend = cluster_tasks.attend
+    monkeypatch.setattr(cluster_tasks, "attend", lambda *x, **y: () if script else attend(*x, **y))
     monkeypatch.setattr(cluster, "TO_KEEP", 0.5)
     with local_cluster(0) as dask:
 
@@ -118,13 +118,13 @@ def test_a_worker_that_is_known_to_be_unusable_gets_no_case(write, monkeypatch):
     from distributed import get_worker
 
     used = set()
-    attend = cluster.attend
+    attend = cluster_tasks.attend
 
     def recording(*arguments, **options):
         used.add(get_worker().address)
         return attend(*arguments, **options)
 
-    monkeypatch.setattr(cluster, "attend", recording)
+    monkeypatch.setattr(cluster_tasks, "attend", recording)
     with local_cluster(2) as dask:
         usable, unusable = dask.scheduler.workers
         reasons = {usable: None, unusable: "it has another numpy"}

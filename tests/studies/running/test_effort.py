@@ -6,24 +6,25 @@ import pytest
 
 import planner as pl
 from planner.solvers.contract import Run
-from planner.studies.running import batch
-from planner.studies.running.schedule import _need
+from planner.studies.running import batch, solving
+from planner.studies.running.backlog import need_of
+from planner.studies.running.work import work
 from planner.studies.vary import varied
 
 
 def budgets_of(study, monkeypatch, limit=None):
     """Return the budget that each method gets in the first case of a study."""
-    seen, run_method = [], batch.run_method
+    seen, run_method = [], solving.run_method
 
     def spy(method, instance, asked, **more):
         seen.append(asked.budget)
         return run_method(method, instance, asked, **more)
 
-    monkeypatch.setattr(batch, "run_method", spy)
+    monkeypatch.setattr(solving, "run_method", spy)
     case, shared = study.cases[0], study._batch()
     task = batch.Task(id="", changes=case.variant.changes, method=case.method)
     budget = replace(shared.budget, time_limit=limit or shared.budget.time_limit)
-    (row,) = batch.work(replace(shared, budget=budget, tasks=(task,)), Run())
+    (row,) = work(replace(shared, budget=budget, tasks=(task,)), Run())
     assert row.outcome == "answered"
     return seen
 
@@ -47,7 +48,7 @@ def test_a_named_method_is_cut_off_and_a_stated_limit_may_be_used(write, monkeyp
 def test_a_stated_limit_continues_a_case_that_ended_at_the_default_effort(write):
     default, stated = (pl.study(write([1], limits=x))._batch() for x in ({}, {"time": 300}))
     row = replace(default, tasks=(batch.Task(id=""),)).blank("answered", stopped_by="time")
-    needs = [_need(row, each.effort, retry_failed=False) for each in (default, stated)]
+    needs = [need_of(row, each.effort, retry_failed=False) for each in (default, stated)]
     assert needs == [None, "continue"]
 
 

@@ -12,7 +12,7 @@ from planner.api.training.stored import question_of
 from planner.api.training.trials import identity
 from planner.models.heterogeneous_training.variants.enumeration import optimum
 from planner.results.instance import known_instance
-from planner.studies.running import schedule
+from planner.studies.running import backlog
 
 MODEL = {"kind": "transformer", "layers": 4, "hidden": 1024, "heads": 8, "vocabulary": 1024}
 MODEL |= {"gated": True, "experts": 8, "experts_per_token": 2, "feed_forward": 4096}
@@ -158,7 +158,7 @@ def test_all_methods_are_compared_at_one_load():
 @pytest.mark.exhaustive
 def test_a_study_chooses_the_load_of_each_case(monkeypatch):
     """With so large a batch, a case would otherwise take over the proof of its neighbour."""
-    monkeypatch.setattr(schedule, "CHAIN_WORKERS", 1)  # So few cases then have neighbours.
+    monkeypatch.setattr(backlog, "CHAIN_WORKERS", 1)  # So few cases then have neighbours.
     loads = [1.05 + 0.1 * step for step in range(10)]
     sizes = [tolerating(x)["cluster"]["pools"][0]["gpu"]["memory"] for x in loads]
     data = tolerating(1, global_batch=16_384)

@@ -1,0 +1,113 @@
+"""The identity of a case: the SHA-256 digest under which a store keeps its result.
+
+It covers the content of the case's instance, its data files, and the solver settings. Cases with
+the same identity are solved once, even if they belong to different studies or runs. A change to
+the digest would make users solve their stored cases again, so older forms of it are preserved.
+"""
+
+import itertools
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from typing import Any, NamedTuple
+
+from pydantic import ValidationError
+from pydantic_core import PydanticCustomError
+
+from planner.catalog import get
+from planner.catalog.problem import resolve
+from planner.loading.documents.document import Document
+from planner.models.base.errors import InputError
+from planner.models.base.instance import Instance, digest
+from planner.models.descriptions.tables import reading
+from planner.studies.definition.cases import ABOUT, Base, Case, Variant
+from planner.studies.definition.variant_errors import check_variants
+
+
+class Identified(NamedTuple):
+    """The outcome of loading every variant of a study."""
+
+    identities: list[tuple[str, str | None]]
+    """For each case its identity, and the key that `canonical` gives its instance."""
+    invalid: Mapping[Variant, InputError]
+    """The invalid combinations of values that are valid in other combinations."""
+
+
+def identify(
+    document: Document,
+    bases: Sequence[Base],
+    cases: Sequence[Case],
+    setting: Callable[[Case], object],
+    load: Callable[[Variant], Instance],
+) -> Identified:
+    """Load every variant (an instance with one value of each axis), and identify the cases.
+
+    `setting` returns the solver settings of a case, such as its method and seed. Raises
+    `InputError` for axis values that are valid in no combination, and for axes in conflict.
+    """
+    identities: list[tuple[str, str | None]] = []
+    invalid: dict[Variant, InputError] = {}
+    for variant, its_cases in itertools.groupby(cases, lambda case: case.variant):
+        try:
+            instance = load(variant)
+        except InputError as error:
+            # The case still needs an identity: its worker meets the same error, and the refusal
+            # is stored.
+            invalid[variant] = error
+            content = digest([repr(variant.changes), str(error)])
+            canonical_key = None
+        else:
+            content = _content_digest(instance, bases[variant.base])
+            canonical_key, _ = canonical(instance)
+        identities += [(digest([content, setting(case)]), canonical_key) for case in its_cases]
+
+    check_variants(document, cases, invalid)
+    return Identified(identities, invalid)
+
+
+def canonical(instance: Instance) -> tuple[str | None, Any]:
+    """Return a key that instances share which are equal up to names, and a canonical numbering.
+
+    The numberings of two such instances map a plan of one to the other. Both values are `None` if
+    the problem has no canonical form for this instance.
+    """
+    entry_point = get(instance.problem).canonical
+    if not entry_point:
+        return None, None
+    return resolve(entry_point)(instance) or (None, None)
+
+
+def _content_digest(instance: Instance, base: Base) -> str:
+    """Return the digest of an instance and its data files, without fields that change no plan."""
+    data = _identifying_data(instance, base)
+    data = {key: value for key, value in data.items() if key not in ABOUT}
+    for section, name in instance._outside_identity():
+        if isinstance(data.get(section), dict):
+            data[section].pop(name, None)
+    return digest([data, instance.sidecar_digests()])
+
+
+def _identifying_data(instance: Instance, base: Base) -> dict[str, Any]:
+    """Return data that changes with any value of the instance, those from catalogs included.
+
+    An instance may name a catalog entry, such as `gpu: H100-80G`, whose values a later release may
+    correct. The data therefore has the values in place of the name. Older stores, however, hashed
+    the name. So the name is kept if it has the same values now as in the frozen edition of the
+    catalogs, which those stores used.
+    """
+    if instance.schema_version == 2 and not get(instance.problem).migrations:
+        # Version 2 is then version 1 with its defaults written out, and keeps its identities.
+        instance = instance.model_copy(update={"schema_version": 1})
+
+    with_values = instance.expanded_data()
+    names_catalog_entries = bool(instance._named_figures())
+    if not names_catalog_entries:
+        return with_values
+
+    with_names = instance.data()
+    context = {"normalised": instance.is_normalised, "sidecars": base.read}
+    # These errors mean that the frozen catalogs lack one of the names.
+    with reading("frozen"), suppress(ValidationError, PydanticCustomError, KeyError):
+        with_frozen_values = instance.model_validate(with_names, context=context).expanded_data()
+        if with_frozen_values == with_values:
+            return with_names
+    return with_values

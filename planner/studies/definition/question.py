@@ -1,0 +1,131 @@
+"""Validates the keys `show` and `choose` of a study, which say how its cases are compared.
+
+    show: {rows: nodes, value: duration}
+    choose: {minimise: cost, at_most: {duration: 30 d}}
+
+They name axes and metrics. A problem declares its metrics and their units as measures. If it
+declares none, as a plug-in may, any name is accepted as a metric. Below, `axes` has the labels of
+each valid axis.
+"""
+
+from collections.abc import Mapping, Sequence
+
+from pydantic_core import PydanticCustomError
+
+from planner.loading.documents.document import Document
+from planner.loading.words import quote, suggest
+from planner.models.base.field_errors import fix_of
+from planner.models.base.instance import Instance
+from planner.models.base.measures import Unit
+from planner.results.shown import measures_of
+from planner.studies.definition.errors import ErrorCollector
+from planner.studies.definition.fields import Choose, Fields
+from planner.studies.definition.figures import NAMES, OWN_FIGURES
+from planner.studies.definition.values import magnitude, threshold
+
+Axes = Mapping[str, Sequence[str]]
+Thresholds = dict[tuple[str, str], float]
+"""Limits in base units, by side (`at_most` or `at_least`) and by name of the metric or axis."""
+
+
+def check_show(fields: Fields, problem: str, axes: Axes, errors: ErrorCollector) -> None:
+    """Add an error for each name in `show` that is not an axis or a metric, as its key requires."""
+    show = fields.show
+    if show.rows is not None and show.rows == show.columns:
+        errors.add("axis-form", ("show", "columns"), "it is also `rows`", "Leave out one.")
+
+    def check_name(key: str, name: str | None, allowed: Sequence[str], kind: str) -> None:
+        if name is not None and name.removeprefix("min:").removeprefix("max:") not in allowed:
+            message = f"{quote(name)} is not one of the {kind}"
+            errors.add("case-unknown", ("show", key), message, suggest(name, allowed, kind))
+
+    # Axes that are written but invalid count too, since they have been reported already.
+    axis_names = list(dict.fromkeys([*fields.axes, *axes]))
+    for key in ("rows", "columns", "by"):
+        check_name(key, getattr(show, key), axis_names, "axes")
+
+    measures = measures_of(problem)
+    if measures:
+        metric_names = [*measures, *NAMES, *OWN_FIGURES, *axis_names]
+        check_name("value", show.value, metric_names, "metrics")
+        for name in show.pareto or ():
+            check_name("pareto", name, metric_names, "metrics")
+
+
+def read_choose(
+    fields: Fields, instance: Instance, axes: Axes, errors: ErrorCollector
+) -> Thresholds:
+    """Validate `choose`, and return those of its limits whose unit is known before solving."""
+    choose = fields.choose
+    if choose is None:
+        return {}
+    _check_axes_and_goal(choose, axes, errors)
+
+    has_measures = bool(measures_of(instance.problem))
+    units = _units(instance, axes)
+    thresholds: Thresholds = {}
+    for key, name, place in _names_in(choose):
+        # The unit of `figure`, `gain` and the like is known only once a case is solved.
+        if name in NAMES and name not in units:
+            continue
+
+        if has_measures and name not in units:
+            message = f"{quote(name)} is not a metric or a numeric axis"
+            errors.add("case-unknown", place, message, suggest(name, [*NAMES, *units], "metrics"))
+        elif key in ("at_most", "at_least"):
+            unit = units.get(name, "1")
+            with errors.catching():
+                thresholds[key, name] = read_threshold(errors.document, fields, key, name, unit)
+    return thresholds
+
+
+def read_threshold(document: Document, fields: Fields, side: str, name: str, unit: Unit) -> float:
+    """Return the limit at `choose.SIDE.NAME` in base units; raises `InputError`."""
+    try:
+        return threshold(getattr(fields.choose, side)[name], unit)
+    except PydanticCustomError as error:
+        place = ("choose", side, name)
+        raise document.error(error.type, place, error.message(), fix_of(error)) from None
+
+
+def enforceable_limits(problem: str, thresholds: Thresholds) -> dict[str, float]:
+    """Return, by metric, the limits that a field of the instance can pass to the solver."""
+    limits = {}
+    for name, measure in measures_of(problem).items():
+        field = measure.limit_field
+        if field and (field.side, name) in thresholds:
+            limits[name] = thresholds[field.side, name]
+    return limits
+
+
+def _check_axes_and_goal(choose: Choose, axes: Axes, errors: ErrorCollector) -> None:
+    for name in choose.worst_over or ():
+        if name not in axes:
+            message = f"{quote(name)} is not an axis"
+            fix = suggest(name, axes, "axes")
+            errors.add("case-unknown", ("choose", "worst_over"), message, fix)
+    if choose.minimise and choose.maximise:
+        errors.add("one-of", ("choose", "maximise"), "`minimise` is given too", "Keep one.")
+
+
+def _units(instance: Instance, axes: Axes) -> dict[str, Unit]:
+    """Return the unit of each metric and numeric axis; that of a plain number is `"1"`."""
+    units: dict[str, Unit] = {"gap": "1", "seconds": "s"}
+    for name, labels in axes.items():
+        quantities = list(filter(None, map(magnitude, labels)))
+        if quantities:
+            units[name] = next((dimension for _, dimension in quantities if dimension), "1")
+    for name, measure in measures_of(instance.problem).items():
+        units[name] = measure.unit_in(instance)
+    return units
+
+
+def _names_in(choose: Choose) -> list[tuple[str, str, tuple[str, ...]]]:
+    """Return the key, the name and the place in the file of each quantity that `choose` names."""
+    names: list[tuple[str, str, tuple[str, ...]]] = []
+    for key, value in choose.model_dump(exclude_none=True, exclude={"worst_over"}).items():
+        if isinstance(value, dict):  # As in `at_most: {duration: 30 d}`.
+            names += [(key, name, ("choose", key, name)) for name in value]
+        else:  # As in `minimise: cost`.
+            names.append((key, value, ("choose", key)))
+    return names

@@ -1,0 +1,165 @@
+"""Finds the result of one case in a worker, from the cheapest source that is valid.
+
+The sources are tried in this order:
+
+1. The result that another version of the planner stored, if it still passes verification.
+2. The plan and certificate of a case that is equal up to names.
+3. Those of the neighbouring case in the sweep, if they are optimal here too.
+4. A search by the case's method.
+
+Steps 2 and 3 are offers: another case's result is verified on this instance, and used only if a
+search would do no better. If an earlier worker died during step 4, its best answer (`rescued`)
+takes the place of the search.
+"""
+
+import contextlib
+import time
+from dataclasses import replace
+from typing import Any
+
+from planner.api.request import Request, choose_method, prepared, variants
+from planner.api.running import Finished, run_method
+from planner.api.schemes import with_scheme
+from planner.api.solve import solve_loaded
+from planner.catalog import get
+from planner.catalog.problem import resolve
+from planner.models.base.errors import AuditError, InputError
+from planner.models.base.instance import Instance
+from planner.results.result import Result
+from planner.results.verify import verify
+from planner.solvers.contract import Method, Run
+from planner.studies.definition.cases import Base
+from planner.studies.running.batch import BEGUN, ENDED, Batch, Donor, Task
+from planner.studies.running.offers import Offer
+from planner.studies.storage.rows import Origin, unpack
+
+
+def solve_task(
+    batch: Batch, task: Task, offers: dict[bytes, Offer], run: Run
+) -> tuple[Result, Origin]:
+    """Return the verified result of a task, and its source.
+
+    `offers` caches the results of other cases, keyed by their packed form.
+    """
+    try:
+        return _find_result(batch, task, offers, run)
+    except AuditError:
+        if task.rescued is None or task.rescued.answer.plan is None:
+            raise
+
+    # A rescued answer has failed verification. The lost worker may have prepared the instance
+    # further, and proved its bound for that one, so the plan is tried again without the bound.
+    note = "The bound of the stopped search failed verification, and was dropped."
+    answer = replace(task.rescued.answer, certificate=None, solver_bound=None, solver=None)
+    answer = replace(answer, notes=(*answer.notes, note))
+    task = replace(task, rescued=replace(task.rescued, answer=answer))
+    return _find_result(batch, task, offers, run)
+
+
+def _find_result(
+    batch: Batch, task: Task, offers: dict[bytes, Offer], run: Run
+) -> tuple[Result, Origin]:
+    base = batch.bases[task.base]
+    start = time.perf_counter()
+
+    # Step 1.
+    stored = _try_unpack(task.stored, base)
+    if stored is not None and verify(stored):
+        return stored, "rechecked"
+
+    # Load the instance. The task's method may be a scheme, which is a method with preset options
+    # or changes. Preparing fills in the fields that need a search of their own.
+    request = Request(
+        budget=batch.search_budget, seed=task.seed, options=batch.options, progress=run.listener
+    )
+    unprepared, method_name, request = with_scheme(base.changed(task.changes), task.method, request)
+    first_kind, *other_kinds = _instances_by_plan_kind(unprepared, task)
+    instance = prepared(first_kind, batch.budget.time_limit)
+    load_seconds = time.perf_counter() - start
+
+    def try_offer(donor: Donor | None) -> Result | None:
+        if donor is None or task.rescued is not None:
+            return None
+        # A certificate covers one instance. It is not enough if the search would solve several:
+        # one for each kind of plan, or attempts with ever weaker defaults.
+        if other_kinds or len(unprepared._attempts()) > 1:
+            return None
+        offer = _offer_of(donor, batch, offers)
+        return None if offer is None else offer.judged(instance, renamed=donor is task.equal)
+
+    # Step 2.
+    if (reused := try_offer(task.equal)) is not None:
+        return reused, "offered"
+
+    # Step 3, unless the method is quicker than checking an offer that may be rejected.
+    method, note = choose_method(get(batch.problem), instance, method_name)
+    if method.isolated or not method.is_quick(instance):
+        if (reused := try_offer(task.neighbour)) is not None:
+            return reused, "offered"
+
+    # Step 4.
+    def runner(method: Method, instance: Instance, asked: Request, **more: Any) -> Finished:
+        if task.rescued is not None:
+            return task.rescued
+        return _run_under_deadline(method, instance, asked, run, **more)
+
+    options = {key: value for key, value in request.options.items() if key in method.options}
+    previous = _try_unpack(task.previous, base)
+    # With several kinds of plan, `solve_loaded` prepares each kind and picks its method itself.
+    result = solve_loaded(
+        unprepared if other_kinds else instance,
+        method_name,
+        replace(request, options=options),
+        previous=None if previous is None else previous.plan,
+        load=load_seconds,
+        picked=None if other_kinds else (method, note),
+        runner=runner,
+        may_continue=task.rescued is None,
+    )
+    return result, "solved"
+
+
+def _run_under_deadline(
+    method: Method, instance: Instance, request: Request, run: Run, **more: Any
+) -> Finished:
+    """Run a method between the two reports by which the parent process enforces the time limit."""
+    # Import the method first, so that a worker's first case has as much time as its others.
+    with contextlib.suppress(ImportError):
+        resolve(method.entry)
+
+    run.report(BEGUN)
+    try:
+        return run_method(method, instance, request, within=run, **more)
+    finally:
+        run.report(ENDED)
+
+
+def _instances_by_plan_kind(instance: Instance, task: Task) -> list[Instance]:
+    """Return an instance for each kind of plan to search; for a rescued plan, only its own."""
+    by_kind = variants(instance, task.method)
+    if task.rescued is None or task.rescued.answer.plan is None:
+        return list(by_kind.values())
+
+    plan = task.rescued.answer.plan
+    likeliest_instance = next(instance._preparations_for(plan))
+    return [by_kind.get(plan.kind, likeliest_instance)]
+
+
+def _offer_of(donor: Donor, batch: Batch, offers: dict[bytes, Offer]) -> Offer | None:
+    """Return a donor's result as an offer, through the cache; `None` if it is unreadable."""
+    if donor.document not in offers:
+        result = _try_unpack(donor.document, batch.bases[donor.base])
+        if result is None:
+            return None
+        offers[donor.document] = Offer(donor.name, result)
+    return offers[donor.document]
+
+
+def _try_unpack(document: bytes | None, base: Base) -> Result | None:
+    """Return a packed result; `None` if there is none, or this version cannot read it."""
+    if document is None:
+        return None
+    try:
+        return unpack(document, base.read)
+    except InputError:
+        return None
