@@ -1,5 +1,6 @@
 """`plot` and `report`, of one result or of a whole study."""
 
+from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -145,6 +146,7 @@ def drawn(source: Result | StudyRun, name: str | None = None) -> "list[Picture]"
     """Return the default plots, or the plot of a name. The errors are those of `plot`."""
     from planner.studies.presentation.pictures import pictures
 
+    available: Sequence[Picture]
     if isinstance(source, Result):
         # A name may also select a plot that is not shown by default.
         available = pictures_of(source, every=name is not None)

@@ -132,7 +132,7 @@ def _split(text: str) -> list[str]:
     """Split at the commas outside brackets and quotes, so that `gpu[01-04,09]` is one value."""
     values = [""]
     depth = 0
-    open_quote = None
+    open_quote: str | None = None
     for character in text:
         if open_quote:
             if character == open_quote:

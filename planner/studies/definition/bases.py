@@ -45,9 +45,9 @@ def read_bases(
     def read(index: int, given: str | dict[str, Any]) -> tuple[Document, Base]:
         if isinstance(given, dict):
             is_listed = isinstance(study.data["instance"], list)
-            place = ("instance", index) if is_listed else ("instance",)
+            inline = study.part(("instance", index) if is_listed else ("instance",))
             # The defaults depend on the study's file, which the base will not know.
-            document = with_default_head(study.part(place))
+            document = with_default_head(inline)
             return document, Base(document.data, None, sidecars or inputs.reader(folder))
 
         if sidecars is not None:

@@ -185,7 +185,7 @@ def all_cases(
     count = len(bases) * sum(map(len, seeds.values()))
     count *= math.prod(len(axis.levels) or 1 for axis in axes)
 
-    generated = []
+    generated: list[tuple[Variant, str, int | None]] = []
     if count <= max_cases:
         generated = list(itertools.islice(combinations(), max_cases + 1))
         count = max(count, len(generated))

@@ -67,9 +67,10 @@ def read_pattern(
     # An axis that is written but invalid has been reported already, and needs no second error.
     if any(name in fields.axes and name not in axes for name in written):
         return None
+    pattern = None
     with errors.catching():
-        return resolved(written, axes, errors.document, place)
-    return None
+        pattern = resolved(written, axes, errors.document, place)
+    return pattern
 
 
 def _matches_any(labels: Mapping[str, str], patterns: Sequence[Mapping[str, str]]) -> bool:

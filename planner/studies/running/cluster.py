@@ -39,7 +39,8 @@ INPUT_ERRORS = {
 }
 
 TASKS_PER_THREAD = 16
-"""Tasks in flight. An adaptive cluster asks for one thread for every 5 s of submitted work."""
+"""Tasks in flight for each thread. The surplus lets an adaptive cluster grow, since it asks for one
+thread for every 5 s of submitted work."""
 RESTRICTED_TASKS_PER_THREAD = 2
 """The same for tasks that name their workers, and so cannot move to one that joins later."""
 MIN_THREADS = 16
@@ -76,6 +77,7 @@ class Cluster:
 
     def __init__(self, address: str, pause: threading.Event | None) -> None:
         self.workers = MIN_THREADS
+        """The number of threads for which the caller should divide its work."""
         self._address = address
         self._pause = pause or threading.Event()
         self._run_id = uuid.uuid4().hex
@@ -101,8 +103,8 @@ class Cluster:
             message = f"no scheduler answers at `{self._address}` ({error})"
             raise refuse("cluster-unusable", message, fix) from None
 
+        self._pool = Workers(self._client, self._address)
         # The client is closed if the check fails; otherwise `pop_all` leaves that to `__exit__`.
-        self._workers = Workers(self._client, self._address)
         with contextlib.ExitStack() as stack, self._connected():
             stack.callback(self._client.close)
             self._check_workers()
@@ -132,14 +134,14 @@ class Cluster:
             self._fill_window(batches)
             if not self._in_flight and not self._to_resubmit:
                 return
-            self._workers.warn_if_waiting()
+            self._pool.warn_if_waiting()
             yield from self._next_rows()
 
     def _drain(self, stop: threading.Event) -> Iterator[Row | None]:
         """Cancel the tasks that have not begun, and yield the rows of the others."""
         deadline = math.inf
         while self._in_flight and time.monotonic() < deadline:
-            if stop.is_set():
+            if stop.is_set():  # Interrupted tasks get `TO_KEEP` seconds to return their plans.
                 deadline = min(deadline, time.monotonic() + TO_KEEP)
 
             # This is repeated, because the task of a worker that dies returns to Dask's queue.
@@ -155,15 +157,15 @@ class Cluster:
                 yield from self._next_rows()
 
     def _check_workers(self) -> None:
-        self._workers.check()
+        self._pool.check()
         self._checked_at = time.monotonic()
-        self.workers = max(MIN_THREADS, self._workers.threads)
+        self.workers = max(MIN_THREADS, self._pool.threads)
 
     def _fill_window(self, batches: Iterator[Batch]) -> None:
         """Submit batches until enough are in flight; the next one waits in `_to_resubmit`."""
         window = TASKS_PER_THREAD * self.workers
-        if self._workers.restriction is not None:
-            window = RESTRICTED_TASKS_PER_THREAD * self._workers.threads
+        if self._pool.restriction is not None:
+            window = RESTRICTED_TASKS_PER_THREAD * self._pool.threads
 
         while True:
             batch = self._to_resubmit.popleft() if self._to_resubmit else next(batches, None)
@@ -180,7 +182,7 @@ class Cluster:
             self._bases = self._client.submit(bytes, pickle.dumps(batch.bases), pure=False)
 
         key = f"topoplan-{uuid.uuid4().hex}"
-        restriction = self._workers.restriction
+        restriction = self._pool.restriction
         self._submissions += 1
         future = self._client.submit(
             portable_task(),
@@ -204,7 +206,7 @@ class Cluster:
     def _take_back_stranded(self) -> Iterator[Row]:
         """Take back tasks whose named workers have all left: Dask would wait for them forever."""
         for future, submitted in list(self._in_flight.items()):
-            if submitted.restriction is None or submitted.restriction & self._workers.usable:
+            if submitted.restriction is None or submitted.restriction & self._pool.usable:
                 continue
 
             self._cancel([future])
@@ -243,7 +245,7 @@ class Cluster:
             return
 
         if content is None:  # The worker has other package versions, and has done nothing.
-            self._workers.distrust()
+            self._pool.distrust()
         else:
             for row in pickle.loads(content):
                 yield row

@@ -75,7 +75,7 @@ class Registry:
                 raise
             rows = [None] * len(self.cases)
 
-        outdated = set()
+        outdated: set[int] = set()
         if None in rows:
             outdated = self._fill_from_other_versions(store, rows)
 

@@ -65,7 +65,7 @@ def decode(columns: dict[str, Any]) -> Row:
     performance = metrics.pop("performance", None)
     running = metrics.pop("running", None)
 
-    decoded = {
+    decoded: dict[str, Any] = {
         "verified": bool(columns["verified"]),
         "metrics": metrics,
         "warnings": None if warnings is None else tuple(map(PlanWarning.model_validate, warnings)),

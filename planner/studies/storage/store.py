@@ -190,11 +190,10 @@ class Store:
         `sidecars` has the digests of the data files of each of its instances. For each case,
         `identities` has its identity and the key that it shares with cases equal up to names.
         """
+        cases = zip(identities, labels, strict=True)
         rows = (
             (study, number, identity, key, json.dumps(case_labels))
-            for number, ((identity, key), case_labels) in enumerate(
-                zip(identities, labels, strict=True)
-            )
+            for number, ((identity, key), case_labels) in enumerate(cases)
         )
         with self.db:
             self.db.execute("REPLACE INTO studies VALUES (?, ?)", (study, json.dumps(sidecars)))
@@ -261,7 +260,8 @@ class Store:
                 db.executemany(_AMEND, self._amendments)
         finally:
             database.set_timeout(db, LOCK_TIMEOUT)
-        self._deferred, self._amendments = {}, []
+        self._deferred = {}
+        self._amendments = []
 
     def _amend_as_reader(self) -> None:
         """Write the amendments if that is safe; they can be computed again."""
