@@ -1,4 +1,9 @@
-"""What the cases of a study say together: the best bound of each variant, and warnings."""
+"""What the cases of a study say together: the best bound of each variant, and warnings.
+
+A *variant* is one instance of the study. Cases that differ only in method or seed solve the same
+variant, so a bound from one of them can tighten the gap of the others. Warnings are merged, so
+that a study of many cases reports each kind once.
+"""
 
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
@@ -21,26 +26,27 @@ WARNINGS = {
 }
 
 LISTED = 5
-"""Cases that a warning lists by number."""
+"""The maximum number of cases that a warning lists by their numbers."""
 
 
 def with_best_bounds(rows: Sequence[Row | None], variants: Sequence[object]) -> list[Row | None]:
     """Return the rows, each measured against the best bound that any method has for its variant.
 
-    As in `compare`, a verified bound is preferred to a solver-reported one, and a bound for one
-    class of plans applies to that class only.
+    A verified bound is preferred to a solver-reported one. A bound with a `bound_scope` is valid
+    for one class of plans, so only rows of the same scope can use it.
     """
-    best: dict[tuple[object, str | None], Row] = {}
+    best_by_scope: dict[tuple[object, str | None], Row] = {}
     for variant, row in zip(variants, rows, strict=True):
         if row is not None and row.bound is not None and row.objective is not None:
             key = (variant, row.bound_scope)
-            best[key] = max(best.get(key, row), row, key=_preference)
+            best_by_scope[key] = max(best_by_scope.get(key, row), row, key=_preference)
 
-    def measured(variant: object, row: Row | None) -> Row | None:
+    def with_best_bound(variant: object, row: Row | None) -> Row | None:
         if row is None or row.status != "feasible" or row.objective is None:
             return row
-        valid = (best.get((variant, scope)) for scope in (None, row.bound_scope))
-        donor = max(filter(None, valid), key=_preference, default=row)
+
+        candidates = (best_by_scope.get((variant, scope)) for scope in (None, row.bound_scope))
+        donor = max(filter(None, candidates), key=_preference, default=row)
         if _tightness(donor) <= _tightness(row):
             return row
         return replace(
@@ -51,10 +57,11 @@ def with_best_bounds(rows: Sequence[Row | None], variants: Sequence[object]) -> 
             gap=relative_gap(row.objective, donor.bound),
         )
 
-    return list(map(measured, variants, rows))
+    return list(map(with_best_bound, variants, rows))
 
 
 def _tightness(row: Row) -> float:
+    """Return the bound of a row, signed so that more is tighter."""
     if row.bound is None:
         return float("-inf")
     return row.bound if row.sense == "min" else -row.bound
@@ -65,50 +72,68 @@ def _preference(row: Row) -> tuple[bool, float]:
 
 
 def about_input(table: CaseTable, chosen: int | None) -> list[PlanWarning]:
-    """Return one warning for each replaced default or overruled size of the cases.
+    """Return one warning for each field with a replaced default or an overruled size.
 
-    A row may predate the warning, or come from a file of the other version, so cases are loaded.
+    Stored warnings may be incomplete or outdated, so they are derived anew from the instances.
+    Only a sample of these is loaded: the last case, one for each field with a stored warning, and
+    the chosen case or else the first.
     """
-    stored = ((each, x.number) for x in table if x.row for each in x.row.warnings or ())
-    warned = {each.field: number for each, number in stored if each.code in ABOUT_INPUT}
-    sample = dict.fromkeys([len(table) - 1, *warned.values(), chosen or 0])
-    instances = filter(None, (table.study._instance_of(table[case].variant) for case in sample))
-    found = (each for instance in instances for each in input_warnings(instance))
-    return list({each.field: each for each in found if each.code in ABOUT_INPUT}.values())
+    case_by_field = {}
+    for entry in table:
+        if entry.row and entry.row.warnings:
+            for warning in entry.row.warnings:
+                if warning.code in ABOUT_INPUT:
+                    case_by_field[warning.field] = entry.number
+    sample = dict.fromkeys([len(table) - 1, *case_by_field.values(), chosen or 0])
+
+    warning_by_field = {}
+    for case in sample:
+        if instance := table.study._instance_of(table[case].variant):
+            for warning in input_warnings(instance):
+                if warning.code in ABOUT_INPUT:
+                    warning_by_field[warning.field] = warning
+    return list(warning_by_field.values())
 
 
 def warnings(table: CaseTable, chosen: int | None) -> Iterator[PlanWarning]:
     """Yield the warnings of the chosen case, then one per code with the worst case's message."""
-    entries = table.entries
-
-    def as_written(case: int, warning: PlanWarning) -> PlanWarning:
-        names = names_in(table.study._instance_of(table[case].variant))
-        return names.messages([warning])[0]
-
-    if outdated := [entry.number for entry in entries if entry.is_outdated]:
+    if outdated := [entry.number for entry in table if entry.is_outdated]:
         message = (
-            f"{_cases(outdated, len(entries))}: shown as stored, but the built-in data or "
+            f"{_cases(outdated, len(table))}: shown as stored, but the built-in data or "
             "cost models behind the `instance` have changed since. Run the study again to "
             "update them."
         )
         yield PlanWarning(code="figures-changed", field="instance", message=message)
+
+    # For each code, the first such warning of each case, starting with the worst case.
     by_code: dict[str, dict[int, PlanWarning]] = {}
-    for entry in sorted(entries, key=_cost, reverse=True):
+    for entry in sorted(table, key=_cost, reverse=True):
         for warning in entry.warnings:
             by_code.setdefault(warning.code, {}).setdefault(entry.number, warning)
-    of_chosen = [] if chosen is None else [as_written(chosen, x) for x in entries[chosen].warnings]
-    for warning in of_chosen:
-        others = len(by_code.pop(warning.code, {}).keys() - {chosen})
-        which = "The chosen case"
-        if others:
-            which += f", and similarly {counted(others, 'other')}"
-        yield warning.model_copy(update={"message": f"{which}: {warning.message}"})
+
+    if chosen is not None:
+        for stored in table[chosen].warnings:
+            warning = _with_user_field_names(table, chosen, stored)
+            # The code is removed, so that the loop below does not report it again.
+            other_cases = by_code.pop(warning.code, {}).keys() - {chosen}
+            subject = "The chosen case"
+            if other_cases:
+                subject += f", and similarly {counted(len(other_cases), 'other')}"
+            yield warning.model_copy(update={"message": f"{subject}: {warning.message}"})
+
     for code, by_case in by_code.items():
-        number, worst = next(iter(by_case.items()))
-        worst = as_written(number, worst)
-        example = "" if len(set(by_case.values())) == 1 else f", for example case {number}"
-        message = f"{_cases(sorted(by_case), len(entries))}{example}: {worst.message}"
-        yield PlanWarning(code=code, field=worst.field, message=message)
+        worst_case = next(iter(by_case))
+        warning = _with_user_field_names(table, worst_case, by_case[worst_case])
+        subject = _cases(sorted(by_case), len(table))
+        if len(set(by_case.values())) > 1:
+            subject += f", for example case {worst_case}"
+        yield PlanWarning(code=code, field=warning.field, message=f"{subject}: {warning.message}")
+
+
+def _with_user_field_names(table: CaseTable, case: int, warning: PlanWarning) -> PlanWarning:
+    """Return a warning that names fields as the user has written them in the instance."""
+    names = names_in(table.study._instance_of(table[case].variant))
+    return names.messages([warning])[0]
 
 
 def _cost(entry: Entry) -> float:
@@ -120,9 +145,13 @@ def _cost(entry: Entry) -> float:
 
 
 def _cases(numbers: Sequence[int], total: int) -> str:
+    """Return some cases as the subject of a warning, as in `2 of 9 cases (3, 7)`."""
     if len(numbers) == 1:
         return f"Case {numbers[0]}"
     if len(numbers) == total:
         return f"All {total:,} cases"
-    listed = ", ".join(map(str, numbers[:LISTED])) + (", ..." if len(numbers) > LISTED else "")
+
+    listed = ", ".join(map(str, numbers[:LISTED]))
+    if len(numbers) > LISTED:
+        listed += ", ..."
     return f"{len(numbers):,} of {total:,} cases ({listed})"

@@ -1,73 +1,125 @@
-"""Sentences on the plan behind an answer, and on how current practice would fare instead."""
+"""Sentences on the plan behind a decision, and on how a baseline would fare instead.
 
-from collections.abc import Iterator, Sequence
+A decision picks a *choice*: a group of cases that differ only in their seed, or on *adverse* axes
+such as failures. The worst of them is its *deciding case*. The choice holds only if the user
+deploys the plans that were found, so these sentences describe the plan, and say whether the best
+baseline (current practice) would also meet the limits.
+"""
+
+from collections.abc import Iterator
 from contextlib import suppress
 
 from planner.models.base.errors import CapabilityError, InputError
 from planner.models.base.readable import counted
-from planner.results import shown
 from planner.results.messages import range_remark
 from planner.solvers.headline import joined
 from planner.studies.definition.figures import RUNNING
+from planner.studies.presentation import ranking
+from planner.studies.presentation.decision import Decision
 from planner.studies.presentation.limits import Limit
-from planner.studies.presentation.series import Series
-from planner.studies.presentation.table import CaseTable
 from planner.studies.presentation.training import idle_gpus
 
-NOTABLY_MORE = 0.25
-"""Share of a compared metric from which the part that it leaves out is stated."""
 
-
-def advice(
-    table: CaseTable, case: int, limits: Sequence[Limit], adverse: Sequence[str], noun: str
-) -> Iterator[str]:
-    """Yield sentences on the plan of the deciding case, and on a baseline that misses a limit."""
+def advice(decision: Decision, chosen: int) -> Iterator[str]:
+    """Yield sentences on the plan of the deciding case, and on its baseline."""
+    table = decision.cases
+    case = decision.deciding_case(chosen)
     row = table[case].row
     performance = table.performances[case]
     if row is None or performance is None:
         return
+
+    # A baseline needs no planning, and a limit on `running` applies to values without replanning.
+    adverse_axes = decision.choices.adverse_axes
     methods = table.study.problem.solver.methods
     is_baseline = any(each.name == row.method and each.proves == "baseline" for each in methods)
-    limits_running = any(limit.series.name == RUNNING for limit in limits)
-    if adverse and not is_baseline and not limits_running:
-        titles = joined([table.titles[axis] for axis in adverse])
+    has_running_limit = any(limit.series.name == RUNNING for limit in decision.limits)
+    if adverse_axes and not is_baseline and not has_running_limit:
+        titles = joined([table.titles[axis] for axis in adverse_axes])
         yield f"The choice assumes replanning for each {titles}."
-    subject = f"The chosen {noun}"
-    if adverse:
-        subject = f"The deciding case ({table.name_of(case, adverse)})"
+
+    # The value is a mean if the case has seeds, or if its row averages a randomised method's draws.
     is_mean = table[case].labels["seed"] != "-"
     caveat = ""
     with suppress(CapabilityError, InputError):  # A study may store only the metrics.
         result = table.result_of(case)
         is_mean = is_mean or result.value != row.objective
         caveat = range_remark(result)
+
+    subject = f"The chosen {decision.noun}"
+    if adverse_axes:
+        subject = f"The deciding case ({table.name_of(case, adverse_axes)})"
     relation = "is judged by its mean over plans like this" if is_mean else "assumes this plan"
     yield f"{subject} {relation}: {performance.plan}.{caveat}"
+
     if idle := idle_gpus(table[case]):
         yield f"It leaves {counted(idle, 'GPU')} idle; costs count only the nodes in use."
-    values = [(limit, limit.under_practice(table, case)) for limit in limits]
-    known = [(limit, value) for limit, value in values if value is not None]
-    if known and (usual := table.performances.practice(case)):
-        limit, value = max(known, key=lambda pair: pair[0].violation(pair[1]))
-        practice = f"{usual.description} ({limit.series.text(value)})"
-        if limit.violation(value) <= 0:
-            yield f"The limit on the {limit.series.label} is also met by {practice}."
-        else:
-            hint = f"; to choose for it, run only `--vary method={usual.method}`"
-            yield f"The limit is missed by {practice}{hint if usual.method else ''}."
+    yield from _on_baseline(decision, case)
 
 
-def left_out(table: CaseTable, compared: Sequence[Series]) -> Iterator[str]:
-    """Yield a sentence for each metric that adds much to a compared one, as start-up to a time."""
-    by_name = {each.name: each for each in compared}
-    for name, measure in shown.measures_of(table.study.problem.name).items():
-        if measure.extends in by_name and name in table.metrics and name not in by_name:
-            series = by_name[measure.extends]
-            whole = table.series(name)
-            pairs = zip(table.series(series.name).values, whole.values, strict=True)
-            parts = [y - x for x, y in pairs if x and y and y - x > NOTABLY_MORE * x]
-            if parts:
-                yield (
-                    f"The {whole.label} is up to {series.text(max(parts))} more; "
-                    f"to count that, compare or limit `{name}`."
-                )
+def _on_baseline(decision: Decision, case: int) -> Iterator[str]:
+    """Yield whether the baseline of a case meets the limit in which it does worst."""
+    baseline_values: list[tuple[Limit, float]] = []
+    for limit in decision.limits:
+        value = limit.under_practice(decision.cases, case)
+        if value is not None:
+            baseline_values.append((limit, value))
+    baseline = decision.cases.performances.practice(case)
+    if not baseline_values or baseline is None:
+        return
+
+    def violation(limit_and_value: tuple[Limit, float]) -> float:
+        limit, value = limit_and_value
+        return limit.violation(value)
+
+    worst_limit, worst_value = max(baseline_values, key=violation)
+    described = f"{baseline.description} ({worst_limit.series.text(worst_value)})"
+    if worst_limit.violation(worst_value) <= 0:
+        yield f"The limit on the {worst_limit.series.label} is also met by {described}."
+    elif baseline.method:
+        hint = f"to choose for it, run only `--vary method={baseline.method}`"
+        yield f"The limit is missed by {described}; {hint}."
+    else:
+        yield f"The limit is missed by {described}."
+
+
+def better_choice_with_baseline(decision: Decision) -> str | None:
+    """Describe the best choice that beats the chosen one, and meets the limits with a baseline.
+
+    If nothing is chosen, any choice qualifies. Returns `None` if there is no such choice.
+    """
+    # Only a goal that is an axis, such as the number of spines, is known for a baseline too.
+    chosen = decision.chosen
+    if chosen is not None and decision.goal.name not in decision.axes:
+        return None
+
+    costs = ranking.costs(decision.cases, decision.goal)
+    for choice in decision.valid:  # The best comes first.
+        if chosen is not None and costs[choice] >= costs[chosen]:
+            return None
+        missed = [limit for limit in decision.limits if limit.excess(choice) > 0]
+        if len(missed) == 1 and (baseline := _baseline_that_meets(decision, choice, missed[0])):
+            return f"{decision.name(choice)}, using {baseline}"
+    return None
+
+
+def _baseline_that_meets(decision: Decision, choice: int, limit: Limit) -> str | None:
+    """Describe a baseline and its worst value, if it meets a limit wherever the plans do not."""
+    other_limits = [other for other in decision.limits if other is not limit]
+    if any(other.series.name not in decision.axes for other in other_limits):
+        return None  # A baseline has no value in a further metric.
+
+    table = decision.cases
+    planned_values = table.series(limit.series.name).values
+    outcomes = []
+    for entry in decision.choices.members[choice]:
+        if limit.violation(planned_values[entry.number]) > 0:
+            # The baseline must meet the limit even at the adverse end of the likely range.
+            value = limit.under_practice(table, entry.number)
+            if value is None or limit.violation(value) + limit.margin(choice) > 0:
+                return None
+            outcomes.append((limit.violation(value), value, entry.number))
+
+    _, worst_value, worst_case = max(outcomes)
+    baseline = table.performances.practice(worst_case)
+    return f"{baseline.description} ({limit.series.text(worst_value)})" if baseline else None

@@ -1,4 +1,10 @@
-"""The answer of a study as data: its decision or its conclusion, and the table that shows it."""
+"""The answer of a study as data: its decision or its conclusion, and the table that shows it.
+
+A study with the field `choose` has a *decision*: the best case within some limits. Otherwise the
+answer is a *conclusion*, which states how one metric varies over the cases. By default that metric
+is the *figure*, by which practitioners compare plans, such as bus bandwidth. Further metrics are
+stated only if they behave differently, and are then called *contrasts*.
+"""
 
 import functools
 import math
@@ -10,8 +16,8 @@ from typing import Any
 from planner.models.base.errors import CapabilityError
 from planner.models.base.evaluation import PlanWarning
 from planner.studies.definition.figures import BASELINE, FIGURE
-from planner.studies.presentation import across_cases, views
-from planner.studies.presentation.columns import partial_metrics, varying
+from planner.studies.presentation import across_cases, failure_tables, pivots, ranking, views
+from planner.studies.presentation.case_answers import partial_metrics, varying_metrics
 from planner.studies.presentation.conclusion import Conclusion
 from planner.studies.presentation.decision import Decision
 from planner.studies.presentation.levels import NEAR
@@ -21,7 +27,7 @@ from planner.studies.presentation.table import CaseTable
 from planner.studies.presentation.training import idle_gpus, run_totals
 
 GRID_COLUMNS = 6
-"""Values of the shorter of two axes up to which they are shown as a grid."""
+"""Two axes are shown as a grid if one of them has at most this many values."""
 
 
 class Answer:
@@ -43,7 +49,7 @@ class Answer:
         """The table in words; `None` if the cases have no comparable value."""
         for name in filter(None, (self.value, FIGURE)):
             with suppress(CapabilityError):
-                return Conclusion(self.table, views.comparable(self.table, name))
+                return Conclusion(self.table, ranking.comparable(self.table, name))
         return None
 
     @property
@@ -66,56 +72,70 @@ class Answer:
         conclusion = self.conclusion
         if self.decision or conclusion is None:
             return []
-        series = conclusion.series
-        found = list(filter(conclusion.contrast, self._companions(conclusion)))
-        values = [value for value in series.values if value is not None]
-        if found or not values or not math.isclose(min(values), max(values), rel_tol=NEAR):
-            return found
-        # A level figure must not suggest that nothing changes.
-        others = self.table.performances.figures[1:] or varying(self.table)
-        hidden = partial_metrics(self.table)
-        # A second rate in the same unit, such as goodput with its surplus, would read as a gain.
-        hidden |= {x.name for x in others if (x.unit, x.sense) == (series.unit, "max")}
-        moving = (x for x in others if x.name not in hidden and x.is_numeric)
-        return list(filter(conclusion.contrast, moving))[:1]
+
+        # `contrast` returns a sentence only for a series that does not follow.
+        contrasts = list(filter(conclusion.contrast, self._companions(conclusion)))
+        if contrasts or not _is_level(conclusion.series):
+            return contrasts
+
+        # A level figure must not suggest that nothing changes, so look for any metric that does.
+        return list(filter(conclusion.contrast, self._other_metrics(conclusion.series)))[:1]
 
     def _companions(self, conclusion: Conclusion) -> Iterator[Series]:
-        """Yield the baseline of its series, and the cost or else the rate per GPU.
+        """Yield the usual candidates for a contrast: the baseline, and the cost or rates per GPU.
 
-        In a ranking, some pair of cases nearly always diverges, so only the cost is stated.
+        Baselines and rates qualify only if the conclusion follows one axis (`is_sweep`). In a
+        ranking of cases, some pair nearly always diverges.
         """
         series = conclusion.series
         table = self.table
         performances = table.performances
         if performances.has_baseline(series) and performances.compare_if_few():
-            usual = performances.baseline(series)
+            baseline = performances.baseline(series)
             # Different baselines make no curve, and methods are each other's baselines.
-            is_single = len(performances.baseline_names(range(len(table)))) == 1
-            if conclusion.is_sweep and is_single and "method" not in table.axes:
-                yield replace(usual, label=f"{series.label} under {usual.label}")
+            has_one_baseline = len(performances.baseline_names(range(len(table)))) == 1
+            if conclusion.is_sweep and has_one_baseline and "method" not in table.axes:
+                yield replace(baseline, label=f"{series.label} under {baseline.label}")
+
         if "cost" in run_totals(table):
             yield table.series("cost")
+            return
+
         # A rate per GPU leaves out the idle ones, and so would favour a case that has some.
-        elif conclusion.is_sweep and series.sense == "max" and not any(map(idle_gpus, table)):
-            rates = (each for each in performances.figures if each.name.endswith("_per_gpu"))
-            yield from (each for each in rates if each.unit == series.unit)
+        if conclusion.is_sweep and series.sense == "max" and not any(map(idle_gpus, table)):
+            for figure in performances.figures:
+                if figure.name.endswith("_per_gpu") and figure.unit == series.unit:
+                    yield figure
+
+    def _other_metrics(self, series: Series) -> list[Series]:
+        """Return the further numeric metrics that could be stated beside a series."""
+        others = self.table.performances.figures[1:] or varying_metrics(self.table)
+
+        # A partial metric, such as a time without start-up, would seem to contradict the figure.
+        # A second rate in the same unit, such as goodput with its surplus, would read as a gain.
+        misleading = partial_metrics(self.table)
+        for other in others:
+            if other.unit == series.unit and other.sense == "max":
+                misleading.add(other.name)
+        return [other for other in others if other.name not in misleading and other.is_numeric]
 
     @functools.cached_property
     def warnings(self) -> tuple[PlanWarning, ...]:
         """The input's warnings, the chosen case's, then one of each kind with its cases."""
         chosen = self.decision.chosen if self.decision else None
-        common = across_cases.about_input(self.table, chosen)
-        return (*common, *across_cases.warnings(self.table, chosen))
+        about_input = across_cases.about_input(self.table, chosen)
+        return (*about_input, *across_cases.warnings(self.table, chosen))
 
     def sheet(self) -> Sheet:
         """Return the table that the study asks for with `choose`, `show` and `baseline`."""
         table = self.table
         show = self._show
-        if self.decision is not None and self.value == show.value:
+        is_default_value = self.value == show.value
+        if self.decision is not None and is_default_value:
             return self.decision.table()
         if show.pareto:
             return views.pareto(table, *show.pareto, show.by)
-        if self.value is None and len(table.objectives) > 1:
+        if self.value is None and len(table.objectives) > 1:  # They cannot be compared.
             return self.cases()
         if show.rows or show.columns:
             return self.pivot(show.rows, show.columns)
@@ -123,20 +143,25 @@ class Answer:
             return views.best(table, show.by, self.value)
         if table.study.fields.baseline:
             return self.against(None)
+
+        # Programs get all cases, while people get a more compact table if there is one.
         sheet = self.cases()
         return replace(sheet, display=self._grid() or self._failures() or sheet.display)
 
     def cases(self) -> Sheet:
         """Return every case, with all that the headline states."""
-        sentences = self.conclusion.levels if self.conclusion else []
-        levels = [level for sentence in sentences for level in sentence if level]
-        named = {min(point.case for point in level) for level in levels}
-        return views.cases(self.table, self.value, self.contrasts, named)
+        # Each clause of the conclusion states a level of nearly equal cases. The first is shown.
+        named_cases = set()
+        if self.conclusion:
+            for levels in self.conclusion.levels:
+                for level in filter(None, levels):
+                    named_cases.add(min(point.case for point in level))
+        return views.cases(self.table, self.value, self.contrasts, named_cases)
 
     def pivot(self, rows: str | None, columns: str | None) -> Sheet:
-        """Return a pivot table: by default of the figure for people, and of the objective else."""
+        """Return a pivot table. By default, people see the figure, and programs the objective."""
         sheet = views.pivot(self.table, rows, columns, self.value)
-        return replace(sheet, display=views.grid(self.table, rows, columns, self.value))
+        return replace(sheet, display=pivots.grid(self.table, rows, columns, self.value))
 
     def against(self, case: int | Mapping[str, Any] | None) -> Sheet:
         """Return the differences from a case, with the defaults of `pivot`."""
@@ -150,20 +175,31 @@ class Answer:
         table = self.table
         if self.conclusion is None or len(table.axes) != 1 or table.axes[0] not in table.intact:
             return None
-        return views.failures(table, self.conclusion.series, self.contrasts)
+        return failure_tables.failures(table, self.conclusion.series, self.contrasts)
 
     def _grid(self) -> Sheet | None:
         """Return the cases as a grid, with means over seeds, if that shows all of the headline."""
+        # A cell holds one metric and its baseline, but no duration and cost, nor another contrast.
         table = self.table
-        if run_totals(table) or any(each.name != BASELINE for each in self.contrasts):
+        if run_totals(table) or any(series.name != BASELINE for series in self.contrasts):
             return None
-        axes = [name for name in table.axes if name != "seed"]
-        axes.sort(key=lambda name: (name in table.intact, -len(table.study.axes[name])))
+
+        # The rows are preferably the longer axis, and one that does not list failures.
+        axes = [axis for axis in table.axes if axis != "seed"]
+        axes.sort(key=lambda axis: (axis in table.intact, -len(table.study.axes[axis])))
         if len(axes) == 2:
-            for rows, columns in (axes, reversed(axes)):
-                if len(table.study.axes[columns]) <= GRID_COLUMNS:
-                    grid = views.grid(table, rows, columns, self.value)
-                    return views.without_repeats(grid) if rows in table.intact else grid
+            for row_axis, column_axis in (axes, reversed(axes)):
+                if len(table.study.axes[column_axis]) > GRID_COLUMNS:
+                    continue
+                grid = pivots.grid(table, row_axis, column_axis, self.value)
+                return failure_tables.without_repeats(grid) if row_axis in table.intact else grid
+
         if axes and "seed" in table.axes:
-            return views.grid(table, None, None, self.value)
+            return pivots.grid(table, None, None, self.value)
         return None
+
+
+def _is_level(series: Series) -> bool:
+    """Return whether a series has values, and all of them are nearly equal."""
+    values = [value for value in series.values if value is not None]
+    return bool(values) and math.isclose(min(values), max(values), rel_tol=NEAR)

@@ -1,51 +1,39 @@
 """The conclusion of a study without `choose`: its values along an axis, or its extremes.
 
+For example: `Bus bandwidth: 167 GB/s with 4 spines; 311 GB/s (+86 %) with 8 or 16 spines.`
+
 Only the user knows whether an axis is a purchase, a workload or a risk. So no case is recommended,
-and a case without a plan keeps its place among the others.
+and a case without a plan keeps its place among the others. The text is built in three steps:
+
+1. The `Outline` divides the cases into *sweeps*, one for each sentence.
+2. Each sweep gets a *point* for each value of the axis that the sentence follows.
+3. Neighbouring points with nearly equal values merge into *levels*, and each level gets a clause.
 """
 
 import math
 from collections.abc import Iterator, Sequence
 from itertools import pairwise
-from statistics import fmean
-from typing import NamedTuple
 
 from planner.models.base.readable import counted
-from planner.studies.definition.figures import RUNNING
 from planner.studies.definition.labels import capitalised
-from planner.studies.presentation import views
-from planner.studies.presentation.columns import rounded
-from planner.studies.presentation.effects import leading_axes
-from planner.studies.presentation.entries import Entry, grouped
-from planner.studies.presentation.levels import (
-    NEAR,
-    Level,
-    Point,
-    abridged,
-    clauses,
-    extremes,
-    levels_of,
-    named,
-    respectively,
-)
+from planner.studies.presentation import ranking
+from planner.studies.presentation.clauses import clauses, respectively
+from planner.studies.presentation.entries import grouped
+from planner.studies.presentation.leading_axes import leading_axes
+from planner.studies.presentation.levels import NEAR, Level, Point, abridged, extremes, levels_of
+from planner.studies.presentation.naming import named
+from planner.studies.presentation.outline import Outline, Sweep, why_no_value
 from planner.studies.presentation.series import Series
 from planner.studies.presentation.table import CaseTable
 
 NOTABLE = 0.05
 """Relative change of a second series, or optimality gap, from which it is stated."""
 MOST_SENTENCES = 3
-MOST_LEVELS = {1: 5, 2: 3, 3: 3}
-"""By the number of sentences: the levels beyond which each is abridged."""
+"""Up to this many sweeps all get a sentence."""
+MANY_LEVELS = 5
+"""A single sentence along a design axis is abridged if it has more levels than this."""
 FEW_LEVELS = 3
-"""The same for a second series, and for ranked failures."""
-
-
-class Sweep(NamedTuple):
-    """The cases of one sentence."""
-
-    setting: str
-    """What they have in common, as in ` with 8 nodes`."""
-    entries: Sequence[Entry]
+"""The same for any other sentence."""
 
 
 class Conclusion:
@@ -56,239 +44,212 @@ class Conclusion:
         self.series = series
         self.running = table.running(series)
         """The series if the intact system's plan stays in place after each failure."""
-        used = [name for name in table.axes if name not in table.ignored]
-        self.axes = [name for name in used if name != "seed"] or used
-        self._free = [name for name in self.axes if name not in table.intact]
-        failures = [name for name in self.axes if name in table.intact]
-        self._worst_over = failures if self._free else []
-        incomparable = table.performances.incomparable
-        if not self._free:
-            self._along = failures
-        elif len(self.axes) == 2 and incomparable.keys() & set(self._free):
-            # Cases that differ in such an axis must not be ranked, so each value gets a sentence.
-            self._along = [min(self._free, key=lambda axis: axis in incomparable)]
-        else:
-            self._along = self._free
-        self.is_summary = len(self._along) > 1 and bool(self._free)
+
+        self._outline = outline = Outline(table)
+        self.axes = outline.axes
+        self.is_summary = bool(outline.design_axes) and len(outline.along) > 1
         """Whether sentences give only the best and the worst combination of several axes."""
-        self.is_sweep = len(self._along) == 1 and bool(self._free)
+        self.is_sweep = bool(outline.design_axes) and len(outline.along) == 1
         """Whether sentences follow one axis, instead of ranking failures or combinations."""
-        self._is_numeric = len(self._along) == 1 and table.is_numeric(self._along[0])
-        self.case = self._example()
-        self._settings = self._all_sweeps()
-        self._sweeps = self._stated_sweeps()
-        self._points = [self._points_of(series, sweep) for sweep in self._sweeps]
+        self.case = _example_case(table, series, outline)
+
+        all_sweeps = outline.sweeps()
+        self._sweeps = _stated_sweeps(all_sweeps, self.case)
+        self._points = [outline.points(series, sweep) for sweep in self._sweeps]
         self.levels = [self._levels(series, points) for points in self._points]
-        """For each sentence, the levels that it states."""
-        pairs = zip(self._sweeps, self.levels, strict=True)
-        sentences = [self._sentence(series, sweep, levels) for sweep, levels in pairs]
+        """For each sentence, the levels that it states; `None` marks an ellipsis."""
+
+        sentences = []
+        for sweep, levels in zip(self._sweeps, self.levels, strict=True):
+            sentences.append(self._sentence(series, sweep, levels))
         sentences += self._without_replanning()
         if self.is_summary:
-            sentences += leading_axes(table, series, self._along, self._points[0])
-        self.text = " ".join([*sentences, *self._omissions()])
+            sentences += leading_axes(table, series, outline.along, self._points[0])
+        if omitted_count := len(all_sweeps) - len(self._sweeps):
+            (other_axis,) = set(self.axes) - set(outline.along)
+            omitted = counted(omitted_count, "more value")
+            sentences.append(f"The table has {omitted} of {table.titles[other_axis]}.")
+        sentences += self._on_unnamed_cases()
+        self.text = " ".join(sentences)
 
     def contrast(self, other: Series) -> str:
         """Return a sentence on a series that moves where this one is level, or against it."""
         for sweep, points in zip(self._sweeps, self._points, strict=True):
-            theirs = [x for x in self._points_of(other, sweep) if x.value is not None]
-            by_labels = {self._labels(point): point.value for point in theirs}
-            both = [(point.value, by_labels.get(self._labels(point))) for point in points]
-            costs = [
-                (self.series.sign * own, other.sign * value)
-                for own, value in both
-                if own is not None and value is not None
-            ]
-            if _diverge(costs):
-                plain = [point._replace(note="") for point in theirs]
-                levels = self._levels(other, plain, FEW_LEVELS)
-                return self._sentence(other, sweep, levels)
+            other_points = self._outline.points(other, sweep)
+            other_points = [point for point in other_points if point.value is not None]
+            other_values = {self._labels(point): point.value for point in other_points}
+
+            cost_pairs = []
+            for point in points:
+                other_value = other_values.get(self._labels(point))
+                if point.value is not None and other_value is not None:
+                    cost_pairs.append((self.series.sign * point.value, other.sign * other_value))
+
+            if _diverge(cost_pairs):
+                without_notes = [point._replace(note="") for point in other_points]
+                return self._sentence(other, sweep, self._levels(other, without_notes, FEW_LEVELS))
         return ""
 
-    def _without_replanning(self) -> Iterator[str]:
-        """Yield the sentence on the failures under the intact system's plan."""
-        if self.running is None:
-            return
-        pairs = zip(self.running.values, self.series.values, strict=True)
-        if all(math.isclose(kept or 0.0, new or 0.0, rel_tol=NEAR) for kept, new in pairs):
-            yield "The running routes do as well."
-            return
-        points = self._points_of(self.running, self._sweeps[-1])
-        reference = next((point.value for point in points if point.is_intact), None)
-        levels = [x for x in self._levels(self.running, points) if not (x and x[0].is_intact)]
-        values = self._in_parallel(self.running, levels) or clauses(
-            self._table, self.running, self._along, levels, reference, are_extremes=self.is_summary
-        )
-        setting = " after the worst failure" if self._worst_over else ""
-        yield f"With the running routes{setting}: {values}."
-
     def _labels(self, point: Point) -> tuple[str, ...]:
-        return tuple(self._table[point.case].labels[axis] for axis in self._along)
-
-    def _example(self) -> int | None:
-        """Return the first intact case near the best value, or else the worst failure."""
-        costs = views.eligible_costs(self._table, self.series)
-        valid = [case for case, cost in enumerate(costs) if cost < math.inf]
-        if not self._free:
-            return self._worst(valid, costs)
-        if set(self._free) <= self._table.performances.incomparable.keys():
-            return None
-        intact = [case for case in valid if self._is_intact(self._table[case], self._worst_over)]
-        candidates = intact or valid
-        best = min((costs[case] for case in candidates), default=math.inf)
-        return next((x for x in candidates if math.isclose(costs[x], best, rel_tol=NEAR)), None)
-
-    def _worst(self, cases: Sequence[int], costs: Sequence[float]) -> int | None:
-        """Return the case of the highest cost; of sampled failures, the first that is near it."""
-        worst = max(cases, key=costs.__getitem__, default=None)
-        if worst is None or not any(name.endswith("_stderr") for name in self._table.metrics):
-            return worst
-        failures = (case for case in cases if not self._table.is_intact(case))
-        near = (x for x in failures if math.isclose(costs[x], costs[worst], rel_tol=NEAR))
-        return next(near, worst)
-
-    def _is_intact(self, entry: Entry, axes: Sequence[str]) -> bool:
-        return all(entry.labels[axis] == self._table.intact.get(axis) for axis in axes)
-
-    def _all_sweeps(self) -> list[Sweep]:
-        table = self._table
-        if self._worst_over:
-            intact = [entry for entry in table if self._is_intact(entry, self._worst_over)]
-            failed = [entry for entry in table if not self._is_intact(entry, self._worst_over)]
-            sweeps = [Sweep("", intact), Sweep(" after the worst failure and replanning", failed)]
-            return [sweep for sweep in sweeps if sweep.entries]
-        others = [name for name in self.axes if name not in self._along]
-        if not others:
-            return [Sweep("", table.entries)]
-        groups = grouped(table, others).values()
-        return [Sweep(f" with {table.name_of(x[0].number, others)}", x) for x in groups]
-
-    def _stated_sweeps(self) -> list[Sweep]:
-        """Return all sweeps if they are few, or else the ends and that with the best value."""
-        if len(self._settings) <= MOST_SENTENCES:
-            return self._settings
-        first, *inner, last = self._settings
-        best = [x for x in inner if any(entry.number == self.case for entry in x.entries)]
-        return [first, *best, last]
-
-    def _points_of(self, series: Series, sweep: Sweep) -> list[Point]:
-        """Return a point for each value of the axis. Numbers keep their order; names are ranked."""
-
-        def harm(point: Point) -> tuple[bool, bool, bool, float]:
-            entry = self._table[point.case]
-            cost = rounded(series.sign * (point.value or 0.0))
-            falls_short = bool(entry.shortfall) and series.name != RUNNING
-            return entry.status == "infeasible", point.value is None, falls_short, cost
-
-        points = []
-        for cases in grouped(sweep.entries, self._along).values():
-            failures = grouped(cases, self._worst_over).values()
-            points.append(max((self._point(series, seeds) for seeds in failures), key=harm))
-        if not self._free:
-            points.sort(key=harm, reverse=True)
-            return sorted(points, key=lambda point: not point.is_intact)
-        if not self._is_numeric:
-            return sorted(points, key=harm)
-        positions = self._table.axis_series(self._along[0]).values
-        is_falling = all(positions[a.case] > positions[b.case] for a, b in pairwise(points))
-        if len(points) > FEW_LEVELS and not is_falling:  # Ranges and ellipses need an order.
-            points.sort(key=lambda point: positions[point.case])
-        return points
-
-    def _point(self, series: Series, seeds: Sequence[Entry]) -> Point:
-        first = seeds[0]
-        is_intact = bool(self._along) and self._is_intact(first, self._along)
-        known = [x.number for x in seeds if x.holds and series.values[x.number] is not None]
-        if not known:
-            return Point(first.number, None, _why_no_value(first), is_intact)
-        # Caveats concern the case's own plan, not the running one.
-        notes = [] if series.name == RUNNING else [max(map(self._table.caveat, known))]
-        if len(known) < len(seeds):
-            notes.append(f"only {len(known):,} of {len(seeds):,} runs")
-        mean = fmean(series.values[case] for case in known)
-        return Point(known[0], mean, ", ".join(filter(None, notes)), is_intact)
+        return tuple(self._table[point.case].labels[axis] for axis in self._outline.along)
 
     def _levels(
-        self, series: Series, points: Sequence[Point], most: int | None = None
+        self, series: Series, points: Sequence[Point], max_levels: int | None = None
     ) -> list[Level | None]:
         if self.is_summary:
             return extremes(levels_of(points), series)
-        if most is None:
-            most = MOST_LEVELS[len(self._sweeps)] if self.is_sweep else FEW_LEVELS
-        return abridged(levels_of(points), most, is_ranked=not self._is_numeric)
-
-    def _in_parallel(self, series: Series, levels: Sequence[Level | None]) -> str:
-        """Return only the values, if every sentence on the figure divides the axis in this way."""
-
-        def division(levels: Sequence[Level | None]) -> list[set[tuple[str, ...]]]:
-            return [set(map(self._labels, level or ())) for level in levels]
-
-        if any(division(stated) != division(levels) for stated in self.levels):
-            return ""
-        return respectively(series, levels)
+        if max_levels is None:
+            max_levels = MANY_LEVELS if self.is_sweep and len(self._sweeps) == 1 else FEW_LEVELS
+        return abridged(levels_of(points), max_levels, is_ranked=not self._outline.is_numeric)
 
     def _sentence(self, series: Series, sweep: Sweep, levels: Sequence[Level | None]) -> str:
-        is_first = series is self.series and sweep is self._sweeps[0]
+        """Return the sentence of a sweep, on the main series or on a contrasting one."""
+        outline = self._outline
+        is_main = series is self.series
+        is_opening = is_main and sweep is self._sweeps[0]
         values = clauses(
             self._table,
             series,
-            self._along,
+            outline.along,
             levels,
-            is_titled=is_first,
+            is_titled=is_opening,
             are_extremes=self.is_summary,
         )
-        if not is_first:
-            values = self._in_parallel(series, levels) or values
-        if series is self.series and not is_first:
+        if is_opening:
+            return f"{self._subject(series)}{sweep.setting}: {values}."
+
+        values = self._without_labels(series, levels) or values
+        if is_main:  # The opening sentence has named the series.
             return f"{capitalised(sweep.setting.strip())}: {values}."
+
+        setting = sweep.setting
+        if outline.worst_over and not setting:  # It may follow a sentence on failures.
+            setting = " without a failure"
+        return f"{self._subject(series)}{setting}: {values}."
+
+    def _subject(self, series: Series) -> str:
         subject = series.label
-        if series.errors and series is self.series:
-            subject = f"predicted {subject}"
-        if series is self.series and self._along and not self._free:
-            subject += " with replanning"
+        if series is self.series:
+            if series.errors:
+                subject = f"predicted {subject}"
+            ranks_failures = self._outline.along and not self._outline.design_axes
+            if ranks_failures:
+                subject += " with replanning"
         if "seed" in self._table.axes and "seed" not in self.axes:
             subject += " (mean over seeds)"
-        setting = sweep.setting
-        if self._worst_over and not is_first:  # It may follow a sentence on failures.
-            setting = setting or " without a failure"
-        return f"{capitalised(subject)}{setting}: {values}."
+        return capitalised(subject)
 
-    def _omissions(self) -> Iterator[str]:
-        """Yield sentences on the sweeps that are left out, and on unnamed cases without a plan."""
-        table = self._table
-        if count := len(self._settings) - len(self._sweeps):
-            (axis,) = set(self.axes) - set(self._along)
-            yield f"The table has {counted(count, 'more value')} of {table.titles[axis]}."
-        stated = {x.case for levels in self.levels for level in filter(None, levels) for x in level}
-        unnamed: dict[str, list[int]] = {}
-        for seeds in grouped(table, self.axes).values():
+    def _without_labels(self, series: Series, levels: Sequence[Level | None]) -> str:
+        """Return `138 and 230 GB/s respectively` if all main sentences have these same levels."""
+
+        def label_sets(sentence: Sequence[Level | None]) -> list[set[tuple[str, ...]]]:
+            return [set(map(self._labels, level or ())) for level in sentence]
+
+        if any(label_sets(stated) != label_sets(levels) for stated in self.levels):
+            return ""
+        return respectively(series, levels)
+
+    def _without_replanning(self) -> Iterator[str]:
+        """Yield the sentence on the failures under the intact system's plan."""
+        running = self.running
+        if running is None:
+            return
+        pairs = zip(running.values, self.series.values, strict=True)
+        if all(math.isclose(old or 0.0, new or 0.0, rel_tol=NEAR) for old, new in pairs):
+            yield "The running routes do as well."
+            return
+
+        # The last sweep has the failures. The intact system is the reference, but is not repeated.
+        points = self._outline.points(running, self._sweeps[-1])
+        intact_value = next((point.value for point in points if point.is_intact), None)
+        all_levels = self._levels(running, points)
+        levels = [level for level in all_levels if not (level and level[0].is_intact)]
+
+        values = self._without_labels(running, levels)
+        if not values:
+            along = self._outline.along
+            values = clauses(
+                self._table, running, along, levels, intact_value, are_extremes=self.is_summary
+            )
+        setting = " after the worst failure" if self._outline.worst_over else ""
+        yield f"With the running routes{setting}: {values}."
+
+    def _on_unnamed_cases(self) -> Iterator[str]:
+        """Yield sentences on the cases without a valid plan that no earlier sentence names."""
+        stated_cases: set[int] = set()
+        for levels in self.levels:
+            for level in filter(None, levels):
+                stated_cases.update(point.case for point in level)
+
+        by_reason: dict[str, list[int]] = {}
+        for seeds in grouped(self._table, self.axes).values():
             first = seeds[0]
-            is_stated = any(entry.number in stated for entry in seeds)
-            # A sentence on the worst failure does not say which that is.
-            if is_stated and self._is_intact(first, self._worst_over):
+            is_stated = any(entry.number in stated_cases for entry in seeds)
+            # A sentence on the worst failure states a value, but does not name that failure.
+            if is_stated and self._outline.is_intact(first, self._outline.worst_over):
                 continue
             if not any(entry.holds for entry in seeds):
-                unnamed.setdefault(_why_no_value(first), []).append(first.number)
+                by_reason.setdefault(why_no_value(first), []).append(first.number)
             elif first.shortfall:
-                unnamed.setdefault(f"the plan {first.shortfall}", []).append(first.number)
-        for reason, cases in unnamed.items():
-            yield f"{capitalised(reason)} with {named(table, cases, self.axes)}."
+                by_reason.setdefault(f"the plan {first.shortfall}", []).append(first.number)
+
+        for reason, cases in by_reason.items():
+            yield f"{capitalised(reason)} with {named(self._table, cases, self.axes)}."
 
 
-def _why_no_value(entry: Entry) -> str:
-    if entry.holds:
-        return "no value"
-    if entry.status == "violates_limits":
-        return "no valid plan"
-    return "no plan" if entry.status == "infeasible" else f"no result ({entry.status_words})"
+def _stated_sweeps(sweeps: list[Sweep], example: int | None) -> list[Sweep]:
+    """Return all sweeps if they are few, or else the two ends and that of the example case."""
+    if len(sweeps) <= MOST_SENTENCES:
+        return sweeps
+    first, *inner, last = sweeps
+    with_example = [
+        sweep for sweep in inner if any(entry.number == example for entry in sweep.entries)
+    ]
+    return [first, *with_example, last]
 
 
-def _diverge(costs: Sequence[tuple[float, float]]) -> bool:
+def _example_case(table: CaseTable, series: Series, outline: Outline) -> int | None:
+    """Return the first intact case near the best value; if only failures vary, the worst one."""
+    costs = ranking.eligible_costs(table, series)
+    valid = [case for case, cost in enumerate(costs) if cost < math.inf]
+    if not outline.design_axes:
+        return _worst_failure(table, valid, costs)
+    if all(axis in table.performances.incomparable for axis in outline.design_axes):
+        return None  # The cases cannot be ranked, so none is the best.
+
+    intact = [case for case in valid if outline.is_intact(table[case], outline.worst_over)]
+    candidates = intact or valid
+    lowest_cost = min((costs[case] for case in candidates), default=math.inf)
+    near_best = (
+        case for case in candidates if math.isclose(costs[case], lowest_cost, rel_tol=NEAR)
+    )
+    return next(near_best, None)
+
+
+def _worst_failure(table: CaseTable, cases: Sequence[int], costs: Sequence[float]) -> int | None:
+    worst = max(cases, key=costs.__getitem__, default=None)
+    is_sampled = any(name.endswith("_stderr") for name in table.metrics)
+    if worst is None or not is_sampled:
+        return worst
+
+    # Sampling noise decides among nearly equal failures, so take the first of them.
+    for case in cases:
+        if not table.is_intact(case) and math.isclose(costs[case], costs[worst], rel_tol=NEAR):
+            return case
+    return worst
+
+
+def _diverge(cost_pairs: Sequence[tuple[float, float]]) -> bool:
     """Return whether the second of two costs changes notably where the first does not follow."""
-    if not costs:
+    if not cost_pairs:
         return False
-    for (own, other), (next_own, next_other) in [*pairwise(costs), (costs[0], costs[-1])]:
-        is_level = math.isclose(own, next_own, rel_tol=NEAR)
-        is_opposite = (next_own > own) != (next_other > other)
-        if (is_level or is_opposite) and not math.isclose(other, next_other, rel_tol=NOTABLE):
+
+    # Check each step between neighbours, and that from the first point to the last.
+    steps = [*pairwise(cost_pairs), (cost_pairs[0], cost_pairs[-1])]
+    for (main, other), (next_main, next_other) in steps:
+        is_level = math.isclose(main, next_main, rel_tol=NEAR)
+        is_opposite = (next_main > main) != (next_other > other)
+        is_notable = not math.isclose(other, next_other, rel_tol=NOTABLE)
+        if is_notable and (is_level or is_opposite):
             return True
     return False

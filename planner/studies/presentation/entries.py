@@ -1,4 +1,9 @@
-"""One case of a study as plain data, and groups of cases."""
+"""One case of a study as plain data, and groups of cases.
+
+A study varies an instance along *axes*, such as the number of spines, the method and the seed. A
+*case* is one combination of their values, and a *label* is such a value as text. The stored `Row`
+of a case has its status, objective, bound and metrics.
+"""
 
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -20,26 +25,31 @@ class Entry:
     row: Row | None = field(repr=False)
     variant: Variant = field(repr=False)
     _shortfalls: Mapping[str, str] = field(repr=False)
+    """By the code of a warning, the words for the requirement that the plan then misses."""
     is_outdated: bool = False
-    """Whether it was solved with named figures or costs that have changed since."""
+    """Whether it was solved with catalog data or cost models that have changed since."""
     lacks_limits: bool = False
     """Whether it was solved without the limits of `choose` that are now passed to the solver."""
 
     @property
     def warnings(self) -> tuple[PlanWarning, ...]:
-        """Those of its result, except replaced defaults, which the study reports once."""
-        stored = (self.row and self.row.warnings) or ()
-        return tuple(each for each in stored if each.code not in ABOUT_INPUT)
+        """The warnings of its result, except those about the input, which a study reports once."""
+        if self.row is None or not self.row.warnings:
+            return ()
+        return tuple(warning for warning in self.row.warnings if warning.code not in ABOUT_INPUT)
 
     @property
     def shortfall(self) -> str | None:
         """How its plan misses a requirement that is only a warning, as in `overloads a link`."""
         words = {**self._shortfalls, "result-outdated": "fails verification"}
-        return next((words[each.code] for each in self.warnings if each.code in words), None)
+        for warning in self.warnings:
+            if warning.code in words:
+                return words[warning.code]
+        return None
 
     @property
     def status(self) -> str:
-        """That of its result; else how it failed, or `unfinished`, or `not run`."""
+        """The status of its result, or else how it failed, `unfinished` or `not run`."""
         if self.row is None:
             return "not run"
         if self.row.stopped_by == "interrupt":
@@ -48,7 +58,7 @@ class Entry:
 
     @property
     def holds(self) -> bool:
-        """Whether it has a plan that keeps every limit."""
+        """Whether it has a feasible plan."""
         return self.row is not None and self.row.status in ("optimal", "feasible")
 
     @property
@@ -58,7 +68,7 @@ class Entry:
 
 
 def grouped(entries: Iterable[Entry], axes: Sequence[str]) -> dict[tuple[str, ...], list[Entry]]:
-    """Return cases by their labels on some axes."""
+    """Group cases by their labels on some axes. Without axes, all cases form one group."""
     groups: dict[tuple[str, ...], list[Entry]] = {}
     for entry in entries:
         groups.setdefault(tuple(entry.labels[name] for name in axes), []).append(entry)
@@ -69,6 +79,6 @@ def sweeps(entries: Iterable[Entry], axis: str) -> list[list[Entry]]:
     """Return the groups of several cases that differ only in an axis."""
     groups: dict[tuple[str, ...], list[Entry]] = {}
     for entry in entries:
-        others = tuple(label for name, label in entry.labels.items() if name != axis)
-        groups.setdefault(others, []).append(entry)
+        other_labels = tuple(label for name, label in entry.labels.items() if name != axis)
+        groups.setdefault(other_labels, []).append(entry)
     return [cases for cases in groups.values() if len(cases) > 1]

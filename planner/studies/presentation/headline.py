@@ -1,25 +1,33 @@
-"""The headline of a study: its decision or its conclusion, and what qualifies that."""
+"""The headline of a study: its decision or its conclusion, and what qualifies that.
+
+The `lead` gives the answer: the case to use if the study has the field `choose` (a decision), or
+else how a metric varies over the cases (a conclusion). The `remarks` keep the reader from drawing a
+wrong lesson. They name axes without an effect, cases without a plan, baselines that beat the plan,
+and differences that may not be real.
+
+`Entry.holds` says that a case has a feasible plan. An *incomparable* axis changes the conditions so
+much that the metric cannot rank its cases.
+"""
 
 import math
 from collections import Counter
 from collections.abc import Iterator, Sequence
-from itertools import pairwise
 
-from planner.api.request import AUTO
 from planner.models.base.readable import counted
+from planner.results import shown
 from planner.solvers.headline import joined
-from planner.studies.presentation import views
-from planner.studies.presentation.advice import left_out
+from planner.studies.presentation import ranking, views
 from planner.studies.presentation.answer import Answer
-from planner.studies.presentation.columns import rounded
-from planner.studies.presentation.conclusion import NOTABLE, Conclusion
 from planner.studies.presentation.decision import Decision
 from planner.studies.presentation.entries import Entry, sweeps
-from planner.studies.presentation.levels import NEAR, named
+from planner.studies.presentation.naming import named
+from planner.studies.presentation.recommendation import justification, recommendation
+from planner.studies.presentation.reservations import reservations
+from planner.studies.presentation.series import Series
 from planner.studies.presentation.table import CaseTable
 
-WIDE_GAP = 0.25
-"""Optimality gap above which the headline always states it."""
+NOTABLY_MORE = 0.25
+"""Share of a compared metric from which the part that it leaves out is stated."""
 
 
 def headline(answer: Answer) -> str:
@@ -34,18 +42,19 @@ def lead(answer: Answer) -> str:
         return "The study has not been run."
     if crash := _crash(table):
         return crash
+
     sentences = []
-    if {"not run", "unfinished"} & table.statuses.keys():
+    if "not run" in table.statuses or "unfinished" in table.statuses:
         sentences.append("The study is incomplete, so this may change.")
     if not any(entry.holds for entry in table):
-        limited = ""
-        if answer.decision and answer.decision.infeasible_under_limits():
-            limited = answer.decision.without_plan()
-        sentences.append(f"No case has a feasible plan{limited}.")
+        limits = ""
+        if answer.decision and _infeasible_under_limits(table):
+            limits = _solver_limits_clause(answer.decision)
+        sentences.append(f"No case has a feasible plan{limits}.")
     elif answer.decision:
-        sentences.append(answer.decision.answer())
+        sentences.append(recommendation(answer.decision))
     elif answer.conclusion:
-        # An axis that the model ignores may be the very question.
+        # These come first, since such an axis may be the very question of the study.
         sentences += _ignored(table)
         sentences += dict.fromkeys(table.performances.incomparable.values())
         sentences.append(answer.conclusion.text)
@@ -59,6 +68,7 @@ def _crash(table: CaseTable) -> str:
     rows = [entry.row for entry in table if entry.row]
     if not rows or any(row.outcome != "crashed" for row in rows):
         return ""
+
     errors = Counter(views.error_line(row.message or "") for row in rows)
     [(error, count)] = errors.most_common(1)
     which = "Every case" if len(rows) == len(table) else "Every case that ran"
@@ -71,19 +81,18 @@ def remarks(answer: Answer) -> list[str]:
     table = answer.table
     sentences = []
     if answer.decision:
-        # A decision for the most or the least of an axis does not rank the cases by their figure.
+        # If the goal is the incomparable axis itself, no metric ranks the cases along it.
         goal = answer.decision.goal.name
         sentences += [why for axis, why in table.performances.incomparable.items() if axis != goal]
         sentences += _on_decision(answer.decision)
     elif answer.conclusion and any(entry.holds for entry in table):
         sentences += map(answer.conclusion.contrast, answer.contrasts)
-        sentences.append(_beaten(table, answer.conclusion))
-        sentences += _without_effect(table, answer.conclusion)
-        sentences += _precision(table, answer.conclusion)
+        sentences += reservations(table, answer.conclusion)
     else:
         sentences += [*_ignored(table), _counts(table)]
+
     sentences += _limitations(table)
-    sentences += left_out(table, answer.compared)
+    sentences += _omitted_parts(table, answer.compared)
     return list(dict.fromkeys(filter(None, sentences)))
 
 
@@ -92,10 +101,31 @@ def _limitations(table: CaseTable) -> Iterator[str]:
     limitation = table.study.problem.model.limitation
     if limitation is None:
         return
+
     objective = table.objectives[0].name if len(table.objectives) == 1 else None
     for entry in table:
         if entry.row and (entry.holds or entry.status == "infeasible"):
             yield limitation(objective, entry.row.metrics)
+
+
+def _omitted_parts(table: CaseTable, compared: Sequence[Series]) -> Iterator[str]:
+    """Yield a sentence for each metric that adds much to a compared one, as start-up to a time."""
+    by_name = {series.name: series for series in compared}
+    for name, measure in shown.measures_of(table.study.problem.name).items():
+        if measure.extends not in by_name or name not in table.metrics or name in by_name:
+            continue
+
+        partial = by_name[measure.extends]
+        total = table.series(name)
+        additions = []
+        for part, whole in zip(table.series(partial.name).values, total.values, strict=True):
+            if part and whole and whole - part > NOTABLY_MORE * part:
+                additions.append(whole - part)
+        if additions:
+            yield (
+                f"The {total.label} is up to {partial.text(max(additions))} more; "
+                f"to count that, compare or limit `{name}`."
+            )
 
 
 def _ignored(table: CaseTable) -> list[str]:
@@ -105,97 +135,79 @@ def _ignored(table: CaseTable) -> list[str]:
 def _on_decision(decision: Decision) -> Iterator[str]:
     """Yield why a case was chosen, the axes that do not matter, and the cases without a plan."""
     table = decision.cases
-    yield from decision.remarks()
+    yield from justification(decision)
     yield from _ignored(table)
-    metrics = [table.series(each.name) for each in decision.compared if each.name in table.metrics]
-    if not (metrics and decision.known):
-        metrics = table.performances.figures[:1]
-    costs = [views.costs(table, each) for each in metrics]
-    axes = [name for name in table.axes if name not in ("seed", *table.ignored)]
-    for axis in axes:
-        values = [{cost[x.number] for x in own} for own in sweeps(table, axis) for cost in costs]
-        values = [each for each in values if each != {math.inf}]
-        if values and all(len(each) == 1 for each in values):
-            labels = joined([each.label for each in metrics])
-            yield f"The values tried for `{axis}` all give the same {labels}."
+
+    axes = [axis for axis in table.axes if axis not in ("seed", *table.ignored)]
+    yield from _on_indifferent_axes(decision, axes)
     if any(entry.holds for entry in table):
         yield from _on_infeasible_cases(decision, axes)
     yield _counts(table)
 
 
-def _on_infeasible_cases(decision: Decision, axes: Sequence[str]) -> Iterator[str]:
-    """Yield the cases without a plan; a limit of `choose` is named only where it was passed on."""
+def _on_indifferent_axes(decision: Decision, axes: Sequence[str]) -> Iterator[str]:
+    """Yield a sentence for each axis that changes none of the compared metrics."""
     table = decision.cases
-    limited = decision.infeasible_under_limits()
+    names = [series.name for series in decision.compared if series.name in table.metrics]
+    metrics = [table.series(name) for name in names]
+    if not metrics or not decision.known:  # Fall back on the study's main metric.
+        metrics = table.performances.figures[:1]
+    costs_by_metric = [ranking.costs(table, metric) for metric in metrics]
+
+    for axis in axes:
+        # For each metric and each group of cases that differ only in the axis: the distinct costs.
+        cost_sets = []
+        for sweep in sweeps(table, axis):
+            for costs in costs_by_metric:
+                distinct_costs = {costs[entry.number] for entry in sweep}
+                if distinct_costs != {math.inf}:  # Some case has a value.
+                    cost_sets.append(distinct_costs)
+
+        if cost_sets and all(len(distinct_costs) == 1 for distinct_costs in cost_sets):
+            labels = joined([metric.label for metric in metrics])
+            yield f"The values tried for `{axis}` all give the same {labels}."
+
+
+def _on_infeasible_cases(decision: Decision, axes: Sequence[str]) -> Iterator[str]:
+    """Yield the cases without a plan; a limit of `choose` is named only where the solver had it."""
+    table = decision.cases
+    limited = _infeasible_under_limits(table)
     if limited:
         cases = named(table, limited, axes or ["method"])
-        yield f"With {cases}, there is no plan{decision.without_plan()}."
+        yield f"With {cases}, there is no plan{_solver_limits_clause(decision)}."
 
-    others = [x.number for x in table if x.status == "infeasible" and x.number not in limited]
-    if others and table.intact:
+    infeasible = [entry.number for entry in table if entry.status == "infeasible"]
+    others = [case for case in infeasible if case not in limited]
+    if others and table.intact:  # The table of a decision has no row for a single failure.
         yield f"No plan with {named(table, others, axes)}."
 
 
-def _beaten(table: CaseTable, conclusion: Conclusion) -> str:
-    """Return a sentence on the cases in which current practice is better than the plan."""
-    performances = table.performances
-    if not performances.has_baseline(conclusion.series):
-        return ""
-    cases = list(range(len(table)))
-    if not performances.compare_if_few():
-        cases = [] if conclusion.case is None else [conclusion.case]
-        performances.compare(cases)
-    better = {}
-    for case in cases:
-        usual = performances.practice(case)
-        if usual and not usual.is_tie and usual.gain is not None and usual.gain < 1 - NEAR:
-            better[case] = usual.name
-    if not better:
-        return ""
-    names = " or ".join(dict.fromkeys(better.values()))
-    if not conclusion.axes:
-        return f"The plan loses to {names}."
-    return f"With {named(table, list(better), conclusion.axes)}, the plan loses to {names}."
+def _infeasible_under_limits(table: CaseTable) -> list[int]:
+    """Return the cases without a plan whose solver was given a limit of `choose`."""
+    return [
+        entry.number
+        for entry in table
+        if entry.status == "infeasible"
+        and not entry.lacks_limits
+        and table.study._is_limited(entry.variant)
+    ]
 
 
-def _without_effect(table: CaseTable, conclusion: Conclusion) -> Iterator[str]:
-    """Yield a sentence for each axis along which no metric changes, lest it read as a finding."""
-
-    def outcome(entry: Entry) -> object:
-        metrics = entry.row.metrics if entry.row else {}
-        figure = conclusion.series.values[entry.number]
-        return entry.holds, rounded(figure), {name: rounded(x) for name, x in metrics.items()}
-
-    for axis in conclusion.axes:
-        if axis in ("method", "seed", "instance", *table.intact):
-            continue
-        groups = [cases for cases in sweeps(table, axis) if any(x.holds for x in cases)]
-        if groups and all(outcome(a) == outcome(b) for x in groups for a, b in pairwise(x)):
-            yield f"`{axis}` changes no metric here: it is unused, overridden or not binding."
-
-
-def _precision(table: CaseTable, conclusion: Conclusion) -> Iterator[str]:
-    """Yield why a stated difference may not be real: the model's error, or the optimality gap."""
-    steps = []
-    for levels in conclusion.levels:
-        values = [level[0].value for level in levels if level and level[0].value]
-        steps += [abs(new / old - 1) for old, new in pairwise(values)]
-    smallest = min((step for step in steps if step > NEAR), default=math.inf)
-    error = max(filter(None, conclusion.series.errors), default=0.0)
-    if error > smallest:
-        yield f"Differences under {100 * error:.0f} % are uncertain."
-    searched = [x.row for x in table if x.row and x.holds and x.labels["method"] == AUTO]
-    gap = max((row.gap or 0.0 for row in searched), default=0.0)
-    # Below the stated differences, the line `proof` says enough.
-    if gap > (min(WIDE_GAP, smallest) if math.isfinite(smallest) else NOTABLE):
-        yield f"Optimality gaps reach {100 * gap:.0f} %."
+def _solver_limits_clause(decision: Decision) -> str:
+    """Return the limits that the solver was given, as in ` that would finish within 30 days`."""
+    solver_limits = decision.cases.study.solver_limits
+    absolute_limits = [limit for limit in decision.limits if not limit.is_relative]
+    texts = [limit.text for limit in absolute_limits if limit.series.name in solver_limits]
+    return f" that would {joined(texts)}" if texts else ""
 
 
 def _counts(table: CaseTable) -> str:
     """Return how many cases are infeasible, failed or unfinished."""
     kinds = Counter(_kind(table, entry) for entry in table if not entry.holds)
-    parts = [f"{count:,} {kind}" for kind, count in kinds.most_common()]
-    return f"Of {counted(len(table), 'case')}: {joined(parts)}." if parts and table.rows else ""
+    if not kinds or not table.rows:
+        return ""
+    counts = [f"{count:,} {kind}" for kind, count in kinds.most_common()]
+    return f"Of {counted(len(table), 'case')}: {joined(counts)}."
 
 
 def _kind(table: CaseTable, entry: Entry) -> str:

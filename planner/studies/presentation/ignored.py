@@ -1,4 +1,10 @@
-"""Detection of axes that the model ignores: they leave the instance equal, or set unused fields."""
+"""Detection of the axes of a study that the model ignores.
+
+An axis is ignored if all its values give the same instance, or if it sets only fields that the
+instance declares unused. Equal results along such an axis are no finding, so the answer says why.
+
+A *sweep* is a group of cases that differ only in the axis.
+"""
 
 from collections.abc import Sequence
 
@@ -7,37 +13,50 @@ from planner.studies.definition.definition import Definition
 from planner.studies.presentation.entries import Entry
 
 
-def why_ignored(study: Definition, axis: str, groups: Sequence[Sequence[Entry]]) -> str | None:
-    """Return why the model ignores an axis in all of some `sweeps`; `None` if it uses it."""
+def why_ignored(study: Definition, axis: str, sweeps: Sequence[Sequence[Entry]]) -> str | None:
+    """Return why the model ignores an axis in all these sweeps; `None` if one of them uses it."""
     reason = None
-    for cases in groups:
-        identities = {entry.row and entry.row.id for entry in cases}
-        # A limit of `choose` makes the cases equal whose own limit is looser, which is no error.
-        is_same = len(identities) == 1 and None not in identities and not study.solver_limits
-        reason = _why_unused(study, axis, cases)
-        if reason is None and not is_same:
+    for sweep in sweeps:
+        reason = _why_unused(study, axis, sweep)
+        if reason is None and not _have_same_instance(study, sweep):
             return None
         reason = reason or "all its values give the same instance"
     return reason
 
 
-def _why_unused(study: Definition, axis: str, cases: Sequence[Entry]) -> str | None:
-    levels = filter(None, (entry.variant.levels.get(axis) for entry in cases))
-    paths = dict.fromkeys(path for level in levels for path, _ in level.changes)
-    if not paths:
+def _have_same_instance(study: Definition, sweep: Sequence[Entry]) -> bool:
+    """Return whether all cases have run and share one stored row, as equal instances do."""
+    # A limit that the study passes to the solver replaces every looser limit on an axis. Cases can
+    # then be equal although the model uses the axis.
+    if study.solver_limits:
+        return False
+
+    row_ids = {entry.row.id if entry.row else None for entry in sweep}
+    return len(row_ids) == 1 and None not in row_ids
+
+
+def _why_unused(study: Definition, axis: str, sweep: Sequence[Entry]) -> str | None:
+    """Return a reason if every field that the axis sets is unused in every case, or else `None`."""
+    axis_values = filter(None, (entry.variant.levels.get(axis) for entry in sweep))
+    changed_paths = dict.fromkeys(path for value in axis_values for path, _ in value.changes)
+    if not changed_paths:
         return None
+
     reason = None
-    for entry in cases:
+    for entry in sweep:
         instance = study._instance_of(entry.variant)
-        unused = list(instance._unused()) if instance else []
-        for path in paths:
-            reason = next((why for field, why in unused if _is_inside(path, field)), None)
+        unused_fields = list(instance._unused()) if instance else []
+        for path in changed_paths:
+            reason = next((why for field, why in unused_fields if _is_inside(path, field)), None)
             if reason is None:
                 return None
     return reason
 
 
 def _is_inside(path: Path, field: str) -> bool:
-    steps, _ = parse_path(field)
-    pairs = zip(steps, path, strict=False)
-    return len(steps) <= len(path) and all(step in ("*", own) for step, own in pairs)
+    """Return whether a path leads to a field or into it. A `*` in the field matches any step."""
+    field_steps, _ = parse_path(field)
+    if len(field_steps) > len(path):
+        return False
+    pairs = zip(field_steps, path, strict=False)
+    return all(field_step in ("*", path_step) for field_step, path_step in pairs)

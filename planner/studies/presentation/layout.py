@@ -1,29 +1,37 @@
-"""What follows the table of a study in every medium, and the whole answer as text and HTML."""
+"""What follows the table of a study in every medium, and the whole answer as text and HTML.
+
+The headline and the table are followed by three parts:
+
+- `facts`: labelled lines on what the rows share, why cases have no plan, and what is proved;
+- `findings`: the effect of each axis on the compared metrics;
+- `question`: the system and the workload of one case, so that the answer can be read on its own.
+
+A case is *intact* if nothing has failed in it. `Entry.holds` says that it has a feasible plan.
+"""
 
 import math
-from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from planner.models.base.errors import CapabilityError, InputError
-from planner.results import html, shown
+from planner.results import html
 from planner.results.instance import known_instance, question_rows
 from planner.results.outline import Row
-from planner.results.wording import plans_with
 from planner.studies.definition.labels import intact_cases
-from planner.studies.presentation import views
+from planner.studies.presentation import ranking, views
 from planner.studies.presentation.answer import Answer
-from planner.studies.presentation.columns import proof
 from planner.studies.presentation.effects import effects
 from planner.studies.presentation.entries import Entry, grouped
 from planner.studies.presentation.headline import headline
-from planner.studies.presentation.levels import NEAR, named
+from planner.studies.presentation.levels import NEAR
+from planner.studies.presentation.naming import named
+from planner.studies.presentation.proofs import proof_summary
 from planner.studies.presentation.sheet import Sheet
 from planner.studies.presentation.table import CaseTable
 from planner.studies.presentation.training import job_rows
 
 MOST_REASONS = 3
-"""Different reasons for cases without a plan that follow the table."""
+"""At most this many reasons follow the table for infeasible cases, and for refused ones."""
 
 
 class Question(NamedTuple):
@@ -37,24 +45,37 @@ class Question(NamedTuple):
 def question(answer: Answer) -> Question:
     """Return the system and the workload of a case with a plan."""
     table = answer.table
-    example = answer.case
-    if example is not None:  # With failures, it may be the worst one.
-        example = intact_cases(table.study).get(example, example)
-    entry = next((x for x in table if x.holds and example in (None, x.number)), table[0])
-    try:  # A result has the choices of its preparation.
+    entry = _described_case(answer)
+    try:  # The result is preferred, since its instance has what was filled in before solving.
         instance = known_instance(table.result_of(entry.number))
     except (CapabilityError, InputError):
         instance = table.study._instance_of(entry.variant)
     if instance is None:
         return Question("", [])
+
     rows = job_rows(table, instance) or question_rows(instance)
-    varied = [name for name in table.axes if name not in ("method", "seed")]
-    changed = [name for name in varied if entry.labels[name] != table.intact.get(name)]
-    if not (rows and varied):
+    instance_axes = [axis for axis in table.axes if axis not in ("method", "seed")]
+    if not rows or not instance_axes:
         return Question("", rows)
-    if not changed:
+
+    # An axis of failures is not named if nothing has failed on it.
+    named_axes = [axis for axis in instance_axes if entry.labels[axis] != table.intact.get(axis)]
+    if not named_axes:
         return Question("Without a failure", rows)
-    return Question(f"With {table.name_of(entry.number, changed)}", rows)
+    return Question(f"With {table.name_of(entry.number, named_axes)}", rows)
+
+
+def _described_case(answer: Answer) -> Entry:
+    """Return the answer's case without its failures, or the first with a plan if it has none.
+
+    The fallback is case 0.
+    """
+    table = answer.table
+    if answer.case is None:
+        return next((entry for entry in table if entry.holds), table[0])
+
+    intact = table[intact_cases(table.study).get(answer.case, answer.case)]
+    return intact if intact.holds else table[0]
 
 
 def facts(table: CaseTable, sheet: Sheet) -> list[Row]:
@@ -65,7 +86,7 @@ def facts(table: CaseTable, sheet: Sheet) -> list[Row]:
     if _has_helpful_failure(table):
         rows.append(("note", "removing a part can help here; the intact plan does not try that"))
     if any(entry.holds for entry in table):
-        rows.append(("proof", _proof(table)))
+        rows.append(("proof", proof_summary(table)))
     return rows
 
 
@@ -75,6 +96,7 @@ def _reasons(table: CaseTable, status: str) -> Iterator[Row]:
     for entry in table:
         if entry.status == status and entry.row and entry.row.message:
             reasons.setdefault(entry.row.message, []).append(entry.number)
+
     for reason, cases in list(reasons.items())[:MOST_REASONS]:
         first = table[cases[0]]
         text = _why_refused(table, first, reason) if status == "refused" else reason
@@ -86,61 +108,39 @@ def _why_refused(table: CaseTable, entry: Entry, message: str) -> str:
     try:
         table.study._load(entry.variant)
     except InputError as error:
-        found = error.findings[0]
-        where = f"`{found.path}`: " if found.path else ""
-        return f"{where}{found.message}. {found.fix} `skip` leaves a case out."
+        finding = error.findings[0]
+        where = f"`{finding.path}`: " if finding.path else ""
+        return f"{where}{finding.message}. {finding.fix} `skip` leaves a case out."
     return views.error_line(message)
 
 
 def _has_helpful_failure(table: CaseTable) -> bool:
     """Return whether a failure beats an optimal intact plan, which looks impossible."""
-    costs = views.eligible_costs(table, table.performances.figures[0])
-    free = [axis for axis in table.axes if axis not in table.intact]
-    for cases in grouped(table, free).values():
-        best = min(costs[entry.number] for entry in cases)
-        optima = (x for x in cases if table.is_intact(x.number) and x.status == "optimal")
-        if not all(math.isclose(best, costs[x.number], rel_tol=NEAR) for x in optima):
-            return True
+    costs = ranking.eligible_costs(table, table.performances.figures[0])
+    design_axes = [axis for axis in table.axes if axis not in table.intact]
+    for same_design in grouped(table, design_axes).values():
+        lowest_cost = min(costs[entry.number] for entry in same_design)
+        for entry in same_design:
+            is_intact_optimum = table.is_intact(entry.number) and entry.status == "optimal"
+            is_best = math.isclose(lowest_cost, costs[entry.number], rel_tol=NEAR)
+            if is_intact_optimum and not is_best:
+                return True
     return False
 
 
-def _proof(table: CaseTable) -> str:
-    """Return for example `all 3 plans are optimal and verified`."""
-    plans = [entry.row for entry in table if entry.row and entry.holds]
-    total = len(plans)
-
-    def subject(count: int) -> str:
-        if count < total:
-            return f"{count:,} of {total:,} plans {'is' if count == 1 else 'are'}"
-        return {1: "the plan is", 2: "both plans are"}.get(total, f"all {total:,} plans are")
-
-    proved = sum(map(views.is_proved, table))
-    gaps = [row.gap for row in plans if row.status != "optimal"]
-    known = [gap for gap in gaps if gap is not None]
-    counts = {
-        "optimal and verified": proved,
-        "optimal by a solver-reported bound": total - proved - len(gaps),
-        f"feasible with a gap of at most {shown.percent(max(known, default=0))}": len(known),
-        "feasible without a bound": len(gaps) - len(known),
-    }
-    clauses = [f"{subject(count)} {words}" for words, count in counts.items() if count]
-    if any(x.status == "feasible" and proof(x) == "solver's word" for x in table):
-        clauses.append("some gaps are solver-reported")
-    bounded = sum(row.bound is not None for row in table.rows)
-    for scope, count in Counter(row.bound_scope for row in table.rows if row.bound_scope).items():
-        which = f"in {count:,} of {len(table.rows):,} cases, " if count < bounded else ""
-        clauses.append(f"{which}bounds are valid for {plans_with(scope)}")
-    return "; ".join(clauses)
-
-
 def findings(answer: Answer) -> dict[str, list[str]]:
-    """Return the effect of each axis by metric, unless the headline and a grid show it."""
+    """Return the lines on the effect of each axis, under a heading for each compared metric."""
+    # A conclusion that follows an axis already shows the effects of up to two axes.
     table = answer.table
-    is_ranked = answer.conclusion is not None and answer.conclusion.is_summary
-    if not (answer.decision or is_ranked) and len(set(table.axes) - {"seed"}) <= 2:
+    gives_only_extremes = answer.conclusion is not None and answer.conclusion.is_summary
+    axis_count = len(set(table.axes) - {"seed"})
+    if not answer.decision and not gives_only_extremes and axis_count <= 2:
         return {}
-    found = {f"Effect on {each.label}": list(effects(table, each)) for each in answer.compared}
-    return {topic: lines for topic, lines in found.items() if lines}
+
+    by_topic = {
+        f"Effect on {series.label}": list(effects(table, series)) for series in answer.compared
+    }
+    return {topic: lines for topic, lines in by_topic.items() if lines}
 
 
 def notes(answer: Answer) -> list[str]:
@@ -157,14 +157,18 @@ def as_text(answer: Answer) -> str:
         [headline(answer)],
         [sheet.title, *_aligned([head, *lines]), left_out],
         _aligned(facts(answer.table, sheet)),
-        [f"warning: {each}" for each in answer.warnings],
+        [f"warning: {warning}" for warning in answer.warnings],
         notes(answer),
-        [asked.heading and f"{asked.heading}:", *_aligned(asked.rows)],
+        [f"{asked.heading}:" if asked.heading else "", *_aligned(asked.rows)],
     ]
-    return "\n\n".join("\n".join(filter(None, each)) for each in paragraphs if any(each))
+
+    # Empty lines and paragraphs are dropped.
+    texts = ["\n".join(filter(None, paragraph)) for paragraph in paragraphs]
+    return "\n\n".join(filter(None, texts))
 
 
 def _aligned(rows: Sequence[Sequence[str]]) -> list[str]:
+    """Return rows as lines, with each cell padded to the width of its column."""
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
     return ["  ".join(map(str.ljust, row, widths)).rstrip() for row in rows]
 

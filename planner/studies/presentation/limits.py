@@ -1,19 +1,33 @@
-"""A limit of `choose`, and the margin by which a predicted value meets it."""
+"""The limits of a decision, and the margin by which a predicted value meets them.
 
-from dataclasses import dataclass
+The field `choose` of a study asks for the best case that meets some limits, such as
+`at_most: {duration: 30 d}`. Violations are relative: 33 days miss that limit by 0.1, and 27 days
+give -0.1. A predicted value has a likely range. Its *adverse* end is the high end for an upper
+limit, and the low end for a lower limit.
+"""
 
+from collections.abc import Iterator
+from dataclasses import dataclass, replace
+
+from planner.models.base.quantities import PERCENT
 from planner.models.costs.uncertainty import RANGE_COVERAGE
+from planner.results import shown
+from planner.results.durations import spelt_out
+from planner.studies.definition.fields import Choose
 from planner.studies.definition.figures import BASELINE, FIGURE, GAIN
+from planner.studies.presentation.choices import Choices
 from planner.studies.presentation.series import Series
 from planner.studies.presentation.table import CaseTable
 
 ONE_SIDED = 10
-"""Up to 0.2.0, a limit applied to the end of a range only if its sides had at least this ratio."""
+"""A range is one-sided if its adverse side is more than this many times as long as the other."""
+VIOLATION_DECIMALS = 9
+"""Violations are rounded to this many decimals, so that rounding errors break no limit."""
 
 
 @dataclass(frozen=True, slots=True)
 class Limit:
-    """An upper limit on a series whose sense is `min`, or a lower limit; in its base unit."""
+    """An upper limit if the sense of the series is `min`, or else a lower limit, in base units."""
 
     series: Series
     value: float
@@ -23,51 +37,103 @@ class Limit:
     """Whether it derives from the best case, and so moves with the error of the predictions."""
 
     def excess(self, case: int, *, with_error: bool = False) -> float:
-        """Return the relative violation; it is not positive if the case meets the limit."""
-        return round(self.violation(self.series.values[case]) + with_error * self.margin(case), 9)
+        """Return the violation of a case; `with_error`, that at the adverse end of its range."""
+        violation = self.violation(self.series.values[case])
+        if with_error:
+            violation += self.margin(case)
+        return round(violation, VIOLATION_DECIMALS)
 
     def violation(self, value: float) -> float:
         """Return by which share of the limit a value misses it; it is not positive otherwise."""
         return self.series.sign * (value - self.value) / (abs(self.value) or 1)
 
+    def is_missed_by(self, value: float) -> bool:
+        """Return whether a value misses the limit by more than a rounding error."""
+        return round(self.violation(value), VIOLATION_DECIMALS) > 0
+
     def is_only_checked(self, table: CaseTable) -> bool:
         """Return whether the solver ignored the limit, so that another plan may meet it."""
         name = self.series.name
-        natural = table.series(name)
+        metric = table.series(name)  # With its own direction, which may be opposite to the limit's.
         is_axis = name in table.study.axes and name not in table.metrics
         if is_axis or name in (BASELINE, "seconds"):
             return False  # No plan changes these.
         if self.is_relative:
             return False  # It only ranks the plans that were found.
-        if natural.sense == self.series.sense and _is_optimised(table, name):
-            return False
+        if metric.sense == self.series.sense and _is_optimised(table, name):
+            return False  # The solver has already sought the best value.
 
+        # The solver knows of a limit only if the instance has a field for it, on the same side.
         side = "at_most" if self.series.sense == "min" else "at_least"
         field = table.measures[name].limit_field if name in table.measures else None
         if field is None or field.side != side:
             return True
-        # A feasible plan beyond the limit shows that its case could not have the field.
-        values = [natural.values[entry.number] for entry in table if entry.holds]
-        return any(round(self.violation(x), 9) > 0 for x in values if x is not None)
+
+        # Not every instance can have that field. A feasible plan beyond the limit reveals this.
+        feasible_values = [metric.values[entry.number] for entry in table if entry.holds]
+        return any(self.is_missed_by(value) for value in feasible_values if value is not None)
 
     def under_practice(self, table: CaseTable, case: int) -> float | None:
-        """Return the limited value of a case under current practice, where that has one."""
-        table.performances.compare([case] if table.performances.has_baseline(self.series) else ())
+        """Return the limited value of a case under its best baseline, where that has one."""
+        if table.performances.has_baseline(self.series):
+            table.performances.compare([case])
         return table.performances.value_under_practice(self.series, case)
 
     def margin(self, case: int, *, is_adverse: bool = True) -> float:
-        """Return by how much `excess` may rise within the likely range, or else fall."""
+        """Return by how much the violation may rise within the likely range, or else fall."""
+        if self.is_relative:
+            return 0.0
+
         below, above = self.series.deviations(case)
-        error = above if is_adverse == (self.series.sense == "min") else below
-        return 0.0 if self.is_relative else error / (abs(self.value) or 1)
+        if self.series.sense == "min":
+            deviation = above if is_adverse else below
+        else:
+            deviation = below if is_adverse else above
+        return deviation / (abs(self.value) or 1)
 
     def is_doubtful(self, case: int) -> bool:
         """Return whether a case misses the limit at the adverse end of its likely range."""
         metrics = self.series.metrics[case] if self.series.metrics else {}
         is_one_sided = self.margin(case) > ONE_SIDED * self.margin(case, is_adverse=False)
-        # A case that an earlier release stored keeps the rule of that release.
-        uses_range = RANGE_COVERAGE in metrics or is_one_sided
-        return uses_range and self.excess(case, with_error=True) > 0
+
+        # Cases stored by release 0.2.0 or earlier lack the metric `RANGE_COVERAGE`. They keep the
+        # rule of those releases, under which only a one-sided range counts.
+        range_counts = RANGE_COVERAGE in metrics or is_one_sided
+        return range_counts and self.excess(case, with_error=True) > 0
+
+
+def read_limits(choose: Choose, choices: Choices) -> Iterator[Limit]:
+    """Yield the limits of `choose`. Their series have one value for each of the `choices`."""
+    for name, written in choose.at_most.items():
+        yield _absolute_limit(choices, "at_most", name, written)
+    for name, written in choose.at_least.items():
+        yield _absolute_limit(choices, "at_least", name, written)
+
+    for name, share in choose.near_best.items():
+        series = choices.pooled(name)
+        costs = (series.sign * value for value in series.values if value is not None)
+        best_cost = min(costs, default=0.0)
+        threshold = series.sign * (best_cost + share * abs(best_cost))
+        text = f"keep the {series.label} within {shown.percent(share)} of the best"
+        yield Limit(series, threshold, text, is_relative=True)
+
+
+def _absolute_limit(choices: Choices, side: str, name: str, written: object) -> Limit:
+    """Return a limit `at_most` or `at_least`, which is `written` as a number or like `30 d`."""
+    series = choices.pooled(f"min:{name}" if side == "at_most" else f"max:{name}")
+
+    # If no case has a value, nothing is compared with the limit, so it is not converted.
+    has_values = any(value is not None for value in series.values)
+    threshold = choices.table.study.threshold(side, name, series.unit) if has_values else 0.0
+    if series.unit == "1" and str(written).endswith("%"):
+        series = replace(series, unit=PERCENT)
+
+    amount = str(written)
+    if has_values and not isinstance(written, str):
+        amount = shown.quantity(threshold, series.unit)
+    action = "finish" if series.name == "duration" else f"keep the {series.label}"
+    relation = "within" if side == "at_most" else "at or above"
+    return Limit(series, threshold, f"{action} {relation} {spelt_out(amount)}")
 
 
 def _is_optimised(table: CaseTable, name: str) -> bool:
@@ -76,5 +142,7 @@ def _is_optimised(table: CaseTable, name: str) -> bool:
         name = table.performances.figure_name or name
         if name not in table.measures:
             return True  # It is the objective in the field's unit, such as a bus bandwidth.
+
+    # A metric `follows` the objectives whose optimum is also its own.
     follows = table.measures[name].follows if name in table.measures else ()
-    return all(each.name in (name, *follows) for each in table.objectives)
+    return all(objective.name in (name, *follows) for objective in table.objectives)

@@ -1,10 +1,19 @@
-"""The figure, the short plan and the comparison with current practice of each case of a study."""
+"""The figure, the short plan and the comparison with current practice of each case of a study.
+
+The *figure* is the metric by which practitioners compare plans, such as bus bandwidth. It may
+differ from the objective. *Current practice* is the best baseline of a case, such as tuned ECMP,
+and the *gain* is the factor by which the plan beats it. A `Performance` holds all of these for one
+case with a feasible plan (`Entry.holds`).
+
+Baselines take time to run, so they are requested only for the cases that are shown (`compare`).
+Until then, a case may have no values under current practice.
+"""
 
 import functools
 import math
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 from planner.models.base.performance import SKIPPED, Figure, Performance, Practice
 from planner.models.base.quantities import PERCENT
@@ -16,7 +25,7 @@ from planner.studies.presentation.sheet import ROWS, Column
 
 
 class PerformanceSource(Protocol):
-    """Supplies what the rows of feasible cases lack."""
+    """Supplies the figures and baselines that are not stored with a case."""
 
     @property
     def was_stopped(self) -> bool:
@@ -29,76 +38,105 @@ class PerformanceSource(Protocol):
         """Return the comparisons of those cases whose plan is stored; `None` where they fail."""
 
 
+class PracticeColumns(NamedTuple):
+    """The value of current practice, the plan's gain over it, and the baseline's name."""
+
+    value: Column
+    gain: Column
+    name: Column
+
+
 class Performances:
-    """The `Performance` of each case, by its number; `None` without a feasible plan."""
+    """The `Performance` of each case, by its number; `None` without a feasible plan.
+
+    `choice_axes` are the axes that vary, except those that list failures.
+    """
 
     def __init__(
         self,
         problem: str,
         entries: Sequence[Entry],
         objective: Series,
-        choices: Sequence[str],
+        choice_axes: Sequence[str],
         source: PerformanceSource,
     ) -> None:
         self._problem = problem
         self._entries = entries
         self._objective = objective
         self._objective_names = {entry.row.objective_name for entry in entries if entry.row}
-        self._choices = choices
+        self._choice_axes = choice_axes
         self._source = source
-        self._failed: set[int] = set()
-        self._known = [entry.row.performance if entry.row else None for entry in entries]
+        self._failed_comparisons: set[int] = set()
+
+        # Rows that an earlier version stored have no performance.
+        self._by_case = [entry.row.performance if entry.row else None for entry in entries]
         for entry in entries:
             if entry.holds and self[entry.number] is None:
-                self._known[entry.number] = source.figures(entry.number)
+                self._by_case[entry.number] = source.figures(entry.number)
 
     def __getitem__(self, case: int) -> Performance | None:
-        return self._known[case]
+        return self._by_case[case]
 
     def compare(self, cases: Iterable[int]) -> None:
         """Request the baselines of those cases that have no stored comparison."""
-        untried = sorted(set(cases) - self._failed)
-        lacking = [case for case in untried if (known := self[case]) and not known.is_final]
-        if not lacking or self._source.was_stopped:
+        pending = []
+        for case in sorted(set(cases) - self._failed_comparisons):
+            performance = self[case]
+            if performance and not performance.is_final:
+                pending.append(case)
+        if not pending or self._source.was_stopped:
             return
-        for case, compared in self._source.compared(lacking).items():
+
+        for case, compared in self._source.compared(pending).items():
             if compared is None:
-                self._failed.add(case)
+                self._failed_comparisons.add(case)
             else:
-                self._known[case] = compared
+                self._by_case[case] = compared
 
     def compare_if_few(self) -> bool:
         """Compare all cases if one table shows them all, and return whether it does."""
         is_few = len(self._entries) <= ROWS
-        self.compare(range(len(self._entries)) if is_few else ())
+        if is_few:
+            self.compare(range(len(self._entries)))
         return is_few
 
     def practice(self, case: int) -> Practice | None:
         """Return the best baseline of a case, if it was compared."""
-        return known.baseline if (known := self[case]) else None
+        performance = self[case]
+        return performance.baseline if performance else None
 
     @functools.cached_property
     def declared(self) -> list[Figure]:
-        """The figures that all feasible cases have, the compared one first."""
-        feasible = [_by_name(self[entry.number]) for entry in self._entries if entry.holds]
-        first = feasible[0].values() if feasible else ()
-        return [figure for figure in first if all(figure.name in own for own in feasible)]
+        """The figures that all feasible cases have. Cases are compared by the first."""
+        by_case = [_figures_by_name(self[entry.number]) for entry in self._entries if entry.holds]
+        if not by_case:
+            return []
+        candidates = by_case[0].values()
+        return [figure for figure in candidates if all(figure.name in names for names in by_case)]
 
     @functools.cached_property
     def figures(self) -> list[Series]:
-        """The values of those figures; the objective alone if there are none."""
+        """A series for each `declared` figure; the objective alone if there are none."""
         return list(map(self._series, self.declared)) or [self._objective]
 
     def _series(self, figure: Figure) -> Series:
+        # The objective's own series is preferred: for a randomised method, it holds the mean.
         if figure.name == self._objective.name:
-            objective = self._objective  # It has the mean of a randomised baseline.
-            return replace(objective, unit=PERCENT) if figure.is_share else objective
-        is_first = figure is self.declared[0]
-        name = FIGURE if is_first else figure.name
-        values = [x.value if (x := _by_name(own).get(figure.name)) else None for own in self._known]
+            return replace(self._objective, unit=PERCENT) if figure.is_share else self._objective
+
+        figure_by_case = [
+            _figures_by_name(performance).get(figure.name) for performance in self._by_case
+        ]
+        values = [of_case.value if of_case else None for of_case in figure_by_case]
+        is_main = figure is self.declared[0]
+        name = FIGURE if is_main else figure.name
         unit = shown.objective_unit(self._problem, figure)
         series = Series(name, figure.label, unit, figure.sense, values)
-        return series.predicted(self._entries) if is_first or figure.sense == "max" else series
+
+        # The error of a predicted time applies to the main figure and to rates, but not to memory.
+        if is_main or figure.sense == "max":
+            return series.predicted(self._entries)
+        return series
 
     @property
     def figure_name(self) -> str | None:
@@ -106,7 +144,7 @@ class Performances:
         return self.declared[0].name if self.declared else None
 
     def series(self, name: str) -> Series:
-        """Return one of `NAMES`; the baseline and the gain are computed for every case."""
+        """Return `figure`, `baseline` or `gain`. The last two run the baselines of every case."""
         if name == FIGURE:
             return self.figures[0]
         self.compare(range(len(self._entries)))
@@ -114,16 +152,22 @@ class Performances:
 
     def value_under_practice(self, series: Series, case: int) -> float | None:
         """Return a baseline's value in the objective or the figure; `None` for other metrics."""
-        known = self[case]
+        performance = self[case]
         row = self._entries[case].row
-        if known is None or row is None or (practice := known.baseline) is None:
+        if performance is None or row is None or performance.baseline is None:
             return None
-        # A baseline that was replayed, or measured in another figure, has only a gain.
-        is_alike = math.isclose(practice.planned, known.figure.value or 0.0)
-        if series.name == row.objective_name and is_alike:
+
+        # `planned` is the plan's value as measured for this baseline. If it is not the figure,
+        # both were simulated or measured in another metric, and only their ratio can be shown.
+        practice = performance.baseline
+        if not math.isclose(practice.planned, performance.figure.value or 0.0):
+            return None
+
+        if series.name == row.objective_name:
             return practice.objective
-        is_figure = series.name == FIGURE and series.label == known.figure.label
-        return practice.value if is_figure and is_alike else None
+        if series.name == FIGURE and series.label == performance.figure.label:
+            return practice.value
+        return None
 
     def has_baseline(self, series: Series) -> bool:
         """Return whether baselines can have a value in a series."""
@@ -138,23 +182,28 @@ class Performances:
 
     def baseline_names(self, cases: Iterable[int]) -> list[str]:
         """Return the distinct names of the baselines of some cases."""
-        return list(dict.fromkeys(usual.name for usual in map(self.practice, cases) if usual))
+        practices = map(self.practice, cases)
+        return list(dict.fromkeys(practice.name for practice in practices if practice))
 
     def _gain(self) -> Series:
-        return Series(GAIN, GAIN, "1", "max", [known and known.gain for known in self._known])
+        gains = [performance.gain if performance else None for performance in self._by_case]
+        return Series(GAIN, GAIN, "1", "max", gains)
 
-    def columns(self, series: Series) -> list[Column]:
-        """Return current practice in a series, the gain over it, and its name."""
+    def columns(self, series: Series) -> PracticeColumns:
+        """Return the columns that compare a series with current practice."""
         baseline = self.baseline(series)
         gains = self._gain().values
-        names = [practice and practice.name for practice in map(self.practice, range(len(gains)))]
+        practices = map(self.practice, range(len(gains)))
+        names = [practice.name if practice else None for practice in practices]
+
         # The baseline is shown in the unit of the plan's values.
-        usual = replace(
+        value_column = replace(
             baseline.column(),
             words=lambda case: series.number(baseline.values[case]),
             shown_unit=series.shown_unit,
         )
-        return [usual, Column(GAIN, gains, words=self.gain_words), Column("baseline_name", names)]
+        gain_column = Column(GAIN, gains, words=self.gain_words)
+        return PracticeColumns(value_column, gain_column, Column("baseline_name", names))
 
     def gain_words(self, case: int) -> str:
         """Return the gain of a case over current practice, as in `1.35x` or `tie`."""
@@ -167,44 +216,60 @@ class Performances:
 
     def plans(self) -> Column:
         """Return the plans in a few words."""
-        return Column("plan", [known and known.plan for known in self._known])
+        return Column(
+            "plan", [performance.plan if performance else None for performance in self._by_case]
+        )
 
     def without_baseline(self, cases: Iterable[int]) -> list[str]:
         """Return clauses on why some compared cases have no baseline."""
-        reasons: dict[str, list[int]] = {}
+        by_reason: dict[str, list[int]] = {}
         for case in cases:
-            if (known := self[case]) is not None and known.baseline is None:
-                reason = known.infeasible_baseline or (known.skipped and SKIPPED[known.skipped])
-                if case in self._failed:
-                    reason = "the baselines failed"
-                elif known.skipped == "not_requested":
-                    reason = "no baselines, because " + (
-                        "the run was stopped"
-                        if self._source.was_stopped
-                        else "the plans are not stored"
-                    )
-                reasons.setdefault(reason or "", []).append(case)
-        return [f"{why} ({_numbers(cases)})" for why, cases in reasons.items() if why]
+            if reason := self._why_no_baseline(case):
+                by_reason.setdefault(reason, []).append(case)
+        return [f"{reason} ({_case_or_count(numbers)})" for reason, numbers in by_reason.items()]
+
+    def _why_no_baseline(self, case: int) -> str:
+        """Return why a feasible case has no baseline; empty if there is nothing to explain."""
+        performance = self[case]
+        if performance is None or performance.baseline is not None:
+            return ""
+        if case in self._failed_comparisons:
+            return "the baselines failed"
+        if performance.skipped == "not_requested":
+            if self._source.was_stopped:
+                return "no baselines, because the run was stopped"
+            return "no baselines, because the plans are not stored"
+        if performance.infeasible_baseline:
+            return performance.infeasible_baseline
+        return SKIPPED[performance.skipped] if performance.skipped else ""
 
     @functools.cached_property
     def incomparable(self) -> dict[str, str]:
-        """The axes along which the figure cannot rank the cases, each with the reason."""
-        if not any(known and known.conditions for known in self._known):
+        """The axes along which the figure cannot rank the cases, each with the reason.
+
+        A performance lists `conditions`: values that two cases must share if their figures are to
+        be compared. An axis is incomparable if it changes one of them.
+        """
+        if not any(performance and performance.conditions for performance in self._by_case):
             return {}
+
         reasons = {}
-        for axis in self._choices:
-            for cases in sweeps(self._entries, axis):
-                first: dict[str, float] = {}
-                for known in filter(None, (self[entry.number] for entry in cases)):
-                    for each in known.conditions:
-                        if first.setdefault(each.name, each.value) != each.value:
-                            reasons[axis] = each.reason
+        for axis in self._choice_axes:
+            for sweep in sweeps(self._entries, axis):
+                first_values: dict[str, float] = {}
+                for performance in filter(None, (self[entry.number] for entry in sweep)):
+                    for condition in performance.conditions:
+                        first_value = first_values.setdefault(condition.name, condition.value)
+                        if condition.value != first_value:
+                            reasons[axis] = condition.reason
         return reasons
 
 
-def _by_name(known: Performance | None) -> dict[str, Figure]:
-    return {each.name: each for each in (known.figure, *known.others)} if known else {}
+def _figures_by_name(performance: Performance | None) -> dict[str, Figure]:
+    if performance is None:
+        return {}
+    return {figure.name: figure for figure in (performance.figure, *performance.others)}
 
 
-def _numbers(cases: list[int]) -> str:
+def _case_or_count(cases: list[int]) -> str:
     return f"case {cases[0]}" if len(cases) == 1 else f"{len(cases):,} cases"

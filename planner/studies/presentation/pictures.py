@@ -1,14 +1,28 @@
-"""Chooses the plots that suit the axes and the question of a study."""
+"""Chooses the plots that suit the axes and the question of a study.
 
-import numpy as np
+    the study has                     it gets
+    the field `choose`                the trade-off between its goal and a limit
+    `show.pareto`                     the Pareto front
+    a numeric axis                    lines over that axis
+    the field `baseline`              the differences from that case
+    several axes beside the method    a heat map
+    no numeric axis                   a ranking of all cases
+
+The last four show one metric. By default that is the *figure*, by which practitioners compare
+plans. A plotting function returns `None` if its plot would be empty or unreadable.
+"""
 
 from planner.pictures.picture import Picture
 from planner.pictures.style import styled
 from planner.studies.definition.fields import Show
 from planner.studies.definition.figures import FIGURE
-from planner.studies.presentation import plots
 from planner.studies.presentation.answer import Answer
-from planner.studies.presentation.trade_off import trade_off
+from planner.studies.presentation.plots.bars import difference, ranking
+from planner.studies.presentation.plots.heat_map import heat_map
+from planner.studies.presentation.plots.lines import lines
+from planner.studies.presentation.plots.metric import PlottedMetric
+from planner.studies.presentation.plots.pareto import pareto
+from planner.studies.presentation.plots.trade_off import trade_off
 
 
 def pictures(answer: Answer) -> tuple[Picture, ...]:
@@ -17,48 +31,78 @@ def pictures(answer: Answer) -> tuple[Picture, ...]:
     if not table.objectives:
         return ()
     show = table.study.fields.show
-    name = show.value or (show.pareto[1] if show.pareto else None)
-    if name is None and len(table.objectives) == 1 and not answer.decision:
-        name = FIGURE
-    metrics = [plots.Cases.of(table, name)] if name else []
-    if not metrics or np.isnan(metrics[0].values).all():
-        metrics = [plots.Cases.with_objective(table, each.name) for each in table.objectives]
+    metrics = _plotted_metrics(answer)
+
+    plots: list[Picture | None] = []
     with styled():
-        found = [trade_off(answer.decision)] if answer.decision else []
-        if any(found) and show == Show() and not table.study.fields.baseline:
-            metrics = []  # The study asks for nothing but its decision.
-        found += [plots.pareto(table, *show.pareto, show.by)] if show.pareto else []
-        for place, cases in enumerate(x for x in metrics if not np.isnan(x.values).all()):
-            for picture in filter(None, _plots(cases)):
-                picture.name += f"-{place + 1}" if place else ""
-                found.append(picture)
-    return tuple(filter(None, found))
+        if answer.decision:
+            plots.append(trade_off(answer.decision))
+        asks_only_for_decision = show == Show() and not table.study.fields.baseline
+        if any(plots) and asks_only_for_decision:
+            metrics = []
+
+        if show.pareto:
+            plots.append(pareto(table, *show.pareto, show.by))
+        for number, metric in enumerate(metrics, start=1):
+            for picture in filter(None, _plots_of(metric)):
+                if number > 1:
+                    picture.name += f"-{number}"
+                plots.append(picture)
+    return tuple(filter(None, plots))
 
 
 def beside_tables(answer: Answer) -> list[Picture]:
     """Return the plots, without what the tables or a plot of lines already say."""
-    found = {each.name: each for each in pictures(answer)}
-    for each in found.values():
-        each.table = ()
-    return [each for name, each in found.items() if name != "heat-map" or "lines" not in found]
+    by_name = {picture.name: picture for picture in pictures(answer)}
+    for picture in by_name.values():
+        picture.table = ()
+    if "lines" in by_name:
+        by_name.pop("heat-map", None)
+    return list(by_name.values())
 
 
-def _plots(cases: plots.Cases) -> list[Picture | None]:
-    table = cases.table
+def _plotted_metrics(answer: Answer) -> list[PlottedMetric]:
+    """Return the metric that the study asks for if it has values, or else each objective."""
+    table = answer.table
     show = table.study.fields.show
-    labels = table.study.axes
-    axes = [name for name in table.axes if name != "seed"]
-    axes.sort(key=lambda name: (name != show.rows, name == show.columns, -len(labels[name])))
-    numeric = [name for name in axes if None not in table.axis_series(name).values]
-    found = []
-    if numeric:
-        found.append(plots.lines(cases, numeric[0], [name for name in axes if name != numeric[0]]))
+    name = show.value
+    if name is None and show.pareto:
+        _, name = show.pareto
+    if name is None and len(table.objectives) == 1 and not answer.decision:
+        name = FIGURE
+    if name and (metric := PlottedMetric.of(table, name)).has_values:
+        return [metric]
+
+    objectives = [PlottedMetric.with_objective(table, each.name) for each in table.objectives]
+    return [objective for objective in objectives if objective.has_values]
+
+
+def _plots_of(metric: PlottedMetric) -> list[Picture | None]:
+    table = metric.table
+    show = table.study.fields.show
+
+    def position(axis: str) -> tuple[bool, bool, int]:
+        """Put `show.rows` first, `show.columns` last, and the others from the longest."""
+        return axis != show.rows, axis == show.columns, -len(table.study.axes[axis])
+
+    axes = sorted((axis for axis in table.axes if axis != "seed"), key=position)
+    numeric_axes = [axis for axis in axes if None not in table.axis_series(axis).values]
+
+    plots = []
+    if numeric_axes:
+        x_axis = numeric_axes[0]
+        plots.append(lines(metric, x_axis, [axis for axis in axes if axis != x_axis]))
     if table.study.fields.baseline:
-        found.append(plots.difference(cases))
+        plots.append(difference(metric))
     if len(set(axes) - {"method"}) > 1:
-        # Of three or more axes the longest gets a side to itself.
-        top = axes[-1 if len(axes) == 2 or show.rows or show.columns else 0]
-        found.append(plots.heat_map(cases, [name for name in axes if name != top], top))
-    if not numeric or not (any(found) or show.pareto):
-        found.append(plots.ranking(cases))
-    return found
+        # Of three or more axes, the longest gets the top to itself, unless the user has a layout.
+        top_axis = axes[-1]
+        if len(axes) > 2 and not (show.rows or show.columns):
+            top_axis = axes[0]
+        plots.append(heat_map(metric, [axis for axis in axes if axis != top_axis], top_axis))
+
+    # The ranking is also the fallback if nothing else could be drawn.
+    has_other_plot = any(plots) or show.pareto
+    if not numeric_axes or not has_other_plot:
+        plots.append(ranking(metric))
+    return plots

@@ -1,4 +1,9 @@
-"""The report of a study: its question, pictures and tables, and how its cases came about."""
+"""The report of a study: its question, plots and tables, and how its cases came about.
+
+The page starts with the headline and the main table, beside which stand its facts, the caveats and
+the question. The plots follow, and then these sections: the chosen case, the cases without an
+answer, the effect of each axis, all cases, the input files and the provenance.
+"""
 
 import re
 import shlex
@@ -9,17 +14,24 @@ from dataclasses import replace
 
 from planner.formats.yaml_writer import instance_text
 from planner.models.base.errors import CapabilityError, InputError
+from planner.models.base.evaluation import PlanWarning
 from planner.pictures.page import Report, page
 from planner.results import shown
 from planner.results.outline import Section
-from planner.results.wording import plans_with
 from planner.studies.definition.labels import capitalised
 from planner.studies.presentation import headline, layout, training, views
 from planner.studies.presentation.answer import Answer
-from planner.studies.presentation.columns import proof
 from planner.studies.presentation.pictures import beside_tables
-from planner.studies.presentation.sheet import WARNED, Sheet
+from planner.studies.presentation.proofs import proof_sentences
+from planner.studies.presentation.sheet import REPORT_ROWS, WARNED, Sheet
 from planner.studies.presentation.table import CaseTable
+
+FAILED_ROWS = 40
+"""The maximum number of rows in the table of the cases without an answer."""
+ALL_CASES_ROWS = 500
+"""The same for the folded table of all cases."""
+URGENT_CODES = ("figures-changed", "default-replaced", "size-overruled")
+"""Warnings that the cases are outdated, or differ from the input. They always lead the page."""
 
 _COLON = re.compile(r": (?![^{]*\})")
 """A colon outside braces, in which it is part of a value such as `{leaf: leaf0}`."""
@@ -33,90 +45,115 @@ def study_report(answer: Answer, plan_command: str = "", reused: int | None = No
     table = answer.table
     study = table.study
     decision = answer.decision
-    shared = []
-    leading = Section("Cases")
-    # Warnings qualify a decision or a prediction; in other studies they are findings, and lead.
-    are_findings = decision is None and shown.ERROR not in table.metrics
-    always = ("figures-changed", "default-replaced", "size-overruled")
-    urgent = [each for each in answer.warnings if are_findings or each.code in always]
+    urgent = _urgent_warnings(answer)
+    # A message starts with its cases, which become the label of its row.
     caveats = [each.message.split(": ", 1) for each in answer.warnings if each not in urgent]
-    sections = [_section(views.failed(table), 40)]
-    for topic, lines in layout.findings(answer).items():
-        sections.append(Section(topic, rows=[_COLON.split(line, maxsplit=1) for line in lines]))
+    sections = [_section(views.failed(table), FAILED_ROWS), *_effect_sections(answer)]
+
     # Cases cannot be ranked by a name, or by different objectives; a plan may not be stored.
+    main = Section("Cases")
+    facts = []
     with suppress(CapabilityError, InputError):
         sheet = answer.sheet().for_people()
-        shared = layout.facts(table, sheet)
-        leading = _section(sheet, views.REPORTED)
+        facts = layout.facts(table, sheet)
+        main = _section(sheet, REPORT_ROWS)
         if decision and decision.chosen is not None:
-            leading = replace(leading, chosen=sheet.rows.index(decision.chosen))
-            facts = list(training.premises(table.result_of(decision.chosen)))
-            sections.insert(0, Section("The chosen case", rows=facts, listing=plan_command))
-    # The leading table may be a grid, a selection or a decision, and lack cases or their proofs.
-    if decision or len(leading.rows) < len(table) or leading.head[:1] != ["case"]:
-        listed = answer.cases().for_people()
-        section = _section(listed, 500, "Table of the cases")
-        constant = [f"{capitalised(label)}: {text}." for label, text in listed.facts]
-        sections.append(replace(section, note=" ".join([*constant, section.note]).strip()))
-    written = study.fields.model_dump(mode="json", exclude_unset=True)
-    command = shlex.join(["planner", "study", "run", study.path.name]) if study.path else ""
-    sections += [
-        Section("Study", listing=instance_text(written), is_folded=True),
-        Section("Instance", listing=instance_text(study.instance.data()), is_folded=True),
-        Section(
-            "Provenance", (), list(_provenance(table, reused)), " ".join(_proofs(table)), command
-        ),
-    ]
-    beside = [Section("", rows=shared), Section("Caveats", rows=caveats)]
+            main = replace(main, chosen=sheet.rows.index(decision.chosen))
+            premises = list(training.premises(table.result_of(decision.chosen)))
+            sections.insert(0, Section("The chosen case", rows=premises, listing=plan_command))
+
+    # The main table may be a grid, a selection or a decision, and so lack cases.
+    has_row_per_case = len(main.rows) >= len(table) and main.head[:1] == ["case"]
+    if decision or not has_row_per_case:
+        sections.append(_all_cases_section(answer))
+    sections += _input_and_provenance_sections(table, reused)
+
+    # In a decision on training runs, the section on the chosen case states the question.
+    beside_main = [Section("", rows=facts), Section("Caveats", rows=caveats)]
     if not (decision and training.run_totals(table)):
-        asked = layout.question(answer)
-        beside.append(Section(asked.heading or "Question", rows=asked.rows))
+        question = layout.question(answer)
+        beside_main.append(Section(question.heading or "Question", rows=question.rows))
+
     remarks = [*headline.remarks(answer), study.fields.description]
     return page(
         title=study.name,
         kind=f"Study · {study.problem.title}",
         headline=_unbroken(headline.lead(answer)),
         description=_unbroken(" ".join(filter(None, remarks))),
-        leading=[leading, *beside],
+        leading=[main, *beside_main],
         warnings=urgent,
         draw=lambda: beside_tables(answer),
         sections=sections,
     )
 
 
+def _urgent_warnings(answer: Answer) -> list[PlanWarning]:
+    """Return the warnings that lead the page; the others are caveats beside the main table."""
+    # Warnings only qualify a decision or a prediction. In other studies they are findings.
+    is_prediction = shown.ERROR in answer.table.metrics
+    if answer.decision is None and not is_prediction:
+        return list(answer.warnings)
+    return [warning for warning in answer.warnings if warning.code in URGENT_CODES]
+
+
+def _effect_sections(answer: Answer) -> Iterator[Section]:
+    """Yield a section per metric, with rows such as `H200 instead of H100` and `9 % higher`."""
+    for topic, lines in layout.findings(answer).items():
+        yield Section(topic, rows=[_COLON.split(line, maxsplit=1) for line in lines])
+
+
+def _all_cases_section(answer: Answer) -> Section:
+    sheet = answer.cases().for_people()
+    section = _section(sheet, ALL_CASES_ROWS, folded_as="Table of the cases")
+    facts = [f"{capitalised(label)}: {text}." for label, text in sheet.facts]
+    return replace(section, note=" ".join([*facts, section.note]).strip())
+
+
+def _input_and_provenance_sections(table: CaseTable, reused: int | None) -> list[Section]:
+    study = table.study
+    written_fields = study.fields.model_dump(mode="json", exclude_unset=True)
+    command = shlex.join(["planner", "study", "run", study.path.name]) if study.path else ""
+    return [
+        Section("Study", listing=instance_text(written_fields), is_folded=True),
+        Section("Instance", listing=instance_text(study.instance.data()), is_folded=True),
+        Section(
+            "Provenance",
+            rows=list(_provenance(table, reused)),
+            note=" ".join(proof_sentences(table)),
+            listing=command,
+        ),
+    ]
+
+
 def _unbroken(text: str) -> str:
     """Return a text in which a number stays on one line with its unit and its error."""
+    # Replace each space that follows a digit or a `±`, or precedes a `±`.
     return re.sub(r"(?<=[\d±]) | (?=±)", "\N{NO-BREAK SPACE}", text)
 
 
-def _section(sheet: Sheet, most: int, folded_as: str = "") -> Section:
-    head, rows, note = sheet.text(most)
-    title, *remarks = sheet.title.split("; ")
-    notes = [f"{capitalised(remark)}." for remark in remarks]
+def _section(sheet: Sheet, max_rows: int, folded_as: str = "") -> Section:
+    """Return a table as a section. With a title `folded_as`, it starts folded."""
+    head, rows, left_out = sheet.text(max_rows)
+
+    # The clauses after the first of a sheet's title become notes below the table.
+    title, *clauses = sheet.title.split("; ")
+    notes = [f"{capitalised(clause)}." for clause in clauses]
     if any(WARNED in cell for row in rows for cell in row):
         notes.append(f"{WARNED} marks a case with a warning.")
-    notes += [note, "`planner study export` writes every case."] if note else []
-    title = folded_as or capitalised(title) or "Cases"
-    return Section(title, head, rows, " ".join(notes), is_folded=bool(folded_as))
+    if left_out:
+        notes += [left_out, "`planner study export` writes every case."]
 
-
-def _proofs(table: CaseTable) -> Iterator[str]:
-    proofs = Counter(map(proof, table))
-    yield (
-        f"In {proofs['re-checked']:,} of {len(table):,} cases the bound or the infeasibility "
-        "was verified without a solver."
-    )
-    if words := proofs["solver's word"]:
-        yield f"In {words:,} it is solver-reported and not verified."
-    for scope, count in Counter(row.bound_scope for row in table.rows if row.bound_scope).items():
-        yield f"In {count:,} it is valid for {plans_with(scope)} only."
+    heading = folded_as or capitalised(title) or "Cases"
+    return Section(heading, head, rows, " ".join(notes), is_folded=bool(folded_as))
 
 
 def _provenance(table: CaseTable, reused: int | None) -> Iterator[tuple[str, str]]:
+    # Cases with the same instance and method share a stored row, which counts once.
     rows = {row.id: row for row in table.rows}.values()
     limits = table.study.fields.limits
     origins = Counter("failed" if row.has_failed else str(row.origin) for row in rows)
     origins["the same as another"] = len(table.rows) - len(rows)
+
     yield "status", table.summary
     yield "cases", ", ".join(f"{count:,} {origin}" for origin, count in origins.items() if count)
     if reused:

@@ -1,4 +1,12 @@
-"""A metric over all cases of a study, with its unit and the error of predictions."""
+"""A metric over all cases of a study: its values, their uncertainty and their formatting.
+
+Some metrics, such as the duration of a training run, are predictions of a cost model. A prediction
+has an expected relative error. It may also have a *likely range*: the lowest and the highest likely
+ratio of the real time to the predicted time.
+
+A value in a sentence gets the unit that suits it (`text`). The values in a table share one unit,
+which stands in the heading (`number` and `shown_unit`).
+"""
 
 import functools
 import math
@@ -14,23 +22,28 @@ from planner.studies.presentation.entries import Entry
 from planner.studies.presentation.sheet import Column
 
 NEAR_ONE = 0.01
+"""A plain number within this distance of 1 gets more digits."""
 SCIENTIFIC = 1e-4
 """Smaller numbers are written with an exponent."""
+ROUNDING_ERROR = 1e-9
+"""Relative difference up to which two exact values count as equal."""
 
 
 @dataclass(frozen=True)
 class Series:
-    """A metric or a numeric axis over all cases, by their number; in base units, or `None`."""
+    """A metric or a numeric axis over all cases."""
 
     name: str
     label: str
     unit: Unit
     sense: Sense
+    """Whether less (`min`) or more (`max`) is better."""
     values: Sequence[Any]
+    """By case number, in base units; `None` where a case has no value. Some metrics are names."""
     errors: Sequence[float | None] = ()
     """The expected relative error of each value; empty unless they are predictions."""
     metrics: Sequence[Mapping[str, Any]] = ()
-    """The metrics behind each prediction, which hold its range."""
+    """All metrics of each case, which hold the likely range; empty unless values are predicted."""
     is_rate: bool = False
     """Whether the values are inversely proportional to the predicted time."""
 
@@ -46,34 +59,46 @@ class Series:
 
     def predicted(self, entries: Sequence[Entry]) -> "Series":
         """Return the series with the errors of the cases, if they are predictions."""
-        metrics = [entry.row.metrics if entry.row else {} for entry in entries]
-        if not any(shown.ERROR in each for each in metrics):
+        metrics_by_case = [entry.row.metrics if entry.row else {} for entry in entries]
+        if not any(shown.ERROR in metrics for metrics in metrics_by_case):
             return self
-        errors = [shown.expected_error(each) for each in metrics]
-        return replace(self, errors=errors, metrics=metrics, is_rate=self.sense == "max")
+
+        errors = [shown.expected_error(metrics) for metrics in metrics_by_case]
+        return replace(self, errors=errors, metrics=metrics_by_case, is_rate=self.sense == "max")
 
     def error(self, case: int) -> float:
-        """Return the expected error of a value; if that is unknown, the largest of any case."""
-        own = self.errors[case] if self.errors else 0.0
-        return max(filter(None, self.errors), default=0.0) if own is None else own
+        """Return the relative error of a value; if that is unknown, the largest of any case."""
+        if not self.errors:
+            return 0.0
+        error = self.errors[case]
+        if error is None:
+            return max(filter(None, self.errors), default=0.0)
+        return error
 
     def deviations(self, case: int) -> tuple[float, float]:
         """Return by how much the real value may lie below and above a predicted one."""
-        low = 1 - self.error(case)
-        high = 1 + self.error(case)
-        if self.metrics and (likely := shown.time_range(self.metrics[case])):
-            low, high = (1 / likely.high, 1 / likely.low) if self.is_rate else likely
+        time_range = shown.time_range(self.metrics[case]) if self.metrics else None
+        if time_range is None:
+            low_ratio = 1 - self.error(case)
+            high_ratio = 1 + self.error(case)
+        elif self.is_rate:  # The longest time gives the lowest rate.
+            low_ratio = 1 / time_range.high
+            high_ratio = 1 / time_range.low
+        else:
+            low_ratio, high_ratio = time_range
+
         value = abs(self.values[case])
-        return value * (1 - low), value * (high - 1)
+        return value * (1 - low_ratio), value * (high_ratio - 1)
 
     def is_close(self, case: int, other: int) -> bool:
         """Return whether a value is within the expected error, or rounding, of another."""
         value = self.values[case]
         reference = self.values[other]
-        return bool(abs(value - reference) <= max(self.error(other), 1e-9) * abs(reference))
+        tolerance = max(self.error(other), ROUNDING_ERROR)
+        return bool(abs(value - reference) <= tolerance * abs(reference))
 
     def text(self, value: float | None) -> str:
-        """Return a value with the unit that suits it, in the digits of its cell."""
+        """Return a value for a sentence, with the unit that suits it."""
         if value is None:
             return shown.UNKNOWN
         if dimension := shown.dimension_of(self.unit):
@@ -81,28 +106,33 @@ class Series:
             return f"{self._digits(value / factor)} {unit}"
         if value == 1:  # The unit is then in the singular.
             return shown.quantity(value, self.unit)
-        if self.shown_unit.startswith("1/"):
+        if self.shown_unit.startswith("1/"):  # `5.66/s` instead of `5.66 1/s`.
             return self._digits(value) + self.shown_unit.removeprefix("1")
         return f"{self._digits(value)} {self.shown_unit}".strip()
 
     @functools.cached_property
     def _is_count(self) -> bool:
+        """Whether all values are integers without a physical dimension."""
         numbers = (value for value in self.values if isinstance(value, float))
         return shown.dimension_of(self.unit) is None and all(map(float.is_integer, numbers))
 
     def _digits(self, number: float) -> str:
-        """Return three significant digits, but a count in full."""
-        if self.errors:
+        """Return a number without its unit, usually with three significant digits."""
+        if self.errors:  # A prediction is not exact, even if it is a count.
             return shown.rounded(number, None)
+
         # Near 1, as of a hit rate or a convergence factor, the distance from 1 matters.
         if self.unit == "1" and abs(number - 1) < NEAR_ONE:
             return shown.number(number, shown.MORE_DIGITS)
-        short = float(f"{number:.{shown.DIGITS}g}")
-        if math.isclose(number, short) or abs(number) < SCIENTIFIC:
-            return shown.number(short)
-        if self._is_count and float(number).is_integer():
+
+        # `shown.number` drops trailing zeros, and writes tiny numbers with an exponent.
+        three_digits = float(f"{number:.{shown.DIGITS}g}")
+        if math.isclose(number, three_digits) or abs(number) < SCIENTIFIC:
+            return shown.number(three_digits)
+
+        if self._is_count and float(number).is_integer():  # A count is written in full.
             return shown.number(number)
-        return shown.rounded(short, None)
+        return shown.rounded(three_digits, None)
 
     def with_error(self, case: int) -> str:
         """Return the value of a case, a prediction as in `17.4 d (likely 14.8 to 20.7 d)`."""
@@ -113,11 +143,16 @@ class Series:
 
     @functools.cached_property
     def _scale(self) -> tuple[float, str] | None:
-        """The factor and the name of the largest unit that keeps every value above a tenth."""
+        """The factor and the name of the unit for a table; `None` without a physical dimension.
+
+        The unit suits the largest value, unless that would put another value below about 0.1.
+        """
         dimension = shown.dimension_of(self.unit)
+        if dimension is None:
+            return None
+
         sizes = [abs(value) for value in self.values if value and not isinstance(value, str)] or [0]
-        size = min(10 * min(sizes), max(sizes))
-        return None if dimension is None else natural_unit(size, dimension)
+        return natural_unit(min(10 * min(sizes), max(sizes)), dimension)
 
     @property
     def shown_unit(self) -> str:

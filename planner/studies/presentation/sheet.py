@@ -1,4 +1,10 @@
-"""A table of a study: as short texts for people, as a DataFrame, and as a file."""
+"""A table of a study: as short texts for people, as a DataFrame, and as a file.
+
+A `Column` holds a value for every row number. A `Sheet` has some columns, and lists the row numbers
+that belong to the table, so that it can select and sort rows without copying the columns. Programs
+get the values in base units, such as seconds. People get rounded texts, and a limited number of
+rows.
+"""
 
 import json
 from collections import Counter
@@ -17,22 +23,27 @@ if TYPE_CHECKING:
     import pandas
 
 ROWS = 40
-"""Rows that people are shown."""
+"""The maximum number of rows that people are shown."""
+REPORT_ROWS = 24
+"""The same for the main table of a report."""
 WARNED = "(!)"
 """Marks a case with a warning."""
 
 
 @dataclass(frozen=True, slots=True)
 class Column:
-    """Values by row, in the base unit; `words` gives the text of a row where it says more."""
+    """The values of one column by row number, in the base unit."""
 
     name: str
     values: Sequence[Any]
     unit: Unit = "1"
     words: Callable[[int], str] | None = None
+    """Returns the text of a row. Without it, `cell` formats the row's value."""
     label: str | None = None
+    """The title for people, if it differs from `name`."""
     role: Literal["key", "value", "detail"] = "value"
-    """A narrow terminal may hide details; it splits the values over tables that repeat the keys."""
+    """Keys identify a row. A narrow terminal may hide details, and splits the values over several
+    tables, each of which repeats the keys."""
     shown_unit: str = ""
     """The unit of `words`, which stands in the heading."""
 
@@ -53,15 +64,18 @@ class Column:
     def picked(self, rows: Sequence[int]) -> "Column":
         """Return a column that consists of some rows of this one."""
         values = [self.values[row] for row in rows]
-        return replace(self, values=values, words=lambda at: self.text(rows[at]))
+        return replace(self, values=values, words=lambda index: self.text(rows[index]))
 
 
 def cell(value: Any, unit: Unit, digits: int = shown.DIGITS + 1) -> str:
-    """Return a figure with enough digits to tell neighbouring cases apart."""
+    """Return a value as text, with enough digits to tell neighbouring cases apart."""
     if not isinstance(value, int | float) or isinstance(value, bool):
         return shown.metric(value)
-    # From four digits on, all numbers of a column have separators.
-    return shown.quantity(round(value, 0) if abs(value) >= 10**digits else value, unit, digits)
+
+    # A large value is made an integer, so that it has thousands separators like its neighbours.
+    if abs(value) >= 10**digits:
+        value = round(value, 0)
+    return shown.quantity(value, unit, digits)
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,7 +86,7 @@ class Sheet:
     columns: Sequence[Column]
     rows: Sequence[int]
     groups: Sequence[str] | None = None
-    """By row: each group has its share of a table that is cut short."""
+    """The group of each row number. A table that is cut short keeps rows of every group."""
     display: "Sheet | None" = None
     """What people are shown instead, while programs get every row and column."""
     facts: Sequence[tuple[str, str]] = ()
@@ -83,19 +97,26 @@ class Sheet:
         return self.display or self
 
     def kept(self, most: int = ROWS) -> list[int]:
-        """Return the rows of the table if it is cut short to `most`."""
-        seen: Counter[str] = Counter()
-        rank = {}
+        """Return the rows that remain, in their order, if the table is cut short to `most` rows.
+
+        The groups take turns: first each keeps its first row, then its second, and so on.
+        """
+        group_sizes: Counter[str] = Counter()
+        rank_in_group = {}
         for row in self.rows:
-            seen[group := self.groups[row] if self.groups else ""] += 1
-            rank[row] = seen[group]
-        kept = set(sorted(rank, key=rank.__getitem__)[:most])
-        return [row for row in self.rows if row in kept]
+            group = self.groups[row] if self.groups else ""
+            group_sizes[group] += 1
+            rank_in_group[row] = group_sizes[group]
 
-    def folded(self, fixed: Collection[str], judged: Sequence[int]) -> "Sheet":
-        """Return the table without empty columns, and with constant ones as facts.
+        by_rank = sorted(rank_in_group, key=rank_in_group.__getitem__)
+        remaining = set(by_rank[:most])
+        return [row for row in self.rows if row in remaining]
 
-        A column is constant if it is so in the `judged` rows. Keys and `fixed` names stay columns.
+    def folded(self, fixed_names: Collection[str], compared_rows: Sequence[int]) -> "Sheet":
+        """Return the table without empty columns, and with constant columns moved to the `facts`.
+
+        A column is constant if it has the same text in all `compared_rows`. Keys always stay
+        columns, and those with `fixed_names` stay unless they are empty.
         """
         columns = []
         facts = []
@@ -103,13 +124,15 @@ class Sheet:
             if column.role == "key":
                 columns.append(column)
                 continue
-            if all(column.text(row) in ("", shown.NOTHING) for row in self.rows):
+            is_empty = all(column.text(row) in ("", shown.NOTHING) for row in self.rows)
+            if is_empty:
                 continue
-            if column.name in fixed or not judged:
+            if column.name in fixed_names or not compared_rows:
                 columns.append(column)
                 continue
-            text = column.text(judged[0])
-            if all(column.text(row) == text for row in judged):
+
+            text = column.text(compared_rows[0])
+            if all(column.text(row) == text for row in compared_rows):
                 facts.append((column.title, f"{text} {column.shown_unit}".strip()))
             else:
                 columns.append(column)
@@ -117,22 +140,24 @@ class Sheet:
 
     def text(self, most: int = ROWS) -> tuple[list[str], list[list[str]], str]:
         """Return headings, at most `most` rows of texts, and a sentence on what is left out."""
-        kept = self.kept(most)
-        lines = [[each.text(row) for each in self.columns] for row in kept]
-        more = len(self.rows) - len(kept)
-        left_out = f"{more:,} of {len(self.rows):,} rows are left out." if more else ""
-        return [each.heading for each in self.columns], lines, left_out
+        shown_rows = self.kept(most)
+        lines = [[column.text(row) for column in self.columns] for row in shown_rows]
+
+        left_out = ""
+        if hidden_count := len(self.rows) - len(shown_rows):
+            left_out = f"{hidden_count:,} of {len(self.rows):,} rows are left out."
+        return [column.heading for column in self.columns], lines, left_out
 
     def names(self) -> list[str]:
         """Return the names of the columns with their base units, none twice."""
-        found: list[str] = []
+        names: list[str] = []
         for column in self.columns:
             unit = unit_name(column.unit)
             name = column.name if unit == "1" else f"{column.name} [{unit}]"
-            while name in found:  # An axis may be called what a metric is.
+            while name in names:  # An axis may have the name of a metric.
                 name += "_"
-            found.append(name)
-        return found
+            names.append(name)
+        return names
 
     def lines(self) -> Iterator[list[Any]]:
         """Yield the values of each row."""
@@ -151,14 +176,14 @@ class Sheet:
 
     def write(self, path: Path) -> None:
         """Write `.csv`, `.json` or `.parquet`; raises `InputError` and `CapabilityError`."""
-        kind = path.suffix.lower()
+        suffix = path.suffix.lower()
         try:
-            if kind == ".csv":
+            if suffix == ".csv":
                 write_csv(path, self.names(), self.lines())
-            elif kind == ".json":
+            elif suffix == ".json":
                 rows = (json.dumps(each, ensure_ascii=False) for each in self.records())
                 write_file(path, "[\n" + ",\n".join(rows) + "\n]\n")
-            elif kind == ".parquet":
+            elif suffix == ".parquet":
                 write_file(path, self.frame().to_parquet(index=False))
             else:
                 raise CapabilityError(f"`{path}` does not end in .csv, .json or .parquet.")

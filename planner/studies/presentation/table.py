@@ -1,4 +1,13 @@
-"""The table of a study's cases, from which its headline, tables and plots are made."""
+"""The table of a study's cases, from which its headline, tables and plots are made.
+
+A case is one combination of the values of the study's axes. `CaseTable` names the cases, and gives
+any metric as a `Series` over all of them. The *figure* is the metric by which practitioners compare
+plans, such as bus bandwidth.
+
+An axis may list failures, such as lost links. One of its values is the *intact* system. Each
+failure is solved anew, but it may also have *running* values: what the intact system's plan
+achieves after the failure if nobody replans.
+"""
 
 import functools
 import re
@@ -9,7 +18,8 @@ from dataclasses import replace
 from planner.loading.words import quote, suggest
 from planner.models.base.errors import refuse
 from planner.models.base.evaluation import Objective
-from planner.models.base.measures import Measure, Unit
+from planner.models.base.measures import Measure
+from planner.models.base.quantities import Dimension
 from planner.models.base.readable import counted
 from planner.results import shown
 from planner.results.result import Result
@@ -23,15 +33,16 @@ from planner.studies.definition.labels import (
     readable_label,
 )
 from planner.studies.definition.values import magnitude
-from planner.studies.presentation.entries import Entry, sweeps
+from planner.studies.presentation.entries import Entry, grouped, sweeps
 from planner.studies.presentation.ignored import why_ignored
 from planner.studies.presentation.performances import Performances, PerformanceSource
 from planner.studies.presentation.series import Series
 from planner.studies.presentation.sheet import WARNED
 from planner.studies.storage.rows import Running
 
-_SPREAD = re.compile("_(p5|p95|stderr)$")
-_PLAIN = Measure(meaning="")
+_SPREAD_SUFFIX = re.compile("_(p5|p95|stderr)$")
+"""Marks a percentile or the standard error of a sampled metric, which has that metric's unit."""
+_UNDECLARED_MEASURE = Measure(meaning="")
 
 
 class CaseTable:
@@ -58,7 +69,10 @@ class CaseTable:
         self.titles = axis_titles(study.axes, study.instance._written)
         self.rows = [entry.row for entry in entries if entry.row is not None]
         self.measures = shown.measures_of(study.problem.name)
-        self._caveats = {name: x.caveat for name, x in self.measures.items() if x.caveat}
+        """The unit, label and direction of each metric that the problem declares."""
+        self._caveats = {
+            name: measure.caveat for name, measure in self.measures.items() if measure.caveat
+        }
 
     def __len__(self) -> int:
         return len(self.entries)
@@ -72,18 +86,21 @@ class CaseTable:
     @functools.cached_property
     def performances(self) -> Performances:
         """The figure, the short plan and the comparison with current practice, by case number."""
-        # The cost of a failure is asked for, whatever else the failure changes.
-        choices = [axis for axis in self.axes if axis not in self.intact]
+        # Failures are always compared with the intact system, whatever else they change.
+        choice_axes = [axis for axis in self.axes if axis not in self.intact]
         problem = self.study.problem.name
-        return Performances(problem, self.entries, self.series(), choices, self._source)
+        return Performances(problem, self.entries, self.series(), choice_axes, self._source)
 
     def caveat(self, case: int) -> str:
         """Return what the figure of a feasible case hides, as in `3 of 7 demands rejected`."""
         entry = self[case]
         if entry.row is None or not entry.holds:
             return ""
+
         metrics = entry.row.metrics
-        declared = [words(metrics) for name, words in self._caveats.items() if name in metrics]
+        declared = [
+            describe(metrics) for name, describe in self._caveats.items() if name in metrics
+        ]
         return ", ".join(filter(None, [entry.shortfall, *declared]))
 
     @functools.cached_property
@@ -99,15 +116,17 @@ class CaseTable:
 
     @functools.cached_property
     def failovers(self) -> dict[int, Running]:
-        """What the intact system's plan achieves after each failure, where that is known."""
-        found = {}
-        for failed, intact in intact_cases(self.study).items():
-            row = self[failed].row
-            intact_row = self[intact].row
-            running = row.running_under(intact_row) if row and intact_row else None
+        """The running values of each case with a failure, where they are known."""
+        failovers = {}
+        for failed_case, intact_case in intact_cases(self.study).items():
+            failed_row = self[failed_case].row
+            intact_row = self[intact_case].row
+            if failed_row is None or intact_row is None:
+                continue
+            running = failed_row.running_under(intact_row)
             if running and running.values:
-                found[failed] = running
-        return found
+                failovers[failed_case] = running
+        return failovers
 
     def is_intact(self, case: int) -> bool:
         """Return whether nothing has failed in a case."""
@@ -118,11 +137,18 @@ class CaseTable:
         name = series.name
         if name == FIGURE:
             name = self.performances.figure_name or name
-        known = {case: x.values[name] for case, x in self.failovers.items() if name in x.values}
-        if not known:
+        after_failure = {
+            case: failover.values[name]
+            for case, failover in self.failovers.items()
+            if name in failover.values
+        }
+        if not after_failure:
             return None
-        cases = enumerate(series.values)
-        values = [planned if self.is_intact(case) else known.get(case) for case, planned in cases]
+
+        values = [
+            planned if self.is_intact(case) else after_failure.get(case)
+            for case, planned in enumerate(series.values)
+        ]
         return replace(
             series, name=RUNNING, label=f"{series.label} with running routes", values=values
         )
@@ -135,9 +161,11 @@ class CaseTable:
         """Return the display name of a case, by some axes or all that vary."""
         axes = self.axes if axes is None else axes
         labels = {axis: self.label(axis, case) for axis in (*axes, "method")}
-        # Without its title, the name of a failed part would read as a part that is present.
-        failed = [x for x in axes if x in self.intact and self[case].labels[x] != self.intact[x]]
-        return case_name(labels, axes, self.titles, failed)
+
+        # Without the title of its axis, a failed part would read as a part that is present.
+        failure_axes = [axis for axis in axes if axis in self.intact]
+        titled = [axis for axis in failure_axes if self[case].labels[axis] != self.intact[axis]]
+        return case_name(labels, axes, self.titles, titled)
 
     @property
     def statuses(self) -> dict[str, int]:
@@ -171,23 +199,55 @@ class CaseTable:
             if name is not None
         ]
 
+    def checked_axis(self, name: str) -> str:
+        """Return a name that the user has given; raises `InputError` unless it is an axis."""
+        if name not in self.study.axes:
+            fix = suggest(name, self.study.axes, "axes")
+            raise refuse("case-unknown", f"there is no axis {quote(name)}", fix)
+        return name
+
+    def ordered_groups(self, axes: Sequence[str]) -> dict[tuple[str, ...], list[Entry]]:
+        """Return the cases by their labels on some axes, sorted as the study lists these labels."""
+        positions = {
+            axis: {label: index for index, label in enumerate(self.study.axes[axis])}
+            for axis in axes
+        }
+
+        def order(labels: tuple[str, ...]) -> list[int]:
+            return [positions[axis][label] for axis, label in zip(axes, labels, strict=True)]
+
+        groups = grouped(self, axes)
+        return {labels: groups[labels] for labels in sorted(groups, key=order)}
+
     def is_numeric(self, axis: str) -> bool:
         """Return whether every value of an axis is a number or a quantity."""
         return all(map(self._magnitude, self.study.axes[axis]))
 
     def axis_series(self, name: str) -> Series:
         """Return the values of an axis as numbers, `None` for a non-numeric label."""
-        found = [self._magnitude(entry.labels[name]) for entry in self]
-        unit: Unit = next((each[1] for each in found if each and each[1]), "1")
-        return Series(name, self.titles[name], unit, "min", [each and each[0] for each in found])
+        values = []
+        axis_dimension: Dimension | None = None
+        for entry in self:
+            value, dimension = self._magnitude(entry.labels[name]) or (None, None)
+            values.append(value)
+            axis_dimension = axis_dimension or dimension
+        return Series(name, self.titles[name], axis_dimension or "1", "min", values)
 
     def series(self, name: str | None = None) -> Series:
-        """Return a quantity over all cases; see `StudyRun.series`."""
+        """Return a metric, an axis or another quantity over all cases; by default the objective.
+
+        `min:` or `max:` before the name overrides which direction is better. Raises `InputError`
+        for an unknown name.
+        """
         name = name or "objective"
-        if name.startswith(("min:", "max:")):
-            return replace(self.series(name[4:]), sense="min" if name[:3] == "min" else "max")
+        if name.startswith("min:"):
+            return replace(self.series(name.removeprefix("min:")), sense="min")
+        if name.startswith("max:"):
+            return replace(self.series(name.removeprefix("max:")), sense="max")
+
         if name in OWN_FIGURES:
             return self._row_series(name)
+        # An axis may have the name of a metric. The metric wins only if some case has it.
         if name in self.metrics or (name in self.measures and name not in self.study.axes):
             return self._metric_series(name)
         if name in self.study.axes:
@@ -195,31 +255,41 @@ class CaseTable:
         if name == RUNNING:
             unknown = Series(name, "figure with running routes", "1", "min", [None] * len(self))
             return self.running(self.performances.figures[0]) or unknown
-        if name in NAMES:
+        if name in NAMES:  # What remains of them is `figure`, `baseline` and `gain`.
             return self.performances.series(name)
+
         fix = suggest(name, [*NAMES, *self.metrics, *OWN_FIGURES, *self.axes], "metrics")
         raise refuse("case-unknown", f"there is no metric {quote(name)}", fix)
 
     def _row_series(self, name: str) -> Series:
-        values = [entry.row and getattr(entry.row, name) for entry in self]
-        if name in ("gap", "seconds") or len(self.objectives) != 1:
-            return Series(name, name, "s" if name == "seconds" else "1", "min", values)
+        """Return `objective`, `bound`, `gap` or `seconds`, which every stored row has."""
+        values = [getattr(entry.row, name) if entry.row else None for entry in self]
+        if name == "seconds":
+            return Series(name, name, "s", "min", values)
+        # A gap has no unit, and different objectives have no common one.
+        if name == "gap" or len(self.objectives) != 1:
+            return Series(name, name, "1", "min", values)
+
         objective = self.series(self.objectives[0].name)
         if name == "objective":
             return objective
         return Series(name, name, objective.unit, objective.sense, values)
 
     def _metric_series(self, name: str) -> Series:
-        measure = self.measures.get(name) or self.measures.get(_SPREAD.sub("", name), _PLAIN)
+        base_name = _SPREAD_SUFFIX.sub("", name)
+        measure = self.measures.get(name) or self.measures.get(base_name, _UNDECLARED_MEASURE)
         label = shown.label(name, self.measures.get(name))
-        values = [entry.row and entry.row.metrics.get(name) for entry in self]
+        values = [entry.row.metrics.get(name) if entry.row else None for entry in self]
         series = Series(name, label, measure.unit_in(self.study.instance), measure.sense, values)
+
         objective = next((each for each in self.objectives if each.name == name), None)
         is_sampled = f"{name}_p5" in self.metrics
         if objective is not None:
             unit = shown.objective_unit(self.study.problem.name, objective)
             series = replace(series, unit=unit, sense=objective.sense)
         elif not is_sampled and name == self.performances.figure_name:
-            # The figure may be scored on held-out data. Of a sampled metric, rows hold the mean.
+            # The figure may be scored on held-out data, so it replaces the metric of the same
+            # name. A sampled metric is left alone, because only the rows hold its mean.
             series = replace(series, values=self.performances.figures[0].values)
+
         return series.predicted(self.entries) if measure.is_predicted else series

@@ -1,4 +1,8 @@
-"""What a study of training jobs shows besides the compared values: duration, cost and idle GPUs."""
+"""What a study of training jobs shows besides the compared values: duration, cost and idle GPUs.
+
+Such a study is recognised by its metrics, above all `idle_gpus`. For any other study, these
+functions add nothing. The modules of the training problem are imported only when they are needed.
+"""
 
 from collections.abc import Collection, Iterator, Sequence
 from typing import TYPE_CHECKING, cast
@@ -37,15 +41,16 @@ def run_totals(table: CaseTable) -> list[str]:
 
 def duration_and_cost(compared: Sequence[Series], case: int) -> str | None:
     """Return `about 17.5 days, at a cost of 134,000`, with ranges; `None` for other metrics."""
-    texts = {each.name: each.with_error(case) for each in compared}
+    texts = {series.name: series.with_error(case) for series in compared}
     if set(texts) not in ({"duration", "cost"}, {"duration", "gpu_hours"}):
         return None
+
     cost = texts.get("cost") or f"{texts['gpu_hours']} GPU-hours"
     return f"about {spelt_out(texts['duration'])}, at a cost of {cost}"
 
 
 def columns(table: CaseTable, without: Collection[str]) -> Iterator[Column]:
-    """Yield GPU-hours and idle GPUs, as far as the cases have them."""
+    """Yield GPU-hours and idle GPUs, as far as the cases have them, except those `without`."""
     if "gpu_hours" in table.metrics and "gpu_hours" not in without:
         yield table.series("gpu_hours").column()
     if any(map(idle_gpus, table)) and IDLE not in without:
@@ -56,14 +61,15 @@ def as_layouts(table: CaseTable, plans: Column) -> Column:
     """Return the plans of training jobs as layouts, or else why a run has no duration."""
     if IDLE not in table.metrics:
         return plans
-    texts = [
-        "fails too often to checkpoint"
-        if is_stalled(x)
-        else "does not fit"
-        if x.status == "infeasible"
-        else plan
-        for x, plan in zip(table, plans.values, strict=True)
-    ]
+
+    texts = []
+    for entry, plan in zip(table, plans.values, strict=True):
+        if is_stalled(entry):
+            texts.append("fails too often to checkpoint")
+        elif entry.status == "infeasible":
+            texts.append("does not fit")
+        else:
+            texts.append(plan)
     return Column("layout", texts, role="detail" if len(table.axes) > 1 else "value")
 
 
@@ -79,21 +85,44 @@ def job_rows(table: CaseTable, instance: Instance) -> list[Row]:
 
 
 def remarks(table: CaseTable) -> Iterator[str]:
-    """Yield what a table with `columns` leaves unsaid: prices, failures and idle GPUs."""
-    runs = [(x.labels, x.row.metrics) for x in table if x.row and "duration" in x.row.metrics]
-    axis = next((name for name in table.axes if table.titles[name].endswith(("GPU", "GPUs"))), None)
-    prices = {
-        (labels[axis].rpartition(" ")[2] if axis else "GPU", f"{x['cost'] / x['gpu_hours']:g}")
-        for labels, x in runs
-        if x.get("cost")
-    }
-    if 0 < len(prices) == len(dict(prices)):  # Each kind has one price.
-        yield "hourly price " + ", ".join(f"{price} per {kind}" for kind, price in sorted(prices))
-    if counted := {"checkpoint_overhead" in metrics for _, metrics in runs}:
-        extent = "with" if all(counted) else "only some cases with" if any(counted) else "without"
-        yield f"{extent} checkpoints and failures"
-    if runs and any(map(idle_gpus, table)):
+    """Yield the clauses of a table's title on prices, failures and idle GPUs."""
+    runs = [entry.row for entry in table if entry.row and "duration" in entry.row.metrics]
+    if not runs:
+        return
+
+    prices = _hourly_prices(table)
+    gpu_types = {gpu_type for gpu_type, _ in prices}
+    if prices and len(prices) == len(gpu_types):  # Each type has one price.
+        listed = ", ".join(f"{price} per {gpu_type}" for gpu_type, price in sorted(prices))
+        yield f"hourly price {listed}"
+
+    has_checkpoints = ["checkpoint_overhead" in row.metrics for row in runs]
+    if all(has_checkpoints):
+        yield "with checkpoints and failures"
+    elif any(has_checkpoints):
+        yield "only some cases with checkpoints and failures"
+    else:
+        yield "without checkpoints and failures"
+
+    if any(map(idle_gpus, table)):
         yield "idle GPUs are paid for only on nodes in use"
+
+
+def _hourly_prices(table: CaseTable) -> set[tuple[str, str]]:
+    """Return the pairs of GPU type and price per GPU-hour that occur in the cases."""
+    gpu_axes = (axis for axis in table.axes if table.titles[axis].endswith(("GPU", "GPUs")))
+    gpu_axis = next(gpu_axes, None)
+
+    prices = set()
+    for entry in table:
+        metrics = entry.row.metrics if entry.row else {}
+        if "duration" not in metrics or not metrics.get("cost"):
+            continue
+        gpu_type = "GPU"
+        if gpu_axis:  # The type is the last word of a label such as `64 H100`.
+            _, _, gpu_type = entry.labels[gpu_axis].rpartition(" ")
+        prices.add((gpu_type, f"{metrics['cost'] / metrics['gpu_hours']:g}"))
+    return prices
 
 
 def premises(result: Result) -> Iterator[tuple[str, str]]:
@@ -106,10 +135,13 @@ def premises(result: Result) -> Iterator[tuple[str, str]]:
     instance = cast("HeterogeneousTraining", instance_of(result))
     tokens = short_count(instance.view.run_tokens or 0)
     yield "job", f"{'; '.join(head_lines(instance))}; {tokens} tokens in all."
+
     if "checkpoint_overhead" in result.metrics:
         interval = shown.quantity(cast("float", result.metrics["checkpoint_interval"]), "s", 2)
         overhead = shown.percent(cast("float", result.metrics["checkpoint_overhead"]))
         yield "checkpoints", f"Every {interval}; with lost work they take {overhead} of the time."
-    failures = "" if "checkpoint_overhead" in result.metrics else "checkpoints, failures, "
-    yield "excluded", f"Queueing, start-up, {failures}restarts and evaluation."
+        yield "excluded", "Queueing, start-up, restarts and evaluation."
+    else:
+        yield "excluded", "Queueing, start-up, checkpoints, failures, restarts and evaluation."
+
     yield "assumed", " ".join(assumptions_if_trainable(instance))

@@ -1,0 +1,198 @@
+"""Fills a table that has a row per case with the answer of each case.
+
+The answer consists of the metrics that were asked for, the *figure* (the metric by which
+practitioners compare plans, such as bus bandwidth), the value of the best baseline with the gain
+over it, and the plan in a few words.
+
+The table has two forms. Programs get every column, including the solver's status, gap and proof.
+People get a `display` without these, in which the least useful columns come last, and constant
+columns become lines below the table.
+"""
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+from planner.results import shown
+from planner.studies.definition.figures import BASELINE, GAIN, RUNNING
+from planner.studies.presentation.columns import keys_and_status, running_columns, stored_column
+from planner.studies.presentation.proofs import proof
+from planner.studies.presentation.qualifications import qualifications
+from planner.studies.presentation.ranking import rounded
+from planner.studies.presentation.series import Series
+from planner.studies.presentation.sheet import WARNED, Column, Sheet
+from planner.studies.presentation.table import CaseTable
+from planner.studies.presentation.training import run_totals
+
+SMALL_GAP = 0.01
+"""An optimality gap up to this is stated only below the table."""
+MAX_FURTHER_METRICS = 4
+"""The maximum number of varying metrics that a table has beside the objective."""
+
+
+def with_answers(
+    table: CaseTable, sheet: Sheet, asked: Sequence[Series], stated: Sequence[Series] = ()
+) -> Sheet:
+    """Return a sheet of some cases with their answers. This runs the baselines of the rows shown.
+
+    The `asked` metrics come first, and the sheet's own columns follow the figure. Metrics that the
+    headline has `stated` are never hidden.
+    """
+    performances = table.performances
+    performances.compare(sheet.kept())
+
+    # Divide the metrics into three groups of falling importance, with each metric in one of them.
+    figure, *other_figures = performances.figures
+    objectives = [table.series(objective.name) for objective in table.objectives]
+    leading = _distinct(table, [*asked, figure, *(objectives if len(objectives) > 1 else [])])
+    totals = _distinct(table, [table.series(name) for name in run_totals(table)], without=leading)
+    varying = varying_metrics(table)
+    if other_figures:  # The problem has chosen these as its most useful metrics.
+        further = [*other_figures, table.series()]
+    else:
+        further = [table.series(), *varying]
+    details = _distinct(table, further, without=[*leading, *totals])
+
+    # Both forms of the table start with the same columns.
+    asked_names = {series.name for series in asked}
+    with_baseline = next(filter(performances.has_baseline, leading), figure)
+    practice = performances.columns(with_baseline)
+    keys, status = keys_and_status(table)
+    common = [*keys, *_columns(leading), *sheet.columns]
+    if RUNNING not in asked_names:
+        common += running_columns(table, asked[0])
+    for column in (practice.value, practice.gain):
+        if column.name not in asked_names:
+            common.append(column)
+
+    display = _display(table, replace(sheet, columns=common), asked, [*stated, *totals], details)
+    columns = [
+        *common,
+        *_columns(totals),
+        performances.plans(),
+        *status,
+        practice.name,
+        *_columns(details),
+        stored_column(table, "gap"),
+        Column("proof", [proof(entry) for entry in table]),
+    ]
+    columns += _under_metric_names(table, varying, columns)
+    return replace(sheet, title=sheet.title or "all cases", columns=columns, display=display)
+
+
+def _under_metric_names(
+    table: CaseTable, varying: Sequence[Series], present: Sequence[Column]
+) -> list[Column]:
+    """Return the figures and varying metrics that programs cannot yet find by their own names."""
+    names = [figure.name for figure in table.performances.declared if figure.name in table.metrics]
+    names += [series.name for series in varying]
+    present_names = {column.name for column in present}
+    missing = [name for name in dict.fromkeys(names) if name not in present_names]
+    return [table.series(name).column() for name in missing]
+
+
+def _display(
+    table: CaseTable,
+    common: Sheet,
+    asked: Sequence[Series],
+    essential: Sequence[Series],
+    details: Sequence[Series],
+) -> Sheet:
+    """Return the table for people: the `common` columns, `essential` metrics, notes and details."""
+    figure = table.performances.figures[0]
+    essential = [series for series in essential if series.name != BASELINE]  # It is in `common`.
+    essential = _distinct(table, essential, without=[*asked, figure])
+    details = _distinct(table, details, without=essential)
+
+    # A rate in the unit of the figure, such as a rate per GPU, is the first of the details.
+    rates = [series for series in details if series.unit == figure.unit and series.sense == "max"]
+    other_details = _distinct(table, details, without=rates)
+    optional = [*_columns(rates), table.performances.plans(), *_columns(other_details)]
+    notes = _notes(table)
+    columns = [*common.columns, *_columns(essential), notes]
+    columns += [replace(column, role="detail") for column in optional]
+
+    # A partial metric would seem to contradict the figure, so only one of the two is shown.
+    asked_names = {series.name for series in asked}
+    hidden = partial_metrics(table)
+    if hidden & asked_names:
+        hidden = {figure.name, GAIN} - asked_names
+    visible = [column for column in columns if column.role == "key" or column.name not in hidden]
+
+    sheet = replace(common, columns=visible, facts=qualifications(table, asked, common.kept()))
+    fixed_names = {column.name for column in (*common.columns, notes)}
+    feasible_rows = [row for row in sheet.rows if table[row].holds]
+    return sheet.folded(fixed_names, feasible_rows)
+
+
+def _notes(table: CaseTable) -> Column:
+    """Return what sets each case apart: no plan, a caveat, an open gap or a warning."""
+    some_are_optimal = "optimal" in table.statuses
+    all_are_warned = all(entry.warnings for entry in table if entry.holds)
+
+    def words(case: int) -> str:
+        entry = table[case]
+        row = entry.row
+        if row is None or not entry.holds:
+            return entry.status_words
+
+        # A gap is unusual only beside optimal cases, and only for the planner's own search.
+        is_gap_unusual = some_are_optimal and entry.labels["method"] == "auto"
+        notes = [table.caveat(case)]
+        if entry.status == "feasible" and row.stopped_by:
+            notes.append(f"stopped by {row.stopped_by}")
+        elif (row.gap or 0.0) > SMALL_GAP and is_gap_unusual:
+            notes.append(f"gap {shown.percent(row.gap)}")
+
+        text = ", ".join(filter(None, notes))
+        if entry.warnings and not all_are_warned:
+            text += f" {WARNED}"
+        return text.strip()
+
+    return Column("note", range(len(table)), words=words)
+
+
+def partial_metrics(table: CaseTable) -> set[str]:
+    """Return the metrics that another metric extends, such as a time without start-up.
+
+    The figure itself is never among them.
+    """
+    extended = {measure.extends for measure in table.measures.values() if measure.extends}
+    return extended - {table.performances.figures[0].name}
+
+
+def varying_metrics(table: CaseTable) -> list[Series]:
+    """Return the first few main metrics that differ between cases and are none of the figures."""
+    figure_names = {figure.name for figure in table.performances.declared}
+    varying = []
+    for name in table.metrics:
+        is_main = name in table.measures and table.measures[name].is_main
+        if not is_main or name in figure_names:
+            continue
+        series = table.series(name)
+        distinct_values = set(map(rounded, series.values)) - {None}
+        if len(distinct_values) > 1:
+            varying.append(series)
+    return varying[:MAX_FURTHER_METRICS]
+
+
+def _distinct(
+    table: CaseTable, candidates: Sequence[Series], without: Sequence[Series] = ()
+) -> list[Series]:
+    """Return one series per label, except for the labels of those `without`.
+
+    Axes and the gap are left out, since they have columns anyway. So is a series that is still
+    called `objective`, since it mixes different objectives.
+    """
+    by_label: dict[str, Series] = {}
+    for series in candidates:
+        is_axis = series.name in table.axes and series.name not in table.metrics
+        if not is_axis and series.name not in ("objective", "gap"):
+            by_label.setdefault(series.label, series)
+
+    for series in without:
+        by_label.pop(series.label, None)
+    return list(by_label.values())
+
+
+def _columns(metrics: Sequence[Series]) -> list[Column]:
+    return [series.column() for series in metrics]

@@ -1,0 +1,105 @@
+"""The difference of each case of a study from a reference case.
+
+The reference is given by a case number, or by the labels of some axes, as in `{failure: none}`. In
+the second form, each case is compared with the case that has these labels, and otherwise the same
+labels as itself. The study's field `baseline` gives the default.
+"""
+
+import math
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from planner.loading.documents.document import Document
+from planner.models.base.errors import refuse
+from planner.results import shown
+from planner.studies.definition.cases import resolved
+from planner.studies.presentation import ranking
+from planner.studies.presentation.series import Series
+from planner.studies.presentation.sheet import Column
+from planner.studies.presentation.table import CaseTable
+
+
+def reference_cases(
+    table: CaseTable, reference: int | Mapping[str, Any] | None
+) -> tuple[str, list[int | None]]:
+    """Return the name of a reference, and for each case the number of the one to compare it with.
+
+    That number is `None` if the study has no such case. Raises `InputError`.
+    """
+    if reference is None:
+        reference = table.study.fields.baseline or 0
+    if isinstance(reference, int):
+        if not 0 <= reference < len(table):
+            fix = f"Give a number from 0 to {len(table) - 1}."
+            raise refuse("case-unknown", f"there is no case {reference}", fix)
+        return f"case {reference}", [reference] * len(table)
+
+    fixed_labels = resolved(reference, table.study.axes, Document(data=None), ())
+
+    # The last label is the seed. The reference may use a method that lacks this seed, so the
+    # first case with the other labels serves as a fallback.
+    case_by_labels: dict[tuple[str, ...], int] = {}
+    for entry in table:
+        labels = tuple(entry.labels.values())
+        case_by_labels[labels] = entry.number
+        case_by_labels.setdefault(labels[:-1], entry.number)
+
+    references = []
+    for entry in table:
+        labels = tuple({**entry.labels, **fixed_labels}.values())
+        fallback = case_by_labels.get(labels[:-1])
+        references.append(case_by_labels.get(labels, fallback))
+
+    name = ", ".join(f"{table.titles[axis]} = {label}" for axis, label in fixed_labels.items())
+    return name, references
+
+
+def difference_columns(
+    table: CaseTable, series: Series, references: Sequence[int | None]
+) -> tuple[Column, Column]:
+    """Return the absolute and the relative differences of the cases from their `references`.
+
+    Both are `None` unless both cases have a value. The relative one is also `None` if the value of
+    the reference is zero.
+    """
+    costs = ranking.costs(table, series)  # They are rounded, and infinite without a value.
+    differences: list[float | None] = []
+    shares: list[float | None] = []
+    for case, reference in enumerate(references):
+        if reference is None or math.inf in (costs[case], costs[reference]):
+            differences.append(None)
+            shares.append(None)
+            continue
+
+        difference = 0.0
+        if costs[case] != costs[reference]:
+            difference = series.values[case] - series.values[reference]
+        differences.append(difference)
+        shares.append(difference / abs(series.values[reference]) if costs[reference] else None)
+
+    def difference_words(case: int) -> str:
+        difference = differences[case]
+        if difference is not None and difference > 0:
+            return f"+{series.number(difference)}"
+        return series.number(difference)
+
+    def share_words(case: int) -> str:
+        return _change_words(series, differences[case], shares[case])
+
+    absolute = Column(
+        "difference", differences, series.unit, difference_words, shown_unit=series.shown_unit
+    )
+    return absolute, Column("change", shares, words=share_words)
+
+
+def _change_words(series: Series, difference: float | None, share: float | None) -> str:
+    """Return for example `12.5 % worse`."""
+    if difference is None:
+        return shown.NOTHING
+    if difference == 0:
+        return "same"
+
+    verdict = "worse" if series.sign * difference > 0 else "better"
+    if share is None:
+        return verdict
+    return f"{shown.number(100 * abs(share), 3)} % {verdict}"

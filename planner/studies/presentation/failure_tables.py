@@ -1,0 +1,70 @@
+"""Tables of a study whose axis lists failures, such as every single lost link.
+
+In a symmetric system, many failures have the same outcome. They share one row, which is named like
+`leaf0 - spine0 and 31 more`. The intact system always has a row of its own.
+"""
+
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import replace
+
+from planner.studies.presentation import ranking
+from planner.studies.presentation.case_answers import with_answers
+from planner.studies.presentation.series import Series
+from planner.studies.presentation.sheet import Column, Sheet
+from planner.studies.presentation.table import CaseTable
+
+
+def failures(table: CaseTable, series: Series, stated: Sequence[Series]) -> Sheet:
+    """Return the intact case, then the failures from the worst in `series`.
+
+    Outcomes are equal if they read the same in `series`, with and without replanning, and in the
+    further metrics that the headline has `stated`.
+    """
+    compared = list(filter(None, [series, table.running(series), *stated]))
+    by_outcome: dict[tuple[object, ...], list[int]] = {}
+    for entry in table:
+        case = entry.number
+        cells = [metric.number(metric.values[case]) for metric in compared]
+        outcome = (table.is_intact(case), entry.status, table.caveat(case), *cells)
+        by_outcome.setdefault(outcome, []).append(case)
+    repeats = _repeats_by_first_row(by_outcome.values())
+
+    costs = ranking.costs(table, series)
+
+    def priority(case: int) -> tuple[bool, bool, bool, float]:
+        has_no_plan = not table[case].holds
+        misses_requirement = bool(table[case].shortfall)
+        return table.is_intact(case), has_no_plan, misses_requirement, costs[case]
+
+    rows = sorted(repeats, key=priority, reverse=True)
+    sheet = with_answers(table, Sheet("", [], rows), [series], stated).for_people()
+    case_numbers, failure_names, *answers = sheet.columns
+    return replace(sheet, columns=[case_numbers, _with_repeats(failure_names, repeats), *answers])
+
+
+def without_repeats(sheet: Sheet) -> Sheet:
+    """Return a pivot table with a row per failure, in which equal rows stand once."""
+    failure_names, *value_columns = sheet.columns
+    by_outcome: dict[tuple[object, ...], list[int]] = {}
+    for row in sheet.rows:
+        is_first = row == 0  # It is usually the intact system.
+        cells = [column.text(row) for column in value_columns]
+        by_outcome.setdefault((is_first, *cells), []).append(row)
+
+    repeats = _repeats_by_first_row(by_outcome.values())
+    columns = [_with_repeats(failure_names, repeats), *value_columns]
+    return replace(sheet, columns=columns, rows=list(repeats))
+
+
+def _repeats_by_first_row(groups: Iterable[list[int]]) -> dict[int, int]:
+    """Return, for the first row of each group, how many further rows the group has."""
+    return {first: len(further) for first, *further in groups}
+
+
+def _with_repeats(names: Column, repeats: Mapping[int, int]) -> Column:
+    def words(row: int) -> str:
+        if repeats[row]:
+            return f"{names.text(row)} and {repeats[row]:,} more"
+        return names.text(row)
+
+    return replace(names, words=words)

@@ -1,0 +1,1 @@
+"""The plots of a study, one kind per module."""

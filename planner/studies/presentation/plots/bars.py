@@ -1,0 +1,180 @@
+"""Bar charts of a study: all cases in order, and their differences from a reference case.
+
+Cases of one method with the same value, or without a plan for the same reason, form a *tie* and
+share a bar. Each method's bars run from the worst to the best. If there are too many, those just
+before the best are left out. The sizes of the layout are tuning values.
+"""
+
+import textwrap
+from collections.abc import Mapping, Sequence
+from typing import cast
+
+import numpy as np
+from matplotlib.axes import Axes
+from matplotlib.text import Annotation
+
+from planner.models.base.arrays import FloatArray
+from planner.models.base.readable import counted
+from planner.pictures import charts
+from planner.pictures.picture import Picture, guarded
+from planner.pictures.style import BLUE, INK, RED, SHARE, canvas, short, text
+from planner.studies.definition.labels import capitalised
+from planner.studies.presentation.differences import reference_cases
+from planner.studies.presentation.entries import Entry, grouped
+from planner.studies.presentation.plots.metric import PlottedMetric, caveats
+
+MOST_BARS = 16
+"""The methods share this many bars, but each gets at least two."""
+
+Tie = list[Entry]
+
+
+@guarded
+def ranking(metric: PlottedMetric) -> Picture:
+    """Plot all cases in order: as bars if they are few, or else as a curve for each method."""
+    title = f"{capitalised(metric.series.label)} of all cases"
+    ties_by_method = _ties_by_method(metric, metric.values)
+    shown_ties = _ties_with_bars(ties_by_method)
+    tie_count = sum(map(len, ties_by_method.values()))
+    if len(shown_ties) == tie_count:
+        return _bars("ranking", title, metric.caption("bar"), metric, metric.values, metric.scale)
+
+    values_by_method = {
+        method: metric.values[[entry.number for tie in ties for entry in tie]]
+        for method, ties in ties_by_method.items()
+    }
+    figure, (axes,) = canvas()
+    charts.sorted_curves(axes, values_by_method, "cases, sorted", metric.scale)
+    metric.mark_limit(axes.axhline)
+    rows = _table_rows(metric, shown_ties, metric.values, metric.scale)
+    return Picture("ranking", title, metric.caption("step"), figure, rows)
+
+
+@guarded
+def difference(metric: PlottedMetric) -> Picture | None:
+    """Plot the change of each case from its reference; `None` if no case has one with a value."""
+    reference_name, references = reference_cases(metric.table, None)
+    before = np.array([np.nan if case is None else metric.values[case] for case in references])
+    is_unchanged = np.isclose(metric.values, before, rtol=1e-9, atol=0)
+    change = np.where(is_unchanged, 0, metric.values - before)
+    if np.isnan(change).all():
+        return None
+
+    label, unit = metric.scale
+    if (before != 0).all():  # Relative changes are preferred wherever they exist.
+        change = change / abs(before)
+        unit = SHARE
+
+    loss = metric.series.sign * change
+    caption = (
+        f"Compared with {reference_name}: {(loss > 0).sum():,} worse, "
+        f"{(loss == 0).sum():,} the same, {(loss < 0).sum():,} better{caveats(metric.table)}."
+    )
+    scale = (f"change of {label}", unit)
+    return _bars("difference", "Difference from the baseline", caption, metric, change, scale)
+
+
+def _ties_by_method(metric: PlottedMetric, values: FloatArray) -> dict[str, list[Tie]]:
+    """Return the ties of each method, from the worst. A case without a value is the worst."""
+    costs = np.nan_to_num(metric.series.sign * values, nan=np.inf)
+    drawn = (entry for entry in metric.table if entry.row and entry.number not in metric.omitted)
+
+    ties_by_method = {}
+    for (method,), entries in grouped(drawn, ["method"]).items():
+        by_outcome: dict[str, Tie] = {}
+        for entry in sorted(entries, key=lambda entry: -costs[entry.number]):
+            outcome = f"{values[entry.number]:.6g}" if entry.holds else entry.status
+            by_outcome.setdefault(outcome, []).append(entry)
+        ties_by_method[method] = list(by_outcome.values())
+    return ties_by_method
+
+
+def _ties_with_bars(ties_by_method: Mapping[str, list[Tie]]) -> list[Tie]:
+    """Return the worst ties of each method and its best one, as many as there are bars."""
+    bars_per_method = max(MOST_BARS // len(ties_by_method), 2)
+    selected = []
+    for ties in ties_by_method.values():
+        if len(ties) <= bars_per_method:
+            selected += ties
+        else:
+            selected += [*ties[: bars_per_method - 1], ties[-1]]
+    return selected
+
+
+def _table_rows(
+    metric: PlottedMetric, ties: Sequence[Tie], values: FloatArray, scale: charts.Scale
+) -> list[dict[str, str]]:
+    """Return the name, the value and the size of each tie, for the table below the plot."""
+    heading, unit = scale
+    rows = []
+    for tie in ties:
+        first = tie[0]
+        if not first.holds:
+            value = first.status.replace("_", " ")
+        elif scale == metric.scale:
+            value = metric.text(values[first.number])
+        else:  # The values are differences, in a unit of their own.
+            value = text(values[first.number], unit=unit)
+        name = metric.table.name_of(first.number)
+        rows.append({"case": name, heading: value, "equal cases": text(len(tie))})
+    return rows
+
+
+def _bars(
+    kind: str,
+    title: str,
+    caption: str,
+    metric: PlottedMetric,
+    values: FloatArray,
+    scale: charts.Scale,
+) -> Picture:
+    """Draw `values` by case number, as a plot of the `kind` `ranking` or `difference`."""
+    ties = _ties_with_bars(_ties_by_method(metric, values))
+    rows = _table_rows(metric, ties, values, scale)
+    first_cases = [tie[0].number for tie in ties]
+    lengths = values[first_cases]
+    colours = [BLUE] * len(ties)
+    if kind == "difference":  # A change for the worse is red.
+        colours = [RED if metric.series.sign * length > 0 else BLUE for length in lengths]
+
+    # Every bar gets the height of the name with the most lines.
+    names = [row["case"] for row in rows]
+    wrapped_names = [textwrap.fill(short(name, most=64), width=28) for name in names]
+    lines_per_bar = max(name.count("\n") + 1 for name in wrapped_names)
+    figure, (axes,) = canvas(rows=len(ties) * lines_per_bar + 1)
+    charts.bars(axes, names, lengths, scale, colours=colours)
+    axes.set_yticks(range(len(ties)), wrapped_names)
+
+    if kind == "ranking":
+        if baseline := metric.baseline():
+            _mark_baseline(axes, baseline.values[first_cases], baseline.series.label, lengths)
+        metric.mark_limit(axes.axvline)
+    value_heading, _ = scale
+    _label_bars(axes, [row[value_heading] for row in rows], ties)
+
+    case_count = len(metric.table.rows) - len(metric.omitted)
+    if left_out := case_count - sum(map(len, ties)):
+        axes.set_title(f"{counted(left_out, 'case')} in between not shown")
+    return Picture(kind, title, caption, figure, rows)
+
+
+def _mark_baseline(axes: Axes, values: FloatArray, label: str, bar_lengths: FloatArray) -> None:
+    """Draw a diamond at the baseline's value in the row of each bar."""
+    axes.plot(values, range(len(values)), "D", color=INK, fillstyle="none", label=label)
+
+    # Move each bar's text behind both the bar and the diamond, and widen the panel for it.
+    text_starts = np.fmax(bar_lengths, 1.02 * values)
+    for row, annotation in enumerate(cast("list[Annotation]", axes.texts)):
+        annotation.xy = (np.nan_to_num(text_starts[row]), row)
+    _, right = axes.get_xlim()
+    axes.set_xlim(right=max(right, 1.3 * np.nanmax([0, *text_starts])))
+
+
+def _label_bars(axes: Axes, value_texts: Sequence[str], ties: Sequence[Tie]) -> None:
+    """Write the value behind each bar, with the number of its cases if it has several."""
+    for annotation, value, tie in zip(axes.texts, value_texts, ties, strict=False):
+        annotation.set_text(f"{value} ({len(tie):,} cases)" if len(tie) > 1 else value)
+
+    if any(len(tie) > 1 for tie in ties):  # The longer texts need a wider panel.
+        left, right = axes.get_xlim()
+        axes.set_xlim(left, right + 0.5 * (right - left))

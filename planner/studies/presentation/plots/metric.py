@@ -1,0 +1,137 @@
+"""A metric of a study as an array to plot, and the captions that all plots share.
+
+Only cases with a feasible plan (`Entry.holds`) have a value. The others are NaN, and each plot
+marks them in its own way.
+"""
+
+import math
+from collections import Counter
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, replace
+from typing import NamedTuple
+
+import numpy as np
+
+from planner.models.base.arrays import FloatArray
+from planner.models.base.quantities import PERCENT
+from planner.models.base.readable import counted
+from planner.pictures import charts
+from planner.pictures.style import RED, short, text
+from planner.results.shown import measures_of
+from planner.studies.presentation.entries import Entry
+from planner.studies.presentation.proofs import is_proved, method_changes
+from planner.studies.presentation.series import Series
+from planner.studies.presentation.table import CaseTable
+
+NARROW = 4.6
+"""Width in inches at which the text of a plot is still legible on a phone."""
+
+
+class Spread(NamedTuple):
+    """The mean over some seeds, and their 5th and 95th percentile."""
+
+    mean: float
+    low: float
+    high: float
+
+
+@dataclass(frozen=True, slots=True)
+class PlottedMetric:
+    """A series over all cases, with its `values` as an array by case number."""
+
+    table: CaseTable
+    series: Series
+    values: FloatArray
+    omitted: frozenset[int] = frozenset()
+    """Cases with another objective, which have their own plots."""
+
+    @classmethod
+    def of(cls, table: CaseTable, name: str | None) -> "PlottedMetric":
+        """Return the metric of a name, by default the objective."""
+        series = table.series(name)
+        values = [
+            value if entry.holds and isinstance(value, int | float) else None
+            for entry, value in zip(table, series.values, strict=True)
+        ]
+        return cls(table, series, np.array(values, float))
+
+    @classmethod
+    def with_objective(cls, table: CaseTable, name: str) -> "PlottedMetric":
+        """Return an objective over the cases that optimise it."""
+        metric = cls.of(table, name)
+        other_cases = [
+            entry.number
+            for entry in table
+            if entry.row and entry.row.objective_name not in (name, None)
+        ]
+        metric.values[other_cases] = np.nan
+        return replace(metric, omitted=frozenset(other_cases))
+
+    @property
+    def has_values(self) -> bool:
+        """Whether there is anything to draw."""
+        return not np.isnan(self.values).all()
+
+    @property
+    def scale(self) -> charts.Scale:
+        """The label and the unit for an axis of a plot."""
+        return short(self.series.label, most=40), self.series.unit
+
+    def text(self, value: float) -> str:
+        """Return a value for a caption or a table; a dash for NaN."""
+        return self.series.text(float(value)) if math.isfinite(value) else text(None)
+
+    def mark_limit(self, draw_line: Callable[..., object]) -> None:
+        """Draw the 100 % line of a utilisation, if some case reaches half of it."""
+        measure = measures_of(self.table.study.problem.name).get(self.series.name)
+        is_dimensionless = self.series.unit in ("1", PERCENT)
+        if measure is None or measure.limit is None or not is_dimensionless:
+            return
+
+        limit = measure.limit
+        if np.nanmax(self.values) >= limit / 2:
+            draw_line(limit, color=RED, linestyle="--", linewidth=1, label="100 % of capacity")
+
+    def spread(self, seeds: Sequence[Entry]) -> Spread:
+        """Return the spread of those seeds that have a value; NaN if none has."""
+        values = [self.values[entry.number] for entry in seeds]
+        known = [value for value in values if not np.isnan(value)]
+        if not known:
+            return Spread(np.nan, np.nan, np.nan)
+        if len(known) == 1:
+            return Spread(known[0], known[0], known[0])
+
+        low, high = np.percentile(known, [5, 95])
+        return Spread(float(np.mean(known)), low, high)
+
+    def baseline(self) -> "PlottedMetric | None":
+        """Return the values of each case's best baseline, if the cases are few and some has one."""
+        performances = self.table.performances
+        if not (performances.has_baseline(self.series) and performances.compare_if_few()):
+            return None
+
+        series = performances.baseline(self.series)
+        baseline = replace(self, series=series, values=np.array(series.values, float))
+        return baseline if baseline.has_values else None
+
+    def caption(self, mark: str) -> str:
+        """Return what a mark, such as a `bar`, stands for, and what qualifies the cases."""
+        meaning = "the mean over a case's seeds" if "seed" in self.table.axes else "a case"
+        return f"Each {mark} is {meaning}{caveats(self.table)}."
+
+
+def caveats(table: CaseTable) -> str:
+    """Return how many cases are unproved, without a plan or warned of, as the end of a sentence."""
+    words = {"optimal": "optimal by a solver-reported bound", "feasible": "not proved optimal"}
+    counts = Counter(
+        words[entry.status] if entry.holds else entry.status.replace("_", " ")
+        for entry in table
+        if not is_proved(entry)
+    )
+    if table.warned:
+        counts["with warnings"] = table.warned
+    if not counts:
+        return ""
+
+    summary = ", ".join(f"{count:,} {kind}" for kind, count in counts.items())
+    return f"; among {counted(len(table), 'case')}: {summary}{method_changes(table)}"

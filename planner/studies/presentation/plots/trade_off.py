@@ -1,0 +1,175 @@
+"""The plot of a decision: its goal against the first limited metric, such as cost against duration.
+
+Each point is a *choice* that has both values, given by a case number. The limit is a dashed line,
+beyond which the panel is shaded. The winner has a ring, and error bars if it is a prediction.
+
+The longest axis of the study labels the points, and the other axes divide them into groups with a
+marker each.
+"""
+
+from collections.abc import Mapping, Sequence
+
+import numpy as np
+from matplotlib.axes import Axes
+
+from planner.models.base.arrays import FloatArray
+from planner.pictures import charts
+from planner.pictures.picture import Picture, guarded
+from planner.pictures.style import COLOURS, GREY, INK, canvas, short
+from planner.studies.definition.labels import capitalised
+from planner.studies.definition.values import magnitude
+from planner.studies.presentation.decision import Decision
+from planner.studies.presentation.limits import Limit
+from planner.studies.presentation.plots.metric import NARROW
+from planner.studies.presentation.series import Series
+
+HEIGHT = 2.6
+"""The height of the panel in inches."""
+LOG_RATIO = 8
+"""An axis whose values span more than this factor is logarithmic."""
+LABEL_SPACE = (0.07, 0.06)
+"""Width and height that the label of a point needs, as shares of the panel."""
+
+
+@guarded
+def trade_off(decision: Decision) -> Picture | None:
+    """Return the plot with the limit drawn and the choice marked; `None` without a trade-off."""
+    table = decision.cases
+    y = decision.goal
+    limit = next((limit for limit in decision.limits if limit.series.name != y.name), None)
+    x = limit.series if limit else table.series()
+    # A series is called `objective` only if it mixes different objectives.
+    if not decision.known or x.name in (y.name, "objective"):
+        return None
+
+    points = np.array([x.values, y.values], float).T  # [cases, 2]
+    label_axis = max(decision.axes, key=lambda axis: len(table.study.axes[axis]))
+    groups, labels = _groups_and_labels(decision, label_axis)
+    caption = f"Each point is a {decision.noun}"
+    if label_axis != y.name:
+        caption += f"; labels give the {table.titles[label_axis]}"
+    caption += "."
+
+    known_x, known_y = points[decision.known].T
+    log_axes = "x" if _is_logarithmic(x, known_x) else ""
+    if _is_logarithmic(y, known_y):
+        log_axes += "y"
+
+    figure, (axes,) = canvas(HEIGHT, width=NARROW)
+    curves = {name: (points[cases, 0], points[cases, 1]) for name, cases in groups.items()}
+    charts.lines(axes, curves, (x.label, x.unit), (y.label, y.unit), log=log_axes)
+    for index, line in enumerate(axes.lines):
+        line.set(linestyle="", marker=charts.MARKERS[index % len(charts.MARKERS)])
+    if baseline := _baseline(decision, x):
+        baseline_x = np.array(baseline.values, float)[decision.known]
+        axes.plot(baseline_x, known_y, "D", color=GREY, fillstyle="none", label=baseline.label)
+
+    if (chosen := decision.chosen) is not None:
+        name = f"chosen: {decision.name(chosen)}"
+        chosen_x, chosen_y = points[chosen]
+        axes.plot(chosen_x, chosen_y, "o", markersize=12, fillstyle="none", color=INK, label=name)
+
+        # Matplotlib takes the deviations below and above a point as a column.
+        x_error = np.reshape(x.deviations(chosen), (2, 1))
+        y_error = np.reshape(y.deviations(chosen), (2, 1))
+        if x_error.any() or y_error.any():
+            axes.errorbar(chosen_x, chosen_y, y_error, x_error, color=GREY, linewidth=1, zorder=1)
+            caption += " The bars show the likely range of the chosen one."
+
+    axes.margins(0.08, 0.12)
+    if limit is not None:
+        _draw_limit(axes, limit)
+        caption += f" Those in the shaded area do not {limit.text}."
+    if "y" not in log_axes and not y.errors:  # Otherwise the error bar gives the scale.
+        charts.from_zero(axes)
+
+    _label_points(axes, decision, points, groups, labels)
+    title = f"{capitalised(y.label)} against {x.label}"
+    return Picture(name="trade-off", title=title, caption=caption, figure=figure)
+
+
+def _is_logarithmic(series: Series, values: FloatArray) -> bool:
+    # Where more is better, a logarithm would squeeze the cases that matter.
+    return series.sense == "min" and bool(0 < LOG_RATIO * values.min() < values.max())
+
+
+def _groups_and_labels(
+    decision: Decision, label_axis: str
+) -> tuple[dict[str, list[int]], dict[int, str]]:
+    """Return the choices by their entry in the legend, and the label of each."""
+    table = decision.cases
+    other_axes = [axis for axis in decision.axes if axis != label_axis]
+    groups: dict[str, list[int]] = {}
+    labels = {}
+    for choice in decision.known:
+        # Without other axes, a value such as `64 H100` (but not `64 GB`) is split: its kind goes
+        # into the legend, and its count labels the point.
+        value = table[choice].labels[label_axis]
+        count, _, kind = value.partition(" ")
+        if other_axes:
+            group = table.name_of(choice, other_axes)
+            label = short(value, most=12)
+        elif count.isdecimal() and not magnitude(value):
+            group = kind
+            label = count
+        else:
+            group = ""
+            label = short(value, most=12)
+
+        groups.setdefault(group, []).append(choice)
+        # If the axis is the goal, the height of a point already gives its value.
+        labels[choice] = "" if label_axis == decision.goal.name else label
+
+    if len(groups) > len(COLOURS):
+        groups = {"": decision.known}
+    return groups, labels
+
+
+def _baseline(decision: Decision, series: Series) -> Series | None:
+    """Return a series under the best baseline, if that can be drawn beside the choices."""
+    # The goal must be an axis, so that it is the same for a baseline. Each choice must be one case.
+    table = decision.cases
+    if decision.goal.name not in table.axes or table.axes != decision.axes:
+        return None
+    performances = table.performances
+    if not (performances.has_baseline(series) and performances.compare_if_few()):
+        return None
+
+    baseline = performances.baseline(series)
+    return baseline if any(baseline.values) else None
+
+
+def _draw_limit(axes: Axes, limit: Limit) -> None:
+    axes.axvline(limit.value, color=INK, linestyle="--", linewidth=1, label="limit")
+    left, right = axes.set_xlim(axes.get_xlim())  # Fix the range, or the shade would widen it.
+    edge = right if limit.series.sense == "min" else left
+    axes.axvspan(limit.value, edge, color=GREY, alpha=0.15, lw=0)
+
+
+def _label_points(
+    axes: Axes,
+    decision: Decision,
+    points: FloatArray,
+    groups: Mapping[str, Sequence[int]],
+    labels: Mapping[int, str],
+) -> None:
+    """Label the points greedily, and skip each that is too close to a labelled one."""
+    # The group of the winner, or else of the choice closest to the limits, has priority.
+    focus = decision.closest if decision.chosen is None else decision.chosen
+    focus_group = next(choices for choices in groups.values() if focus in choices)
+
+    axes.autoscale_view()
+    positions = (axes.transScale + axes.transLimits).transform(points)  # As shares of the panel.
+    occupied = [] if decision.chosen is None else [decision.chosen]  # The legend names the winner.
+    for choice in (*focus_group, *decision.known):
+        distances = abs(positions[occupied] - positions[choice])  # [occupied, 2]
+        overlaps = (distances < LABEL_SPACE).all(axis=1)
+        if not overlaps.any():
+            occupied.append(choice)
+            axes.annotate(
+                labels[choice],
+                points[choice],
+                xytext=(0, 6),
+                textcoords="offset points",
+                ha="center",
+            )

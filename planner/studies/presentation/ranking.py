@@ -1,0 +1,63 @@
+"""Which metrics can rank the cases of a study, and the costs by which they do.
+
+The *cost* of a case is its value, signed so that less is better. A case without a feasible plan
+(`Entry.holds`) has an infinite cost.
+"""
+
+import math
+from typing import Any
+
+from planner.models.base.errors import CapabilityError
+from planner.studies.presentation.series import Series
+from planner.studies.presentation.table import CaseTable
+
+
+def comparable(table: CaseTable, name: str | None, *, is_numeric: bool = True) -> Series:
+    """Return a metric that cases can be compared by; raises `CapabilityError` for others.
+
+    Unless `is_numeric`, its values may also be names.
+    """
+    series = table.series(name)
+    if series.name == "objective" and len(table.objectives) > 1:
+        raise CapabilityError("the cases have different objectives; name a metric with --value.")
+
+    is_axis_of_names = series.name in table.study.axes and set(series.values) == {None}
+    if is_numeric and (is_axis_of_names or not series.is_numeric):
+        raise CapabilityError(f"`{series.name}` is not numeric; cases cannot be ranked by it.")
+    return series
+
+
+def costs(table: CaseTable, series: Series) -> list[float]:
+    """Return the cost of each case; infinity without a feasible plan or a value."""
+    return [
+        rounded(series.sign * value) if entry.holds and value is not None else math.inf
+        for entry, value in zip(table, series.values, strict=True)
+    ]
+
+
+def eligible_costs(table: CaseTable, series: Series) -> list[float]:
+    """Return `costs`, with infinity for the cases that must not win.
+
+    These are the cases whose plan misses a requirement of the instance (`Entry.shortfall`), and
+    all cases if the series is an axis that the model ignores.
+    """
+    return [
+        math.inf if entry.shortfall or series.name in table.ignored else cost
+        for entry, cost in zip(table, costs(table, series), strict=True)
+    ]
+
+
+def rounded(value: Any) -> Any:
+    """Return a value without the digits in which equal plans differ by rounding errors."""
+    return float(f"{value:.9g}") if isinstance(value, float) else value
+
+
+def better(series: Series) -> str:
+    """Return for example `lowest cost` or `fewest spines`."""
+    # Labels such as `loss` and `radius` are no plurals.
+    is_plural = series.label.endswith("s") and not series.label.endswith(("ss", "ius"))
+    if is_plural and series.unit == "1":
+        superlative = "fewest" if series.sense == "min" else "most"
+    else:
+        superlative = "lowest" if series.sense == "min" else "highest"
+    return f"{superlative} {series.label}"

@@ -1,0 +1,225 @@
+"""A decision in words: what to use, why, and which alternatives deserve a look.
+
+A decision picks the *choice* with the best goal among those that meet the limits. A choice is given
+by a case number. Predicted values have a likely range, and a choice is *safe* if it meets the
+limits over all of that range. A choice is *passed over* if it would win, but its plan misses a
+requirement of the instance, as an overloaded link does.
+"""
+
+from collections.abc import Iterator, Sequence
+
+from planner.models.base.readable import counted
+from planner.results import shown
+from planner.solvers.headline import joined
+from planner.studies.presentation import ranking, training
+from planner.studies.presentation.advice import advice, better_choice_with_baseline
+from planner.studies.presentation.decision import Decision
+
+NOTABLE_GAIN = 0.05
+"""Share of the goal from which a choice that narrowly misses a limit is worth naming."""
+MAX_NAMED = 3
+"""Up to this many close or passed-over choices are named."""
+
+
+def recommendation(decision: Decision) -> str:
+    """Return the choice and whether it is safe, or else the closest one."""
+    if decision.ignored_titles:
+        return f"Nothing can be chosen by {joined(decision.ignored_titles)}."
+    if decision.chosen is None and decision.passed_over:
+        which = f" that would {decision.requirement}" if decision.limits else ""
+        return f"Nothing can be chosen: every {decision.noun}{which} misses its own requirements."
+    if decision.closest is None:
+        return _why_no_values(decision)
+
+    with_baseline = better_choice_with_baseline(decision)
+    if decision.chosen is None:
+        if with_baseline:
+            return f"Use {with_baseline}. {_none_meets(decision, 'plan')}"
+        closest = _described(decision, decision.closest)
+        return f"{_none_meets(decision, decision.noun)} The closest is {closest}."
+
+    text = f"Use {_described(decision, decision.chosen)}."
+    if decision.chosen not in decision.safe:
+        text += f" It may fail to {decision.requirement}."
+    if with_baseline:
+        text += f" Current practice meets the limits with less: {with_baseline}."
+    return text
+
+
+def _why_no_values(decision: Decision) -> str:
+    """Return why no choice has a value in all compared metrics."""
+    table = decision.cases
+    if any(map(training.is_stalled, table)):
+        return "The run would never finish: nodes fail too often for the speed of the storage."
+    if decision.choices.adverse_axes and "infeasible" in table.statuses:
+        return "Nothing can be chosen: each choice has a case without a plan."
+
+    lacking = [series for series in decision.compared if set(series.values) == {None}]
+    names = joined([series.label for series in lacking or decision.compared])
+    text = f"Nothing can be chosen: the cases have no comparable value of {names}."
+    # If that is the name of one metric, its definition may explain why it is missing.
+    if measure := shown.measures_of(table.study.problem.name).get(names):
+        text += f" `{names}`: {measure.meaning}"
+    return text
+
+
+def _none_meets(decision: Decision, noun: str) -> str:
+    if decision.only_checked:  # The solver did not know of a limit, so another plan may meet it.
+        return f"None of the plans found would {decision.requirement}."
+    return f"No {noun} tried can {decision.requirement}."
+
+
+def _described(decision: Decision, choice: int) -> str:
+    """Return the name of a choice with its values, as in `8 spines: total time 6.38 ms`."""
+    metrics = [series for series in decision.compared if series.name not in decision.axes]
+    if not metrics:
+        return decision.name(choice)
+
+    values = ", ".join(f"{series.label} {series.with_error(choice)}" for series in metrics)
+    values = training.duration_and_cost(metrics, choice) or values
+    if decision.choices.adverse_axes:
+        values += " at worst"
+    return f"{decision.name(choice)}: {values}"
+
+
+def justification(decision: Decision) -> Iterator[str]:
+    """Yield sentences on why a choice has won, on alternatives, and on what was not compared."""
+    chosen = decision.chosen
+    if chosen is not None:
+        yield _why_chosen(decision)
+        yield from _without_replanning(decision, chosen)
+        rivals = _close_rivals(decision, chosen)
+        if rivals:
+            yield _on_rivals(decision, chosen, rivals)
+        yield from _safer_or_riskier(decision, chosen)
+        yield from _rivals_with_more_margin(decision, chosen, rivals)
+        yield from advice(decision, chosen)
+
+    yield from _on_checked_limits(decision)
+    yield from _on_passed_over(decision)
+
+    choices = decision.choices.members.values()
+    feasible_count = sum(all(entry.holds for entry in members) for members in choices)
+    uncompared_count = feasible_count - len(decision.known)
+    if decision.known and uncompared_count:
+        yield f"Not compared, for lack of a usable value: {counted(uncompared_count, 'case')}."
+
+
+def _why_chosen(decision: Decision) -> str:
+    tried = f"{decision.noun}s tried"
+    if decision.passed_over:
+        tried = f"valid {tried}"
+    if decision.limits:
+        safely = "" if decision.better_but_doubtful is None else "safely "
+        tried += f" that {safely}{decision.requirement}"
+
+    # With such a baseline, the recommendation has named two choices.
+    subject = "The first" if better_choice_with_baseline(decision) else "It"
+    return f"{subject} has the {ranking.better(decision.goal)} of the {tried}."
+
+
+def _without_replanning(decision: Decision, chosen: int) -> Iterator[str]:
+    for series, limit in decision.without_replanning():
+        worst = series.values[chosen]
+        if worst is None:
+            continue
+        sentence = f"The {series.label} is {series.text(worst)} at worst"
+        if limit is not None and limit.is_missed_by(worst):
+            sentence += ", which misses the limit"
+        yield f"{sentence}."
+
+
+def _close_rivals(decision: Decision, chosen: int) -> list[int]:
+    """Return the other choices that meet the limits, and reach the goal within its error."""
+    rivals = decision.eligible[1:]
+    if decision.better_but_doubtful is not None:  # Safety has decided, so rivals need it too.
+        rivals = [rival for rival in rivals if rival in decision.safe]
+    return [rival for rival in rivals if decision.goal.is_close(rival, chosen)]
+
+
+def _on_rivals(decision: Decision, chosen: int, rivals: Sequence[int]) -> str:
+    others = counted(len(rivals), "other")
+    if not decision.goal.error(chosen):
+        return f"It is tied with {others}, such as {decision.name(rivals[0])}."
+
+    if len(rivals) <= MAX_NAMED:
+        if len(decision.axes) == 1:
+            others = joined([decision.name(rival) for rival in sorted(rivals)])
+        else:  # Names on several axes are long, and contain commas.
+            others = joined([f"case {rival}" for rival in sorted(rivals)])
+    return f"Its lead over {others} is smaller than the expected error."
+
+
+def _safer_or_riskier(decision: Decision, chosen: int) -> Iterator[str]:
+    """Yield a safe choice if the winner is not safe, and a better choice that may also do."""
+    if decision.safe and chosen not in decision.safe:
+        yield f"To be safe, use {_described(decision, decision.safe[0])}."
+
+    if decision.better_but_doubtful is not None:
+        doubtful = _described(decision, decision.better_but_doubtful)
+        yield f"If a trial run confirms the prediction, use {doubtful}."
+    elif (near_miss := _near_miss(decision, chosen)) is not None:
+        yield f"A near miss that is worth measuring is {_described(decision, near_miss)}."
+
+
+def _near_miss(decision: Decision, chosen: int) -> int | None:
+    """Return a notably better choice that meets the limits at the favourable end of its range."""
+    goal = decision.goal
+    for choice in decision.valid:
+        gain = goal.sign * (goal.values[chosen] - goal.values[choice])
+        may_meet_limits = all(
+            limit.excess(choice) <= limit.margin(choice, is_adverse=False)
+            for limit in decision.limits
+        )
+        if may_meet_limits and gain > NOTABLE_GAIN * abs(goal.values[chosen]):
+            return choice
+    return None
+
+
+def _rivals_with_more_margin(
+    decision: Decision, chosen: int, rivals: Sequence[int]
+) -> Iterator[str]:
+    """Yield for each limit a rival that is clearly better in it, at almost no cost in the goal."""
+    candidates = [chosen, *rivals]
+    for limit in decision.limits:
+        # Of the candidates within the error of the widest margin, take the first in the ranking.
+        widest = min(candidates, key=limit.excess)
+        preferred = next(choice for choice in candidates if limit.series.is_close(choice, widest))
+
+        is_named_as_safe = preferred in decision.safe[:1]
+        if not limit.series.is_close(preferred, chosen) and not is_named_as_safe:
+            yield f"Also consider {_described(decision, preferred)}."
+
+
+def _on_checked_limits(decision: Decision) -> Iterator[str]:
+    """Yield what the plans were optimised for, if the solver did not know of a limit."""
+    table = decision.cases
+    if decision.only_checked and decision.known:
+        objectives = joined([table.series(objective.name).label for objective in table.objectives])
+        labels = list(dict.fromkeys(limit.series.label for limit in decision.only_checked))
+        subject = f"limit on the {labels[0]} was"
+        if len(labels) > 1:
+            subject = f"limits on the {joined(labels)} were"
+        yield f"The plans were optimised for the {objectives}; the {subject} only checked."
+
+    if count := sum(entry.lacks_limits for entry in table):
+        yield (
+            f"Stored without the limits of `choose`: {counted(count, 'case')}; "
+            "run the study again to pass them to the solver."
+        )
+
+
+def _on_passed_over(decision: Decision) -> Iterator[str]:
+    """Yield a sentence for each kind of missed requirement."""
+    reasons = {
+        decision.name(choice): decision.shortfalls[choice] for choice in decision.passed_over
+    }
+    names_by_reason: dict[str, list[str]] = {}
+    for name, reason in reasons.items():
+        names_by_reason.setdefault(reason, []).append(name)
+
+    for reason, names in names_by_reason.items():
+        listed = "; ".join(names[:MAX_NAMED])
+        if len(names) > MAX_NAMED:
+            listed += f"; and {len(names) - MAX_NAMED:,} more"
+        yield f"Passed over because the plan {reason}: {listed}."
