@@ -74,7 +74,7 @@ def _preference(row: Row) -> tuple[bool, float]:
 def about_input(table: CaseTable, chosen: int | None) -> list[PlanWarning]:
     """Return one warning for each field with a replaced default or an overruled size.
 
-    Stored warnings may be incomplete or outdated, so they are derived anew from the instances.
+    Stored warnings may be incomplete or outdated, so they are derived again from the instances.
     Only a sample of these is loaded: the last case, one for each field with a stored warning, and
     the chosen case or else the first.
     """

@@ -63,7 +63,7 @@ class Decision:
         """The choices that meet the limits and beat all eligible ones, but have a shortfall."""
 
         eligible_by_goal = [choice for choice in within_limits if choice not in self.shortfalls]
-        self.eligible = sorted(eligible_by_goal, key=self._is_doubtful)
+        self.eligible = sorted(eligible_by_goal, key=self._is_doubtful)  # Doubtful ones go last.
         self.safe = [choice for choice in self.valid if self._excess(choice, with_error=True) <= 0]
         self.chosen = self.eligible[0] if self.eligible else None
 
@@ -74,7 +74,7 @@ class Decision:
 
     def _ignored_titles(self) -> list[str]:
         """Return the titles of the axes that the decision needs, but the model ignores."""
-        if self.choices.effective_axes:  # Then it matters only if a goal or a limit is on one.
+        if self.choices.effective_axes:  # Only an axis with the goal or a limit is needed.
             needed = [series.name for series in self.compared]
         else:  # The model ignores all that there is to choose.
             needed = self.choices.varied_axes

@@ -54,7 +54,7 @@ def lead(answer: Answer) -> str:
     elif answer.decision:
         sentences.append(recommendation(answer.decision))
     elif answer.conclusion:
-        # These come first, since such an axis may be the very question of the study.
+        # These come first, since an ignored or incomparable axis may be the very question.
         sentences += _ignored(table)
         sentences += dict.fromkeys(table.performances.incomparable.values())
         sentences.append(answer.conclusion.text)
@@ -97,7 +97,7 @@ def remarks(answer: Answer) -> list[str]:
 
 
 def _limitations(table: CaseTable) -> Iterator[str]:
-    """Yield what the searches did not try, lest a poor case read as the best that is possible."""
+    """Yield what the searches did not try, so that a poor case does not seem the best possible."""
     limitation = table.study.problem.model.limitation
     if limitation is None:
         return
@@ -112,7 +112,9 @@ def _omitted_parts(table: CaseTable, compared: Sequence[Series]) -> Iterator[str
     """Yield a sentence for each metric that adds much to a compared one, as start-up to a time."""
     by_name = {series.name: series for series in compared}
     for name, measure in shown.measures_of(table.study.problem.name).items():
-        if measure.extends not in by_name or name not in table.metrics or name in by_name:
+        # `measure.extends` names the metric to which this one adds a part.
+        is_unused = name in table.metrics and name not in by_name
+        if not is_unused or measure.extends not in by_name:
             continue
 
         partial = by_name[measure.extends]

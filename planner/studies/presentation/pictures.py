@@ -66,9 +66,10 @@ def _plotted_metrics(answer: Answer) -> list[PlottedMetric]:
     table = answer.table
     show = table.study.fields.show
     name = show.value
-    if name is None and show.pareto:
+    if not name and show.pareto:
         _, name = show.pareto
-    if name is None and len(table.objectives) == 1 and not answer.decision:
+    is_unspecified = not show.value and not show.pareto
+    if is_unspecified and len(table.objectives) == 1 and not answer.decision:
         name = FIGURE
     if name and (metric := PlottedMetric.of(table, name)).has_values:
         return [metric]

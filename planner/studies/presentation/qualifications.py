@@ -52,7 +52,7 @@ def error_words(*compared: Series) -> str:
 def _running_words(table: CaseTable) -> str:
     """Return how the intact system's plan is assumed to react to failures."""
     if not table.failovers:
-        # The gap is worth stating only if there are failures, and the problem could evaluate them.
+        # Say so only if there are failures, and the problem could have evaluated them.
         if table.intact and table.study.problem.solver.failover:
             return "not evaluated; all values assume that traffic is routed anew after a failure"
         return ""
@@ -61,7 +61,7 @@ def _running_words(table: CaseTable) -> str:
     for case, failover in table.failovers.items():
         by_assumption.setdefault(failover.assumption, []).append(case)
 
-    # Different assumptions are told apart by the axes that do not list failures.
+    # Different assumptions are distinguished by the axes that do not list failures.
     design_axes = [axis for axis in table.axes if axis not in table.intact]
     if len(by_assumption) == 1 or not design_axes:
         return "; or ".join(by_assumption)

@@ -5,7 +5,7 @@ any metric as a `Series` over all of them. The *figure* is the metric by which p
 plans, such as bus bandwidth.
 
 An axis may list failures, such as lost links. One of its values is the *intact* system. Each
-failure is solved anew, but it may also have *running* values: what the intact system's plan
+failure is replanned, but it may also have *running* values: what the intact system's plan
 achieves after the failure if nobody replans.
 """
 
