@@ -2,8 +2,12 @@
 
 A placement `placed` [L, G, c] holds one of E experts, or -1, in each of c slots of G GPUs in L
 layers; `slots` [G, c] is one layer of it. An expert in several slots has *replicas*. A slot's
-*share* is the fraction of its expert's tokens that it takes. An *exchange* is one round in which
-the GPUs send tokens to one another.
+*share* is the fraction of its expert's tokens that it takes, and `shares=None` means equal shares.
+An *exchange* is one round in which the GPUs send tokens to one another.
+
+A `Routing` records the tokens: `loads` [L, E] for each expert, and `transitions` [L - 1, E, E] from
+an expert to one of the next layer. An instance may have a *replica rule*, by which its serving
+engine chooses among replicas.
 """
 
 from collections.abc import Iterator
@@ -23,15 +27,19 @@ def gpu_loads(
     view: View, routing: Routing, placed: IntArray, shares: FloatArray | None
 ) -> FloatArray:
     """Return the tokens [L, G] that each GPU serves."""
-    shares = shares_of(view, placed, shares)
-    loads: FloatArray = slot_loads(routing.loads, placed, shares).sum(axis=2)
+    actual_shares = shares_of(view, placed, shares)  # A replica rule overrides the planned shares.
+    loads: FloatArray = slot_loads(routing.loads, placed, actual_shares).sum(axis=2)
 
-    # Under `affinity` with replicas (`fills_slots`), tokens take the nearest replica from the
-    # second layer on. Their split among the replicas then depends on the layer before.
-    if view.fields.objective == "affinity" and view.fills_slots:
+    # Under the objective `affinity`, a token goes on to the nearest replica of its next expert. So
+    # from the second layer on, the replicas' loads depend on where the tokens were before.
+    may_have_replicas = view.fills_slots
+    if view.fields.objective == "affinity" and may_have_replicas:
+        # [G, E]: the fraction of each expert's tokens that is on each GPU after the latest layer.
         locations = token_locations(view, placed[0])
-        for layer, counts in enumerate(routing.transitions, start=1):
-            _, served = dispatch(view, locations @ counts, placed[layer])
+        for layer, transitions in enumerate(routing.transitions, start=1):
+            # Both [G, E]: the tokens for each expert, by the GPU that sends or that serves them.
+            waiting = locations @ transitions
+            _, served = dispatch(view, waiting, placed[layer])
             locations = token_locations(view, placed[layer], served)
             loads[layer] = locations @ routing.loads[layer]
     return loads
@@ -50,11 +58,13 @@ def link_traffic(view: View, placed: IntArray, shares: FloatArray | None) -> Ite
             yield from chain_traffic(view, routing, placed)
         return
 
-    # The trace gives a token's GPUs only without replicas, when exactly L x E slots are filled.
-    can_use_trace = routing.trace is not None and (placed >= 0).sum() == routing.loads.size
-    for layer, loads in enumerate(slot_loads(routing.loads, placed, shares).sum(axis=2)):
+    # A trace lists the experts of each token. These determine its GPUs only without replicas.
+    can_use_trace = routing.trace is not None and _has_no_replicas(routing, placed)
+    loads_by_layer = slot_loads(routing.loads, placed, shares).sum(axis=2)  # [L, G]
+    for layer, loads in enumerate(loads_by_layer):
         if view.fields.objective == "distance":
-            # One GPU dispatches all tokens of the layer, and one collects them.
+            # This objective assumes that one GPU, `attention[layer]`, dispatches all tokens of a
+            # layer, and that the next layer's such GPU collects them.
             is_source = np.arange(view.gpus) == view.attention[layer]
             is_target = np.arange(view.gpus) == view.attention[layer + 1]
             yield np.outer(is_source, loads)
@@ -62,14 +72,20 @@ def link_traffic(view: View, placed: IntArray, shares: FloatArray | None) -> Ite
             continue
 
         # Equally many tokens originate on every GPU, and the combine reverses the dispatch.
-        if view.rule is not None:
-            sent = view.rule.traffic(routing.loads[layer], placed[layer])
+        replica_rule = view.rule
+        if replica_rule is not None:
+            sent = replica_rule.traffic(routing.loads[layer], placed[layer])
         elif can_use_trace:
             sent = _traced_dispatch(view, layer, placed[layer])
         else:
             sent = np.tile(loads / view.gpus, (view.gpus, 1))
         yield sent
         yield sent.T
+
+
+def _has_no_replicas(routing: Routing, placed: IntArray) -> bool:
+    """Return whether only L x E slots are filled, which is one for each expert of each layer."""
+    return bool((placed >= 0).sum() == routing.loads.size)
 
 
 def _traced_dispatch(view: View, layer: int, slots: IntArray) -> FloatArray:
@@ -79,14 +95,16 @@ def _traced_dispatch(view: View, layer: int, slots: IntArray) -> FloatArray:
     once to each such node, whose GPUs forward it.
     """
     gpus = view.gpus
-    chosen = view.profile.records[:, layer]
-    gpu_of = expert_gpus(slots, view.experts)
+    chosen = view.profile.records[:, layer]  # [tokens, experts per token], from the trace.
+    gpu_of = expert_gpus(slots, view.experts)  # [E]
 
+    # [G]: the tokens for each target GPU. Every GPU is the source of 1 / G of them.
     to_gpu = _zero_extended(tokens_reaching(chosen, gpu_of), gpus)
     if view.fields.runtime_model != "hierarchical":
         return np.tile(to_gpu / gpus, (gpus, 1))
 
-    # [G]: the tokens for each GPU's node, and the number of GPUs that share the forwarding.
+    # `view.node` [G] is the node of each GPU. For each target GPU, `to_node` counts the tokens for
+    # its node, and `node_size` the GPUs that share the forwarding there.
     by_node = _zero_extended(tokens_reaching(chosen, view.node[gpu_of]), view.nodes)
     to_node = by_node[view.node]
     node_size = np.bincount(view.node)[view.node]
@@ -96,6 +114,7 @@ def _traced_dispatch(view: View, layer: int, slots: IntArray) -> FloatArray:
     # Between nodes, each GPU sends 1 / G of the tokens for a node, divided among that node's GPUs.
     from_other_node = to_node / gpus / node_size
 
+    # The result is [source, target]. Both vectors are by target, and are repeated for each source.
     same_node = view.node[:, None] == view.node
     return np.asarray(np.where(same_node, from_same_node, from_other_node))
 

@@ -3,13 +3,13 @@
 The input is a repeater chain, and the output is protocols that make an entangled pair between its
 ends with little use of communication qubits. A label is a tree of generations, swaps and
 distillations for a subchain. It has a fidelity and two main costs: its load, which is the time that
-its busiest node needs, and the total slots of its generations.
+its busiest node needs, and the total time slots of its generations.
 
 1. `chain_labels` joins the labels of adjacent subchains by swaps, and improves them by
    distillation. Only labels on a Pareto front of fidelity against cost are kept.
 2. The cheapest labels of the full chain that reach the fidelity are scheduled on the qubits.
 3. The fastest swap-only protocol is added. If swaps alone miss the fidelity, the tree that the
-   search of Skrzypczyk and Wehner finds (`published/`) is added instead.
+   *published* search, that of Skrzypczyk and Wehner, finds is added instead.
 
 All fidelities here are ideal: they ignore decoherence and gate noise.
 """
@@ -76,7 +76,7 @@ def pareto_protocols(
 
     protocols: list[Protocol] = []
     for target in targets:
-        swap_only = swap_chain(chain, target)
+        swap_only = swap_chain(chain, target)  # `None` if swaps alone miss the target.
         if swap_only is not None:
             protocols.append(place_swap_chain(chain, swap_only).protocol)
 
@@ -89,8 +89,9 @@ def pareto_protocols(
             protocols.append(protocol)
 
     # Where swaps alone miss the fidelity, add the tree of the published search. It distils only by
-    # BBPSSW, so that scheme must be allowed. `MIN_RATE` is so low that it excludes next to nothing.
+    # BBPSSW, so that scheme must be allowed.
     if "bbpssw" in distillation and swap_chain(chain, min_fidelity) is None:
+        # The search takes a required rate of pairs; `MIN_RATE` is effectively no requirement.
         tree = published_tree(chain, min_fidelity, MIN_RATE)
         protocol = None if tree is None else _schedule_tree(chain, tree)
         if protocol is not None:
@@ -125,16 +126,16 @@ def chain_labels(chain: Chain, distillation: tuple[Scheme, ...]) -> Labels:
 @lru_cache(maxsize=4096)
 def _undistilled_labels(chain: Chain, distillation: tuple[Scheme, ...]) -> Labels:
     """Return the labels whose last operation is a generation or a swap."""
-    if chain.hops == 1:
+    if chain.hops == 1:  # A single link.
         return link_labels(chain)
 
     swaps = []
     for node in range(1, chain.hops):
-        raise_if_stopped()
+        raise_if_stopped()  # Enforces the time limit.
 
         # Swaps are associative, so the right operand need only be one link or a distilled pair.
         # A swap on the right, as in A + (B + C), is covered by (A + B) + C at a later node.
-        right_chain = chain.part(node, chain.hops)
+        right_chain = chain.part(node, chain.hops)  # From `node` to the last node.
         right: Labels | None
         if right_chain.hops == 1:
             right = chain_labels(right_chain, distillation)
@@ -209,13 +210,13 @@ def _front(labels: Labels, by_load: IntArray) -> list[int]:
 
 @lru_cache(maxsize=65536)
 def _schedule_tree(chain: Chain, tree: ProtocolTree) -> Protocol | None:
-    """Give a tree's operations starts and qubits; return the shortest result, or `None`.
+    """Assign start times and qubits to a tree; return the shortest protocol, `None` if none fits.
 
     Two list schedulers compete. `place_backward` works from the root to the generations, once for
     each of its priority rules. `map_tree` is the published one, and works in the other direction.
     """
     raise_if_stopped()
-    protocols = [builder.protocol for builder in place_backward(chain, tree)]
+    protocols = [placement.protocol for placement in place_backward(chain, tree)]
     with suppress(Unmappable):  # `map_tree` ran out of qubits at some node.
         protocols.append(protocol_of(chain, map_tree(chain, tree)))
     return min(protocols, key=length_of, default=None)

@@ -2,10 +2,14 @@
 
 A stage has several data-parallel *replicas*, each a tensor-parallel group of `tensor` GPUs. A
 `Place` is the GPUs of a stage, and has one `Part` for each cluster in which the stage has replicas.
+A part is a tuple (cluster, first GPU, replicas) of consecutive GPUs.
 
 The GPUs of an NVLink *domain* (usually one node) communicate directly; `Topology.width` is their
 number. A ring that leaves a domain takes a `Hop` through the NICs, and between clusters a *trunk*.
-It shares both with other rings. Rates are in bytes per second (B/s), and costs in s/B.
+It shares both with other rings. A hop lies on one *fabric*, such as InfiniBand: `Topology.hop`
+takes the fastest that joins some clusters, and returns `None` if there is none.
+
+Rates are in bytes per second (B/s), and costs in s/B.
 """
 
 import math
@@ -32,6 +36,7 @@ class Ring(NamedTuple):
     per_byte: float
     """Seconds per byte of one GPU's buffer."""
     fabric: str
+    """The name of the fabric; `INSIDE` for a ring within one domain."""
     is_hierarchical: bool = False
     """Whether the reduction runs within each cluster first, and then between the clusters."""
 
@@ -100,13 +105,13 @@ def flat_ring(
     if hop is None:
         return None
 
-    # Where a domain holds several replicas, the ring also has hops inside the domain.
+    # Where a domain holds several replicas, the ring also has links inside the domain.
     inside_rates = [
         topology.inside_rate(cluster, tensor, size)
         for cluster in clusters
         if tensor < topology.width[cluster]
     ]
-    sending_domains = [1.0] * len(parts)
+    sending_domains = [1.0] * len(parts)  # A flat ring leaves each part from one domain.
     inter_node_rate = _inter_node_rate(topology, tensor, parts, hop, sharing, sending_domains)
     rate = min([inter_node_rate, *inside_rates])
     return Ring((size - 1) * hop.latency, (1 - 1 / size) / rate, hop.fabric)
@@ -150,10 +155,13 @@ def _inter_node_rate(
     This is the smallest of its shares of the trunk, of the NICs of each part, and of the uplinks.
     `sending_domains` says how many domains of each part send at once; their NIC rates add up.
     """
+    # `hop.trunk` is the B/s of the slowest trunk, and infinite if the hop crosses none.
     rates = [hop.trunk / tensor / sharing.trunks]
 
+    # An option of the instance decides whether `_smallest_piece_rate` applies.
     is_uneven_split_priced = topology.prices_uneven_domains and len(parts) == 1
-    for part, node_rate, domains in zip(parts, hop.cards, sending_domains, strict=True):
+    node_rates = hop.cards  # For each part, the B/s of all NICs of one node.
+    for part, node_rate, domains in zip(parts, node_rates, sending_domains, strict=True):
         nic_rate = node_rate * domains
         domain_gpus = topology.width[part.cluster]
         part_gpus = part.replicas * tensor
@@ -175,6 +183,7 @@ def _inter_node_rate(
         if is_uneven_split_priced and nodes > 1:
             rates.append(_smallest_piece_rate(topology, part, tensor, nic_rate, node_stages))
 
+    # The uplinks of the switches cost `uplink_time` s/B, where 0 means that they set no limit.
     if uplink_time := ring_uplink_time(topology, tensor, parts, hop, sharing.trunks):
         rates.append(1 / uplink_time)
     return min(rates)
@@ -213,7 +222,7 @@ def tensor_ring(topology: Topology, cluster: int, tensor: int) -> tuple[float, f
 
 
 def ring_fabrics(topology: Topology, place: Place, part: Part) -> set[str]:
-    """Return the fabrics on which the rings of a consecutive stage may leave a part's nodes."""
+    """Return the fabrics on which rings may leave a part's nodes, for a stage on consecutive GPUs."""
     cluster, first, replicas = part
     leaves_domain = not topology.in_one_domain(cluster, first, first + replicas * place.tensor)
     has_inner_hop = replicas > 1 and leaves_domain

@@ -53,7 +53,8 @@ def wrap_around(
     # Make the bins of a group end exactly where its items do.
     last_item = _last_of_groups(item_group)
     last_bin = _last_of_groups(bin_group)
-    group_size = np.zeros(int(max(item_group[-1], bin_group[-1])) + 1)
+    group_count = int(max(item_group[-1], bin_group[-1])) + 1
+    group_size = np.zeros(group_count)  # The total size of each group's items.
     group_size[item_group[last_item]] = item_end[last_item]
     bin_end = np.minimum(bin_end, group_size[bin_group])
     bin_end[last_bin] = group_size[bin_group[last_bin]]
@@ -130,6 +131,7 @@ def integer_and_residual_capacity(flows: int, capacity: FloatArray) -> tuple[Int
     of it, it is rescaled to sum to exactly `flows`. That is done in rational arithmetic, since a
     residual is a small difference of large numbers when a link carries very many flows.
     """
+    # Links of equal capacity are of one kind, which is computed once; `kind` is indexed by link.
     distinct, kind = np.unique(capacity, return_inverse=True)
     exact = [Fraction(float(value)) for value in distinct]
     total = sum(value * int(links) for value, links in zip(exact, np.bincount(kind), strict=True))
@@ -221,9 +223,9 @@ def _most_groups(flows: int, one_group_flows: IntArray, bins_per_kind: IntArray)
     """Return how many bins of each kind form each group, for the most groups that hold all flows.
 
     `one_group_flows[S]` is the number of flows that the subset S of the bins holds as one group.
-    Divided into K groups, S holds at most
+    Let F_K[S] be the most flows that S holds in K groups, and G a non-empty subset of S. Then
 
-        max_flows_K[S] = max over non-empty G in S of max_flows_(K-1)[S - G] + one_group_flows[G].
+        F_1 = one_group_flows,    F_K[S] = max_G (F_(K-1)[S - G] + F_1[G]).
 
     K is raised for as long as the set of all bins, the last entry, still holds all flows. For
     example, four bins of capacity 1.5 hold 6 flows in two groups of two bins, but only 5 in three.
@@ -231,7 +233,7 @@ def _most_groups(flows: int, one_group_flows: IntArray, bins_per_kind: IntArray)
     one_group_flows = one_group_flows.copy()
     one_group_flows.flat[0] = _INFEASIBLE  # The first entry is the empty set.
 
-    max_flows = one_group_flows
+    max_flows = one_group_flows  # F_K, from K = 1 on.
     best_groups: list[NDArray[np.int64]] = []  # For K = 2, 3, ...: the best G of each subset.
     for _ in range(int(bins_per_kind.sum()) - 1):
         max_flows, best_group = _add_group(max_flows, one_group_flows)
@@ -240,6 +242,7 @@ def _most_groups(flows: int, one_group_flows: IntArray, bins_per_kind: IntArray)
         best_groups.append(best_group)
 
     # Trace the choices back from the set of all bins. The bins that remain are the last group.
+    # A group is stored as a flat index, which `unravel_index` turns into its bins of each kind.
     groups = []
     remaining = bins_per_kind.copy()
     for best_group in reversed(best_groups):
@@ -254,7 +257,7 @@ def _add_group(
 ) -> tuple[IntArray, NDArray[np.int64]]:
     """Return `max_flows` with one more group, and the flat index of that group, for each subset."""
     shape = max_flows.shape
-    best = np.full(shape, 2 * _INFEASIBLE)
+    best = np.full(shape, 2 * _INFEASIBLE)  # Below any candidate that has only one empty group.
     best_group = np.zeros(shape, dtype=np.int64)
     for index, group in enumerate(itertools.product(*map(range, shape))):
         if index == 0:  # The empty group.

@@ -1,5 +1,6 @@
 """The possible stages of a pooled pipeline as arcs of a DAG, and shortest paths through them.
 
+A pooled pipeline is a relaxation of a plan, in which similar GPU clusters are merged into *pools*.
 The nodes of the DAG are the layer boundaries, so a pipeline is a path from the first to the last.
 A shortest path minimises a sum over the stages. The iteration time also depends on two maxima over
 the stages, which are handled case by case, in `Boxes`.
@@ -23,13 +24,13 @@ class StageOptions(NamedTuple):
     """
 
     kind: IntArray
-    """An index into `Pools.kinds`: a pool of similar clusters, a TP degree and a recomputation."""
+    """The number of the stage's combination of pool, tensor-parallel degree and recomputation."""
     start: IntArray
     end: IntArray
     load: FloatArray
     """The time per micro-batch."""
     tail: FloatArray
-    """A further time that a subclass of `PrefixBounds` defines, such as that of gradient sync."""
+    """A second time whose maximum over the stages counts, such as that of the gradient sync."""
 
     def take(self, rows: IntArray | NDArray[np.bool_]) -> "StageOptions":
         """Return the given options."""
@@ -52,6 +53,7 @@ class Boxes(NamedTuple):
     @classmethod
     def grid(cls, peaks: FloatArray, tails: FloatArray) -> "Boxes":
         """Return the cells of the grid with these ascending edges."""
+        # Each cell has a row, which is an interval of `peaks`, and a column, one of `tails`.
         row, column = np.divmod(np.arange((len(peaks) - 1) * (len(tails) - 1)), len(tails) - 1)
         return cls(peaks[row], peaks[row + 1], tails[column], tails[column + 1])
 
@@ -94,6 +96,7 @@ def shortest_paths(
     first_option = options.end.searchsorted(np.arange(layers + 2)).tolist()
     for end in range(1, layers + 1):
         arcs = slice(first_option[end], first_option[end + 1])
+        # The three terms broadcast to [arc, box, column].
         via_arcs = paths[options.start[arcs]] + penalty[arcs, :, None] + costs[arcs, None]
         paths[end] = via_arcs.min(axis=0, initial=np.inf)
     return paths
