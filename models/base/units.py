@@ -31,7 +31,7 @@ _DATA = re.compile(
 )
 """A unit of data, as its prefix and the word or letter for bits or bytes."""
 _BITS = re.compile(r".*[bB][iI][tT][sS]?|[KMGTPE]i?b")
-"""A unit that clearly counts bits: `Gbit`, `Gb`."""
+"""A unit that clearly counts bits: `Gbit` in any case, or a capital prefix with `b`, as in `Gb`."""
 _BARE_PREFIX = re.compile(r"[kKMGTPgt]")
 """A prefix without a unit, as in `400G`."""
 _PER_TIME = re.compile(r"(.*?)(?:(ps)|/(.+))", re.IGNORECASE)
@@ -74,7 +74,7 @@ def rate(unit: str) -> Meaning:
     seconds = duration(time_unit)
     if isinstance(amount, Fraction) and isinstance(seconds, Fraction):
         return amount / seconds
-    return amount if isinstance(amount, tuple) else None
+    return amount if isinstance(amount, tuple) else None  # Pass on an ambiguous unit of data.
 
 
 def link_rate(unit: str) -> Meaning:
@@ -84,7 +84,7 @@ def link_rate(unit: str) -> Meaning:
 
 def duration(unit: str) -> Meaning:
     """Return how many seconds a unit is: `ms`, `µs`, `min`, `days`."""
-    if unit == "m":
+    if unit == "m":  # Ambiguous.
         return "min", "ms"
 
     seconds = _SECONDS_PER_UNIT.get(unit.lower().removesuffix("s"))
@@ -95,7 +95,7 @@ def duration(unit: str) -> Meaning:
 
 def length(unit: str) -> Meaning:
     """Return how many metres a unit is: `km`, `m`, `kilometres`."""
-    if unit.lower() in ("km", "kms"):
+    if unit.lower() in ("km", "kms"):  # Also accept `KM`, `Km` and the plural.
         unit = "km"
     return _metric(unit, "m", "metre|meter")
 
@@ -107,7 +107,7 @@ def frequency(unit: str) -> Meaning:
         seconds = duration(match[1])
         return 1 / seconds if isinstance(seconds, Fraction) else None
 
-    if unit == "mhz":
+    if unit == "mhz":  # Ambiguous.
         return "MHz", "mHz"
 
     # Correct the case of spellings such as `KHZ` and `ghz`.
@@ -182,5 +182,5 @@ def _prefix_rank(prefix: str) -> int:
 def _standard_prefix(prefix: str) -> str:
     """Return a prefix as it should be written: `k`, `M`, `Mi`."""
     letter = prefix[:1].upper()
-    is_binary = len(prefix) == 2 or prefix.lower().endswith("bi")
+    # A binary prefix is a symbol of two letters, such as `Mi`, or a word such as `mebi`.    is_binary = len(prefix) == 2 or prefix.lower().endswith("bi")
     return f"{letter}i" if is_binary else letter.replace("K", "k")

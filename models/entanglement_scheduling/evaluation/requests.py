@@ -3,6 +3,9 @@
 A request needs memories (communication qubits) at every router of its route, and is refused if one
 of them has too few free. The plan gives the number of memories of each router. Its objective is the
 requests granted per hour, which `costs.loss_network` predicts by a fixed-point iteration.
+
+The arrays `network.minimum` and `network.communication` are the fewest and the most memories that
+each router may get. `view.traffic` describes the requests on each route.
 """
 
 from collections.abc import Iterator
@@ -22,6 +25,8 @@ HOUR = 3600
 NEGLIGIBLE_RATE = 1e-30
 """Grants per second that count as none. The fixed-point iteration works with logarithms, so a route
 that is always refused may get a tiny positive rate instead of zero."""
+
+# Each code has a meaning and an example. A warning also has a suggested fix.
 VIOLATIONS = {
     "allocation-mismatch": (
         "An allocation does not suit the workload, the routers or their given memories.",
@@ -54,12 +59,14 @@ def evaluate_allocation(instance: EntanglementScheduling, plan: AllocationPlan) 
     fixed_point = equilibrium(view.traffic, memories[None])  # A batch of one allocation.
     grants = float(per_hour(fixed_point.grants.sum()))
 
-    # With `ample` memories a router refuses nothing, so it does not need any beyond these.
+    # `ample` is the number of memories at which a router practically never refuses a request. Any
+    # beyond it, and beyond the router's minimum, are not needed.
     needed = np.minimum(memories, np.maximum(view.traffic.ample, view.network.minimum))
+    unrefused_grants = view.traffic.offered.sum()  # Per second, over all routes.
     return Evaluation(
         objectives=(objective.model_copy(update={"value": grants}),),
         metrics={
-            "grants_without_refusals": float(per_hour(view.traffic.offered.sum())),
+            "grants_without_refusals": float(per_hour(unrefused_grants)),
             "routers": list(plan.routers),
             "allocation": needed.tolist(),
             "qubits_needed": int(needed.sum()),
@@ -83,7 +90,6 @@ def allocation_mismatch(view: View, plan: AllocationPlan) -> str | None:
     if plan.routers != network.names or plan.memories.shape != network.minimum.shape:
         return "the plan must list every router with its memories, in the order of the topology"
 
-    # `communication` is the most memories that a router can get.
     allowed = plan.memories.clip(network.minimum, network.communication)
     outside_limits = np.flatnonzero(plan.memories != allowed)
     if len(outside_limits):
@@ -103,7 +109,8 @@ def _warnings(view: View, memories: IntArray, has_converged: bool) -> Iterator[P
     """Yield warnings on routes where no request ever fits, and on a failure to converge."""
     # (routes, routers): the memories that the smallest request of each route needs. Per unit of a
     # request's size, `use` is 1 at the ends of the route, 2 at a repeater and 0 elsewhere.
-    need = view.traffic.use * view.traffic.smallest
+    smallest_size = view.traffic.smallest  # (routes, 1)
+    need = view.traffic.use * smallest_size
     blocked_routes, short_nodes = np.nonzero(need > memories)
     if len(blocked_routes):
         # The message gives the first case as an example.

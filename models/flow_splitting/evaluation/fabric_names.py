@@ -52,7 +52,7 @@ class FabricNames:
     def __init__(self, topology: LeafSpine, *, is_striped: bool) -> None:
         self.leaves = topology.leaf_names()
         self.hosts = topology.host_names()
-        self.spines = topology.spine_names() or Naming(["no spine"], "")
+        self.spines = topology.spine_names() or Naming(["no spine"], "")  # Or a placeholder.
         self._pods_per_plane = getattr(topology, "pods", 1)
         self._leaves_per_plane: int | None = None
         """Set if the planes are unfolded and separate; their leaves then follow each other."""
@@ -70,7 +70,9 @@ class FabricNames:
 
     def link(self, routes: Routes, link: int) -> LinkLabel:
         """Return the ends and the lane of a link that `routes` has numbered."""
-        # Links are numbered tier by tier, from `routes.first[tier]` on.
+        # Links are numbered tier by tier, from `routes.first[tier]` on. Within a tier they follow
+        # the array `routes.tiers[tier]`, whose last axis is the lane. The tiers are up and down
+        # at the leaves, then at the core switches (if `fabric.core` is given), then at the ports.
         fabric = routes.fabric
         tier = int(np.searchsorted(routes.first, link, side="right")) - 1
         index = np.unravel_index(link - routes.first[tier], routes.tiers[tier].shape)
@@ -82,7 +84,8 @@ class FabricNames:
             upper = self._spine(fabric, leaf, spine, lane)
         elif fabric.core is not None and tier in (CORE_UP, CORE_DOWN):
             pod, spine, core = position
-            first_leaf = pod * fabric.leaves // len(fabric.core)  # Pods are equal runs of leaves.
+            pod_count = len(fabric.core)
+            first_leaf = pod * fabric.leaves // pod_count  # Pods are equal runs of leaves.
             plane = self._spine_plane(fabric, first_leaf, lane)
             lower = plane + self._pod(pod) + self.spines[spine]
             upper = f"{plane}{self.spines[spine]}/core{core}"
@@ -102,6 +105,7 @@ class FabricNames:
             tiers_in_path_order = [LEAF_UP, LEAF_DOWN]
         first_real_link = routes.first[0]  # Lower numbers are placeholders for skipped tiers.
 
+        # `links` is one flow's link in each tier.
         for links in routes.links(flow, route).T.tolist():
             hops = [
                 label(links[tier]) for tier in tiers_in_path_order if links[tier] >= first_real_link
@@ -125,7 +129,7 @@ class FabricNames:
     def _spine_plane(self, fabric: Fabric, leaf: int, lane: int) -> str:
         """Return the plane prefix of the spines above a leaf; empty unless planes are separate."""
         if _lanes_are_planes(fabric):
-            are_separate = fabric.keeps_lane
+            are_separate = fabric.keeps_lane  # A flow cannot change its plane at a spine.
             return f"plane{lane}/" if are_separate else ""
         return self._plane_of_leaf(leaf)
 
@@ -144,7 +148,7 @@ def _lanes_are_planes(fabric: Fabric) -> bool:
 
 
 def _only_leaf(links: list[int], label: Callable[[int], LinkLabel]) -> str:
-    """Return the leaf of a path that uses only ports, which are the last two of its link[tier]."""
+    """Return the leaf of a path that passes no spine, given the path's link in each tier."""
     *_, sending_port, receiving_port = links
     if receiving_port == NO_LINK:  # The flow ends at the leaf itself, not at a NIC.
         return label(sending_port).head

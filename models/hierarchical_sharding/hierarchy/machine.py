@@ -1,7 +1,9 @@
 """Bandwidth and latency of a hierarchy or torus by level, and measured efficiency curves.
 
 A level joins `fanout` child units: the GPUs of a node, or the nodes of a rack. On a torus, each
-axis is a level. `compile_machine` turns the user's topology into arrays with one entry per level.
+axis is a level. A *device* is one GPU or other accelerator.
+
+`compile_machine` turns the user's topology into arrays with one entry per level.
 """
 
 import math
@@ -30,7 +32,11 @@ doc/PERFORMANCE.md). A reduce-scatter has the traffic of an all-gather in revers
 
 
 class Efficiency:
-    """The fraction of a level's bandwidth that a collective achieves, by size and group."""
+    """The fraction of a level's bandwidth that a collective achieves.
+
+    It is a constant, or is given by curves over the buffer size. A `Curve` was measured for one
+    `operation` and one `group` size; either is `None` if the curve is generic in that respect.
+    """
 
     def __init__(self, efficiency: float | tuple[Curve, ...]) -> None:
         self.curves = () if isinstance(efficiency, float) else efficiency
@@ -78,7 +84,7 @@ class MachineArrays:
     names: tuple[str, ...]
     fanout: tuple[int, ...]
     unit_bandwidth: FloatArray
-    """Rate of one child unit; on a torus of one device, both ways."""
+    """Rate of one child unit. On a torus, the rate of one device's two links on the axis."""
     device_bandwidth: FloatArray
     """Rate of one device; the largest float where it is not limited."""
     latency: FloatArray
@@ -104,7 +110,7 @@ class MachineArrays:
     @cached_property
     def rate(self) -> FloatArray:
         """Rate of one device at each level while all devices of its unit share the unit's links."""
-        if self.algorithm == "torus":
+        if self.algorithm == "torus":  # Every device has links of its own.
             return self.unit_bandwidth
         return np.minimum(self.unit_bandwidth / self.unit_devices, self.device_bandwidth)
 
@@ -126,8 +132,11 @@ def compile_machine(topology: Machine, algorithm: Algorithm) -> MachineArrays:
 def _hierarchy(topology: Hierarchy, algorithm: Algorithm) -> MachineArrays:
     levels = topology.levels
     outermost = levels[-1]
+
+    # The model of the uplinks takes the switches, and the number of devices under each child unit.
     devices_per_child = topology.devices // outermost.fanout
     pool = WiredPool(switches=outermost.switches, gpus=topology.devices, domain=devices_per_child)
+
     unlimited = np.finfo(np.float64).max
     return MachineArrays(
         names=tuple(level.name for level in levels),

@@ -1,11 +1,12 @@
 """Symmetry reduction: optimal rates with one variable per class of equivalent edges.
 
+A plan gives each edge of a network a rate of gossip exchanges, within a budget on their total cost.
 The problems are convex, so some optimum is constant on the orbits of the graph's automorphism group
 (Boyd, Diaconis, Parrilo and Xiao 2009). This module chooses between two searches:
 
 - The interior-point method on a small program with one rate per class (`reduced_search`).
-- For large graphs and the total resistance, the one-dimensional search of `two_classes`. These
-  cases are supported only if there are two classes.
+- A one-dimensional search for the share of the budget that each of two classes gets. It is the only
+  choice for large graphs, and for the objective `total_resistance`.
 
 Both give a certificate (proof) for the full graph. Its bound is verified, and is thus valid even if
 the classes are not true orbits.
@@ -40,7 +41,7 @@ def refuses(instance: GossipRates) -> str | None:
     view = instance.view
     if view.objective not in RATE_OBJECTIVES:
         return f"it does not support the objective `{view.objective}`"
-    if (reason := refuses_limits(view)) is not None:
+    if (reason := refuses_limits(view)) is not None:  # Any limit besides the total cost.
         return reason
 
     if _needs_two_classes(view):
@@ -82,20 +83,25 @@ def _needs_two_classes(view: NetworkView) -> bool:
 def _solve_two_classes(instance: GossipRates, run: Run) -> Answer:
     """Return the best rates for two classes, or fall back to a general method if that fails."""
     view = instance.view
-    label = two_classes(view)
-    assert label is not None, "other networks are refused"
+    class_of_edge = two_classes(view)
+    assert class_of_edge is not None, "other networks are refused"
 
-    # `recheck` keeps back time for two verifications: the one below, and that of the answer.
+    # The search must end early enough for two verifications: `bound_of` below, and that of the
+    # answer. `deadline.ended_by` will name the limit that stopped it, if any.
     deadline = run.part(recheck=2 * verification_seconds(view))
     try:
-        rate, proof = best_share(view, label, deadline)
+        rate_at_unit_cost, proof = best_share(view, class_of_edge, deadline)
     except ArithmeticError:
+        # The search could not separate two eigenspaces. `unfolding` needs no symmetry.
         return unfolding.solve(instance, run)
-    rate = rate * (view.total or 1.0)
-    bound = bound_of(view, proof)
 
-    # The classes are heuristic, and a share near zero makes the bound of the total resistance
-    # inaccurate. The unreduced method `newton` can close the gap that this leaves.
+    total_budget = view.total or 1.0
+    rate = rate_at_unit_cost * total_budget
+    bound = bound_of(view, proof)  # `None` if the certificate proves nothing.
+
+    # The total resistance may be left with a gap to its lower bound: the classes are heuristic,
+    # and the bound is inaccurate if one class gets almost no budget. The method `newton`, which
+    # has one rate per edge, can close that gap.
     is_total_resistance = view.objective == "total_resistance"
     may_use_newton = is_total_resistance and not deadline.ended_by and not newton.refuses(instance)
     if may_use_newton:
