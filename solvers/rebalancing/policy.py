@@ -2,6 +2,7 @@
 
 A placement [L, G, c] holds one of E experts in each of c slots of G GPUs in L layers. An *expert
 map* [L, G c] is the same with the GPUs in one row. A *move* is a replica that a GPU has to fetch.
+An *expert group* is a set of experts that should share a node.
 
 `rebalance` takes these steps:
 
@@ -33,7 +34,8 @@ from planner.solvers.rebalancing.replicas import even_shares, holds, occurrences
 MIN_GAIN = 0.01
 """Relative gain in the summed peak loads below which the current map is kept.
 
-It holds for the default `DRIFT`, and is scaled with the square root of the actual drift.
+It holds if `next_map` is given the default drift, `DRIFT`, and is otherwise multiplied by
+sqrt(drift / DRIFT).
 """
 
 # The forecast is kept small, because the engine waits for the result.
@@ -105,9 +107,13 @@ def next_map(
 
     # Layers without tokens keep their experts.
     result = current.astype(np.int64)
-    layers = np.flatnonzero(steps.max(axis=0, initial=0).any(axis=1))
+    max_tokens = steps.max(axis=0, initial=0)  # [L, E]
+    layers = np.flatnonzero(max_tokens.any(axis=1))
     if not len(layers):
         return result
+
+    # From here on, placements are [layer with tokens, G, c]: `old` is the current one, `regrouped`
+    # the one after step 2, and `new` the one after step 4.
     old = result[layers].reshape(len(layers), gpus, -1)
     forecast = Forecast.fitted([steps[:, layer] for layer in layers], groups, drift, RANK)
 
@@ -121,10 +127,12 @@ def next_map(
         regrouped = old
         nodes = groups = 1
 
+    # Both masks are [layer, G, E]: whether a GPU may receive an expert, and whether that is a move.
+    expert_count = steps.shape[2]
     rules = Constraints(
         speed=np.ones(gpus),
         allowed=group_mask(regrouped, nodes, groups),
-        is_move=~holds(old, steps.shape[2]),
+        is_move=~holds(old, expert_count),
         nodes=nodes,
         moves_per_gpu=max_moves_per_gpu,
     )
@@ -160,7 +168,8 @@ def _uses_up_moves(old: IntArray, new: IntArray, max_moves: int | None) -> bool:
 
 def move_counts(old: IntArray, new: IntArray) -> IntArray:
     """Return [L, G]: the slots of `new` [L, G, c] whose expert the GPU lacks in `old`."""
-    was_on_gpu = np.take_along_axis(holds(old, old.max() + 1), new, axis=2)
+    has_expert = holds(old, old.max() + 1)  # [L, G, E]
+    was_on_gpu = np.take_along_axis(has_expert, new, axis=2)
     return np.asarray((~was_on_gpu).sum(axis=2))
 
 
@@ -170,6 +179,7 @@ def peak_sums(steps: FloatArray, layers: IntArray, placed: IntArray) -> FloatArr
     `placed` [n, G, c] is the placement of the n `layers`.
     """
     sums = []
+    # `slots` and `shares` are [G, c]: each slot's expert, and its share of that expert's tokens.
     for layer, slots, shares in zip(layers, placed, even_shares(placed), strict=True):
         expert_loads = steps[:, layer].T  # [E, steps]
         slot_loads = expert_loads.take(slots.T, axis=0) * shares.T[..., None]  # [c, G, steps]
@@ -191,8 +201,8 @@ def preserve_slots(placed: IntArray, current: IntArray) -> IntArray:
     new_keys = placed * slots_per_gpu + occurrences(placed)
     old_keys = current * slots_per_gpu + occurrences(current)
     is_match = new_keys[..., None] == old_keys[..., None, :]  # [L, G, new slot, old slot]
-    is_newcomer = ~is_match.any(axis=3)
-    is_unchanged = np.zeros(placed.shape, dtype=bool)
+    is_newcomer = ~is_match.any(axis=3)  # By slot of `placed`.
+    is_unchanged = np.zeros(placed.shape, dtype=bool)  # By slot of `current` and of the result.
     is_unchanged[..., : current.shape[2]] = is_match.any(axis=2)
 
     # Each GPU has as many newcomers as changed slots, so they line up in the flattened order.

@@ -2,7 +2,10 @@
 
 `Labels` turns the indices of an instance's arrays into the names that users know. A step is a set
 of concurrent flows. A *lane* is one of the parallel links between a leaf and a spine, and a *plane*
-is a parallel copy of the network. The methods that name links and paths are for fabrics only.
+is a parallel copy of the network. The topology is a leaf-spine *fabric* or a general graph; the
+methods that name links and paths are for fabrics only.
+
+A step's traffic is either a list of flows, or `AllPairs`: an implicit all-to-all between ranks.
 """
 
 from collections.abc import Callable, Iterator
@@ -40,10 +43,11 @@ class Labels:
         self._fabric_names: FabricNames | None = None
 
         if isinstance(topology, LeafSpine):
+            # If flows are striped over all planes, each plane's leaves are named separately.
             names = FabricNames(topology, is_striped=view.is_striped)
             self._fabric_names = names
             self.ends, self.hosts, self.spines = names.leaves, names.hosts, names.spines
-        elif view.hosts is None:
+        elif view.hosts is None:  # A graph without hosts.
             self.ends = self.hosts = self.spines = topology.node_names()
         else:
             # Flows on a graph with hosts run between *vertices*, of which a host may have two: one
@@ -81,6 +85,7 @@ class Labels:
                 self.hosts[int(traffic.host[rank])] for rank in traffic.ranks_of(flow)
             )
 
+        # A host of -1 means that the flow starts or ends at the switch itself.
         ends = []
         for host, end in (
             (traffic.source_host[flow], traffic.source[flow]),
@@ -106,7 +111,7 @@ class Labels:
         return self._fabric.link(routes, link)
 
     def routes(self, routes: Routes) -> list[str]:
-        """Return each route's spine, with its core and its lanes up and down if there are any."""
+        """Return a name for each route number: its spine, and its core and lanes if these vary."""
         names = []
         for up, spine, core, down in zip(*routes.choices(np.arange(routes.count)), strict=True):
             name = self.spines[spine]
@@ -136,13 +141,13 @@ def name_each(
     """Yield a violation for each of the first few `offenders`, and one that sums up the rest.
 
     `offenders` are indices, such as flows or links, and `where` describes one of them in words.
-    `amounts` holds the size of each offence in `unit`.
+    `amounts` holds the size of each offence in `unit`, in the order of `offenders`.
     """
-    for number, position in enumerate(offenders[:MAX_NAMED]):
+    for number, offender in enumerate(offenders[:MAX_NAMED]):
         yield Violation(
             code=code,
             constraint=constraint,
-            where=where(int(position)),
+            where=where(int(offender)),
             amount=None if amounts is None else float(amounts[number]),
             unit=unit,
         )

@@ -47,9 +47,14 @@ def time_of(answer: Answer) -> float:
 def hash_remainder(
     instance: FlowSplitting, search: DestinationRoutingSearch, best: Answer
 ) -> Answer:
-    """Return the fastest plan with hashed flows, or `best` if none is measurably faster."""
+    """Return the fastest plan with hashed flows, or `best` if none is measurably faster.
+
+    `search` holds the best fully pinned routes. The workload is a sequence of steps, each a set of
+    concurrent flows that runs `search.repeat[step]` times.
+    """
     view = instance.view
     run = search.run
+    # For each step, a lower bound on its time that holds however its flows are split.
     step_bound = np.array([proof.value for proof in simple_proofs(view)])
     splittable_bound = search.repeat @ step_bound
     good_enough = NOISE_FACTOR * splittable_bound  # No plan is measurably faster than this.
@@ -101,7 +106,8 @@ def _with_most_queue_pairs(
     """
     for count in reversed(counts):
         candidate = plan.model_copy(update={"queue_pairs": count})
-        if sample_count(view, candidate):
+        can_be_sampled = sample_count(view, candidate) != 0
+        if can_be_sampled:
             return candidate
     return None
 
@@ -122,7 +128,7 @@ def _plans_by_level(
     search: DestinationRoutingSearch, step_bound: FloatArray, plain_ecmp: ExplicitPlan
 ) -> Iterator[ExplicitPlan]:
     """Yield the distinct plans that pin some flows and hash others, from the highest level down."""
-    # Each level is a time[step].
+    # Each level is an array with one time per step.
     fully_pinned_times = search.times
     levels = [np.maximum(BELOW_PINNED * fully_pinned_times, step_bound)]
     levels += [share * step_bound for share in LEVELS]
@@ -141,7 +147,8 @@ def _plans_by_level(
 
         # It then pins further groups of flows. A group has one source leaf and one target.
         route_of_group = packing.improve()
-        route = route_of_group[search.group_of_flow[search.routes.routed]]
+        flows_on_links = search.routes.routed  # A plan lists only the flows that use a link.
+        route = route_of_group[search.group_of_flow[flows_on_links]]
         is_hashed = route == HASHED
         if is_hashed.any() and not is_hashed.all():
             yield _with_routes(plain_ecmp, search.routes, route)
@@ -149,7 +156,8 @@ def _plans_by_level(
 
 def _with_routes(plain_ecmp: ExplicitPlan, routes: Routes, route: IntArray) -> ExplicitPlan:
     """Return the plan in which each flow takes route[flow], or is left to ECMP if `HASHED`."""
-    # `HASHED` is negative and cannot be decoded, so route 0 stands in for it.
+    # A route number encodes a spine and a lane (one of the parallel links) to and from it. `HASHED`
+    # is negative and cannot be decoded, so route 0 stands in for it.
     up_lane, spine, _, down_lane = routes.choices(route.clip(0))
     columns = {"spine": np.where(route == HASHED, HASHED, spine)}
     if routes.fabric.lanes > 1:

@@ -8,6 +8,8 @@ Unequal data are modelled by a different constant gradient for each of the n wor
 shape (n, n), and its row i holds how much of each worker's gradient the model of worker i contains.
 The differences between these rows are the disagreement. Matchings that are chosen for pure
 averaging, without these gradients, can slow training down.
+
+For each edge, `view.ends` holds its two workers, and `view.duration` the time of one exchange.
 """
 
 import math
@@ -35,7 +37,8 @@ def refuses(view: NetworkView) -> str | None:
     if view.nodes > MAX_NODES:
         return f"there are more than {MAX_NODES:,} workers"
 
-    # Greedy slots ignore the rates, so they are safe only if no limit can bind.
+    # Greedy slots may use any edge all the time or never, so they are safe only if no limit on the
+    # rates of exchanges can bind. An edge that is always busy has the rate 1 / duration.
     has_limit = {
         "`budget.total`, which is 1 without another budget": view.total is not None,
         "`budget.clock`": view.clock is not None,
@@ -61,12 +64,14 @@ def greedy_slots(view: NetworkView, edges: IntArray, count: int) -> list[list[in
     gram = np.zeros_like(identity)
     slots = []
     for _ in range(2 * count):
-        # The gradient step. Updating gram = state @ state.T takes n^2 operations instead of n^3.
+        # The gradient step adds each worker's own gradient. `gram` is kept equal to
+        # state @ state.T, by an update that takes n^2 operations instead of n^3.
         gram = PERSISTENCE**2 * gram + PERSISTENCE * (state + state.T) + identity
         state = PERSISTENCE * state + identity
 
         # Averaging over an edge lowers the squared norm of the state by half the squared distance
-        # between the rows of its two ends. `gain` is that squared distance.
+        # between the rows of its two ends. For an edge (i, j), `gain` is that squared distance:
+        # gram[i, i] + gram[j, j] - 2 gram[i, j].
         gain = edge_forms(gram, view.ends).round(6)  # Rounding errors must not break ties.
         matchings = [greedy_matching(view, gain * mask) for mask in masks]
         gain_per_second = [gain[slot].sum() / view.duration[slot].max() for slot in matchings]
@@ -85,12 +90,14 @@ def disagreement(view: NetworkView, slots: list[list[int]]) -> float:
     compared. It is infinite if the slots do not connect the network.
     """
     slots = [slot for slot in slots if slot]
-    if components(view.nodes, view.ends[np.concatenate(slots)]).any():
+    component_of_worker = components(view.nodes, view.ends[np.concatenate(slots)])
+    is_disconnected = component_of_worker.any()  # Components are numbered from 0.
+    if is_disconnected:
         return math.inf
 
     # One cycle maps a state to mixing @ state + added. Only deviations from the mean count, so the
-    # gradients are the projection I - 1 / n that removes it. `mixing` starts as that projection
-    # too, which makes I - mixing invertible.
+    # gradients are the projection I - 11^T / n that removes it. `mixing` starts as that
+    # projection too, which makes I - mixing invertible.
     gradients = np.eye(view.nodes) - 1 / view.nodes
     mixing = gradients.copy()
     added = np.zeros_like(gradients)

@@ -9,7 +9,10 @@ a plan below a given number of seconds:
   *contiguous* placements, in which stages take consecutive GPUs of one cluster after another.
 
 A certificate stores only the time, so each stage first confirms it by the test that verification
-will run. No bound needs to exceed `search.target`, which is the best time less the permitted gap.
+will run. The time `None` claims that there is no plan.
+
+`search.bound` is the bound certified so far. It need not rise above `search.target`, which is the
+best plan's time less the permitted gap. The callback `search.tick` raises when time is up.
 """
 
 import math
@@ -74,7 +77,8 @@ def _estimated_period_bound(search: LayoutSearch) -> float:
     # other configurations share `unlisted_bound`.
     lowest = min(search.unlisted_bound, search.target)
     for batch in search.shortlist.doubling_batches(parameters.FIRST_BOUND_BATCH):
-        # `prune` returns the configurations that are open at `lowest`, with refined bounds.
+        # `prune` returns the configurations that are open at `lowest`. Their array `bound` has the
+        # period bound of each, refined to the given precision.
         refined = search.table.prune(batch, lowest, search.tick, parameters.BOUND_PRECISION, FINE)
         lowest = float(refined.bound.min(initial=lowest))
     return lowest
@@ -88,7 +92,7 @@ def _confirmed_period_bound(search: LayoutSearch, estimate: float) -> float | No
     """
     seconds = estimate
     backoff = parameters.BOUND_PRECISION
-    still_open = Configurations.concatenate([])
+    still_open = Configurations.concatenate([])  # None yet.
     while search.bound < seconds:
         still_open = _some_open_configurations(search, seconds, try_first=still_open)
         if not len(still_open.bound):
@@ -116,11 +120,12 @@ def _some_open_configurations(
 
 def certify_by_exhaustion(search: LayoutSearch) -> None:
     """Enumerate the open configurations within the step budget, and certify the bound reached."""
-    if search.is_closed:
+    if search.is_closed:  # The bound is already within the permitted gap.
         return
 
     exhaustion = _Exhaustion(search)
     max_steps = search.budget.exhaustion  # A step of effort is about a microsecond.
+    # The shortlist is enumerated, and `unlisted_bound` holds for all other configurations.
     bound = exhaustion.bound(search.shortlist, search.unlisted_bound, max_steps)
     if not _best_is_contiguous(search):
         return  # The bound does not apply to the best plan.
@@ -136,9 +141,9 @@ def certify_by_exhaustion(search: LayoutSearch) -> None:
     # is on the shortlist or not. The bound is certified only if that fits into the budget too.
     open_configs = search.table.open_configurations(bound, search.tick)
     confirmed = exhaustion.bound(open_configs, bound, parameters.CONFIRMATION_FACTOR * max_steps)
-    bound = min(bound, search.target)  # The enumeration may have found a better plan.
-    if confirmed == bound:
-        claim = bound if bound < math.inf else None
+    capped_bound = min(bound, search.target)  # A better plan may have lowered the target.
+    if confirmed == capped_bound:
+        claim = capped_bound if capped_bound < math.inf else None
         search.certify(ExhaustionCertificate(value=claim, steps=exhaustion.effort.steps))
 
 
@@ -188,7 +193,7 @@ class _Exhaustion:
             effort.max_steps = min(max_steps, effort.steps + attempt_steps)
             try:
                 faster = fastest_plan(self.search.factory, degrees, seconds, effort)
-            except SpentError:
+            except SpentError:  # The attempt ran out of steps.
                 can_lower = backoff < parameters.MAX_BACKOFF and seconds < math.inf
                 if can_lower and effort.steps < max_steps:
                     seconds = max(seconds / (1 + backoff), period_bound)
@@ -208,5 +213,5 @@ class _Exhaustion:
             return self.search.target
 
         # A contiguous plan has the stronger proof, so it may replace a slightly faster best plan.
-        # `cutoff` is the best time plus that margin.
-        return self.search.cutoff
+        best_time_with_margin = self.search.cutoff
+        return best_time_with_margin
