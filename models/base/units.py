@@ -182,5 +182,6 @@ def _prefix_rank(prefix: str) -> int:
 def _standard_prefix(prefix: str) -> str:
     """Return a prefix as it should be written: `k`, `M`, `Mi`."""
     letter = prefix[:1].upper()
-    # A binary prefix is a symbol of two letters, such as `Mi`, or a word such as `mebi`.    is_binary = len(prefix) == 2 or prefix.lower().endswith("bi")
+    # A binary prefix is a symbol of two letters, such as `Mi`, or a word such as `mebi`.
+    is_binary = len(prefix) == 2 or prefix.lower().endswith("bi")
     return f"{letter}i" if is_binary else letter.replace("K", "k")

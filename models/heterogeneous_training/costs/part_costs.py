@@ -4,8 +4,12 @@ The formulas are in `models/costs`. This module supplies their inputs: the devic
 cluster, and the latency and bandwidth of the ring collectives over a stage's data-parallel groups.
 A caller gets the `rings` of a stage first, and passes them to `costs` for each of its clusters.
 
-A `Layout` holds the parallel degrees of a stage, and a `Place` its GPUs. A domain is a set of GPUs
-that NVLink joins, usually one node.
+A `Layout` holds the parallel degrees of a stage, and a `Place` its GPUs. Despite its name, the
+type `Part` in `place.parts` is no part of the model, but a range of GPUs in one cluster: (cluster,
+first GPU, replicas). A domain is a set of GPUs that NVLink joins, usually one node.
+
+Under hybrid sharding, a stage consists of *shard groups* that each hold one copy of the state.
+`layout.shard_group` is their size in tensor groups, and `None` if the whole stage is one group.
 """
 
 import functools
@@ -48,7 +52,7 @@ class Rings(NamedTuple):
 NO_RINGS = Rings(Ring(), Ring(), Ring(), Ring())
 """Rings that take no time."""
 Sends = Callable[[Sequence[Place], int], list[Send | None]]
-"""The boundary after each stage, given their places and the interleaving; see `View.sends`."""
+"""Returns the cost of a send after each stage, given their places and the interleaving degree."""
 
 
 class PartCostModel:
@@ -65,8 +69,8 @@ class PartCostModel:
         self.kinds = np.array(layer_kinds(view.transformer))
         """The kind of each layer; layers of one kind have the same costs."""
         self._devices = [
-            Device.of(cluster.gpu, fit)
-            for cluster, fit in zip(view.clusters, view.constants, strict=True)
+            Device.of(cluster.gpu, calibration)
+            for cluster, calibration in zip(view.clusters, view.constants, strict=True)
         ]
         self.scalar_costs = functools.lru_cache(maxsize=256)(self.costs)
         """A cached `costs` for layouts without arrays; most stages of a plan cost the same."""
@@ -81,7 +85,7 @@ class PartCostModel:
             latency = 0.0
             fsdp_latency_factor = 1.0
         else:
-            (node_nic_rate,) = hop.cards
+            (node_nic_rate,) = hop.cards  # Bytes per second of all NICs of one node.
             nodes_per_domain = cluster.gpus_per_domain // cluster.gpus_per_node
             outside_rate = node_nic_rate * nodes_per_domain
             latency = hop.latency
@@ -98,7 +102,8 @@ class PartCostModel:
             fsdp_latency_factor=fsdp_latency_factor,
             package=cluster.gpu.package,
             uplinks=functools.partial(group_uplink_time, self.view.network, cluster_index),
-            # With 0, the formulas assume that domain boundaries split every group evenly.
+            # The formulas need the cluster's size only to price groups that domain boundaries split
+            # unevenly. Unless the option `uneven_domains` asks for that, 0 switches it off.
             gpus=cluster.gpus if self.view.training.uneven_domains else 0,
             **rings._asdict(),
         )
@@ -130,7 +135,8 @@ class PartCostModel:
             return domain % layout.tensor == 0
 
         # No NICs join the domains, so no group may lie in two of them.
-        return domain % block_gpus(layout) == 0
+        smallest_set_of_whole_groups = block_gpus(layout)
+        return domain % smallest_set_of_whole_groups == 0
 
     def gradient_ring(self, place: Place, sharing: Sharing = ALONE) -> GradientRing | None:
         """Return the fastest ring over the replicas of a stage, or `None` without a fabric."""
@@ -189,7 +195,7 @@ class PartCostModel:
 
     def _slowest_shard_group(self, layout: Layout, gpus: Part) -> Part:
         """Return a shard group of `gpus` that lies in two domains, or else their first group."""
-        group_gpus = layout.tensor * layout.shards
+        group_gpus = layout.tensor * layout.shards  # `shards` equals `shard_group` here.
         domain_gpus = self.view.network.width[gpus.cluster]
         starts = range(gpus.first, gpus.first + gpus.replicas * layout.tensor, group_gpus)
 
@@ -207,7 +213,8 @@ class PartCostModel:
         # The last stage needs the embedding as its output layer, or for multi-token prediction.
         # With an `adapter` (LoRA), the model's own embedding is frozen.
         last_stage_has_copy = model.tied or model.prediction_layers
-        if not last_stage_has_copy or training.adapter or not training.embedding_exchange:
+        is_exchange_priced = training.embedding_exchange  # An option of the instance.
+        if not last_stage_has_copy or training.adapter or not is_exchange_priced:
             return 0.0
         return model.vocabulary * model.hidden * training.gradient_bytes
 
@@ -216,7 +223,8 @@ class PartCostModel:
         if len(places) == 1 or not self.exchanged_bytes:
             return 0.0
 
-        # An exchange within a cluster is priced only if the option `shared_nics` is set.
+        # An exchange within a cluster is priced only if the option `shared_nics` is set. `facing`
+        # pairs the ranges of GPUs that hold the same replicas in the two stages.
         first, last = places[0], places[-1]
         is_in_one_cluster = all(
             source.cluster == target.cluster for source, target in facing(first, last)
@@ -235,7 +243,7 @@ class PartCostModel:
     def _exchange_send(self, first: Place, last: Place) -> Send | None:
         """Return the cost of a send from the first stage to the last; `None` without a fabric."""
         if first.spread:
-            # Stages that are placed round-robin may share nodes, whose NICs then carry both
+            # Spread stages are placed round-robin and may share nodes, whose NICs then carry both
             # directions. So the exchange is priced as the boundary of a two-stage pipeline.
             [boundary] = self._sends((first, last), 1)
             return boundary

@@ -8,6 +8,7 @@ and the unknown 0/1 matrix Y mark the pairs of slots in one part. The tokens tha
 the sum of the entrywise product, which a relaxation bounds from above. All other tokens leave, and
 `chain_bound` adds up their costs.
 
+A `Level` has `parts` parts of `size` slots, and a least `cost` for each token that leaves one.
 `lower(x, k)` rounds x down by the error of k floating-point operations.
 """
 
@@ -42,6 +43,7 @@ def levels(view: View) -> tuple[Level, Level]:
     The objective `affinity` is the total cost of the tokens that change GPU between layers.
     `max_link` counts only the cost on the worst link after each layer.
     """
+    # `distance` [G, G] is the cost of a token between two of the G GPUs; `node` [G] is their node.
     gpus = np.arange(view.gpus)
     between_gpus = view.distance[gpus[:, None] != gpus]
     between_nodes = view.distance[view.node[:, None] != view.node]
@@ -68,12 +70,19 @@ def _parallel_link_cost(link_costs: FloatArray) -> float:
 
 
 def window_bound(counts: FloatArray, level: Level, window: Window) -> float:
-    """Return an upper bound on the tokens that stay, of a window's `counts` [m - 1, n, n]."""
-    # The certificate's `window` selects the bound: its `prices` are duals of the subgraph bound.
+    """Return an upper bound on the tokens that stay, of a window's `counts` [m - 1, n, n].
+
+    The certificate's `window` selects one of two relaxations:
+
+    - The *subgraph bound*, for two layers, is the Lagrangian dual of a b-matching. It applies if
+      the window has `prices`, which are one dual variable per slot of the second layer.
+    - The *eigenvalue bound* uses the largest eigenvalues of C. It may be tightened by the window's
+      `multipliers`, which are stored as integers in units of its `scale`.
+    """
     if window.prices is not None:
         return subgraph_bound(counts[0], level.size, window.prices)
 
-    matrix = chain_matrix(counts)
+    matrix = chain_matrix(counts)  # C
     if window.multipliers is not None:
         matrix += _multiplier_matrix(window.multipliers * window.scale, len(matrix))
     return eigenvalue_bound(matrix, level)
@@ -98,9 +107,9 @@ def _multiplier_matrix(multipliers: np.ndarray, order: int) -> FloatArray:
 
 def are_valid_windows(view: View, level: Level, windows: Sequence[Window]) -> bool:
     """Return whether windows fit the layers and slots, and their numbers are of a usable size."""
-    width = level.parts * level.size
+    width = level.parts * level.size  # n
     for window in windows:
-        order = window.layers * width
+        order = window.layers * width  # The number of rows of C.
         if window.layers < 2 or order > max(2 * width, MAX_WINDOW_ORDER):
             return False
         if window.scale > MAX_MULTIPLIER:
@@ -124,7 +133,7 @@ def crossing_bound(view: View, level: Level, windows: Sequence[Window]) -> float
 
     The `windows` start at the first layer. With replicas, the bound is valid only without windows.
     """
-    transitions = view.profile.transitions
+    transitions = view.profile.transitions  # Tokens [pair of layers, expert, next expert].
 
     # Each pair of layers after the last window gets the subgraph bound with zero duals.
     default_window = Window(layers=2, prices=np.zeros(level.parts * level.size))
@@ -135,6 +144,7 @@ def crossing_bound(view: View, level: Level, windows: Sequence[Window]) -> float
     leaving = 0.0
     for window in all_windows:
         last_layer = first_layer + window.layers - 1
+        # Slots beyond the experts get rows and columns of zeros.
         counts = level.padded(transitions[first_layer:last_layer])
         tokens = lower(float(counts.sum()), _SUM_OPERATIONS)
         max_staying = window_bound(counts, level, window)
@@ -159,4 +169,5 @@ def chain_bound(view: View, gpus: Sequence[Window], nodes: Sequence[Window]) -> 
     # For `affinity` the node level has only the extra cost of changing the node, so the two bounds
     # add up. For `max_link` each level bounds the same worst link, so the larger one is taken.
     total = math.fsum(level_bounds) if view.fields.objective == "affinity" else max(level_bounds)
+    # A total that is an integer is kept as it is, and any other is rounded down.
     return total if total.is_integer() else lower(total, view.layers + _SUM_OPERATIONS)

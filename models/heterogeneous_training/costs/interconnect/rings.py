@@ -222,7 +222,7 @@ def tensor_ring(topology: Topology, cluster: int, tensor: int) -> tuple[float, f
 
 
 def ring_fabrics(topology: Topology, place: Place, part: Part) -> set[str]:
-    """Return the fabrics on which rings may leave a part's nodes, for a stage on consecutive GPUs."""
+    """Return the fabrics on which rings may leave a part's nodes, if its GPUs are consecutive."""
     cluster, first, replicas = part
     leaves_domain = not topology.in_one_domain(cluster, first, first + replicas * place.tensor)
     has_inner_hop = replicas > 1 and leaves_domain

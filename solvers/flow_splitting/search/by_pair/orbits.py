@@ -1,5 +1,8 @@
 """Exact symmetry reduction of the flow LP, by merging interchangeable leaves and spines.
 
+The flow LP divides the demand of each pair of leaves among the spines, so as to minimise the
+largest load / rate of a link.
+
 Leaves, or spines, form a class if swapping any two of them changes no rate and no demand. The LP is
 convex and invariant under these swaps, so the average of an optimum over all of them is optimal.
 That average is equal on all variables that swaps turn into one another (an orbit). One variable per
@@ -93,12 +96,13 @@ def reduce(
     source, target = np.nonzero(demand_per_pair)
 
     # Count the pairs of leaves between two classes. A leaf sends nothing to itself.
-    leaves = classes.leaves
-    pair_count = leaves[source] * np.where(source == target, leaves[target] - 1, leaves[target])
+    class_size = classes.leaves
+    targets_per_leaf = np.where(source == target, class_size[target] - 1, class_size[target])
+    pair_count = class_size[source] * targets_per_leaf
 
     # One link represents all those between a class of leaves and a class of spines.
     representative = np.ix_(classes.first_leaf(), classes.first_spine())
-    link_count = np.outer(leaves, classes.spines)
+    link_count = np.outer(class_size, classes.spines)  # [class of leaves, class of spines]
     return LoadProblem(
         source=source,
         target=target,
@@ -115,7 +119,7 @@ def _demand_between(demand: FloatArray, classes: SymmetryClasses) -> FloatArray:
 
     # The demand within a class is that from its first leaf to any other, if it has another.
     other_leaves = np.delete(np.arange(len(classes.leaf)), first)
-    other = np.full(len(first), -1)
+    other = np.full(len(first), -1)  # By class: a second leaf, or -1 if there is none.
     other[classes.leaf[other_leaves]] = other_leaves
     np.fill_diagonal(between, np.where(other >= 0, demand[first, other], 0.0))
     return between
@@ -149,7 +153,8 @@ def _demand_ranges(
 
     min_sent, max_sent, min_received, max_received = blocks
     varies = (min_sent != max_sent).any(axis=1) | (min_received != max_received).any(axis=1)
-    is_constant = np.bincount(leaf_class, varies, len(class_start)) == 0
+    varying_leaves_by_class = np.bincount(leaf_class, varies, len(class_start))
+    is_constant = varying_leaves_by_class == 0
     return np.hstack(blocks), is_constant
 
 
