@@ -4,6 +4,12 @@ The *profile* is the recorded routing that the plan was made for, and a *step* i
 window of it. Metrics named `evaluation_...` are measured on the held-out end of the recording. The
 *contiguous* placement is the engines' default, with the experts in index order. A *transition* is a
 token's passage from an expert of one layer to an expert of the next.
+
+The objective `affinity` is the total cost of the transitions that change GPU. The input `split`
+says how an expert's tokens are divided among its replicas.
+
+`is_main` marks the metrics that the summary of a plan shows. `sense` says whether less (the
+default) or more is better, and `limit_field` names the input that puts a limit on the metric.
 """
 
 from planner.models.base.limit_field import LimitField

@@ -33,14 +33,17 @@ def selected_inverse(
     All indices refer to the matrix before reordering. Raises `KeyError` for an entry that is not
     in the pattern of the factors.
     """
-    permutation = factors.permutation
+    permutation = factors.permutation  # The row of L for each row of the matrix.
+
+    # For each supernode, `fronts` has its first column (`start`), |S| (`width`), |S| + |R|
+    # (`size`), its tree level (`depth`), and where its block begins in that buffer (`offset`).
     fronts = fronts_of(factors.lower)
 
     # Locate each requested entry in the lower triangle, and then in the buffer of its tree level.
     column = np.minimum(permutation[first], permutation[second])
     row = np.maximum(permutation[first], permutation[second])
     supernode = fronts.supernode_of_column[column]
-    front_row = fronts.rows.find(supernode, row)
+    front_row = fronts.rows.find(supernode, row)  # The position in the front, or -1.
     if (front_row < 0).any():
         raise KeyError("a pair outside the pattern")
     front_column = column - fronts.start[supernode]
@@ -50,26 +53,27 @@ def selected_inverse(
     # Those of level d are by_level[level_start[d] : level_start[d + 1]].
     request_depth = fronts.depth[supernode]
     by_level = np.argsort(request_depth, kind="stable")
-    level_start = np.searchsorted(request_depth[by_level], np.arange(len(fronts.level_entries) + 1))
+    buffer_lengths = fronts.level_entries  # One per level.
+    level_start = np.searchsorted(request_depth[by_level], np.arange(len(buffer_lengths) + 1))
 
     dtype = factors.lower.dtype
     diagonal = np.empty(len(permutation), dtype)
     entries = np.empty(len(first), dtype)
-    level = np.empty(0, dtype)
+    buffer = np.empty(0, dtype)
     for depth, batches in enumerate(fronts.by_depth()):
-        parent_level = level
-        level = np.empty(int(fronts.level_entries[depth]), dtype)
+        parent_level = buffer
+        buffer = np.empty(int(buffer_lengths[depth]), dtype)
         for batch in batches:
             inverse = _front_inverses(factors, fronts, batch, parent_level)
-            offset = fronts.offset[batch[0]]
-            level[offset : offset + inverse.size] = inverse.ravel()
+            offset = fronts.offset[batch[0]]  # The blocks of a batch are adjacent.
+            buffer[offset : offset + inverse.size] = inverse.ravel()
 
             local = np.arange(fronts.width[batch[0]])
             own_columns = fronts.start[batch][:, None] + local  # The columns S, (count, width).
             diagonal[own_columns] = inverse[:, local, local]
 
         requested = by_level[level_start[depth] : level_start[depth + 1]]
-        entries[requested] = level[flat_index[requested]]
+        entries[requested] = buffer[flat_index[requested]]
 
     return diagonal[permutation], entries
 
@@ -93,10 +97,10 @@ def _front_inverses(
         # `entry`, shape (count, size - column), holds their positions in `data`.
         entry = indptr[start + column][:, None] + np.arange(size - column)
         block[:, column:, column] = factors.lower.data[entry]
-    pivot = factors.pivot[start[:, None] + np.arange(width)]
+    pivot = factors.pivot[start[:, None] + np.arange(width)]  # D_S, (count, width).
 
     # Compute M, and the inverse of the diagonal block L_SS D_S L_SS^T.
-    if width == 1:
+    if width == 1:  # L_SS is the number 1.
         multipliers = block[:, 1:]
         block_inverse = 1 / pivot[:, :, None]
     else:
@@ -117,7 +121,8 @@ def _front_inverses(
 
 def _gather_from_parents(fronts: Fronts, batch: IntArray, parent_level: FloatArray) -> FloatArray:
     """Return Z_RR of a batch, shape (count, |R|, |R|), from the parents' blocks of Z."""
-    # The rows R follow the rows S in a front.
+    # The rows of all fronts form one list, in which a front begins at its `first_entry`, and R
+    # follows S. For each entry, `row_in_parent` gives the row's position in the parent's front.
     positions_of_r = np.arange(fronts.width[batch[0]], fronts.size[batch[0]])
     entries = fronts.rows.first_entry[batch][:, None] + positions_of_r
     in_parent = fronts.row_in_parent[entries]  # (count, |R|)

@@ -2,7 +2,7 @@
 
 In each period, a demand runs an integer number of lanes (parallel attempts), which is rounded up to
 reach its rate. A poor period therefore wastes attempts. The hyperperiod, the least common multiple
-of all periods, must also stay short.
+of all periods, must also stay short. A *pool* is a set of interchangeable qubits at one node.
 
 The attempts that a demand needs depend on its protocol, which is chosen only later. The search
 therefore assumes a reference protocol for each demand: the one that would serve it best if it were
@@ -57,7 +57,7 @@ def search_periods(
     At most `harmonic_sets` sets of harmonic periods are tried, and a longer hyperperiod only if
     `may_stretch`. The time limit may interrupt the search, so demands with short routes come first.
     """
-    # The periods of this view are placeholders.
+    # A `View` is the instance as arrays, which needs periods. Those of this one are placeholders.
     view = _view_with_periods(instance, [1] * count_demands(instance))
     demands = view.demands
     limit = instance.limits.hyperperiod
@@ -86,7 +86,7 @@ def search_periods(
             harmonic = harmonic_periods(references, max_hyperperiod)[:max_sets]
             best = _try_harmonic_periods(instance, best, harmonic)
         return best.period.tolist(), True
-    except StoppedError:
+    except StoppedError:  # Time is up; demands that were not reached have no reference.
         return choose_periods(references, limit), False
 
 
@@ -145,7 +145,8 @@ def _rerouted(
     Demands with few routes choose first. Each takes the protocol with the most successes per slot
     whose mean use still fits into the pools, or else keeps its reference.
     """
-    # If the input gives only a total budget of qubits, `even` divides it evenly among the nodes.
+    # If the input gives only a total budget of qubits, `even` is the network in which it is divided
+    # evenly among the nodes. Otherwise `even` is `None`.
     network = view.network.even or view.network
     rules = view.instance.protocols
     candidates = [
@@ -153,7 +154,7 @@ def _rerouted(
     ]
 
     rerouted = list(references)
-    available = FULL_LOAD * network.capacity
+    available = FULL_LOAD * network.capacity  # Qubits of each pool.
     for j in np.argsort([_route_count(of_demand) for of_demand in candidates], kind="stable"):
         demand = view.demands[j]
         fastest_first = sorted(
@@ -163,12 +164,15 @@ def _rerouted(
             reference = select_reference(
                 demand.request, [candidate], network, mandatory=demand.mandatory
             )
-            if reference is None:
+            if reference is None:  # The candidate's lanes do not fit even on their own.
                 continue
 
-            # Each pool's mean use is qubit-slots per attempt x pairs per slot / pairs per attempt.
-            qubit_slots = candidate.shape.busy(len(available))
-            use = qubit_slots * demand.requested_rate * view.slot / reference.success
+            # A pool's mean use is the qubit-slots of one attempt times the attempts per slot.
+            qubit_slots = candidate.shape.busy(len(available))  # By pool.
+            pairs_per_second = demand.requested_rate
+            seconds_per_slot = view.slot
+            pairs_per_attempt = reference.success
+            use = qubit_slots * pairs_per_second * seconds_per_slot / pairs_per_attempt
             if (use <= available).all():
                 rerouted[j] = reference
                 available = available - use
@@ -206,9 +210,11 @@ def first_fit_score(view: View, *, per_load: bool = False) -> FirstFit:
         view = view.with_qubits(view.network.even.communication)
 
     demands = view.demands
+    # A demand's value is its best contribution to the objective with any candidate protocol.
     value = [row.max(initial=0.0) for row in alternative_values(view)]
 
-    # A demand's load is the share of its busiest pool that its lightest protocol takes.
+    # A demand has a *shape* for each candidate protocol: the qubits that it holds in each slot. The
+    # demand's load is the share of its busiest pool that its lightest shape takes.
     loads = [
         min((shape.load(view.capacity) / period for shape in shapes), default=1.0)
         for shapes, period in zip(view.shapes, view.period.tolist(), strict=True)
@@ -235,7 +241,8 @@ def first_fit_score(view: View, *, per_load: bool = False) -> FirstFit:
                 admitted.append(j)
                 break
 
-    # Under `latency` every demand is mandatory, and its value is a cost.
+    # Under the objective `latency`, a value is a cost and must not be maximised. Every demand is
+    # then mandatory, so the count of mandatory demands decides.
     total_value = 0.0
     if view.instance.objective != "latency":
         for j in admitted:

@@ -1,7 +1,9 @@
 """CP-SAT model of routes per target, which minimises the sum of the steps' times.
 
-A *group* is the traffic of all steps from one leaf to one target, and takes one *route*, which is
-the number of a path. A *choice* is a group with a working route, and has a Boolean variable:
+A *step* is a set of concurrent flows in a Clos fabric. A *group* is the traffic of all steps from
+one leaf to one target, and takes one *route*, which is the number of a path. A path has at most one
+link in each *tier*, such as the leaves' uplinks. A *choice* is a group with a working route, and
+has a Boolean variable:
 
 - each group makes exactly one choice;
 - a choice fixes the next hop towards its target at every switch on its route;
@@ -35,8 +37,9 @@ def solve_by_cpsat(search: DestinationRoutingSearch) -> Answer:
     """Minimise the completion time with CP-SAT, starting from the best routes."""
     from planner.solvers.engines.cpsat import solve_cpsat
 
-    # List the choices.
-    all_links = search.routes.every(search.first_flow)
+    # List the choices. One flow, `first_flow[group]`, stands for each group. A route works if
+    # none of its links has the rate 0.
+    all_links = search.routes.every(search.first_flow)  # [tier, group, route]
     group, route = np.nonzero(search.routes.rate[all_links].all(axis=0))
     ticks_per_second = TICKS / search.total_time
     model = _build_model(search, group, route, all_links[:, group, route], ticks_per_second)
@@ -82,21 +85,26 @@ def _build_model(
     for choices_of_group in np.split(is_chosen, group_starts):
         model.add_exactly_one(choices_of_group)
 
-    # The time of a step includes its repeats.
+    # A step runs `repeat[step]` times, and its variable covers all these runs. One run takes at
+    # least `bound[step]` seconds, and no step needs longer than the best routes take in total.
     step_ticks = ticks_per_second * search.repeat
     step_times = [
         model.new_int_var(int(bound), int(TICKS), "") for bound in step_ticks * search.bound
     ]
 
-    # One variable per switch and target holds the next hop; it is created on first use.
-    next_hop = functools.cache(lambda switch, target: model.new_int_var(0, len(search.rate), ""))
-    for link in np.unique(links[links > NO_PATH]).tolist():
-        on_link = np.flatnonzero((links == link).any(axis=0))
+    # One variable per switch and target holds the link of the next hop; it is created on first use.
+    link_count = len(search.rate)
+    next_hop = functools.cache(lambda switch, target: model.new_int_var(0, link_count, ""))
+
+    is_real_link = links > NO_PATH  # The numbers up to `NO_PATH` are placeholders.
+    for link in np.unique(links[is_real_link]).tolist():
+        on_link = np.flatnonzero((links == link).any(axis=0))  # The choices that use it.
         switch = search.switch_of_link[link]
         for target, literal in zip(search.target[group[on_link]], is_chosen[on_link], strict=True):
             model.add(next_hop(switch, target) == link).only_enforce_if(literal)
 
-        # Ticks[choice, step] on this link. Any value above `TICKS` rules a choice out.
+        # Ticks[choice, step] on this link, from the bytes size[group, step]. Any value above
+        # `TICKS` rules a choice out, so larger ones can be capped.
         ticks = np.minimum(search.size[group[on_link]] * step_ticks / search.rate[link], 2 * TICKS)
         for step_time, weights in zip(step_times, ticks.astype(np.int64).T, strict=True):
             model.add(is_chosen[on_link] @ weights <= step_time)

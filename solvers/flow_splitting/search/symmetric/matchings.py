@@ -7,6 +7,9 @@ matching: it loads every leaf with at most one flow.
 As many flows as fit in the optimal time stay unsplit. The others form matchings, which are split
 over the remaining capacity by McNaughton's wrap-around rule (1959). A slot is a spine with one of
 its parallel links.
+
+A step is a set of concurrent flows, and is planned on its own. `view.splitting` says how a flow may
+be split: not at all (`whole`), into `equal` subflows, or freely.
 """
 
 import numpy as np
@@ -39,7 +42,7 @@ from planner.solvers.flow_splitting.search.symmetric.identical_flows import (
 def refuses(instance: FlowSplitting) -> str | None:
     """Return why the construction is not known to be optimal here, or `None`."""
     view = instance.view
-    reason = cannot_list(instance)
+    reason = cannot_list(instance)  # Why the flows cannot be listed as flows between leaves.
 
     # If a flow has no path, the answer is the proof of that, so the steps need no check.
     if reason is not None or view.fabric is None or is_infeasible(instance):
@@ -62,7 +65,8 @@ def why_unsupported(view: View, fabric: Fabric, step: Step) -> str | None:
     if not flows.uniform.has_equal_leaves:
         return "the leaves differ in speed"
 
-    # The wrap-around rule makes subflows of different sizes.
+    # The wrap-around rule makes subflows of different sizes. It is needed if the best time without
+    # splits exceeds the optimum by more than rounding error (`FIT_FACTOR`).
     needs_splits = flows.unsplit_time() > _optimal_time(view, step, flows) * FIT_FACTOR
     if needs_splits and view.splitting == "equal":
         return "some flows need equal splits"
@@ -72,7 +76,8 @@ def why_unsupported(view: View, fabric: Fabric, step: Step) -> str | None:
 def _optimal_time(view: View, step: Step, flows: IdenticalFlows) -> float:
     """Return the optimal time of a step; nothing is gained by finishing before the NICs."""
     link_time = flows.unsplit_time() if view.splitting == "whole" else flows.splittable_time()
-    return max(link_time, nic_time(view, step) or 0.0)
+    busiest_nic_time = nic_time(view, step) or 0.0  # `None` if the NICs' rates are not given.
+    return max(link_time, busiest_nic_time)
 
 
 def solve(instance: FlowSplitting, run: Run) -> Answer:
@@ -85,18 +90,18 @@ def plan_step(view: View, fabric: Fabric, step: Step) -> Routed:
     if not crosses_fabric(step.traffic):
         return no_subflows()
 
-    # `flow` holds the flow numbers sorted by leaf pair, and `matchings` refers to flows by their
-    # position in it. Likewise, it refers to slots by their position in `slots`, the working ones.
+    # `flow` holds the flow numbers sorted by leaf pair, and `slots` lists the working slots.
+    # `matchings` refers to flows and slots by their positions in these two arrays.
     pairs, flow = group_by_pair(step.flows, fabric.leaves)
     identical = as_identical_flows(fabric, step.flows, pairs)
     assert isinstance(identical, IdenticalFlows)
+    slots = identical.uniform.slot
     matchings = decompose(identical, _optimal_time(view, step, identical))
 
     # The flows `matchings.unsplit` already have a slot each, in `matchings.slot`.
-    slots = identical.uniform.slot
     unsplit_size = np.full(len(matchings.unsplit), identical.size)
     unsplit = on_slots(fabric, flow[matchings.unsplit], slots[matchings.slot], unsplit_size)
-    if not matchings.colours:
+    if not matchings.colours:  # No flow has to be split.
         return concatenate_by_flow([unsplit])
 
     # The other flows, `matchings.split`, form `colours` matchings. A matching has at most one flow
@@ -105,7 +110,8 @@ def plan_step(view: View, fabric: Fabric, step: Step) -> Routed:
     piece_colour, piece_slot, piece_share = split_unit_flows(matchings.colours, matchings.capacity)
 
     # Each split flow gets one subflow for every piece of its colour.
-    position, piece = np.nonzero(matchings.colour[:, None] == piece_colour)
+    has_same_colour = matchings.colour[:, None] == piece_colour  # [split flow, piece]
+    position, piece = np.nonzero(has_same_colour)
     split_flow = flow[matchings.split[position]]
     split = on_slots(
         fabric, split_flow, slots[piece_slot[piece]], piece_share[piece] * identical.size
