@@ -1,6 +1,6 @@
 """Verification of certificates, from their value and the instance alone.
 
-A certificate claims that no plan is faster than its value, or that there is no plan at all. Its
+A certificate claims that no plan is faster than its value; `None` claims that there is no plan. Its
 kind says how `check_certificate` verifies the claim:
 
 - `work`: recompute a bound that needs no search, such as total work over total GPU capacity.
@@ -9,9 +9,8 @@ kind says how `check_certificate` verifies the claim:
 - `exhaustion`: enumerate the plans that bounds cannot prune, with the value as the cutoff. On
   clusters, this covers contiguous stage placements only.
 
-Each form of instance has its own algorithms: `scattered` devices, a layer `graph`, a `model` under
-cost model 2 (`prices_layouts`), and per-layer costs. An enumeration raises `SpentError` when it
-exceeds its `Effort`, and the certificate is then refused.
+An enumeration raises `SpentError` when it exceeds its `Effort`, a fixed number of steps, and the
+certificate is then refused.
 """
 
 import math
@@ -79,7 +78,7 @@ def check_certificate(
     is_contiguous_only = certificate.kind == "exhaustion" and bool(instance.clusters)
     return CheckedBound(
         bounds={} if is_infeasible else {instance.objective_name: lower(value, _OPERATIONS)},
-        scope=SCOPE if is_contiguous_only else None,
+        scope=SCOPE if is_contiguous_only else None,  # `None` means that it covers all plans.
         source="certificate" if certificate.kind in ("work", "period") else "enumeration",
         infeasible=is_infeasible,
         reasons=infeasibility_reasons(instance) if is_infeasible else (),
@@ -87,7 +86,15 @@ def check_certificate(
 
 
 def work_bound(instance: HeterogeneousTraining) -> float:
-    """Return the value of a `WorkCertificate` in seconds; infinite where there is no plan."""
+    """Return the value of a `WorkCertificate` in seconds; infinite where there is no plan.
+
+    Here and below, each of the four forms of instance has its own algorithm:
+
+    - `scattered`: single devices, with matrices of the latency and bandwidth between them;
+    - `graph`: a graph of layers on identical devices;
+    - GPU clusters and a `model` under cost model 2, the full one (`prices_layouts`);
+    - GPU clusters and a cost per layer, from measured `profiles` or from the simpler cost model 1.
+    """
     if instance.scattered is not None:
         return neighbour_bound(instance.scattered)
     if instance.graph is not None:
@@ -142,7 +149,9 @@ def period_refusal(instance: HeterogeneousTraining, value: float) -> CheckedBoun
     if not instance.clusters or not instance.view.costs.prices_layouts:
         return refused("certificate-kind", "it needs a `model` under cost model 2")
 
-    not_ruled_out = table_of(instance.view).for_all_placements.open_configurations(value)
+    # A configuration, which is a choice of parallelism degrees, is open if it may beat `value`.
+    table = table_of(instance.view).for_all_placements
+    not_ruled_out = table.open_configurations(value)
     if len(not_ruled_out.bound) > 0:
         return refused("certificate-value", f"the period bound does not reach {value!r} s")
     return None

@@ -2,8 +2,11 @@
 
 Depending on the certificate, this enumerates the uniform plans (one sharding for all layers),
 evaluates the Lagrangian of mixed plans (a sharding per layer) at the stored multipliers, or
-evaluates a closed-form bound on time or memory. `lower` rounds a value down, so that it remains a
-bound despite floating-point error.
+evaluates a closed-form bound on time or memory.
+
+The *policy* is the part of the input that restricts the plans, and `view.mixed` says whether it
+allows mixed ones. `view.memory` is the memory limit of a device, or `None` if there is none.
+`lower(x, k)` rounds x down by the error of k floating-point operations, so that it remains a bound.
 """
 
 import math
@@ -44,6 +47,7 @@ from planner.models.hierarchical_sharding.proofs.lagrangian import (
 from planner.models.hierarchical_sharding.proofs.memory_bound import is_too_big, smallest_memory
 from planner.models.hierarchical_sharding.view import View
 
+# The meaning of each violation code of this module's own, and an example.
 CLAIMS = {
     "certificate-multiplier": (
         "A multiplier is negative, or a weight is outside the range 0 to 1.",
@@ -80,7 +84,7 @@ def _check_enumeration(
     if reason is not None:
         return refused("certificate-kind", reason)
 
-    front = uniform_front(view)
+    front = uniform_front(view)  # The Pareto front of memory and time.
     fitting = front.fitting(view.memory)
     if not len(fitting):
         return refused("certificate-kind", "no plan fits the memory")
@@ -135,7 +139,7 @@ def _check_policy(instance: HierarchicalSharding, certificate: PolicyCertificate
     if (reason := why_not_verifiable(view)) is not None:
         return refused("certificate-kind", reason)
 
-    smallest = min_allowed_memory(view)
+    smallest = min_allowed_memory(view)  # In bytes; `None` if the policy allows no plan.
     if not excludes_all(view, smallest):
         return refused("certificate-kind", "there are plans that fit the memory")
 
@@ -177,7 +181,9 @@ def _multiplier_violations(
 ) -> Iterator[Violation]:
     """Yield violations unless every schedule and buffer case has dual-feasible multipliers.
 
-    A buffer case fixes the sizes of the all-gather and reduce-scatter buffers that layers share.
+    `schedules` holds the multipliers as [schedule, buffer case]. A schedule is one of the allowed
+    ways to run a training step. A buffer case limits the sizes of the all-gather and reduce-scatter
+    buffers that layers share, to `gather_unit` and `scatter_unit` parameters.
     """
     if len(schedules) != len(view.schedules):
         where = f"{len(schedules)} rows of multipliers for {len(view.schedules)} schedules"
@@ -194,9 +200,9 @@ def _multiplier_violations(
 
 def _is_dual_feasible(view: View, duals: Multipliers) -> bool:
     """Return whether multipliers lie in the range in which they give a valid bound."""
-    # The weights are those of the communication in each pass. With overlap, a pass takes the
-    # maximum of communication and compute, which is at least any weighted mean of the two.
-    # Otherwise communication counts in full.
+    # The forward and the backward pass each have a weight w. With overlap, a pass takes
+    #     max(communication, compute) >= w communication + (1 - w) compute,  for 0 <= w <= 1.
+    # Without overlap, or under another objective than the step time, communication counts in full.
     weights = (duals.forward, duals.backward)
     if view.overlap and view.minimises_step_time:
         weights_valid = min(weights) >= 0 and max(weights) <= 1

@@ -1,6 +1,7 @@
 """Estimates of model sizes, by which methods refuse an instance and `auto` selects one.
 
-A timetable has three main methods. `windows` is a CP-SAT model with a start for every repetition,
+A timetable repeats each demand once per period, throughout the hyperperiod (their least common
+multiple). It has three main methods. `windows` is a CP-SAT model with a start for every repetition,
 whose size is its number of interval variables. `strict` has one start (phase) per demand, and a
 constraint for each pair of alternatives (candidate protocols). `lns` is a large neighbourhood
 search, which keeps a table of the free qubits of every pool in every slot.
@@ -50,9 +51,11 @@ def estimate_intervals(instance: EntanglementScheduling) -> int:
     view = instance.view
     repetitions = [view.hyperperiod // demand.period for demand in view.demands]
     if view.is_rigid:
+        # A task has one shape, whose array `pool` has an entry for each interval of qubit use.
         per_repetition = [len(shapes[0].pool) for shapes in view.shapes]
     else:
-        per_repetition = [_INTERVALS_PER_PROTOCOL * instance.protocols.most] * len(repetitions)
+        protocols_per_demand = instance.protocols.most
+        per_repetition = [_INTERVALS_PER_PROTOCOL * protocols_per_demand] * len(repetitions)
     return sum(count * size for count, size in zip(repetitions, per_repetition, strict=True))
 
 
@@ -74,18 +77,25 @@ def suits_edf(instance: EntanglementScheduling) -> bool:
 
 def estimate_pairs(instance: EntanglementScheduling) -> int:
     """Return how many pairs of alternatives there may be."""
-    alternatives_per_demand = 1 if instance.view.is_rigid else instance.protocols.most
+    max_protocols = instance.protocols.most
+    alternatives_per_demand = 1 if instance.view.is_rigid else max_protocols
     return (alternatives_per_demand * len(instance.view.demands)) ** 2 // 2
 
 
 def refusing_budget(refuses: Refusal) -> Refusal:
-    """Extend a refusal to instances with a qubit budget, for methods that cannot allocate one."""
+    """Extend a refusal to instances with a qubit budget, for methods that cannot allocate one.
+
+    A qubit budget is a total of communication qubits, which the plan must divide among the nodes.
+    """
     why = "it does not allocate `qubit_budget`, and needs each node's `communication_qubits`"
     return lambda instance: why if instance.topology.qubit_budget else refuses(instance)
 
 
 def refuses_reservations(instance: EntanglementScheduling) -> str | None:
-    """Return why the plan must be a timetable, if so."""
+    """Return why the plan must be a timetable, if so.
+
+    The other kind of plan is standing reservations, in which each demand holds its own qubits.
+    """
     if obstacle := instance._against_reservations():
         return f"standing reservations do not support {obstacle}"
     return None if instance._allows_reservations else "it needs `mode: reservations` or `auto`"
@@ -131,7 +141,10 @@ def refuses_table(instance: EntanglementScheduling) -> str | None:
 
 
 def refuses_operations(instance: EntanglementScheduling) -> str | None:
-    """Return why the method `operations` does not apply, if so."""
+    """Return why the method `operations` does not apply, if so.
+
+    That method chooses the time of each operation of a protocol, instead of a whole candidate.
+    """
     view = instance.view
     if view.is_rigid:
         return "rigid tasks have no operations to place; `windows` is exact for them"

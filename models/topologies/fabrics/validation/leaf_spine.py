@@ -1,4 +1,9 @@
-"""Validation of a leaf-spine fabric."""
+"""Validation of a leaf-spine fabric's input: names, links, and fields that exclude each other.
+
+The spines are given either as `spines`, which are all alike, or as `spine_groups`, which each have
+a `count` of spines and their own links. A `loc` is the path of a field in the input, and
+`names.find` returns the index of a node, or `None` if there is no such node.
+"""
 
 import bisect
 import itertools
@@ -38,6 +43,8 @@ def _check_links(
             message = f"there is no {end} `{name}`"
             yield Issue(code="unknown-node", loc=(*loc, position, end), message=message, fix=fix)
 
+    # Each entry becomes a key that identifies its link, and a name for the message. Only a failed
+    # link can name a plane, which is one of several parallel copies of the fabric.
     identified = (
         ((link.leaf, link.spine, getattr(link, "plane", None)), f"{link.leaf}-{link.spine}")
         for link in links
@@ -53,12 +60,14 @@ def _check_failures(fabric: LeafSpine, loc: Loc) -> Iterator[Issue]:
 
     for position, failed in enumerate(fabric.failed_links):
         spine = spines.find(failed.spine)
+        # `links=None` means that all links are down. `_check_links` reports an unknown spine.
         if failed.links is None or spine is None:
             continue
 
         regular = fabric.parallel_links
         if fabric.spine_groups:
-            regular = fabric.spine_groups[bisect.bisect(group_ends, spine)].parallel_links
+            group_of_spine = bisect.bisect(group_ends, spine)  # Groups hold consecutive spines.
+            regular = fabric.spine_groups[group_of_spine].parallel_links
         existing = overridden.get((failed.leaf, failed.spine)) or regular
 
         if failed.links > existing:
@@ -111,12 +120,12 @@ def _check_fields(fabric: LeafSpine, loc: Loc) -> Iterator[Issue]:
 
 def _check_names(fabric: LeafSpine, loc: Loc) -> Iterator[Issue]:
     """Check that names are unique, and that `hosts` lists only leaves."""
-    groups = {
+    names_by_field = {
         "leaves": fabric.leaf_names(),
         "spines": fabric.spine_names(),
         "hosts": fabric.host_names(),
     }
-    for field, names in groups.items():
+    for field, names in names_by_field.items():
         for name in names.repeated():
             yield Issue(
                 code="name-repeated",
@@ -125,13 +134,14 @@ def _check_names(fabric: LeafSpine, loc: Loc) -> Iterator[Issue]:
                 fix="Give every node a unique name.",
             )
 
+    # `hosts` maps the name of a leaf to the hosts on it.
     for leaf in fabric.hosts or {}:
-        if groups["leaves"].find(leaf) is not None:
+        if names_by_field["leaves"].find(leaf) is not None:
             continue
 
         message = f"there is no leaf `{leaf}`"
-        fix = groups["leaves"].suggested_fix(leaf, "leaf")
-        if groups["spines"].find(leaf) is not None:
+        fix = names_by_field["leaves"].suggested_fix(leaf, "leaf")
+        if names_by_field["spines"].find(leaf) is not None:
             message = f"`{leaf}` is a spine, and a `{fabric.kind}` has hosts only on its leaves"
             fix = (
                 "Write the fabric as `kind: graph`: switches and hosts in `nodes`, the hosts again "

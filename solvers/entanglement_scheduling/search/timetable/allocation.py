@@ -75,15 +75,18 @@ BENDERS = TimeShare(share=1.0, seconds=10.0)
 class _BendersSearch:
     """The allocations scheduled so far, and the best schedule of any of them.
 
-    Values and bounds are multiplied by `sign`, so that higher is better even for latency.
+    Values and bounds are multiplied by `sign`, so that higher is better even for latency. A
+    schedule is stored as `Starts`, which maps each admitted demand to its protocol and start slots.
     """
 
     def __init__(self, method: Method, instance: EntanglementScheduling, run: Run) -> None:
         self.method = method
         self.instance = instance
         self.view = instance.view
+        # The incumbent begins with an empty schedule. Its `proof` is the *root certificate*: a
+        # verifiable bound for all allocations, which needs no branching.
         self.incumbent = ScheduleIncumbent(self.view, run, root_bound(self.view, run), {})
-        self.jobs = jobs_of(self.view)
+        self.jobs = jobs_of(self.view)  # The demands that can be scheduled at all.
         self.sign = -1 if self.jobs.minimises else 1
         self.best_value = -math.inf
         self.bounds: dict[tuple[int, ...], float] = {}
@@ -104,7 +107,7 @@ class _BendersSearch:
     def has_gap(self, bound: float) -> bool:
         """Return whether a bound and the root certificate both allow a better schedule."""
         has_schedule = self.best_value > -math.inf
-        if has_schedule and self.incumbent.is_closed():
+        if has_schedule and self.incumbent.is_closed():  # It meets the root certificate.
             return False
         return not (bound <= self.best_value or math.isclose(bound, self.best_value))
 
@@ -148,7 +151,7 @@ class _BendersSearch:
 
 def _solve(method: Method, instance: EntanglementScheduling, run: Run) -> Answer:
     """Return the method's answer; under a qubit budget, its best over several allocations."""
-    even_network = instance.view.network.even
+    even_network = instance.view.network.even  # The network with the budget divided evenly.
     if even_network is None:  # There is no qubit budget.
         return method(instance, run)
 
@@ -156,7 +159,7 @@ def _solve(method: Method, instance: EntanglementScheduling, run: Run) -> Answer
     if search.incumbent.proof.infeasible:
         return Answer(infeasible=True, certificate=search.incumbent.proof.certificate)
 
-    # Start from the timetable of the earlier choice of periods, unless that is empty.
+    # The demands' periods were chosen by an earlier search. Start from its timetable, if any.
     search.submit(warm_start(instance.view, strict=method is exact.strict) or None)
 
     # Step 1. The master has given no bound yet, so only the root certificate can close the gap.
@@ -171,9 +174,11 @@ def _solve(method: Method, instance: EntanglementScheduling, run: Run) -> Answer
     if even.objective is not None and not run.stopping():
         baselines["even_allocation"] = even.objective
 
-    # Step 3. `final_answer` expects a result per component; here the instance is one component.
+    # Step 3. The bound is -inf if every allocation is infeasible, and inf if it is unknown.
     bound = search.decompose(BENDERS.of(run))
 
+    # `final_answer` takes a result for each independent component of an instance. Here there is
+    # one, which carries only the bound, since the incumbent holds the schedule.
     stopped_by = search.stopped_by if search.has_gap(bound) else None
     result = ComponentResult(
         starts=None, bound=search.sign * bound, stopped_by=stopped_by, backends=dict(even.backends)
