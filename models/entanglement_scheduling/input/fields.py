@@ -1,4 +1,9 @@
-"""Input schema of an instance: topology, hardware, workload, objective and limits."""
+"""Input schema of an instance: topology, hardware, workload, objective and limits.
+
+A *demand* asks for entangled pairs between two nodes. It is served by repeating a *protocol*, which
+generates pairs on links (*generations*) and then swaps and distils them. Time is divided into
+slots. A *task* is a demand that states its use of qubits directly.
+"""
 
 from collections.abc import Sequence
 from typing import Annotated, Literal, Self
@@ -14,6 +19,7 @@ from planner.models.entanglement_scheduling.input.hardware import Hardware, Prot
 from planner.models.entanglement_scheduling.input.topology import Topology
 from planner.models.entanglement_scheduling.input.workload import Periods, Workload
 
+# Each code has a meaning, an example and a suggested fix.
 INPUT_ERRORS = {
     "mode-unsupported": (
         "The instance asks for something that standing reservations cannot give.",
@@ -84,8 +90,9 @@ class Fields(Instance):
     demands and minimises the sum of their protocol lengths."""
     mode: Literal["auto", "timetable", "reservations"] | None = None
     """`timetable`: demands share qubits by the clock. `reservations`: each demand holds its own
-    communication qubits. `auto` plans both and keeps the better; it is the default of version 2,
-    except for Python data without a version. Otherwise the default is a timetable."""
+    communication qubits. `auto` plans both and keeps the better. The default is `auto` with
+    `schema_version: 2`. It is a timetable with version 1, if `limits.periods` or `limits.wrap` is
+    set, and for data that a Python program passes without a `schema_version`."""
     limits: Limits = Limits()
     """Constraints on the schedule."""
 
@@ -121,15 +128,15 @@ class Fields(Instance):
     @property
     def _allows_fitting(self) -> bool:
         """Whether each generation of a pair can be given the length that suits its demand."""
-        # Fitted protocols belong to the scheme `pareto`, so the user must not have excluded it.
+        # `schemes` lists the allowed ways to generate protocols, and only `pareto` fits them.
         return self._is_tunable and "pareto" in self.protocols.schemes
 
     @property
     def _is_fitted(self) -> bool:
         """Whether generations are or will be fitted, that is, given lengths to suit their demands.
 
-        `auto` does not fit them for the objective `latency`. That minimises the protocols' lengths,
-        and would reward generations so short that they hardly ever succeed.
+        `link_success: auto` does not fit them for the objective `latency`. That minimises the
+        protocols' lengths, and would reward generations so short that they hardly ever succeed.
         """
         if self.hardware.link_success == "auto":
             return self._allows_fitting and self.objective != "latency"
@@ -139,12 +146,12 @@ class Fields(Instance):
         return self._with_chosen("limits", periods=tuple(periods))
 
     def _with_chosen(self, section: str, **values: object) -> Self:
-        """Return a copy with the planner's choices that remembers the input as it was written."""
+        """Return a copy in which the planner has set `values` in one `section`, such as `limits`."""
         part = getattr(self, section).model_copy(update=values)
         return self._with_fields(**{section: part})
 
     def _with_fields(self, **values: object) -> Self:
-        """Return a copy with other top-level fields, which remembers the written input too."""
+        """Return a copy with other top-level fields, which remembers the input as it was written."""
         changed = self.model_copy(update=values)
         # `_written` is the user's input, which `model_copy` drops; `data()` stands in if unknown.
         changed._written = self._written or self.data()

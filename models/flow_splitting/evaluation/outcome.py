@@ -1,4 +1,8 @@
-"""The result of evaluating one step, and the constraint checks that all kinds of plan share."""
+"""The result of evaluating one step, and the constraint checks that all kinds of plan share.
+
+A *step* is a set of concurrent flows, and a plan divides each flow into *subflows* on paths. The
+network is either a leaf-spine *fabric* or a general graph.
+"""
 
 import functools
 import math
@@ -24,8 +28,8 @@ TERM_ERROR = 2 * math.ulp(1.0)
 def rounding_error(total: FloatArray, terms: IntArray) -> FloatArray:
     """Return a bound on the rounding error of sums of `terms` positive floats.
 
-    As in `planner.models.base.rounding.lower`, the error grows in proportion to the number of
-    terms. Four more terms allow for how the sizes in the plan were computed.
+    `total` holds the sums. The error grows in proportion to the number of terms, and four more
+    terms allow for how the sizes in the plan were computed.
     """
     return TERM_ERROR * (terms + 4) * total
 
@@ -48,13 +52,14 @@ class EvaluationContext:
     def __init__(self, instance: FlowSplitting) -> None:
         self.view = instance.view
         self.steps = self.view.steps
-        # With one next hop per target (`per_target`), a plan cannot split a flow over paths.
+        # A flow may stay `whole`, be split into `equal` subflows, or be split freely. If switches
+        # have only one next hop per target (`per_target`), it must stay whole.
         self.splitting = "whole" if self.view.per_target else self.view.splitting
         self.labels = Labels(instance)
 
-        if instance.is_normalised:
+        if instance.is_normalised:  # Sizes and rates are bare numbers.
             self.unit = "1"
-        elif instance.workload.is_steady:
+        elif instance.workload.is_steady:  # Demands are rates instead of sizes.
             self.unit = "B/s"
         else:
             self.unit = "B"
@@ -108,7 +113,8 @@ class EvaluationContext:
     def absent_violations(self, up: FloatArray, down: FloatArray) -> list[Violation]:
         """Return a violation for each leaf and spine that exchange traffic without a working link.
 
-        `up` and `down` are load[leaf, spine], summed over parallel links.
+        `up` and `down` are load[leaf, spine], summed over parallel links. The fabric's `up_total`
+        and `down_total` are the rates, summed likewise.
         """
         fabric = self.fabric
         violations: list[Violation] = []

@@ -6,7 +6,9 @@ of rate c carries at most floor(T c / D) flows of size D in time T, and the same
 apply to these counts. Each pair is considered as if it had the fabric to itself.
 
 Leaves with identical link rates form a kind, which is computed once. A lane is one of the parallel
-links between a leaf and a spine.
+links between a leaf and a spine. `fabric.up` and `fabric.down` are the rates [leaf, spine, lane],
+and `up_total` and `down_total` their sums over the lanes. Traffic is either a list of `Flows`, or
+`AllPairs`: one flow of the same size from every rank to every other.
 """
 
 from typing import NamedTuple
@@ -44,6 +46,7 @@ def pair_time(fabric: Fabric, traffic: Traffic, start: float) -> float:
 
     The result is at least `start`, which must be a valid bound itself.
     """
+    # The common size of all flows; `None` if their sizes differ.
     size = traffic.size if isinstance(traffic, AllPairs) else traffic.equal_size
     if size is not None:
         return _equal_time(fabric, traffic, size, start)
@@ -75,6 +78,7 @@ def _equal_time(fabric: Fabric, traffic: Traffic, size: float, time: float) -> f
     has_path = _sum_of_smaller(up_rate.sum(axis=2), down_rate.sum(axis=2)) > 0
     source, target = np.nonzero((capacity < required) & has_path)
 
+    # Stopping after `MAX_ROUNDS` only weakens the bound.
     for _ in range(MAX_ROUNDS):
         if not len(source):
             break
@@ -104,6 +108,7 @@ def _highest_by_kind(counts: IntArray, source_kind: IntArray, target_kind: IntAr
 
 def _capacity(rate: FloatArray, size: float, time: float) -> _Capacity:
     """Return how many flows of `size` fit in `time` on links of rate[leaf kind, spine, lane]."""
+    # `SLACK` keeps rounding errors from excluding a flow that fits exactly.
     fit = np.floor(time * rate / size * (1 + SLACK))
     next_time = np.divide((fit + 1) * size, rate, out=np.full_like(rate, np.inf), where=rate > 0)
     return _Capacity(fit.sum(axis=2), np.asarray(next_time.min(axis=(1, 2))))
@@ -132,8 +137,8 @@ def _unequal_time(fabric: Fabric, traffic: Flows, time: float) -> float:
         if times[pair] == 0:
             break
 
-        # Each flow of the pair crosses one link of its minimum cut. `group_time` bounds the time
-        # that this takes, and never returns less than `time`.
+        # Each flow of the pair crosses one link of its minimum cut. `group_time` is a lower bound
+        # on the time for packing these sizes onto links of these rates, and is at least `time`.
         sizes = np.sort(traffic.size[pair_of_flow == pair])[::-1]
         rates = _min_cut_rates(fabric, *divmod(int(pair), fabric.leaves))
         time = group_time(group_of(sizes, rates), time)

@@ -42,7 +42,10 @@ from planner.models.hierarchical_sharding.input.training import EXPORTED
 
 _BYTES = ("parameter_bytes", "gradient_bytes", "optimizer_bytes")
 _EXPORTED_WIDTHS = ((2, 2), (2, 4), (4, 4))
-"""The bytes per parameter and per gradient that the exports can write."""
+"""The bytes per parameter and per gradient that an *export* can write.
+
+An export turns a plan into the configuration of a framework; `EXPORTED` names those that have one.
+"""
 
 
 def expand(
@@ -72,7 +75,7 @@ def expand(
     if job is not None and not overrides_overlap(given):
         add_overlap(expansion, pool, model, job, given)
 
-    # Estimating the optimizer step takes both the GPU and the model.
+    # The training step is estimated from the GPU and the model, unless the user has described it.
     if pool is None or model is None or has_explicit_step(given):
         expansion.notes += unestimated_notes(model, job_or_default, given)
     elif tiers is None:
@@ -88,17 +91,19 @@ def _add_policy(expansion: Expansion, job: Job, given: Mapping[str, Any]) -> Non
         expansion.notes.append("No export has these byte widths, so any plan may be chosen.")
         return
 
-    # The share that is added to the step time of plans that shard their gradients and that only
-    # Megatron-FSDP runs. Files of schema version 1 have none by default.
+    # The margin is a share that is added to the step time of plans that shard their gradients and
+    # that only Megatron-FSDP runs. Its default came with version 2 of the input schema. Files of
+    # version 1 get none, so that their predictions stay the same.
     margin = job.megatron_fsdp_margin
     if margin is None:
         margin = 0.0 if given.get("schema_version") == 1 else MEGATRON_FSDP_MARGIN
     expansion.uses.add("job.megatron_fsdp_margin")
 
+    # `LIBRARIES` maps a training framework to its sharding library, such as torchtitan to FSDP2.
     defaults = {
         "frameworks": LIBRARIES.get(job.framework, list(EXPORTED)),
-        "as_exported": True,
-        "by_framework": True,
+        "as_exported": True,  # Count the framework's buffers, and keep to its number formats.
+        "by_framework": True,  # Let the costs depend on which framework runs the plan.
         "megatron_fsdp_margin": margin,
     }
     policy = {
@@ -113,6 +118,7 @@ def _add_state(expansion: Expansion, model: Transformer | None, job: Job) -> Non
     """Add the bytes per parameter of each state, and the layer classes if the model is known."""
     fields = job.model_dump(include=set(_BYTES))
     if model is not None:
+        # A class is a set of identical layers.
         classes = layer_classes(model, separate_output=True)
         fields["classes"] = [
             layer.model_dump(mode="json", exclude_defaults=True) for layer in classes

@@ -34,6 +34,7 @@ MAX_STEPS = 60
 ARMIJO_FRACTION = 0.1
 """Share of the predicted decrease that a step must achieve."""
 MIN_STEP = 1e-9
+"""Step length at which backtracking gives up."""
 
 
 def probabilities(view: NetworkView, colour: IntArray, share: float, run: Run) -> FloatArray:
@@ -81,9 +82,10 @@ class _LogBarrier:
         self.degree = view.nodes + 2 * self.count  # One for each eigenvalue of S and each limit.
 
         is_used = colour >= 0
-        self.ends = view.ends[is_used]
+        self.ends = view.ends[is_used]  # The two nodes of each used edge, shape (edges, 2).
         self.colour = colour[is_used]
-        if components(view.nodes, self.ends).max() > 0:
+        component_of_node = components(view.nodes, self.ends)  # Numbered from 0.
+        if component_of_node.max() > 0:
             raise refuse(
                 "option-value",
                 "option `matchings`: together they leave the network disconnected",
@@ -108,8 +110,8 @@ class _LogBarrier:
         except np.linalg.LinAlgError:
             return np.inf
 
-        # The full matrix has the extra eigenvalue s, on the all-ones vector. Its logarithm is
-        # subtracted here, and `derivatives` likewise removes it from the inverse.
+        # `_slack_matrix` has the eigenvalues of S and the extra eigenvalue s, whose logarithm is
+        # subtracted here.
         log_det = 2 * float(np.log(factor.diagonal()).sum()) - np.log(level)
         log_slacks = float(np.log(probability).sum() + np.log1p(-probability).sum() + np.log(slack))
         return float(-weight * level - log_det - log_slacks)
@@ -119,13 +121,15 @@ class _LogBarrier:
         count = self.count
         probability, level = point[:-1], float(point[-1])
 
-        # With b_e the incidence vector of edge e: S^-1, all b_e^T S^-1 b_k, and all S^-1 b_e. The
-        # extra eigenvalue s of the full matrix adds 1 / (s n) to every entry of its inverse.
+        # `inverse` is S^-1. With n nodes, the extra eigenvalue s of `_slack_matrix` adds 1 / (s n)
+        # to every entry of its inverse, which is removed.
         full_inverse = np.linalg.inv(self._slack_matrix(probability, level))
         inverse = (full_inverse + full_inverse.T) / 2 - 1 / (level * self.nodes)
-        gram = edge_gram(inverse, self.ends)
-        i, j = self.ends.T
-        potentials = inverse[i] - inverse[j]
+
+        # Let b_e be the incidence vector of edge e, so that L_j sums b_e b_e^T over matching j.
+        gram = edge_gram(inverse, self.ends)  # gram[e, f] = b_e^T S^-1 b_f
+        first_end, second_end = self.ends.T
+        potentials = inverse[first_end] - inverse[second_end]  # potentials[e] = S^-1 b_e
 
         # The inverse slacks of the linear constraints.
         of_budget = 1 / (self.budget - float(probability.sum()))
