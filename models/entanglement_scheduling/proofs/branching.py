@@ -22,12 +22,16 @@ Fixings = dict[int, bool]
 
 def tree_bound(view: View, certificate: BranchingCertificate) -> float:
     """Return the weakest LP dual bound among the leaves of a well-formed certificate."""
-    alternatives = alternatives_of(view)
-
-    # The certificate calls dual variables prices. It has one per leaf for each pool of qubits, each
-    # clique (demands of which at most one is admitted) and each crowd (demands that cannot all be
-    # admitted). An array without columns may have lost its number of rows in serialisation.
+    alternatives = alternatives_of(
+        view
+    )  # The ways to serve each demand, which the LP chooses from.
     leaves = len(certificate.admitted)
+
+    # The certificate stores dual variables as "prices" [leaf, constraint], for three constraints:
+    # - `price`: the capacity of a pool of qubits;
+    # - `clique_price`: a clique, which is a set of demands of which at most one is admitted;
+    # - `crowd_price`: a conflict set ("crowd"), whose demands cannot all be admitted.
+    # An array without columns may have lost its number of rows in serialisation, so it is reshaped.
     clique_duals = certificate.clique_price.reshape(leaves, -1)
     conflict_duals = certificate.crowd_price.reshape(leaves, -1)
 

@@ -3,7 +3,10 @@
 It is the fallback if a short time limit ends before the search has a plan. Load objectives start
 from EPLB's greedy placement, and traffic objectives from the experts in index order. A placement
 [L, G, c] holds the expert in each of c slots of G GPUs in L layers. A *move* is a replica that a
-GPU has to fetch, given the current placement.
+GPU has to fetch, given the current placement. A *pin* restricts the GPUs of an expert.
+
+`instance.balances` is true for a load objective. Among the traffic objectives, `affinity` is the
+total cost of the tokens that change GPU between layers, and `max_link` that on the worst links.
 """
 
 from dataclasses import replace
@@ -45,7 +48,7 @@ def report_initial_solution(instance: ExpertPlacement, run: Run) -> Answer | Non
 
     try:
         placed = _heuristic_placement(instance, run)
-    except GroupAssignmentError:
+    except GroupAssignmentError:  # No assignment of expert groups to nodes was found for the pins.
         return None
     placed = repair_pins(view, placed)
 
@@ -59,6 +62,7 @@ def report_initial_solution(instance: ExpertPlacement, run: Run) -> Answer | Non
     if not run.stopping():
         # The first moves gain the most, and a short time limit may end before the search makes any.
         migration_run = run.part(INITIAL_MIGRATION_SHARE, seconds=INITIAL_MIGRATION_SECONDS)
+        # A brief (`QUICK`) descent from `start`, with the layers of `placed` as further candidates.
         migrated = plan_migration(view, placed, migration_run, start, QUICK)
         if migrated is not None:
             _report_if_feasible(instance, migrated, run)
@@ -72,11 +76,13 @@ def _heuristic_placement(instance: ExpertPlacement, run: Run) -> IntArray:
 
     # Index order seldom meets a load cap. The balanced placement is likelier to, but it fills every
     # slot. For a traffic objective it is therefore used only if there are no spare slots.
-    if instance.balances or (has_load_cap and view.width == view.experts):
-        placed = quick_placement(view, run)
+    slots_per_layer = view.width
+    if instance.balances or (has_load_cap and slots_per_layer == view.experts):
+        placed = quick_placement(view, run)  # The balanced placement.
     else:
-        placed = contiguous(view)
+        placed = contiguous(view)  # Index order.
 
+    # Under `affinity`, also try clustering the experts that exchange many tokens.
     has_traffic = view.layers > 1 and view.gpus > 1
     if instance.objective == "affinity" and has_traffic and not has_load_cap:
         with blas_threads(1):
@@ -97,7 +103,8 @@ def _report_if_feasible(instance: ExpertPlacement, placed: IntArray, run: Run) -
     if instance.balances:
         answer = replace(answer, certificate=counting_certificate(view))
     elif instance.objective in ("affinity", "max_link"):
-        # With no windows of layers for GPUs or nodes, each pair of layers is bounded on its own.
+        # `gpus` and `nodes` list the ranges of layers (windows) that are bounded jointly. With
+        # none, each pair of layers is bounded on its own, which is cheap.
         bound = chain_bound(view, gpus=(), nodes=())
         answer = replace(answer, certificate=WindowCertificate(bound=bound))
     run.report("opening", answer=answer, bound=getattr(answer.certificate, "bound", None))

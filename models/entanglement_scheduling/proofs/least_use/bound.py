@@ -65,6 +65,7 @@ def least_use(
     schemes = tuple(sorted(schemes))  # They are part of the caches' keys.
 
     slots: dict[int, int] = {}
+    # Only the links that lead to the other end count, here and on each side of a cut vertex.
     for node, links in end_links(network, source, target).items():
         pairs = _fresh_pairs(network, links, schemes)
         slots[node] = _slots_at_end(pairs, schemes, min_height)
@@ -79,8 +80,9 @@ def least_use(
 def _fresh_pairs(network: Network, links: tuple[int, ...], schemes: tuple[str, ...]) -> FreshPairs:
     """Return the pairs that some links generate, and the EPL distillations of two such pairs.
 
-    EPL takes two fresh single-click pairs, and waiting only lowers its result. It thus counts as
-    one generation with the slots of both.
+    Each pair is a tuple (slots, fidelity), and comes from a *setting*, an operating point of a
+    link. Extreme-photon-loss (EPL) distillation takes two fresh single-click pairs, and waiting
+    only lowers its result. It thus counts as one generation with the slots of both.
     """
     settings = [setting for link in links for setting in network.settings[link]]
     pairs = {(setting.slots, setting.fidelity) for setting in settings}
@@ -97,7 +99,8 @@ def _epl(first: LinkSetting, second: LinkSetting) -> tuple[int, float]:
         physics.bright_pair(first.fidelity, first.bright or 0.0),
         physics.bright_pair(second.fidelity, second.bright or 0.0),
     )
-    return first.slots + second.slots, state[0]
+    fidelity = state[0]  # The first of the four Bell probabilities.
+    return first.slots + second.slots, fidelity
 
 
 @lru_cache(maxsize=4096)
@@ -116,7 +119,8 @@ def _slots_at_cut(
     if min_height <= SEPARABLE:  # Any protocol needs at least one generation on each side.
         return _slots_at_end(left, schemes, min_height) + _slots_at_end(right, schemes, min_height)
 
-    # A table that misses the height gives `MAX_SLOTS`, so the recursion ends at that size.
+    # The table covers up to `size` slots. If it misses the height, `slots` is `MAX_SLOTS`, and a
+    # larger table is tried. The recursion thus ends when `size` reaches `MAX_SLOTS`.
     slots = _first_reach(cut_heights(left, right, schemes, min_height, size), min_height)
     if slots <= size:
         return slots

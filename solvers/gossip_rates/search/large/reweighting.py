@@ -67,18 +67,18 @@ class Reweighting(ABC):
     Attributes
     ----------
     rate
-        The current rates, shape (m,).
+        The current rates of the m edges, shape (m,).
     best_rate, merit
         The incumbent and its merit, which is 0 before the first plan has been evaluated.
     best_calls
-        If workers have clocks, each may initiate only so many exchanges ("calls") per unit of time.
-        This is then the part of `best_rate` that each edge's first end initiates.
+        The part of `best_rate` that each edge's first end initiates. It is empty unless nodes have
+        clocks (`view.clock`), which limit the exchanges ("calls") they initiate per unit of time.
     upper_bound, proof
         The best bound on the merit, and its certificate, whose `value` is left to the caller.
     """
 
     step_cost = 4
-    """Time of a step, relative to one of fastest mixing."""
+    """Time of a step, relative to one of `MixingReweighting`."""
 
     def __init__(self, view: NetworkView) -> None:
         self.view = view
@@ -112,7 +112,7 @@ class Reweighting(ABC):
     def _submit(self, rate: FloatArray, merit: float, call_share: FloatArray | None = None) -> None:
         """Make the rates the incumbent if their merit is higher.
 
-        If workers have clocks, the rates are first scaled to fit these. `call_share` is the share
+        If nodes have clocks, the rates are first scaled to fit these. `call_share` is the share
         of each rate that the edge's first end initiates, by default the allocator's current one.
         """
         calls = self.best_calls
@@ -145,17 +145,20 @@ class Reweighting(ABC):
         multiplied by `dual_scale` too.
         """
         duals = self.allocator.certificate_duals(gradient, self.rate)
-        maximum = linear_bound(self.view, gradient, duals)
+        maximum = linear_bound(self.view, gradient, duals)  # `None` if the duals give no bound.
         if maximum is None or not merit * maximum < self.upper_bound:
             return None
         self.upper_bound = merit * maximum
 
+        # The budgets are on the total cost, and on each node's concurrent exchanges, clock and NIC.
+        # Their duals are stored as "prices"; the last two budgets are optional.
         fields = {"total_price": dual_scale * duals.total, "node_price": dual_scale * duals.node}
         if duals.clock is not None:
             fields["clock_price"] = dual_scale * duals.clock
         if duals.nic is not None:
             fields["nic_price"] = dual_scale * duals.nic
-        return {"value": 0.0, **fields}
+        placeholder_value = 0.0  # The caller of the search computes the certificate's value.
+        return {"value": placeholder_value, **fields}
 
     def _update_rates(
         self,
@@ -165,7 +168,8 @@ class Reweighting(ABC):
     ) -> None:
         """Multiply the rates by the roots of their gains, add `additive`, and fit the budgets.
 
-        `momentum_share`, between 0 and 1, reduces the momentum of each edge.
+        A subclass may pass `additive`, a further change of each rate, and `momentum_share`, a
+        factor from 0 to 1 on the momentum of each edge.
         """
         self.steps += 1
         desired = self.rate * np.sqrt(np.maximum(gain, MIN_GAIN))
@@ -240,7 +244,7 @@ class MixingReweighting(Reweighting):
 
     def step(self) -> None:
         """Take a step along the stretches of the edges."""
-        stretch = self._embedding.iterate(self.rate)
+        stretch = self._embedding.iterate(self.rate)  # Also refines the embedding.
         connectivity = float(stretch @ self.rate)  # The Rayleigh quotient, at least lambda_2.
         gradient = stretch / connectivity
 
@@ -254,7 +258,7 @@ class MixingReweighting(Reweighting):
 
     def update_best(self) -> None:
         """Evaluate the moving average; a decrease means oscillation, and lowers the momentum."""
-        rate = self.allocator.rescale(self._average_rate)
+        rate = self.allocator.rescale(self._average_rate)  # Scaled to fit the budgets.
         merit = self._connectivity(rate)
         if merit < self.merit and self.steps > SETTLING_STEPS:
             self._max_momentum *= MOMENTUM_BACKOFF

@@ -1,7 +1,11 @@
 """Lower bounds on the times of sends and gradient syncs, from Sailor's bandwidth curves.
 
-The pooled relaxation merges similar clusters into pools, and the *kind* of a stage is its pool, TP
-degree and recomputation. `SailorTransfers` evaluates the curves between every two clusters.
+Sailor (Strati et al., SOSP 2025) is a planner whose simulator gives the bandwidth between two nodes
+as a curve: a quadratic in the logarithm of the message size, with three coefficients.
+
+The pooled relaxation merges similar clusters into pools, and the *kind* of a stage is its pool,
+tensor-parallel (TP) degree and recomputation. The axis `TP degree` follows `view.tensors`, the
+allowed degrees. `SailorTransfers` evaluates the curves between every two clusters.
 `PoolLinks` then reduces these times to bounds for each kind.
 """
 
@@ -24,12 +28,12 @@ def _gradient_sizes(pools: Pools) -> FloatArray:
     counts; those that give the same sizes are listed only once.
     """
     view = pools.view
-    layers = np.arange(view.layers + 1)
+    boundaries = np.arange(view.layers + 1)
 
     sizes_by_profile = {}
     for cluster in pools.tier:  # Its keys are the clusters that can run the model.
         by_tensor = [
-            sailor.gradient_size(view, cluster, tensor, layers[:, None], layers)
+            sailor.gradient_size(view, cluster, tensor, boundaries[:, None], boundaries)
             for tensor in view.tensors
         ]
         sizes_by_profile[by_tensor[0].tobytes()] = by_tensor
@@ -39,7 +43,7 @@ def _gradient_sizes(pools: Pools) -> FloatArray:
 
 
 class SailorTransfers:
-    """Lower bounds on the times of sends and gradient rings in pools, cached for all families."""
+    """Lower bounds on the times of sends and gradient rings in pools, with caches."""
 
     def __init__(self, pools: Pools) -> None:
         self.pools = pools
@@ -61,14 +65,16 @@ class SailorTransfers:
         """Return the shortest gradient sync with any of `data_degrees`, as `[kind, start, end]`."""
         pools = self.pools
         seconds = np.full((len(pools.kinds), len(self._sizes)), np.inf)
-        for data in data_degrees:
+        for data in data_degrees:  # A data-parallel degree is the number of replicas.
             estimated_microseconds = 20 + len(self._sizes) * len(pools.view.clusters) ** 2 // 100
-            effort.spend(estimated_microseconds)
+            effort.spend(estimated_microseconds)  # Counts against the limit on the search.
             seconds = np.minimum(seconds, self._cached_ring_times(data))
 
+        # Look up seconds[kind, distinct size] for each range. `tensor_of` is each kind's position
+        # on the axis of TP degrees.
         kinds = np.arange(len(pools.kinds))[:, None, None]
         size_index = self._size_index[:, pools.tensor_of]  # [profile, kind, start, end]
-        by_profile = seconds[kinds, size_index]
+        by_profile = seconds[kinds, size_index]  # [profile, kind, start, end]
         return np.asarray(by_profile.min(axis=0))
 
     def _curves(self, tensors: list[int]) -> FloatArray:
