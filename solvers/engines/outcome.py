@@ -62,7 +62,7 @@ class Outcome:
     duals: FloatArray | None = None
     """Linear programs: rise of the objective per unit of the right-hand side of each row."""
     reduced_costs: FloatArray | None = None
-    """Linear programs: c - A'y, per column."""
+    """Linear programs: c - A'y per column, for the costs c, the matrix A and the `duals` y."""
     basis: Basis | None = None
     """Linear programs solved to a vertex by HiGHS."""
     log: str = ""
@@ -75,7 +75,7 @@ class Outcome:
 
     @property
     def backends(self) -> dict[str, str]:
-        """The backend and its version, for `Answer.backends`."""
+        """A mapping from the backend's name to its version."""
         return {self.backend: self.version}
 
 
@@ -90,7 +90,9 @@ def is_closed(objective: float, bound: float, gap: float = CLOSED, noise: float 
 def gap_of_objective(gap: float) -> float:
     """Return the gap relative to the objective that ensures `gap` relative to the bound.
 
-    Backends divide by the objective (HiGHS, CP-SAT) or by the larger of the two (CBC).
+    Here a gap is |objective - bound| / |bound|, whereas backends divide by the objective (HiGHS,
+    CP-SAT) or by the larger of the two (CBC). Where objective = (1 + gap) bound, their ratio is
+    gap / (1 + gap).
     """
     return gap / (1.0 + gap)
 

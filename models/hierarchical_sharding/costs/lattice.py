@@ -9,6 +9,9 @@ A vector is stored as an index, and a set of chains as an array of indices of sh
 chains). Its six rows are the fields of `PlanBatch`: s_p, s_q, s_g, s_o, s_o / s_g and s_o / s_p.
 Divisibility holds level by level, so the chains of a machine are the Cartesian product of those of
 its levels.
+
+A level's *fanout* is its number of children, such as the GPUs of a node. `DegreeVectors` numbers
+all vectors, and its `table` [vector, level] holds their degrees.
 """
 
 import functools
@@ -138,7 +141,8 @@ def undominated_chains(vectors: DegreeVectors, gather_time: FloatArray) -> Itera
 def _useful_copies(vectors: DegreeVectors, gather_time: FloatArray) -> list[IntArray]:
     """Return for each possible s_p the undominated s_q; the first is s_p itself, for no copy."""
     # Sort all vectors by increasing memory, which is by decreasing shard count, and ties by time.
-    by_memory = np.lexsort((gather_time, -vectors.product))
+    shard_count = vectors.product
+    by_memory = np.lexsort((gather_time, -shard_count))
 
     # The candidates are the divisors of s_p. One is useful if it is faster than all before it.
     useful_copies = []
@@ -167,6 +171,8 @@ def split_batch(plans: PlanBatch, size: int) -> list[PlanBatch]:
 def framework_plans(vectors: DegreeVectors, framework: str, *, secondary: bool) -> PlanBatch:
     """Return the chains that a framework can express, without visiting the whole lattice."""
     plans = _mesh_plans(vectors) if framework == "fsdp2" else block_plans(vectors)
+
+    # A chain counts if it can be run with or without keeping the gathered parameters in memory.
     supported = expressible(framework, vectors, plans, keep=False)
     supported |= expressible(framework, vectors, plans, keep=True)
     if not secondary:
@@ -204,6 +210,7 @@ def _mesh_plans(vectors: DegreeVectors) -> PlanBatch:
     # For example, the mesh (4, 2) has the copies (1, 1), (2, 1) and (4, 1).
     for level, stride in enumerate(vectors.stride):
         degrees = vectors.table[:, level]
+        # `digits[level]` lists the level's possible degrees. Digits and strides are as in `_product`.
         for digit, divisor in enumerate(vectors.digits[level]):
             divisible_meshes = np.flatnonzero((degrees % divisor == 0) & (degrees > divisor))
             meshes.append(divisible_meshes)

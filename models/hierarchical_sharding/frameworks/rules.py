@@ -124,9 +124,9 @@ def active_collectives(vectors: DegreeVectors, plans: PlanBatch, keep: bool) -> 
 
 
 def supports_preset(preset: PrecisionPreset, vectors: DegreeVectors, plans: PlanBatch) -> Mask:
-    """Return the plans to which a precision preset applies."""
+    """Return the plans to which a preset applies; its `bits` has a width for each collective."""
     applies = np.ones(len(plans), dtype=bool)
-    if preset.needs_stage_3:
+    if preset.needs_stage_3:  # ZeRO-3, which shards the parameters over all ranks.
         all_ranks = len(vectors) - 1  # It is 0 on a single device, which shards nothing.
         applies &= (plans.parameters == all_ranks) & (all_ranks > 0)
     if preset.shards_gradients:
@@ -142,8 +142,9 @@ def megatron_terms(
 ) -> tuple[Mask, NDArray[np.float64]]:
     """Return the two corrections of the step time for plans that only Megatron-FSDP runs.
 
-    `view.priced_frameworks` lists the allowed frameworks if `policy.by_framework` makes costs
-    depend on which of them runs a plan. Otherwise it is empty, and both corrections are off.
+    The user's *policy* lists the allowed frameworks, where `any` allows every plan. If costs depend
+    on which framework runs a plan, `view.priced_frameworks` is that list. Otherwise it is empty,
+    and both corrections are off.
 
     Returns
     -------
@@ -155,9 +156,11 @@ def megatron_terms(
         have one, and none does if the policy allows `any` framework.
     """
     priced = view.priced_frameworks
-    # A copy of the view may have other `frameworks` than the policy, so both lists are tested.
+    # `view.frameworks` is normally the policy's list too, but a caller may replace it to find the
+    # best plan under other frameworks. So both lists are tested.
     if "any" in (*priced, *view.frameworks):
-        return np.full(len(plans), bool(priced)), np.zeros(len(plans))
+        are_corrections_on = bool(priced)
+        return np.full(len(plans), are_corrections_on), np.zeros(len(plans))
 
     # A plan needs Megatron-FSDP if none of the other allowed frameworks can run it unquantised.
     needs_megatron = _megatron_fsdp(vectors, plans, keep) & ("megatron_fsdp" in priced)
@@ -208,11 +211,14 @@ def sent_bits(fanout: tuple[int, ...], sharding: Sharding) -> dict[str, int]:
 def refusal(view: View, framework: str, shares: Sequence[Share]) -> str | None:
     """Return why a framework cannot run a well-formed plan, or `None` if it can.
 
-    The plan is given as its shares, each of which is some layers of a class with their sharding.
+    The plan is given as `shares`. Each assigns one sharding to some layers of a class of identical
+    layers. `UNIFORM_ONLY` names the frameworks that have one sharding for the whole model.
     """
     is_mixed = len({share.sharding for share in shares}) > 1
     if framework in UNIFORM_ONLY and is_mixed:
         return f"{framework} has one sharding for the whole model, but the plan has several"
+
+    # A class's `fanout` gives the devices, by level, that it can be sharded over.
     if framework in UNIFORM_ONLY and len({layer.fanout for layer in view.layers}) > 1:
         return "experts are replicated over different devices than the rest of the model"
 
@@ -248,5 +254,6 @@ def _share_refusal(view: View, framework: str, share: Share) -> str | None:
     for preset in presets:
         if all(preset.bits[name] == bits for name, bits in sent.items()):
             return None
+    # The message lists only the widths that differ from the usual 16 bits.
     listed = ", ".join(f"{name} {bits}" for name, bits in sent.items() if bits != 16)
     return f"{framework} does not support these bit widths with this sharding: {listed}"

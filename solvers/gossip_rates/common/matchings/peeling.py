@@ -42,6 +42,7 @@ class Decomposition(NamedTuple):
 
     def plan(self) -> MatchingPlan:
         """Return the matchings as a plan, whatever their total share."""
+        # The plan lists all edges in one array, with matching k at edge[start[k] : start[k + 1]].
         edge = np.concatenate([np.zeros(0, dtype=np.int64), *self.matchings])
         start = np.cumsum([0, *map(len, self.matchings)])
         return MatchingPlan(share=np.array(self.shares), start=start, edge=edge)
@@ -50,7 +51,7 @@ class Decomposition(NamedTuple):
 def peel(
     view: NetworkView, demand: FloatArray, rng: np.random.Generator, run: Run | None
 ) -> Decomposition:
-    """Return matchings whose shares add up to the `demand` of each edge, shape (m,).
+    """Return matchings whose shares add up to the `demand` of each of the m edges, shape (m,).
 
     While `run` has time left, each matching has maximum weight. Without a `run`, or once it stops,
     matchings are greedy: hundreds of times faster to find, and about 10 % longer in total.
@@ -73,6 +74,8 @@ def peel(
         urgency = (load / load.max()) ** URGENCY_EXPONENT
         if is_exact:
             urgency[is_busiest] += view.nodes  # Covering the busiest nodes takes priority.
+
+        # `view.ends` (m, 2) holds the nodes of each edge, whose urgencies are added.
         weight = urgency[view.ends].sum(axis=1) + preference * residual / residual.max()
 
         find_matching = max_weight_matching if is_exact else greedy_matching
@@ -115,8 +118,10 @@ def peel_coarsely(
     residual = demand.copy()
     peeled = Decomposition([], [])
     rng = run.rng("rounds")
-    # The part of each demand that the edge's minimum rate does not require.
-    optional_demand = np.maximum(demand - view.min_rate * view.duration, ROUNDING * demand)
+
+    # An edge's minimum rate of exchanges, times their duration, is a demand that must be served.
+    required_demand = view.min_rate * view.duration
+    optional_demand = np.maximum(demand - required_demand, ROUNDING * demand)
 
     while True:
         # An edge is finished once its residual may be left unserved.

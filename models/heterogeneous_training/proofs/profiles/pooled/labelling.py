@@ -61,7 +61,13 @@ class LabellingResult(NamedTuple):
 
 
 def bounds_factory(pools: Pools) -> Callable[[Configuration, list[int], Effort], PrefixBounds]:
-    """Return a function that builds the bounds of a family, given its DP degrees and an effort."""
+    """Return a function that builds the bounds of a family, given its DP degrees and an effort.
+
+    Families that differ only in their data-parallel (DP) degree are bounded together. An `Effort`
+    counts steps, and raises `SpentError` at its limit.
+    """
+    # If the instance gives bandwidth curves of the planner Sailor, its closed formula defines the
+    # iteration time. Otherwise the simulated pipeline schedule does.
     if pools.view.sailor_fits:
         return functools.partial(SailorBounds, SailorTransfers(pools))
     return functools.partial(ScheduleBounds, PoolTransfers(pools))
@@ -86,17 +92,19 @@ def search_labels(
     """
     view = prefixes.pools.view
     allowed_stage_counts = view.pipelines  # In ascending order.
-    root_bound = prefixes.narrow(cutoff)
+    root_bound = prefixes.narrow(cutoff)  # A bound on all plans below the cutoff.
     if root_bound >= cutoff:
         return LabellingResult(cutoff, [], is_complete=True)
 
-    # `rounds[n]` has the suffixes of n stages. The empty suffix has no real parent or kind.
+    # `rounds[n]` has the suffixes of n stages, one per row. `kind` and `start` (the first layer)
+    # describe a suffix's first stage, and `parent` is the row of the rest in the previous round.
+    # For the empty suffix, `parent` and `kind` are placeholders.
     empty_suffix = Labels(
         parent=np.zeros(1, np.int64),
         kind=np.zeros(1, np.int64),
         start=np.array([view.layers]),
-        free_gpus=prefixes.supply[None],
-        times=prefixes.empty_label().T,
+        free_gpus=prefixes.supply[None],  # [label, limit]: the GPUs left for the prefix.
+        times=prefixes.empty_label().T,  # [label, component]: times of critical paths.
     )
     rounds = [empty_suffix]
     pipelines: list[PooledPipeline] = []
@@ -123,7 +131,8 @@ def search_labels(
             to_extend = _beam(labels, to_extend, width)
         rounds.append(labels.take(to_extend))
 
-    # A pipeline below the final cutoff could only have come from a label that the beam dropped.
+    # A pipeline below the final cutoff could only have come from a label that the beam dropped,
+    # so both `dropped_bound` and `root_bound` hold for it.
     unexplored_bound = max(root_bound, dropped_bound)
     pipelines.sort(key=lambda pipeline: pipeline.seconds)
     return LabellingResult(
@@ -138,6 +147,7 @@ def _beam(labels: Labels, ranked: IntArray, width: int) -> IntArray:
 
     Labels with few layers look best, and would otherwise crowd out all others.
     """
+    # The first occurrence of each start is its best, as a position in `ranked`.
     _, best_by_start = np.unique(labels.start[ranked], return_index=True)
     return ranked[np.union1d(np.arange(width), best_by_start)]
 
