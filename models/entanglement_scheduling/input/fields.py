@@ -146,12 +146,12 @@ class Fields(Instance):
         return self._with_chosen("limits", periods=tuple(periods))
 
     def _with_chosen(self, section: str, **values: object) -> Self:
-        """Return a copy in which the planner has set `values` in one `section`, such as `limits`."""
+        """Return a copy with the planner's choices, `values`, in a `section` such as `limits`."""
         part = getattr(self, section).model_copy(update=values)
         return self._with_fields(**{section: part})
 
     def _with_fields(self, **values: object) -> Self:
-        """Return a copy with other top-level fields, which remembers the input as it was written."""
+        """Return a copy with other top-level fields, which remembers the user's input."""
         changed = self.model_copy(update=values)
         # `_written` is the user's input, which `model_copy` drops; `data()` stands in if unknown.
         changed._written = self._written or self.data()

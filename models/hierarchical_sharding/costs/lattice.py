@@ -210,7 +210,7 @@ def _mesh_plans(vectors: DegreeVectors) -> PlanBatch:
     # For example, the mesh (4, 2) has the copies (1, 1), (2, 1) and (4, 1).
     for level, stride in enumerate(vectors.stride):
         degrees = vectors.table[:, level]
-        # `digits[level]` lists the level's possible degrees. Digits and strides are as in `_product`.
+        # `digits[level]` lists the possible degrees. Digits and strides are as in `_product`.
         for digit, divisor in enumerate(vectors.digits[level]):
             divisible_meshes = np.flatnonzero((degrees % divisor == 0) & (degrees > divisor))
             meshes.append(divisible_meshes)

@@ -76,7 +76,7 @@ def pareto_protocols(
 
     protocols: list[Protocol] = []
     for target in targets:
-        swap_only = swap_chain(chain, target)  # `None` if swaps alone miss the target.
+        swap_only = swap_chain(chain, target)  # `None` if swaps alone cannot reach it.
         if swap_only is not None:
             protocols.append(place_swap_chain(chain, swap_only).protocol)
 
