@@ -1,7 +1,7 @@
-"""The rule of all importers: every column, cell and key is used, refused or named.
+"""Notes on the input that an importer did not use, or filled with a default.
 
-So is every default that stands for an empty cell. A note is logged as a warning, and `import_file`
-adds it to the header of the instance.
+No importer drops data silently: every column, cell and key is used, refused, or named in a note.
+A note is logged as a warning, and `import_file` adds it to the header of the instance.
 """
 
 import contextlib
@@ -28,46 +28,69 @@ def collected_notes() -> Iterator[list[str]]:
 
 
 def note(text: str, *, is_warning: bool = True) -> None:
-    """Name something in the header of the imported file and, as a warning, in the log."""
-    _NOTES.get([]).append(text)
+    """Add a note to the header of the imported file; a warning also goes to the log."""
+    _NOTES.get([]).append(text)  # Outside an import, there is no header to add it to.
     if is_warning:
         log.warning("%s", text)
 
 
 def note_unused(columns: Sequence[str], rows: Sequence[Row], unused: Collection[str]) -> None:
-    """Name the unused columns of a table, each with a few of its values."""
-    places = [at for at, name in enumerate(columns) if name in unused]
-    if shown := [with_values(columns[at], (row.cells[at] for row in rows)) for at in places]:
-        note(f"Columns not used: {'; '.join(shown)}.")
+    """Note the unused columns of a table, each with a few of its values."""
+    descriptions = []
+    for column, name in enumerate(columns):
+        if name in unused:
+            descriptions.append(with_values(name, (row.cells[column] for row in rows)))
+    if descriptions:
+        note(f"Columns not used: {'; '.join(descriptions)}.")
 
 
 def note_defaults(table: Table, defaults: Mapping[str, str]) -> None:
-    """Name the empty cells of the columns that have a default, and what they are read as."""
-    filled: dict[str, list[str]] = {}
-    for at, name in enumerate(table.columns):
-        if name in defaults and (lines := [row.line for row in table.rows if not row.cells[at]]):
-            reading = f"in {in_lines(lines)} are read as {defaults[name]}"
-            filled.setdefault(reading, []).append(table.header.cells[at])
-    for reading, headings in filled.items():
-        note(f"Empty cells of {choices(headings, len(headings))} {reading}.")
+    """Note the empty cells of the columns in `defaults`, and the value that they are read as."""
+    # Columns with the same empty lines and the same default share one note.
+    headings_by_clause: dict[str, list[str]] = {}
+    for column, name in enumerate(table.columns):
+        if name not in defaults:
+            continue
+        empty_lines = [row.line for row in table.rows if not row.cells[column]]
+        if empty_lines:
+            clause = f"in {in_lines(empty_lines)} are read as {defaults[name]}"
+            headings_by_clause.setdefault(clause, []).append(table.header.cells[column])
+
+    for clause, headings in headings_by_clause.items():
+        note(f"Empty cells of {choices(headings, len(headings))} {clause}.")
 
 
 def unknown_keys(
     value: object, known: Collection[str], named: Mapping[str, int] = {}, levels: int = 0
 ) -> Iterator[str]:
-    """Yield the keys that are not `known`; below a key of `named`, so many levels are names."""
+    """Yield the keys of JSON or YAML data, at any depth, that the importer does not know.
+
+    Parameters
+    ----------
+    known
+        The keys that the importer reads.
+    named
+        Further known keys, each with the number of levels below it whose keys the user chooses.
+        For `{"demands": {"Berlin": {"Paris": 3}}}`, it is `{"demands": 2}`.
+    levels
+        The number of such levels that begin at `value` itself.
+    """
     if isinstance(value, list):
         for item in value:
             yield from unknown_keys(item, known, named)
-    for key, item in value.items() if isinstance(value, dict) else ():
-        if levels or key in known or key in named:
-            yield from unknown_keys(item, known, named, levels - 1 if levels else named.get(key, 0))
-        else:
-            yield str(key)
+    elif isinstance(value, dict):
+        for key, item in value.items():
+            if levels:
+                yield from unknown_keys(item, known, named, levels - 1)
+            elif key in known or key in named:
+                yield from unknown_keys(item, known, named, named.get(key, 0))
+            else:
+                yield str(key)
 
 
 def note_unused_keys(keys: Iterable[str], what: str = "Keys", *, is_warning: bool = True) -> None:
-    """Name keys of a file that were not read, each once."""
-    if distinct := dict.fromkeys(keys):
-        text = f"{what} not used: {choices(map(shorten, distinct), most=30)}."
+    """Note each unread key of a file once; `what` is the format's word for them."""
+    distinct_keys = dict.fromkeys(keys)
+    if distinct_keys:
+        text = f"{what} not used: {choices(map(shorten, distinct_keys), most=30)}."
         note(printable(text), is_warning=is_warning)

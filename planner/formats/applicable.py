@@ -1,4 +1,8 @@
-"""Finds the exports that will work for a result, by asking the exporters themselves."""
+"""Finds the export formats that will work for a result, by a trial run of each exporter.
+
+`applicable` lists all of them. `main_export` chooses the one to recommend, from the problem's
+*main exports*: a mapping from format to file name, in order of preference.
+"""
 
 import logging
 import tempfile
@@ -24,6 +28,7 @@ from planner.results.plan_table import LONGEST, plan_table
 if TYPE_CHECKING:
     from planner.models.base.instance import Instance
     from planner.results.result import Result
+    from planner.solvers.headline import Headline
 
 MAX_TRIED_ROWS = 15_000
 """Trying a CSV export of a longer plan can take seconds, so the plan's own table is offered."""
@@ -37,6 +42,7 @@ class MainExport(NamedTuple):
     is_example: bool = False
     """Whether it needs data of the user's site, for which its option `example` stands in."""
     options: Mapping[str, str] = {}
+    """The recommended options."""
     companions: Mapping[str, str] = {}
     """Format -> file name, for the further exports without which the plan is incomplete."""
 
@@ -46,79 +52,114 @@ class Refusal(NamedTuple):
 
     reason: str
     needs_option: bool
+    """Whether the cause is a missing or invalid option, rather than the plan."""
 
 
 _TRIED: dict[tuple[int, str, str], Refusal | None] = {}
-"""By the identity of a plan, which copies of a result share, its instance and the format."""
+"""The outcomes of trial runs, by `id` of the plan, digest of the instance and name of the format.
+Copies of a result share their plan, and thus their entries."""
 
 
 def applicable(result: "Result", instance: "Instance") -> list[Format]:
     """Return the formats whose exporter accepts the result, or only asks for an option."""
-    offered = [kind for kind in formats() if kind.serves(instance.problem)]
-    trials = ((kind, _trial(kind, result, instance)) for kind in offered if kind.writes)
-    return [kind for kind, refusal in trials if refusal is None or refusal.needs_option]
+    usable = []
+    for kind in formats():
+        if kind.serves(instance.problem) and kind.writes:
+            refusal = _trial(kind, result, instance)
+            if refusal is None or refusal.needs_option:
+                usable.append(kind)
+    return usable
 
 
 def main_export(result: "Result") -> MainExport | None:
-    """Return the first of the problem's main exports that accepts a plan, or else its table."""
+    """Return the first of the problem's main exports that accepts the plan, or else its table.
+
+    Returns `None` if there is no valid plan that should be carried out, or nothing can hold it.
+    """
     if result.value is None or result.violations or is_outdated(warnings_of(result)):
         return None
-    # Without its data files, or a folder for the trial run, nothing is known of an export.
+
+    # Without the instance's data files, or a folder for the trial run, no export can be tried.
     with suppress(InputError, OSError):
-        files, parts = get(result.problem).main_exports, headline_parts(result)
-        if parts and not parts.can_run:
+        file_names = get(result.problem).main_exports
+        advice = headline_parts(result)  # What the problem says about this plan, if anything.
+        if advice and not advice.can_run:
             return None
-        for name in files:
-            if parts and parts.exports is not None and name not in parts.exports:
-                continue
-            if files[name].endswith(".csv") and len(plan_table(result)) > MAX_TRIED_ROWS:
-                continue
-            kind = format_for(result.problem, name)
-            if refusal_of(kind, result) is None:
-                options = parts.export_options if parts else {}
-                needed = parts.needed_exports if parts else ()
-                companions = {other: files[other] for other in needed if other != name}
-                return MainExport(name, files[name], "example" in kind.options, options, companions)
-            # A format that the headline names may accept the plan in its default variant.
-            if parts and parts.exports and not files[name].endswith(kind.suffixes[:1] or ""):
-                file = f"export{kind.suffixes[0]}"
-                if _trial(kind, result, instance_of(result), file) is None:
-                    return MainExport(name, file)
+
+        for name in file_names:
+            export = _accepted_export(result, name, file_names, advice)
+            if export is not None:
+                return export
+
         if 0 < len(plan_table(result)) <= LONGEST:
             return MainExport("table", "plan.csv")
     return None
 
 
+def _accepted_export(
+    result: "Result", name: str, file_names: Mapping[str, str], advice: "Headline | None"
+) -> MainExport | None:
+    """Return the main export in the format `name`, or `None` if it does not suit the plan."""
+    file_name = file_names[name]
+    advised_formats = advice.exports if advice else None  # `None` allows all formats.
+    if advised_formats is not None and name not in advised_formats:
+        return None
+    if file_name.endswith(".csv") and len(plan_table(result)) > MAX_TRIED_ROWS:
+        return None
+
+    kind = format_for(result.problem, name)
+    if refusal_of(kind, result) is None:
+        options = advice.export_options if advice else {}
+        also_needed = advice.needed_exports if advice else ()
+        companions = {other: file_names[other] for other in also_needed if other != name}
+        return MainExport(name, file_name, "example" in kind.options, options, companions)
+
+    # A file's suffix can select a variant of its format. An advised format gets a second trial in
+    # its default variant, which has the first suffix.
+    if advised_formats and kind.suffixes and not file_name.endswith(kind.suffixes[0]):
+        default_name = f"export{kind.suffixes[0]}"
+        if _trial(kind, result, instance_of(result), default_name) is None:
+            return MainExport(name, default_name)
+    return None
+
+
 def refusal_of(kind: Format, result: "Result") -> Refusal | None:
-    """Return why a main export refuses the plan of a result; each plan is tried once."""
+    """Return why a main export refuses the plan, or `None`; each plan is tried only once."""
     key = id(result.plan), result.instance.sha256, kind.name
     if key not in _TRIED:
-        file = get(result.problem).main_exports[kind.name]  # Its suffix may select a variant.
-        _TRIED[key] = _trial(kind, result, instance_of(result), file)
+        file_name = get(result.problem).main_exports[kind.name]
+        _TRIED[key] = _trial(kind, result, instance_of(result), file_name)
+
+        # Once the plan is garbage-collected, another object may get its `id`.
         weakref.finalize(result.plan, _TRIED.pop, key, None)
     return _TRIED[key]
 
 
-def _trial(kind: Format, result: "Result", instance: "Instance", file: str = "") -> Refusal | None:
-    """Run an exporter, or only its check if it has one, and keep no file."""
+def _trial(
+    kind: Format, result: "Result", instance: "Instance", file_name: str = ""
+) -> Refusal | None:
+    """Run an exporter, or only its check if it has one, and keep no file; `None` is success."""
     assert kind.write is not None
+    if not file_name:
+        suffix = kind.suffixes[0] if kind.suffixes else ""
+        file_name = f"export{suffix}"
+
     try:
         with (
             tempfile.TemporaryDirectory(prefix="planner-") as folder,
-            skipping_generated(),
+            skipping_generated(),  # Large files are not written.
             without_logging(),
         ):
             kind.check_extended(result)
             if kind.check is not None:
                 resolve(kind.check)(result, instance)
             else:
-                path = Path(folder, file or f"export{kind.suffixes[0] if kind.suffixes else ''}")
-                resolve(kind.write)(result, instance, path, Options(kind))
+                resolve(kind.write)(result, instance, Path(folder, file_name), Options(kind))
     except CapabilityError as error:
         return Refusal(str(error), needs_option=isinstance(error, MissingOptionError))
     except InputError as error:
-        is_option = all(finding.code == "option-value" for finding in error.findings)
-        return Refusal(str(error), needs_option=is_option)
+        is_about_options = all(finding.code == "option-value" for finding in error.findings)
+        return Refusal(str(error), needs_option=is_about_options)
     return None
 
 
@@ -131,7 +172,9 @@ def without_logging() -> Iterator[None]:
         return record.thread != thread
 
     handlers = [*logging.getLogger("planner").handlers, *logging.getLogger().handlers]
-    handlers += [logging.lastResort] if logging.lastResort else []
+    if logging.lastResort:
+        handlers.append(logging.lastResort)
+
     for handler in handlers:
         handler.addFilter(is_from_another_thread)
     try:

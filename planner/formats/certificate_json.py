@@ -27,12 +27,19 @@ VERSION = "planner-certificate/1"
 
 
 def write(result: "Result", instance: "Instance", path: Path, options: Options) -> list[Path]:
-    """Write the certificate with the claims it backs; `docs/` explains how to check each kind."""
+    """Write the certificate with the claims it backs; `docs/` explains how to check each kind.
+
+    For example:
+
+        {"format": "planner-certificate/1", "problem": "flow_splitting", ...,
+         "bound": 0.25, "gap": 0.0, "certificate": {...}, "why": [...]}
+    """
     from planner.results.messages import derived_reasons
 
     if result.certificate is None:
         message = f"the result of `{result.method}` has no certificate"
         raise CapabilityError(f"{message}; a bound from `{result.bound_source}` cannot be exported")
+
     objective = result.objective.model_dump(mode="json") if result.objective is not None else None
     values = {
         "format": VERSION,

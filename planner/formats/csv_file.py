@@ -1,4 +1,11 @@
-"""Tables as CSV files that spreadsheets and programs read alike."""
+"""Writes tables as CSV files that spreadsheets and programs read alike.
+
+For example:
+
+    link,is_used,time,time [s]
+    leaf0-spine0,true,0.25,0.25
+    leaf0-spine1,false,,
+"""
 
 import codecs
 import csv
@@ -19,27 +26,34 @@ def write_csv(
 ) -> list[Path]:
     """Write a header and rows; return the file written.
 
-    Numbers are exact, truths `true` or `false`, and `None` is an empty cell. Texts that a
-    spreadsheet would run as formulas are guarded, see `as_text_cell`.
+    Numbers are exact, booleans are `true` or `false`, and `None` is an empty cell. Texts that a
+    spreadsheet would run as formulas are escaped.
 
     `units` gives the unit of columns whose released names do not show it. Scripts rely on those
     names, so each of these columns is repeated at the end of the table, as `time [s]`.
     """
     names = list(head)
-    repeated = {names.index(name): f"{name} [{unit}]" for name, unit in (units or {}).items()}
-    if repeated:
-        names += repeated.values()
-        rows = ([*row, *(row[column] for column in repeated)] for row in map(tuple, rows))
-    # A generator refuses a plan only once it is started, and a trial run has to see that too.
-    remaining = iter(rows)
-    first = list(itertools.islice(remaining, 1))
+    if units:
+        unit_headings = {names.index(name): f"{name} [{unit}]" for name, unit in units.items()}
+        names += unit_headings.values()
+        rows = (_with_repeated_cells(row, unit_headings) for row in rows)
+
+    # A trial export never calls `fill`. The first row is fetched here, so that a generator of rows
+    # runs its opening checks, and refuses an unsuitable plan, in a trial too.
+    later_rows = iter(rows)
+    first_rows = list(itertools.islice(later_rows, 1))
 
     def fill(file: IO[bytes]) -> None:
         table = csv.writer(codecs.getwriter(encoding="utf-8")(file), lineterminator="\n")
         table.writerow(map(_cell, names))
-        table.writerows(map(_cell, row) for row in itertools.chain(first, remaining))
+        table.writerows(map(_cell, row) for row in itertools.chain(first_rows, later_rows))
 
     return write_file(path, fill)
+
+
+def _with_repeated_cells(row: Iterable[Any], columns: Iterable[int]) -> list[Any]:
+    cells = list(row)
+    return cells + [cells[column] for column in columns]
 
 
 def _cell(value: Any) -> Any:

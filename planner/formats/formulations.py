@@ -1,4 +1,10 @@
-"""Finds the formulation of an instance, for `formulate` and for the exports `mps` and `lp`."""
+"""Finds the formulation of an instance, for `formulate` and for the exports `mps` and `lp`.
+
+A *formulation* is a mathematical program for a problem, which a *builder* creates from an instance.
+For export, the linear formulation is turned into a minimisation without a constant term. Solvers
+have absolute tolerances, so a MILP with a tiny objective gets a warning, and an LP with tiny costs
+is rescaled.
+"""
 
 import logging
 import math
@@ -54,27 +60,30 @@ def builder_of(instance: "Instance", kind: str | None) -> "Builder":
 
     Raises `InputError` (`formulation-unknown`) and `CapabilityError`.
     """
-    entries = get(instance.problem).formulations
-    if not entries:
+    builder_paths = get(instance.problem).formulations  # As `module:name`, by formulation.
+    if not builder_paths:
         others = ", ".join(problem.name for problem in problems() if problem.formulations)
         raise CapabilityError(
             f"`{instance.problem}` has no formulation to hand out. Problems that do: {others}."
         )
-    if kind is not None and str(kind) not in entries:
+    if kind is not None and str(kind) not in builder_paths:
         message = f"`{instance.problem}` has no formulation `{kind}`"
-        fix = suggest(str(kind), list(entries), "formulations")
+        fix = suggest(str(kind), list(builder_paths), "formulations")
         raise refuse("formulation-unknown", message, fix, path="kind")
+
+    candidates = list(builder_paths) if kind is None else [kind]
     refusals = []
-    for name in entries if kind is None else [kind]:
-        builder: Builder = pkgutil.resolve_name(entries[name])
-        if (refusal := builder.refuses(instance)) is None:
+    for name in candidates:
+        builder: Builder = pkgutil.resolve_name(builder_paths[name])
+        refusal = builder.refuses(instance)
+        if refusal is None:
             return builder
         refusals.append(f"the formulation `{name}` does not support this instance: {refusal}")
     raise CapabilityError("\n".join(refusals))
 
 
 def target(name: str) -> Target:
-    """Return what has read the export of this name."""
+    """Return the solvers that have been tested with the export `lp` or `mps`."""
     return Target(
         program="MILP solvers",
         loaded_in=("highspy 1.16.1",),
@@ -103,56 +112,91 @@ def named_program(result: "Result | None", instance: "Instance", options: Option
     from planner.solvers.engines.pulp_arrays import sense_of, to_linear
     from planner.solvers.engines.solutions import ONE
 
-    factor = options.positive("scale", 1.0)
+    user_scale = options.positive("scale", 1.0)
     check(result, instance)
-    plans = [result.plan] if result is not None and needs_result(instance) else []
-    formulation = builder_of(instance, get(instance.problem).linear).build(instance, *plans)
-    problem, scale = formulation.model, formulation.scale * factor
-    times = "" if factor == 1 else f", times {factor:g}"
+
+    builder = builder_of(instance, get(instance.problem).linear)
+    if result is not None and needs_result(instance):
+        formulation = builder.build(instance, result.plan)
+    else:
+        formulation = builder.build(instance)
+    model = formulation.model
+    cost_scale = formulation.scale * user_scale  # From the model's costs to those of the file.
+    largest_cost = cost_scale * max(map(abs, model.objective.values()), default=0.0)
+
     # Readers disagree on how a file asks for a maximum.
-    goal = "minimise" if sense_of(problem) > 0 else "minimise the negative of"
-    comments = [
-        f"{instance.problem}: {goal} {formulation.objective} [{formulation.unit}]{times}",
-        f"{formulation.accuracy}: {formulation.scope}",
-    ]
+    goal = "minimise" if sense_of(model) > 0 else "minimise the negative of"
+    title = f"{instance.problem}: {goal} {formulation.objective} [{formulation.unit}]"
+    if user_scale != 1:
+        title += f", times {user_scale:g}"
+    comments = [title, f"{formulation.accuracy}: {formulation.scope}"]
     if formulation.accuracy != "exact":
         log.warning("The model is not exact (%s): %s.", formulation.accuracy, formulation.scope)
-    largest_cost = scale * max(map(abs, problem.objective.values()), default=0.0)
-    magnitude = factor * result.value if result is not None and result.value else largest_cost
-    one = 1.0
-    if problem.isMIP() and 0 < magnitude < _SMALL_FOR_MILP:
-        advice = f"scale=1e{_zeros(magnitude / factor)}"
+
+    variable_scale = 1.0
+    if model.isMIP():
+        comments += _warn_of_small_objective(result, largest_cost, user_scale)
+    elif 0 < largest_cost < _SMALL_FOR_LP:
+        # Variables shrink and costs grow by the same factor, so that both stay above a solver's
+        # tolerances. Costs of 1e-8 become 1e-4, and so do values of 1.
+        variable_scale = 10.0 ** -(_decades_below_one(largest_cost) // 2)
         comments.append(
-            "The objective is small, and solvers stop at an absolute gap (HiGHS: 1e-6), "
-            f"perhaps before the optimum. Export with the option {advice}."
+            f"All variables are scaled: the value {variable_scale:g} stands for 1, see `{ONE}`."
         )
-        log.warning(comments[-1])
-    elif not problem.isMIP() and 0 < largest_cost < _SMALL_FOR_LP:
-        # Values and costs share the smallness, so that both stay above a solver's tolerances.
-        one = 10.0 ** -(_zeros(largest_cost) // 2)
-        comments.append(f"All variables are scaled: the value {one:g} stands for 1, see `{ONE}`.")
-    if problem.objective.constant or one != 1:
-        # Readers disagree on the sign of a constant in an MPS file, or drop it.
-        constant = problem.objective.constant
-        problem.objective.constant = 0
-        problem.objective[problem.add_variable(ONE, 1, 1)] = constant
-    arrays = to_linear(problem)
+
+    # Readers disagree on the sign of a constant in an MPS file, or drop it. It therefore becomes
+    # the cost of the variable `ONE`, which is fixed to 1, and thus also shows the variables' scale.
+    constant = model.objective.constant
+    if constant or variable_scale != 1:
+        model.objective.constant = 0
+        model.objective[model.add_variable(ONE, 1, 1)] = constant
+
+    arrays = to_linear(model)
     return NamedProgram(
         name=legal(instance.name),
-        arrays=replace(
-            arrays,
-            cost=arrays.cost * scale / one,
-            row_lower=arrays.row_lower * one,
-            row_upper=arrays.row_upper * one,
-            col_lower=arrays.col_lower * one,
-            col_upper=arrays.col_upper * one,
-        ),
-        columns=[variable.name for variable in problem.variables()],
-        rows=[row.name or f"row{place}" for place, row in enumerate(problem.constraints())],
-        comments=[" ".join(line.encode("ascii", "replace").decode().split()) for line in comments],
+        arrays=_rescaled(arrays, cost_scale, variable_scale),
+        columns=[variable.name for variable in model.variables()],
+        rows=[row.name or f"row{index}" for index, row in enumerate(model.constraints())],
+        comments=[_ascii_line(comment) for comment in comments],
     )
 
 
-def _zeros(small: float) -> int:
-    """Return the power of ten that lifts a number to at least one."""
+def _warn_of_small_objective(
+    result: "Result | None", largest_cost: float, user_scale: float
+) -> list[str]:
+    """Log a warning if the objective of a MILP is small; return it as comments for the file."""
+    objective = largest_cost  # The estimate for an unsolved instance.
+    if result is not None and result.value:
+        objective = user_scale * result.value
+    if not 0 < objective < _SMALL_FOR_MILP:
+        return []
+
+    advice = f"scale=1e{_decades_below_one(objective / user_scale)}"
+    warning = (
+        "The objective is small, and solvers stop at an absolute gap (HiGHS: 1e-6), "
+        f"perhaps before the optimum. Export with the option {advice}."
+    )
+    log.warning(warning)
+    return [warning]
+
+
+def _rescaled(arrays: "Linear", cost_scale: float, variable_scale: float) -> "Linear":
+    """Return the program in the variables `variable_scale * x`, with a scaled objective."""
+    return replace(
+        arrays,
+        cost=arrays.cost * cost_scale / variable_scale,
+        row_lower=arrays.row_lower * variable_scale,
+        row_upper=arrays.row_upper * variable_scale,
+        col_lower=arrays.col_lower * variable_scale,
+        col_upper=arrays.col_upper * variable_scale,
+    )
+
+
+def _ascii_line(text: str) -> str:
+    """Return a text on one line, with `?` for each character outside ASCII."""
+    return " ".join(text.encode("ascii", "replace").decode().split())
+
+
+def _decades_below_one(small: float) -> int:
+    """Return the power of ten that lifts a number to at least one: 3 for 0.004."""
     return -math.floor(math.log10(small))

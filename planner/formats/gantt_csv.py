@@ -26,7 +26,13 @@ FORMAT = Format(
 
 
 def write(result: "Result", instance: "Instance", path: Path, options: Options) -> list[Path]:
-    """Write the schedule in order of starts; raises `CapabilityError` where there is none."""
+    """Write the schedule in order of starts; raises `CapabilityError` where there is none.
+
+    Each line is a bar of the chart. It begins with the bar's lane, the resource that it occupies:
+
+        stage,start,end,name,start [s],end [s]
+        stage 0,0.0,0.25,F0,0.0,0.25
+    """
     bars = timeline_of(result, instance)
     columns = {
         bars.lane_kind: [bars.lanes[lane] for lane in bars.lane],
@@ -38,6 +44,11 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
     if bars.labels is not None:
         columns["name"] = list(bars.labels)
     columns |= {name: values.tolist() for name, values in bars.details.items()}
-    rows = sorted(zip(*columns.values(), strict=True), key=lambda row: row[1])
+
+    start_column = list(columns).index("start")
+    rows = sorted(zip(*columns.values(), strict=True), key=lambda row: row[start_column])
+
     unit = unit_name(bars.unit)
-    return write_csv(path, columns, rows, None if unit == "1" else {"start": unit, "end": unit})
+    if unit == "1":  # The times are plain numbers.
+        return write_csv(path, columns, rows)
+    return write_csv(path, columns, rows, units={"start": unit, "end": unit})

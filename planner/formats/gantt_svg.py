@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from planner.results.result import Result
 
 NAMED_LANES = 300
-"""A file of its own may be much taller than a picture in a report."""
+"""Rows up to which the chart grows; a file of its own may be taller than a plot in a report."""
 
 FORMAT = Format(
     name="gantt-svg",
@@ -36,5 +36,6 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
     with styled():
         figure, (axes,) = canvas(rows=min(len(bars.lanes), NAMED_LANES), width=10)
         gantt(axes, bars)
+
     title = options.text("title", f"{result.instance.name}: {result.method}")
     return write_file(path, Picture("gantt", title, "", figure).file("svg"))

@@ -43,9 +43,8 @@ _FORM = "Give every `node` a unique `id`, and every `edge` a `source` and a `tar
 
 def signature(sample: Sample) -> Match:
     """Match a `graph [` with a `node [` or an `edge [`."""
-    return Match.of(
-        sample.has(r"(?i)\bgraph\s*\[") and sample.has(r"(?i)\b(node|edge)\s*\[\s*\w+\s")
-    )
+    has_graph = sample.has(r"(?i)\bgraph\s*\[")
+    return Match.of(has_graph and sample.has(r"(?i)\b(node|edge)\s*\[\s*\w+\s"))
 
 
 def read(source: Path, options: Options) -> InstanceData:
@@ -56,67 +55,82 @@ def read(source: Path, options: Options) -> InstanceData:
     from planner.formats.graphs.gml_text import parse
     from planner.formats.graphs.graph_instance import instance_data
 
+    # An entry is a key with its value, which is a text or, within brackets, a list of entries.
     file = Source(source)
-    graphs = [entry for entry in parse(file) if entry.key == "graph"]
-    if len(graphs) != 1 or isinstance(graphs[0].value, str):
+    graph_bodies = [entry.value for entry in parse(file) if entry.key == "graph"]
+    if len(graph_bodies) != 1 or isinstance(graph_bodies[0], str):
         file.stop("import-syntax", "the file must have exactly one `graph [ ... ]`", _FORM)
-    _check_edges(file, graphs[0].value)
-    graph = _graph(file, graphs[0].value)
+    entries = graph_bodies[0]
+
+    _check_edge_attributes(file, entries)
+    graph = _graph(file, entries)
     file.stop_if_faulty()
     return instance_data(graph, options)
 
 
-def _check_edges(file: Source, entries: "list[Entry]") -> None:
-    """Note every attribute of an edge that no length, rate or cost can be, with its line."""
+def _check_edge_attributes(file: Source, entries: "list[Entry]") -> None:
+    """Add an error for each invalid value of an edge, such as a negative length."""
     from planner.formats.graphs.figures import value_error_of
 
     for edge in entries:
-        inner = edge.value if edge.key == "edge" and isinstance(edge.value, list) else ()
-        for entry in inner:
-            error = (
-                None if isinstance(entry.value, list) else value_error_of(entry.key, entry.value)
-            )
+        if edge.key != "edge" or not isinstance(edge.value, list):
+            continue
+        for attribute in edge.value:
+            if isinstance(attribute.value, list):
+                continue
+            error = value_error_of(attribute.key, attribute.value)
             if error is not None:
-                file.add_error("import-syntax", error.message, error.fix, line=entry.line)
+                file.add_error("import-syntax", error.message, error.fix, line=attribute.line)
 
 
 def _graph(file: Source, entries: "list[Entry]") -> "GraphFile":
+    """Return the nodes and edges among the entries of a graph, and add their errors to `file`."""
     from planner.formats.graphs.graph_file import GraphFile, first_values
 
-    rows = [(entry.line, entry.key, _values(entry)) for entry in entries]
-    nodes = [(line, row) for line, key, row in rows if key == "node"]
+    nodes: list[Row] = []
     labels: list[object] = []
-    index: dict[str, int] = {}
-    for place, (line, row) in enumerate(nodes):
-        first = first_values(row)
-        own = first.get("id", "")
-        if not own or own in index:
-            file.add_error("import-syntax", "this node has no unique `id`", _FORM, line=line)
-        index[own] = place
-        labels.append(first.get("label", first.get("id")))
+    index_by_id: dict[str, int] = {}
+    for entry in entries:
+        if entry.key != "node":
+            continue
+        attributes = _attributes(entry)
+        node = first_values(attributes)
+        node_id = node.get("id", "")
+        if not node_id or node_id in index_by_id:
+            file.add_error("import-syntax", "this node has no unique `id`", _FORM, line=entry.line)
+        index_by_id[node_id] = len(nodes)
+        nodes.append(attributes)
+        labels.append(node.get("label", node.get("id")))
     if not nodes:
         file.add_error("import-syntax", "there are no nodes", _FORM)
+
     edges = []
-    for line, key, row in rows:
-        if key != "edge":
+    for entry in entries:
+        if entry.key != "edge":
             continue
-        first = first_values(row)
-        a, b = (index.get(first.get(end, "")) for end in ("source", "target"))
-        if a is None or b is None:
-            message = f"an edge from {first.get('source')!r} to {first.get('target')!r}"
-            file.add_error("import-reference", message, _FORM, line=line)
+        attributes = _attributes(entry)
+        edge = first_values(attributes)
+        source = index_by_id.get(edge.get("source", ""))
+        target = index_by_id.get(edge.get("target", ""))
+        if source is None or target is None:
+            message = f"an edge from {edge.get('source')!r} to {edge.get('target')!r}"
+            file.add_error("import-reference", message, _FORM, line=entry.line)
         else:
-            edges.append((a, b, row))
+            edges.append((source, target, attributes))
+
     origin = f"{file.name} (GML)"
     is_directed = any(entry.key == "directed" and entry.value == "1" for entry in entries)
-    found = [row for _, row in nodes]
-    return GraphFile(file.path.stem, origin, labels, found, edges, is_directed=is_directed)
+    return GraphFile(file.path.stem, origin, labels, nodes, edges, is_directed=is_directed)
 
 
-def _values(entry: "Entry") -> "Row":
-    """Return the plain values of a list, all those of a key together."""
-    found: dict[str, tuple[str, ...]] = {}
-    for inner in entry.value if isinstance(entry.value, list) else []:
-        if isinstance(inner.value, str):
-            found[inner.key] = (*found.get(inner.key, ()), inner.value)
-    return found
+def _attributes(entry: "Entry") -> "Row":
+    """Return the text values of a node or an edge by key; GML may repeat a key."""
+    if not isinstance(entry.value, list):
+        return {}
+
+    values_by_key: dict[str, tuple[str, ...]] = {}
+    for attribute in entry.value:
+        if isinstance(attribute.value, str):
+            earlier_values = values_by_key.get(attribute.key, ())
+            values_by_key[attribute.key] = (*earlier_values, attribute.value)
+    return values_by_key

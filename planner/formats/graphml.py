@@ -9,8 +9,18 @@ The reader is our own. `networkx.read_graphml` silently creates undefined nodes 
 IDs, and rejects graphs with both directed and undirected edges, and units in numeric attributes.
 """
 
+# For example:
+#
+#   <graphml>
+#     <key id="d0" for="edge" attr.name="distance"><default>10</default></key>
+#     <graph edgedefault="undirected">
+#       <node id="A"/> <node id="B"/>
+#       <edge source="A" target="B"><data key="d0">250</data></edge>
+#     </graph>
+#   </graphml>
+
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from planner.formats.accounting import note
 from planner.formats.format import Format
@@ -41,6 +51,15 @@ FORMAT = Format(
 _FORM = "Write GraphML: `graph` with `node id` and `edge source target`, without entities."
 
 
+class _Edge(NamedTuple):
+    """An edge between two nodes, which are given by their indices."""
+
+    source: int
+    target: int
+    attributes: "Row"
+    is_directed: bool
+
+
 def signature(sample: Sample) -> Match:
     """Match the root element `graphml`."""
     return Match.of(sample.has(r"<(\w+:)?graphml[\s>]"))
@@ -57,103 +76,139 @@ def read(source: Path, options: Options) -> InstanceData:
 
     file = Source(source)
     root = parse(file, _FORM)
-    keys = descendants(root, "key")
     graphs = children(root, "graph")
     if len(graphs) != 1:
         file.stop("import-syntax", "the file must have exactly one `graph`", _FORM)
-    # Groups of yEd are nodes with a graph of their own.
+
+    # A node with a graph of its own is a group drawn in the editor yEd, and no real node.
     nodes = [node for node in descendants(root, "node") if not children(node, "graph")]
-    index = {node.get("id"): place for place, node in enumerate(nodes)}
-    if len(index) < len(nodes) or not nodes or None in index:
+    index_by_id = {node.get("id"): index for index, node in enumerate(nodes)}
+    if len(index_by_id) < len(nodes) or not nodes or None in index_by_id:
         file.add_error("import-syntax", "every node needs a unique `id`", _FORM)
-    of_edge = _Attributes(keys, "edge")
-    edges: list[tuple[int, int, Row]] = []
-    two_way: list[tuple[int, int, Row]] = []
-    default = "true" if graphs[0].get("edgedefault") == "directed" else "false"
-    unread: list[str] = []
-    for place, edge in enumerate(descendants(root, "edge")):
-        a, b = index.get(edge.get("source")), index.get(edge.get("target"))
-        if a is None or b is None:
-            message = f"an edge from {edge.get('source')!r} to {edge.get('target')!r}"
-            file.add_error("import-reference", message, _FORM, path=f"edge[{place}]")
-        else:
-            drawn = _drawn(edge, unread)
-            edges.append((a, b, {**drawn, **of_edge.row(edge)}))
-            _check(file, place, edges[-1][2])
-            if edge.get("directed", default) not in ("true", "1"):
-                two_way.append(edges[-1])
+
+    is_directed_by_default = graphs[0].get("edgedefault") == "directed"
+    edges, ignored_labels = _read_edges(file, root, index_by_id, is_directed_by_default)
     file.stop_if_faulty()
-    of_node = _Attributes(keys, "node")
-    rows = [of_node.row(node) for node in nodes]
-    labels = [_label(node, row) for node, row in zip(nodes, rows, strict=True)]
-    if unread:
-        note(f"Edge labels are ignored, such as {quote(unread[0])}.")
-    if len(set(labels)) < len(labels):
-        labels = [str(node.get("id")) for node in nodes]
+    if ignored_labels:
+        note(f"Edge labels are ignored, such as {quote(ignored_labels[0])}.")
+
+    reader = _AttributeReader(descendants(root, "key"), "node")
+    node_attributes = [reader.read(node) for node in nodes]
+    names = list(map(_node_name, nodes, node_attributes))
+    if len(set(names)) < len(names):
+        names = [str(node.get("id")) for node in nodes]
         note("Some nodes share a label, so all nodes are named by their IDs.")
+
+    # One directed edge makes the graph directed. Each undirected edge then becomes two arcs.
+    links = [(edge.source, edge.target, edge.attributes) for edge in edges]
+    is_directed = any(edge.is_directed for edge in edges)
+    if is_directed:
+        for edge in edges:
+            if not edge.is_directed:
+                links.append((edge.target, edge.source, edge.attributes))
+
     origin = f"{source.name} (GraphML)"
-    if is_directed := len(two_way) < len(edges):
-        edges += [(b, a, row) for a, b, row in two_way]
-    graph = GraphFile(source.stem, origin, labels, rows, edges, is_directed=is_directed)
+    graph = GraphFile(source.stem, origin, names, node_attributes, links, is_directed=is_directed)
     return instance_data(graph, options)
 
 
-def _check(file: Source, place: int, row: "Row") -> None:
+def _read_edges(
+    file: Source, root: "Element", index_by_id: dict[str | None, int], is_directed_by_default: bool
+) -> tuple[list[_Edge], list[str]]:
+    """Return the edges, and the edge labels that mean nothing to us; add errors to `file`."""
+    from planner.formats.graphs.xml_text import descendants
+
+    reader = _AttributeReader(descendants(root, "key"), "edge")
+    edges = []
+    ignored_labels = []
+    for index, element in enumerate(descendants(root, "edge")):
+        source = index_by_id.get(element.get("source"))
+        target = index_by_id.get(element.get("target"))
+        if source is None or target is None:
+            message = f"an edge from {element.get('source')!r} to {element.get('target')!r}"
+            file.add_error("import-reference", message, _FORM, path=f"edge[{index}]")
+            continue
+
+        quantities, other_labels = _edge_labels(element)
+        ignored_labels += other_labels
+        attributes = {**quantities, **reader.read(element)}
+        _check_edge_attributes(file, index, attributes)
+
+        is_directed = is_directed_by_default
+        if "directed" in element.attrib:
+            is_directed = element.get("directed") in ("true", "1")
+        edges.append(_Edge(source, target, attributes, is_directed))
+    return edges, ignored_labels
+
+
+def _check_edge_attributes(file: Source, index: int, attributes: "Row") -> None:
+    """Add an error for each invalid value of an edge, such as a negative length."""
     from planner.formats.graphs.figures import value_error_of
 
-    for name, values in row.items():
-        if (error := value_error_of(name, values[0])) is not None:
-            file.add_error("import-syntax", error.message, error.fix, path=f"edge[{place}].{name}")
+    for name, (value,) in attributes.items():
+        error = value_error_of(name, value)
+        if error is not None:
+            file.add_error("import-syntax", error.message, error.fix, path=f"edge[{index}].{name}")
 
 
-def _drawn(edge: "Element", unread: list[str]) -> "Row":
-    """Return what the labels that yEd draws on an edge measure; others go to `unread`."""
+def _edge_labels(edge: "Element") -> "tuple[Row, list[str]]":
+    """Return the quantities in an edge's yEd labels as attributes, and the labels' other lines.
+
+    The unit tells the quantity: the line `250 km` becomes the attribute `length`.
+    """
     from planner.formats.graphs.figures import measured
     from planner.formats.graphs.xml_text import descendants
 
-    found: dict[str, tuple[str, ...]] = {}
+    quantities: dict[str, tuple[str, ...]] = {}
+    other_lines = []
     for label in descendants(edge, "EdgeLabel"):
-        for text in filter(None, map(str.strip, (label.text or "").split("\n"))):
-            kind = measured(text)
-            if kind is None:
-                unread.append(text)
+        for line in (label.text or "").split("\n"):
+            text = line.strip()
+            if not text:
+                continue
+            quantity = measured(text)
+            if quantity is None:
+                other_lines.append(text)
             else:
-                found[kind] = (text,)
-    return found
+                quantities[quantity] = (text,)
+    return quantities, other_lines
 
 
-def _label(node: "Element", row: "Row") -> str:
-    """Return what a node is called: an attribute, the first label that yEd draws, or its id."""
+def _node_name(node: "Element", attributes: "Row") -> str:
+    """Return a node's attribute `label` or `name`, else its first yEd label, else its ID."""
     from planner.formats.graphs.xml_text import descendants
 
-    named = {name.lower(): values[0] for name, values in row.items()}
-    drawn = ((label.text or "").strip() for label in descendants(node, "NodeLabel"))
-    found = (named.get("label"), named.get("name"), next(filter(None, drawn), None))
-    return next(filter(None, found), str(node.get("id")))
+    values = {name.lower(): value for name, (value,) in attributes.items()}
+    drawn_labels = [(label.text or "").strip() for label in descendants(node, "NodeLabel")]
+    for candidate in (values.get("label"), values.get("name"), *drawn_labels):
+        if candidate:
+            return candidate
+    return str(node.get("id"))
 
 
-class _Attributes:
+class _AttributeReader:
     """Reads the `data` of nodes or of edges, with the defaults of their keys."""
 
-    def __init__(self, keys: "list[Element]", element: str) -> None:
+    def __init__(self, keys: "list[Element]", tag: str) -> None:
         from planner.formats.graphs.xml_text import children
 
-        self._names: dict[str | None, str] = {}
+        self._name_by_key: dict[str | None, str] = {}
         self._defaults: dict[str, tuple[str, ...]] = {}
         for key in keys:
-            if key.get("for", "all") not in (element, "all"):
+            if key.get("for", "all") not in (tag, "all"):
                 continue
             name = key.get("attr.name") or str(key.get("id"))
-            self._names[key.get("id")] = name
+            self._name_by_key[key.get("id")] = name
             for default in children(key, "default"):
                 self._defaults[name] = ((default.text or "").strip(),)
 
-    def row(self, element: "Element") -> "Row":
-        """Return the attributes of one node or edge."""
+    def read(self, element: "Element") -> "Row":
+        """Return the attributes of a node or an edge by name, each as a tuple of one text."""
         from planner.formats.graphs.xml_text import children
 
-        given = {
-            self._names.get(item.get("key"), str(item.get("key"))): ((item.text or "").strip(),)
-            for item in children(element, "data")
-        }
-        return {**self._defaults, **given}
+        attributes = dict(self._defaults)
+        for data in children(element, "data"):
+            key = data.get("key")
+            name = self._name_by_key.get(key, str(key))
+            attributes[name] = ((data.text or "").strip(),)
+        return attributes

@@ -17,13 +17,21 @@ def exported_data(format: Format, write: Callable[[Path], list[Path]]) -> Any:
     """Return the content of the file that `write` writes; for several, a dict by file name."""
     with tempfile.TemporaryDirectory() as folder:
         files = write(Path(folder, format.name + "".join(format.suffixes[:1])))
-        if [file.suffix for file in files] == [".json", ".npz"]:  # Long arrays of the document.
-            return restore_arrays(_content(files[0]), ArrayFile(files[1]), format.name)
+
+        # A JSON document whose long arrays were moved to an archive is put together again.
+        if [file.suffix for file in files] == [".json", ".npz"]:
+            document, archive = files
+            return restore_arrays(_content(document), ArrayFile(archive), format.name)
+
         contents = {file.relative_to(folder).as_posix(): _content(file) for file in files}
-    return next(iter(contents.values())) if len(contents) == 1 else contents
+
+    if len(contents) == 1:
+        return next(iter(contents.values()))
+    return contents
 
 
 def _content(file: Path) -> Any:
+    """Return a file as arrays, a data frame, JSON or YAML values, or else as text."""
     if file.suffix == ".npy":
         return np.load(file)
     if file.suffix == ".npz":
@@ -34,6 +42,7 @@ def _content(file: Path) -> Any:
 
         # Only an empty cell is missing: a node may be called NA.
         return pandas.read_csv(file, keep_default_na=False, na_values="")
+
     text = file.read_text(encoding="utf-8")
     if file.suffix == ".json":
         return json.loads(text)

@@ -1,4 +1,13 @@
-"""JSON for people: what is short stands on one line, and so does every list of bare values."""
+"""JSON for people: short values stay on one line, and so does every list of scalars.
+
+Longer objects and lists get one line per entry:
+
+    {
+     "method": "greedy",
+     "stages": [{"layers": 16}, {"layers": 16}],
+     ...
+    }
+"""
 
 import json
 from collections.abc import Mapping
@@ -8,24 +17,31 @@ WIDTH = 96
 
 
 def json_text(value: Any, depth: int = 0) -> str:
-    """Return a value as JSON, one blank of indentation per level below `depth`.
+    """Return a value as JSON. It stands at level `depth`, and each level is indented by one space.
 
     Raises `ValueError` for NaN and infinities.
     """
-    flat = json.dumps(value, ensure_ascii=False, allow_nan=False)
-    if not isinstance(value, Mapping | list) or len(flat) + depth <= WIDTH or _is_bare(value):
-        return flat
-    pad = " " * (depth + 1)
+    one_line = json.dumps(value, ensure_ascii=False, allow_nan=False)
+    if len(one_line) + depth <= WIDTH or not _may_span_lines(value):
+        return one_line
+
     if isinstance(value, Mapping):
-        rows = [
-            f"{pad}{json.dumps(key, ensure_ascii=False)}: {json_text(item, depth + 1)}"
+        opening, closing = "{", "}"
+        entries = [
+            f"{json.dumps(key, ensure_ascii=False)}: {json_text(item, depth + 1)}"
             for key, item in value.items()
         ]
     else:
-        rows = [pad + json_text(item, depth + 1) for item in value]
-    opening, closing = "{}" if isinstance(value, Mapping) else "[]"
-    return f"{opening}\n" + ",\n".join(rows) + f"\n{' ' * depth}{closing}"
+        opening, closing = "[", "]"
+        entries = [json_text(item, depth + 1) for item in value]
+
+    indent = " " * depth
+    body = ",\n".join(f"{indent} {entry}" for entry in entries)
+    return f"{opening}\n{body}\n{indent}{closing}"
 
 
-def _is_bare(value: Any) -> bool:
-    return isinstance(value, list) and not any(isinstance(item, Mapping | list) for item in value)
+def _may_span_lines(value: Any) -> bool:
+    """Return whether a value is an object, or a list that holds objects or lists."""
+    if isinstance(value, list):
+        return any(isinstance(item, Mapping | list) for item in value)
+    return isinstance(value, Mapping)

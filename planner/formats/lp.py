@@ -39,47 +39,81 @@ def write(
 
 
 def _lines(program: NamedProgram) -> Iterator[str]:
-    arrays, columns = program.arrays, program.columns
+    """Yield the lines of the file.
 
-    def terms(places: Iterable[int], factors: Iterable[float]) -> list[str]:
-        pairs = zip(places, factors, strict=True)
-        found = [_term(factor, columns[place]) for place, factor in pairs if factor]
-        return found or [f"0 {columns[0]}"]
+    For example:
 
-    yield from (f"\\ {line}" for line in program.comments)
+        Minimize
+         OBJ: + 2 x + y
+        Subject To
+         demand: + x + y >= 1
+        Bounds
+         0 <= x <= 4
+         y >= 0
+        General
+         x
+        End
+    """
+    arrays = program.arrays
+    names = program.columns
+    for comment in program.comments:
+        yield f"\\ {comment}"
+
     yield "Minimize"
-    yield from _wrapped(["OBJ:", *terms(range(len(columns)), arrays.cost.tolist())])
+    objective = _terms(names, range(len(names)), arrays.cost.tolist())
+    yield from _wrapped(["OBJ:", *objective])
+
     yield "Subject To"
     matrix = arrays.matrix.tocsr()
-    limits = zip(arrays.row_lower.tolist(), arrays.row_upper.tolist(), strict=True)
-    for row, (low, high) in enumerate(limits):
-        span = slice(matrix.indptr[row], matrix.indptr[row + 1])
-        total = terms(matrix.indices[span].tolist(), matrix.data[span].tolist())
-        relation = "=" if low == high else ">=" if math.isfinite(low) else "<="
-        limit = low if math.isfinite(low) else high
-        yield from _wrapped([f"{program.rows[row]}:", *total, f"{relation} {_number(limit)}"])
+    row_bounds = zip(arrays.row_lower.tolist(), arrays.row_upper.tolist(), strict=True)
+    for row, (lower, upper) in enumerate(row_bounds):
+        entries = slice(matrix.indptr[row], matrix.indptr[row + 1])
+        left_side = _terms(names, matrix.indices[entries].tolist(), matrix.data[entries].tolist())
+        yield from _wrapped([f"{program.rows[row]}:", *left_side, _right_side(lower, upper)])
+
     yield "Bounds"
-    for name, low, high in zip(
-        columns, arrays.col_lower.tolist(), arrays.col_upper.tolist(), strict=True
-    ):
-        if math.isfinite(high):
-            yield f" {_number(low)} <= {name} <= {_number(high)}"
+    column_bounds = zip(names, arrays.col_lower.tolist(), arrays.col_upper.tolist(), strict=True)
+    for name, lower, upper in column_bounds:
+        if math.isfinite(upper):
+            yield f" {_number(lower)} <= {name} <= {_number(upper)}"
+        elif math.isfinite(lower):
+            yield f" {name} >= {_number(lower)}"
         else:
-            yield f" {name} >= {_number(low)}" if math.isfinite(low) else f" {name} free"
+            yield f" {name} free"
+
     if arrays.is_mixed_integer:
-        yield "General"
-        yield from (f" {columns[place]}" for place in arrays.integral.nonzero()[0].tolist())
+        yield "General"  # The integer variables.
+        for column in arrays.integral.nonzero()[0].tolist():
+            yield f" {names[column]}"
     yield "End"
 
 
-def _term(factor: float, name: str) -> str:
-    sign = "-" if factor < 0 else "+"
-    return f"{sign} {name}" if abs(factor) == 1 else f"{sign} {_number(abs(factor))} {name}"
+def _terms(names: list[str], columns: Iterable[int], coefficients: Iterable[float]) -> list[str]:
+    """Return the nonzero terms of a linear expression, or one zero term if it has none."""
+    terms = []
+    for column, coefficient in zip(columns, coefficients, strict=True):
+        if not coefficient:
+            continue
+        sign = "-" if coefficient < 0 else "+"
+        if abs(coefficient) == 1:
+            terms.append(f"{sign} {names[column]}")
+        else:
+            terms.append(f"{sign} {_number(abs(coefficient))} {names[column]}")
+    return terms or [f"0 {names[0]}"]
+
+
+def _right_side(lower: float, upper: float) -> str:
+    """Return the relation and the constant of a row, which is an equation or has one bound."""
+    if lower == upper:
+        return f"= {_number(lower)}"
+    if math.isfinite(lower):
+        return f">= {_number(lower)}"
+    return f"<= {_number(upper)}"
 
 
 def _number(value: float) -> str:
     """Return the shortest text that is read back as the same float."""
-    return repr(value + 0.0).removesuffix(".0")
+    return repr(value + 0.0).removesuffix(".0")  # Adding zero turns -0.0 into 0.0.
 
 
 def _wrapped(words: list[str]) -> Iterator[str]:

@@ -29,10 +29,26 @@ FORMAT = Format(
 def write(
     result: "Result | None", instance: "Instance", path: Path, options: Options
 ) -> list[Path]:
-    """Write the model; raises `CapabilityError` if there is none, or it is too large."""
+    """Write the model; raises `CapabilityError` if there is none, or it is too large.
+
+    For example, to minimise 2 x subject to x >= 1:
+
+        NAME          example FREE
+        ROWS
+         N OBJ
+         G demand
+        COLUMNS
+         x OBJ 2
+         x demand 1
+        RHS
+         RHS demand 1
+        ENDATA
+    """
     from planner.solvers.engines.cbc_files import write_sections
 
-    program, text = named_program(result, instance, options), io.StringIO()
+    program = named_program(result, instance, options)
+
+    text = io.StringIO()
     text.writelines(f"* {line}\n" for line in program.comments)
     # CBC reads names of more than eight characters only after the word FREE.
     text.write(f"NAME          {program.name} FREE\n")

@@ -1,4 +1,4 @@
-"""What a user asks of a format beside the file: checked names, typed values, clear refusals."""
+"""The options of an import or export, with checked names and typed values."""
 
 import copy
 from collections.abc import Mapping, Sequence
@@ -59,24 +59,24 @@ class Options:
         value = self.text(name, default)
         if value not in choices:
             words = ", ".join(f"`{choice}`" for choice in choices)
-            raise self.refuse(
-                name, f"`{value}` is not one of the choices", f"Write one of {words}."
-            )
+            fix = f"Write one of {words}."
+            raise self.refuse(name, f"`{value}` is not one of the choices", fix)
         return value
 
     def flag(self, name: str) -> bool:
         """Return an option that is `true` or `false`, false if not given."""
         value = self._given.get(name, False)
-        words = {"true": True, "false": False}
-        if str(value).lower() not in words:
+        word = str(value).lower()
+        if word not in ("true", "false"):
             raise self.refuse(name, f"`{value}` is neither true nor false", "Write true or false.")
-        return words[str(value).lower()]
+        return word == "true"
 
     def whole(self, name: str, default: int, *, least: int, most: int) -> int:
         """Return an option that is an integer between `least` and `most`, both included."""
         value = self._given.get(name)
         if value is None:
             return default
+
         number = self._number(name, value, whole=True)
         if number is None or not (number.is_integer() and least <= number <= most):
             fix = f"Write an integer from {least} to {most}."
@@ -88,7 +88,8 @@ class Options:
         try:
             number = parse(self._given.get(name, default), dimension)
         except PydanticCustomError as error:
-            raise self._refuse(name, error) from None
+            raise self._parse_error(name, error) from None
+
         if number <= 0:
             fix = f"Write a {dimension.name} above zero."
             raise self.refuse(name, f"`{self._given.get(name)}` is not above zero", fix)
@@ -103,17 +104,19 @@ class Options:
         return number
 
     def _number(self, name: str, value: object, *, whole: bool = False) -> float | None:
-        """Return a value as a number, `None` where it is none."""
+        """Return a value as a number, or `None` if it is not a number."""
+        if isinstance(value, bool):
+            return None
         try:
-            text = None if isinstance(value, bool) else number_text(str(value), whole=whole)
+            text = number_text(str(value), whole=whole)
         except PydanticCustomError as error:
-            raise self._refuse(name, error) from None
+            raise self._parse_error(name, error) from None
         return None if text is None else float(text)
 
-    def _refuse(self, name: str, error: PydanticCustomError) -> InputError:
+    def _parse_error(self, name: str, error: PydanticCustomError) -> InputError:
         return self.refuse(name, error.message(), fix_of(error))
 
     def refuse(self, name: str, message: str, fix: str) -> InputError:
         """Return the error for a value that cannot be used."""
-        at = f"option `{name}` of `{self._format}`: {message}"
-        return refuse("option-value", at, fix, path=name)
+        full_message = f"option `{name}` of `{self._format}`: {message}"
+        return refuse("option-value", full_message, fix, path=name)

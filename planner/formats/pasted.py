@@ -1,18 +1,25 @@
-"""Text that a program wrote, as people paste it: without what stands before its lines.
+"""Recovers a program's output from pasted text, by removing the prefixes of its lines.
 
-Launchers write a rank or a host there, log collectors a time, mails `> `. None of these forms has
-to be known: what stands before the words of the program is left out, and where it differs by more
-than a time the lines come from several sources, each with a text of its own.
+Launchers put a rank or a host before each line, log collectors a time, and emails `> `:
+
+    16:03:21 gpu01: GPU0  X    NV18
+    16:03:21 gpu02: GPU0  X    NV18
+    16:03:22 gpu01: GPU1  NV18 X
+
+No such convention has to be known. The caller finds where the program's own text begins in a line,
+and whatever precedes it is the *prefix*. A prefix without its times names the line's *source*, here
+`gpu01:` or `gpu02:`. The lines of each source form an output of their own.
 """
 
+import itertools
 import re
 from collections.abc import Callable
 from dataclasses import dataclass
 
 from planner.loading.documents.text import decode, tidy
 
-_ESCAPE = re.compile(r"\x1b\[[0-9;?]*[A-Za-z]|\[[0-9][0-9;]*m")
-"""Colours, also where the escape character itself was lost."""
+_COLOUR_CODE = re.compile(r"\x1b\[[0-9;?]*[A-Za-z]|\[[0-9][0-9;]*m")
+"""An ANSI escape sequence, also where the escape character itself was lost."""
 _TIME = re.compile(
     r"[0-9]{1,4}[-/][0-9]{1,2}[-/][0-9]{1,4}"  # 2025-10-28
     r"|(?:[A-Z][a-z]{2} +){1,2}[0-9]{1,2}(?![0-9])"  # Tue Oct 28
@@ -20,12 +27,12 @@ _TIME = re.compile(
     r"|[0-9]{9,}(?:[.,][0-9]+)?"  # seconds since 1970
     r"|(?<![0-9.])[0-9]+[.,][0-9]{3,}(?![0-9.])"  # seconds since the start
 )
-_MARK = re.compile(r"[^\S\n]*(#|//|%|>|(?:--|;+|\*|!|REM)(?!\S))")
-"""A comment or quotation mark. Those that may also begin data need a blank behind them."""
-_NESTING = 8
-"""Marks before one line that are removed."""
-_FORMS = 100
-"""Forms of what stands before a line that are kept; free text has more, and is no such form."""
+_COMMENT_MARK = re.compile(r"[^\S\n]*(#|//|%|>|(?:--|;+|\*|!|REM)(?!\S))")
+"""A comment or quotation mark. Those that may also begin data must be followed by a space."""
+_MAX_NESTED_MARKS = 8
+"""Marks before one line that are removed, as in `> > #`."""
+_MAX_PREFIX_PATTERNS = 100
+"""Patterns of prefixes that are remembered; free text would give a new one in every line."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,7 +42,7 @@ class Line:
     number: int
     text: str
     is_known: bool
-    """Whether the words of the program were found in it."""
+    """Whether the caller recognised the program's own text in it."""
 
 
 def uncomment(text: str) -> str:
@@ -43,14 +50,17 @@ def uncomment(text: str) -> str:
 
     A mark on some lines only belongs to the format, as the `#` of nccl-tests does.
     """
-    for _ in range(_NESTING):
-        first = _MARK.match(text.lstrip())
-        if first is None:
+    for _ in range(_MAX_NESTED_MARKS):
+        match = _COMMENT_MARK.match(text.lstrip())
+        if match is None:
             break
+        mark = match[1]
         lines = [line.lstrip() for line in text.split("\n")]
-        if not all(line.startswith(first[1]) for line in lines if line):
+        if not all(line.startswith(mark) for line in lines if line):
             break
-        lines = [line.removeprefix(first[1]) for line in lines]
+
+        # A space after the mark is removed with it, if every line has one.
+        lines = [line.removeprefix(mark) for line in lines]
         if all(line[0].isspace() for line in lines if line):
             lines = [line.removeprefix(" ") for line in lines]
         text = "\n".join(lines)
@@ -58,44 +68,65 @@ def uncomment(text: str) -> str:
 
 
 def pasted_text(raw: bytes) -> str:
-    """Return the text of an imported file, without fence or comment marks; raises `TextError`."""
+    """Return a file's text without Markdown fence or comment marks; raises `TextError`."""
     return uncomment(tidy(decode(raw)))
 
 
 def split_sources(text: str, find: Callable[[str], int | None]) -> list[list[Line]]:
     """Return the lines of each source that wrote into a text, in their order, without blank ones.
 
-    `find` returns where the words of the program begin in a line, if it knows any; blanks and a
-    `#` before them are taken to belong to it. A line without any belongs where lines of its form
-    do, else to the line above, as the end of one that was wrapped.
+    `find` returns the position at which the program's own text begins in a line, or `None` if it
+    does not recognise the line.
     """
-    sources: dict[str, list[Line]] = {}
-    forms: dict[str, re.Pattern[str]] = {}
+    lines_by_source: dict[str, list[Line]] = {}
+    patterns = _PrefixPatterns()
+    sources_of_known_lines: list[str] = []
     source = ""
-    known: list[str] = []
-    for number, line in enumerate(_ESCAPE.sub("", text).split("\n"), start=1):
+    for number, line in enumerate(_COLOUR_CODE.sub("", text).split("\n"), start=1):
         if not line or line.isspace():
             continue
-        place = find(line)
-        if place is not None:
-            before = line[:place].rstrip().removesuffix("#").rstrip()
-            form = re.sub(r"[0-9]+", "0", before)
-            if before and form not in forms and len(forms) < _FORMS:
-                forms[form] = re.compile(re.escape(form).replace("0", "[0-9]+"))
-            source = _source(before)
-            known.append(source)
+
+        start = find(line)
+        if start is not None:
+            # Spaces and a `#` before the recognised text belong to the program's output.
+            prefix = line[:start].rstrip().removesuffix("#").rstrip()
+            patterns.learn(prefix)
+            source = _without_times(prefix)
+            sources_of_known_lines.append(source)
         else:
-            fitting = [match[0] for form in forms.values() if (match := form.match(line))]
-            before = max(fitting, key=len, default="")
-            source = _source(before) if before else source
-        sources.setdefault(source, []).append(Line(number, line[len(before) :], place is not None))
-    if len(known) < 2 * len(set(known)):
-        # What differs in every line is its number, not where it comes from.
-        lines = [line for each in sources.values() for line in each]
-        return [sorted(lines, key=lambda line: line.number)]
-    return list(sources.values())
+            # A line without a familiar prefix was wrapped, and keeps the source of the line above.
+            prefix = patterns.longest_prefix(line)
+            if prefix:
+                source = _without_times(prefix)
+
+        stripped = Line(number, line[len(prefix) :], is_known=start is not None)
+        lines_by_source.setdefault(source, []).append(stripped)
+
+    # With fewer than two recognised lines per source, the prefixes are taken for line numbers.
+    if len(sources_of_known_lines) < 2 * len(set(sources_of_known_lines)):
+        all_lines = itertools.chain.from_iterable(lines_by_source.values())
+        return [sorted(all_lines, key=lambda line: line.number)]
+    return list(lines_by_source.values())
 
 
-def _source(before: str) -> str:
-    """Return what tells the source of a line: all that stands before it but the time."""
-    return " ".join(_TIME.sub(" ", before).split())
+class _PrefixPatterns:
+    """The prefixes seen so far, with any digits allowed: `gpu01:` also stands for `gpu7:`."""
+
+    def __init__(self) -> None:
+        self._patterns: dict[str, re.Pattern[str]] = {}
+
+    def learn(self, prefix: str) -> None:
+        """Remember the prefix of a recognised line."""
+        template = re.sub(r"[0-9]+", "0", prefix)
+        is_new = template not in self._patterns
+        if prefix and is_new and len(self._patterns) < _MAX_PREFIX_PATTERNS:
+            self._patterns[template] = re.compile(re.escape(template).replace("0", "[0-9]+"))
+
+    def longest_prefix(self, line: str) -> str:
+        """Return the longest beginning of a line that fits a pattern; it may be empty."""
+        matches = (pattern.match(line) for pattern in self._patterns.values())
+        return max((match[0] for match in matches if match), key=len, default="")
+
+
+def _without_times(prefix: str) -> str:
+    return " ".join(_TIME.sub(" ", prefix).split())

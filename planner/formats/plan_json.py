@@ -37,18 +37,31 @@ def plan_of(result: "Result", instance: "Instance") -> Any:
 
 
 def write(result: "Result", instance: "Instance", path: Path, options: Options) -> list[Path]:
-    """Write the plan, exact to the last digit; long arrays go to an `.npz` beside it."""
+    """Write the plan, exact to the last digit; long arrays go to an `.npz` beside it.
+
+    Each field of the plan takes one line:
+
+        {
+         "order": [2, 0, 1],
+         "report": {"method": "greedy", "status": "optimal", ...}
+        }
+    """
     from planner.results import array_store
 
+    # `extract_arrays` moves long arrays into `arrays`, and leaves references in their place.
     arrays: dict[str, NDArray[Any]] = {}
     plan = plan_of(result, instance).model_dump(mode="python", by_alias=True)
-    values = array_store.extract_arrays(plan, "plan", arrays)
-    rows = [f"{json.dumps(key)}: {json.dumps(value)}" for key, value in values.items()]
+    fields = array_store.extract_arrays(plan, "plan", arrays)
+    entries = [f"{json.dumps(key)}: {json.dumps(value)}" for key, value in fields.items()]
+
     report = array_store.extract_arrays(_report(result, instance), "report", arrays)
-    rows += [f'"report": {json_text(report, 1)}'] if report else []
-    text = "{\n " + ",\n ".join(rows) + "\n}\n"
+    if report:
+        entries.append(f'"report": {json_text(report, depth=1)}')
+
+    text = "{\n " + ",\n ".join(entries) + "\n}\n"
     if not arrays:
         return write_file(path, text)
+
     npz = path.with_suffix(".npz")
     if npz == path:
         raise CapabilityError(f"`{path}` is needed for the plan's arrays; use a `.json` name")
@@ -56,14 +69,17 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
 
 
 def _report(result: "Result", instance: "Instance") -> Mapping[str, Any]:
-    """Return what the problem tells of its plan beside bound and gap; empty if it tells nothing."""
+    """Return the result's claims with the problem's report on the plan; empty without a report."""
     from planner.catalog import get
     from planner.catalog.problem import resolve
 
-    entry = get(instance.problem).report
-    report = resolve(entry)(instance, result.plan) if entry is not None else {}
+    report_hook = get(instance.problem).report
+    if report_hook is None:
+        return {}
+    report = resolve(report_hook)(instance, result.plan)
     if not report:
         return {}
+
     claims = {
         "method": result.method,
         "status": result.status,

@@ -1,4 +1,8 @@
-"""Recognises the format of a file from its content, using the signature of each format."""
+"""Recognises the format of a file from its content.
+
+Each import format has a *signature*: a function that grades the start of a file as no match, a
+possible match or a sure one. The formats with the best grade are the candidates.
+"""
 
 import logging
 import os
@@ -47,10 +51,14 @@ def recognise(path: str | Path) -> list[Format]:
     sample = Sample(Path(path))
     if _own_kind(sample) is not None:
         return []
+
     matches = [(kind, _match(kind, sample)) for kind in formats() if kind.reads]
-    best = max(match for _, match in matches)
-    found = [kind for kind, match in matches if match == best != Match.NO]
-    return sorted(found, key=lambda kind: sample.suffix not in kind.suffixes)
+    best_match = max(match for _, match in matches)
+    if best_match == Match.NO:
+        return []
+
+    candidates = [kind for kind, match in matches if match == best_match]
+    return sorted(candidates, key=lambda kind: sample.suffix not in kind.suffixes)
 
 
 def own_kind(path: str | Path) -> OwnKind | None:
@@ -64,23 +72,27 @@ def format_of(path: str | Path) -> Format:
     Raises `InputError`: `import-missing`, `import-not-needed`, `import-unrecognised`, or
     `import-ambiguous` with a command for each candidate.
     """
-    found = recognise(path)
-    if len(found) == 1:
-        return found[0]
-    if not found:
+    candidates = recognise(path)
+    if len(candidates) == 1:
+        return candidates[0]
+    if not candidates:
         raise _unrecognised(Path(path))
-    names = " or ".join(f"`{kind.name}`" for kind in found)
-    commands = " or ".join(f"`{import_command(kind, path)}`" for kind in found)
+
+    names = " or ".join(f"`{kind.name}`" for kind in candidates)
+    commands = " or ".join(f"`{import_command(kind, path)}`" for kind in candidates)
     raise refuse("import-ambiguous", f"`{path}` could be {names}", f"Name the format: {commands}.")
 
 
 def import_command(kind: Format, path: str | Path) -> str:
     """Return the command that imports a file, with a placeholder for each required option."""
-    options = [word for name in kind.required for word in ("--option", f"{name}=VALUE")]
-    return shlex.join(["planner", "import", kind.name, str(path), *options])
+    words = ["planner", "import", kind.name, str(path)]
+    for name in kind.required:
+        words += ["--option", f"{name}=VALUE"]
+    return shlex.join(words)
 
 
 def _match(kind: Format, sample: Sample) -> Match:
+    """Grade a file by the format's signature, or without one by the file name extension."""
     if kind.signature is None:
         return Match.of(possible=sample.head and sample.suffix in kind.suffixes)
     try:
@@ -91,36 +103,51 @@ def _match(kind: Format, sample: Sample) -> Match:
 
 
 def _own_kind(sample: Sample) -> OwnKind | None:
+    """Recognise the planner's own files, in YAML, JSON or TOML, by their keys."""
     if sample.has(r"^```"):  # Markdown that quotes an instance.
         return None
     if sample.has(r'"format"\s*:\s*"planner-result/'):
         return "result"
-    if sample.has(r'(^|[{,]\s*)"?study"?[ \t]*[:=]\s*\d'):
+    if sample.has(_key_pattern("study") + r"\s*\d"):
         return "study"
-    has_problem = sample.has(r'(^|[{,]\s*)"?problem"?[ \t]*[:=]')
-    has_version = sample.has(r'(^|[{,]\s*)"?schema_version"?[ \t]*[:=]')
-    if (has_problem and has_version) or sample.has(r"""^problem[ \t]*[:=][ \t]*["']?[a-z]"""):
+
+    # Other programs have a key `problem` too. It counts only together with our version key, or if
+    # it is not indented and its value is a name in lower case.
+    if sample.has(_key_pattern("problem")) and sample.has(_key_pattern("schema_version")):
+        return "instance"
+    if sample.has(r"""^problem[ \t]*[:=][ \t]*["']?[a-z]"""):
         return "instance"
     return None
+
+
+def _key_pattern(key: str) -> str:
+    """Return a pattern for `key:`, `"key":` or `key =` that begins a line or follows `{` or `,`."""
+    return rf'(^|[{{,]\s*)"?{key}"?[ \t]*[:=]'
 
 
 def _unrecognised(path: Path) -> InputError:
     """Return the error that says why no format fits."""
     if not os.access(path, os.R_OK):
-        cause = "cannot be read" if os.path.exists(path) else "is neither a file nor a format"  # noqa: PTH110
+        exists = os.path.exists(path)  # noqa: PTH110
+        cause = "cannot be read" if exists else "is neither a file nor a format"
         fix = "Check the path. `planner import` without arguments lists the formats."
         return refuse("import-missing", f"`{path}` {cause}", fix)
-    if (own := own_kind(path)) is not None:
-        command = shlex.join(["planner", *_NEXT_COMMAND[own], str(path)])
-        message = f"`{path}` is already {'an' if own == 'instance' else 'a'} {own}"
+
+    file_kind = own_kind(path)
+    if file_kind is not None:
+        command = shlex.join(["planner", *_NEXT_COMMAND[file_kind], str(path)])
+        article = "an" if file_kind == "instance" else "a"
+        message = f"`{path}` is already {article} {file_kind}"
         return refuse("import-not-needed", message, f"It needs no import: run `{command}`.")
+
     fix = (
         f"Name the format to see what its importer expects: `planner import FORMAT "
         f"{shlex.quote(str(path))}`. "
     )
     suffix = path.suffix.lower()
-    if usual := [kind.name for kind in formats() if kind.reads and suffix in kind.suffixes]:
-        fix += f"Formats for `{suffix}` files: {', '.join(usual)}."
+    with_suffix = [kind.name for kind in formats() if kind.reads and suffix in kind.suffixes]
+    if with_suffix:
+        fix += f"Formats for `{suffix}` files: {', '.join(with_suffix)}."
     else:
         fix += "`planner import` without arguments lists the formats."
     return refuse("import-unrecognised", f"the content of `{path}` matches no import format", fix)

@@ -1,4 +1,8 @@
-"""Finds the formats: ours by file, others by the entry-point group `planner.formats`."""
+"""The registry of file formats, and the import and export of a file by a format's name.
+
+A built-in format is the constant `FORMAT` of a module in this folder, or in a subfolder that is
+named after a problem. Plug-ins add formats through the entry-point group `planner.formats`.
+"""
 
 import functools
 import importlib
@@ -8,12 +12,11 @@ from collections.abc import Mapping
 from contextlib import suppress
 from importlib.metadata import entry_points
 from pathlib import Path
-from types import ModuleType
 from typing import Any
 
 from planner.catalog.points import add_entries
 from planner.catalog.problem import resolve
-from planner.catalog.registry import names
+from planner.catalog.registry import names as problem_names
 from planner.formats.accounting import collected_notes
 from planner.formats.format import Format
 from planner.formats.options import Options
@@ -55,10 +58,10 @@ def formats() -> tuple[Format, ...]:
     An entry point that cannot be loaded, is no `Format` or reuses a name is left out, with a
     warning in the log that names its package.
     """
-    found, failures = _registered()
+    registered, failures = _registered()
     for failure in failures.values():
         log.warning("left out: %s", failure)
-    return found
+    return registered
 
 
 def get_format(name: str) -> Format:
@@ -70,20 +73,21 @@ def get_format(name: str) -> Format:
     for kind in formats():
         if kind.name == name:
             return kind
-    failures = _registered()[1]
+
+    _, failures = _registered()
     if name in failures:
         raise refuse("file-format-entry", failures[name], "Fix or uninstall the package.", "format")
     known = ", ".join(kind.name for kind in formats())
-    raise refuse(
-        "file-format-unknown", f"there is no format `{name}`", f"Known formats: {known}.", "format"
-    )
+    message = f"there is no format `{name}`"
+    raise refuse("file-format-unknown", message, f"Known formats: {known}.", "format")
 
 
 def format_for(problem: str, name: str) -> Format:
     """Return a format; if it is in a module of its own name, without importing all the others."""
+    module_name = name.replace("-", "_")
     for package in (f"planner.formats.{problem}", "planner.formats"):
         with suppress(ImportError, AttributeError):
-            kind: Format = importlib.import_module(f"{package}.{name.replace('-', '_')}").FORMAT
+            kind: Format = importlib.import_module(f"{package}.{module_name}").FORMAT
             return kind
     return get_format(name)
 
@@ -102,9 +106,11 @@ def import_file(
         known = ", ".join(other.name for other in formats() if other.reads)
         message = f"the format `{format}` can be exported, not imported"
         raise refuse("file-format-import", message, f"Formats to import: {known}.", "format")
+
     with collected_notes() as notes:
         data = resolve(kind.read)(Path(source), Options(kind, options))
-    data = data if isinstance(data, InstanceData) else InstanceData(data)
+    if not isinstance(data, InstanceData):
+        data = InstanceData(data)
     data.header += tuple(note for note in dict.fromkeys(notes) if note not in data.header)
     return data
 
@@ -128,6 +134,7 @@ def export_file(
         message = f"results of `{instance.problem}` cannot be exported as `{format}`"
         fix = f"Formats to export: {', '.join(served)}."
         raise refuse("file-format-export", message, fix, "format")
+
     kind.check_extended(result)
     written: list[Path] = resolve(kind.write)(result, instance, Path(path), Options(kind, options))
     return written
@@ -135,27 +142,26 @@ def export_file(
 
 def _registered() -> tuple[tuple[Format, ...], dict[str, str]]:
     """Return the formats, and what is wrong with each broken entry point, by its name."""
-    found = {kind.name: kind for kind in _own()}
-    failures = add_entries(entry_points(group=GROUP), Format, found)
-    return tuple(found.values()), failures
+    by_name = {kind.name: kind for kind in _built_in_formats()}
+    failures = add_entries(entry_points(group=GROUP), Format, by_name)
+    return tuple(by_name.values()), failures
 
 
-def _own() -> list[Format]:
-    """Return the formats of this folder, and those of its folders named after a problem."""
-    package = importlib.import_module("planner.formats")
-    folders = [package, *(importlib.import_module(name) for name in _own_folders(package))]
-    modules = [
-        importlib.import_module(f"{folder.__name__}.{info.name}")
-        for folder in folders
-        for info in pkgutil.iter_modules(folder.__path__)
-        if not info.ispkg
-    ]
-    found = [vars(module).get("FORMAT") for module in modules]
-    return sorted((kind for kind in found if isinstance(kind, Format)), key=lambda kind: kind.name)
+def _built_in_formats() -> list[Format]:
+    """Return the formats of this folder and of the problems' subfolders, sorted by name."""
+    root = importlib.import_module("planner.formats")
+    packages = [root]
+    for entry in pkgutil.iter_modules(root.__path__):
+        if entry.ispkg and entry.name in problem_names():
+            packages.append(importlib.import_module(f"{root.__name__}.{entry.name}"))
 
-
-def _own_folders(package: ModuleType) -> list[str]:
-    infos = pkgutil.iter_modules(package.__path__)
-    return [
-        f"{package.__name__}.{info.name}" for info in infos if info.ispkg and info.name in names()
-    ]
+    built_in = []
+    for package in packages:
+        for entry in pkgutil.iter_modules(package.__path__):
+            if entry.ispkg:
+                continue
+            module = importlib.import_module(f"{package.__name__}.{entry.name}")
+            kind = vars(module).get("FORMAT")
+            if isinstance(kind, Format):
+                built_in.append(kind)
+    return sorted(built_in, key=lambda kind: kind.name)

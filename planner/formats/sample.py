@@ -1,8 +1,11 @@
-"""The beginning of a file, and the questions that the signature of a format asks about it."""
+"""The beginning of a file, from which its format is recognised.
+
+Each import format has a *signature*: a function that looks for keys, columns or patterns in a
+`Sample`, and grades the file with a `Match`.
+"""
 
 import enum
 import functools
-import itertools
 import re
 import zipfile
 from collections.abc import Collection, Mapping
@@ -20,6 +23,12 @@ LINE_LENGTH = 20_000
 """Characters kept of each of the first lines."""
 LARGEST_INDEX = 2**22
 """Bytes of the largest zip index that is read; an entry takes about 100."""
+
+_ZIP_START = b"PK\x03\x04"
+_ZIP_END_RECORD = b"PK\x05\x06"
+"""The marker of an archive's last record. Bytes 8 to 11 after it hold the size of the index."""
+_ZIP_TAIL_BYTES = 100
+"""How much of an archive's end is searched for that record."""
 
 
 class Match(enum.IntEnum):
@@ -58,39 +67,44 @@ class Sample:
     @functools.cached_property
     def text(self) -> str:
         """The text as importers decode it, with Unix line ends; empty for a binary file."""
-        # The end of the sample can split a character of up to four bytes.
-        for cut in range(1 if self.is_whole else 4):
+        # The end of the sample can split a character, and leave up to three of its bytes.
+        max_dropped = 0 if self.is_whole else 3
+        for dropped in range(max_dropped + 1):
             try:
-                text = pasted_text(self.head[: len(self.head) - cut])
+                text = pasted_text(self.head[: len(self.head) - dropped])
             except TextError:
                 continue
-            return "" if "\0" in text[:1000] else text
+            is_binary = "\0" in text[:1000]
+            return "" if is_binary else text
         return ""
 
     @functools.cached_property
     def first_lines(self) -> list[str]:
         """The first lines of the text, without one that the end of the sample splits."""
         lines = self.text.split("\n", FIRST_LINES)
-        if len(lines) > FIRST_LINES or (len(lines) > 1 and not self.is_whole):
-            lines.pop()
+        if len(lines) > FIRST_LINES:
+            lines.pop()  # The rest of the text.
+        elif len(lines) > 1 and not self.is_whole:
+            lines.pop()  # An incomplete line.
         return [line[:LINE_LENGTH] for line in lines]
 
     @functools.cached_property
     def words(self) -> list[list[str]]:
         """The words of the first lines, without blank lines and `#` comments."""
-        return [words for line in self.first_lines if (words := line.partition("#")[0].split())]
+        words_by_line = [line.partition("#")[0].split() for line in self.first_lines]
+        return [words for words in words_by_line if words]
 
     @functools.cached_property
     def members(self) -> list[str]:
         """The names in the index of a zip archive, such as an `.npz` or `.pt` file."""
-        if not self.head.startswith(b"PK\x03\x04"):
+        if not self.head.startswith(_ZIP_START):
             return []
         try:
             with self.path.open("rb") as file:
-                file.seek(max(0, self.path.stat().st_size - 100))
-                end = file.read(100).rpartition(b"PK\x05\x06")[2]
-                # Bytes 8 to 11 after the marker of the last record hold the size of the index.
-                if len(end) < 12 or int.from_bytes(end[8:12], "little") > LARGEST_INDEX:
+                file.seek(max(0, self.path.stat().st_size - _ZIP_TAIL_BYTES))
+                _, _, end_record = file.read(_ZIP_TAIL_BYTES).rpartition(_ZIP_END_RECORD)
+                size_field = end_record[8:12]
+                if len(size_field) < 4 or int.from_bytes(size_field, "little") > LARGEST_INDEX:
                     return []
                 return zipfile.ZipFile(file).namelist()
         except (OSError, ValueError, NotImplementedError, zipfile.BadZipFile):
@@ -106,8 +120,9 @@ class Sample:
 
     def has_columns(self, columns: Mapping[str, Collection[str]]) -> bool:
         """Return whether the text is a table with all these columns, under any of their names."""
-        if self.text.lstrip().startswith(("{", "[", "<")):
+        if self.text.lstrip().startswith(("{", "[", "<")):  # JSON or XML.
             return False
+
         # Headers are tried with few rows too: an error in a row is for the importer to report.
         for count in (FIRST_LINES, 10, 2):
             try:
@@ -119,9 +134,11 @@ class Sample:
 
     def inside(self, *patterns: str) -> "Sample":
         """Return a sample of a file in this folder that matches a pattern; for a file, itself."""
-        found = itertools.chain.from_iterable(map(self.path.glob, patterns))
-        first = next(found, None) if self.path.is_dir() else None
-        return self if first is None else Sample(first)
+        if self.path.is_dir():
+            for pattern in patterns:
+                for path in self.path.glob(pattern):
+                    return Sample(path)
+        return self
 
 
 def _read_head(path: Path) -> bytes:

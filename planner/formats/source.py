@@ -1,7 +1,11 @@
-"""A text file that is being imported: its lines, and every error found in them."""
+"""A text file that is being imported, and the errors found in it.
+
+An importer opens a `Source`, and reads it as lines, a table, JSON or YAML. It collects errors with
+`add_error` and raises them together with `stop_if_faulty`, so that the user sees all at once.
+"""
 
 import re
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import replace
 from pathlib import Path
 from typing import Any, NoReturn, TypeVar
@@ -72,6 +76,11 @@ _MESSAGES = {
 }
 """Replacements for the messages of pydantic that name Python types."""
 
+_COMMENT_CELL = re.compile(r"#\D")
+"""The first cell of a comment; `#1` is a number."""
+_SHELL_COMMAND = re.compile(r"\A(\s*).{0,200}[$%>#] +(aws|kubectl|cat) .*")
+"""A prompt and a command in the first line; group 1 is the white space before them."""
+
 Record = TypeVar("Record", bound=BaseModel)
 
 
@@ -119,11 +128,12 @@ class Source:
 
     def lines(self) -> list[tuple[int, list[str]]]:
         """Return (line number from 1, words) of every line that is neither blank nor comment."""
-        rows = [
-            (number, line.partition("#")[0].split())
-            for number, line in enumerate(self.text.split("\n"), start=1)
-        ]
-        return [(number, words) for number, words in rows if words]
+        lines = []
+        for number, line in enumerate(self.text.split("\n"), start=1):
+            words = line.partition("#")[0].split()
+            if words:
+                lines.append((number, words))
+        return lines
 
     def table(
         self,
@@ -136,12 +146,22 @@ class Source:
         empty_fix: str = "Fill in every row; a spreadsheet saves merged cells as empty ones.",
         is_used: Callable[[str], object] | None = None,
     ) -> Table:
-        """Return the text as a table, see `planner.loading.data_files.tables.read_table`.
+        """Return the text as a table, and tell the user in notes what is unused or defaulted.
 
-        Columns that the caller does not declare are named in a note. An empty cell is refused,
-        unless `empty` says what it is read as; that is then named with its lines. `is_used` accepts
-        further columns by their heading, in which an empty cell is an unknown value.
-        Raises `InputError` (`import-syntax`) with the line of what is wrong.
+        Raises `InputError` (`import-syntax`) with the line of each error.
+
+        Parameters
+        ----------
+        columns
+            The importer's name for each column, with the headings that a file may use for it.
+        needed, numbers, quantities
+            The columns that must exist, that hold numbers, and that hold values with units.
+        empty
+            By column, what an empty cell is read as. In other columns, an empty cell is an error.
+        empty_fix
+            The suggested fix for that error.
+        is_used
+            Accepts further columns by their heading. Their empty cells are unknown values.
         """
         try:
             table = read_table(
@@ -150,41 +170,46 @@ class Source:
         except TableError as error:
             self.stop("import-syntax", error.message, error.fix, line=error.line)
         self.note_ambiguous_points(table.separator)
-        # In a column that is not needed, `#A1` is more likely a label.
-        comments = {line for line, cells in table.rows if re.match(r"#\D", cells[0])}
-        if comments and table.columns[0] in needed:
-            accounting.note(f"Left out as a comment: {in_lines(sorted(comments))}.")
-            table = replace(table, rows=[row for row in table.rows if row.line not in comments])
-        further = dict.fromkeys(filter(is_used, table.columns) if is_used else (), "unknown")
-        used = {*columns, *needed, *further}
-        accounting.note_unused(table.columns, table.rows, set(table.columns) - used)
+        table = _without_comments(table, needed)
+
+        extra_columns: list[str] = []
+        if is_used:
+            extra_columns = [name for name in table.columns if is_used(name)]
+        used_columns = {*columns, *needed, *extra_columns}
+        accounting.note_unused(table.columns, table.rows, set(table.columns) - used_columns)
         if table.above:
             accounting.note(f"Not used, as the header comes later: {in_lines(table.above)}.")
-        defaults = {**further, **(empty or {})}
+
+        defaults = {**dict.fromkeys(extra_columns, "unknown"), **(empty or {})}
         accounting.note_defaults(table, defaults)
-        required = [at for at, name in enumerate(table.columns) if name in used - defaults.keys()]
-        for line, cells in table.rows:
-            if missing := [table.header.cells[at] for at in required if not cells[at]]:
-                message = f"{choices(missing)} {'are' if missing[1:] else 'is'} empty"
-                self.add_error("import-syntax", message, empty_fix, line=line)
-        self.stop_if_faulty()
+        self._refuse_empty_cells(table, used_columns - defaults.keys(), empty_fix)
         return table
+
+    def _refuse_empty_cells(self, table: Table, names: Collection[str], fix: str) -> None:
+        """Raise `InputError` if any of these columns has an empty cell."""
+        columns = [column for column, name in enumerate(table.columns) if name in names]
+        for line, cells in table.rows:
+            headings = [table.header.cells[column] for column in columns if not cells[column]]
+            if headings:
+                verb = "are" if len(headings) > 1 else "is"
+                self.add_error("import-syntax", f"{choices(headings)} {verb} empty", fix, line=line)
+        self.stop_if_faulty()
 
     def json(
         self, fix: str, keys: Collection[str] | None, named: Mapping[str, int] | None = None
     ) -> Any:
         """Return the text as JSON; raises `InputError` (`import-syntax`, `duplicate-key`).
 
-        Keys other than `keys` are named in a note, unless that is `None`. `named` holds the keys
-        below which some levels are keyed by the user's names, with the number of these levels.
+        A note lists the keys other than `keys`, unless `keys` is `None`. `named` exempts keys that
+        the user chooses: `{"demands": 2}` accepts any key in the two levels below `demands`.
         """
         try:
             reading = read_json(self.text)
         except InputError as error:
             first = error.findings[0]
             self.stop("import-syntax", f"this is not JSON: {first.message}", fix, line=first.line)
-        self.findings += [replace(each, file=str(self.path)) for each in reading.findings]
-        self.stop_if_faulty()
+
+        self._stop_at_findings(reading.findings)
         if keys is not None:
             accounting.note_unused_keys(accounting.unknown_keys(reading.data, keys, named or {}))
         return reading.data
@@ -192,15 +217,17 @@ class Source:
     def document(self, fix: str) -> Any:
         """Return the text as JSON if it begins as JSON does, else as YAML; raises `InputError`."""
         # A command may have been copied with its output.
-        self.text = re.sub(r"\A(\s*).{0,200}[$%>#] +(aws|kubectl|cat) .*", r"\1", self.text)
+        self.text = _SHELL_COMMAND.sub(r"\1", self.text)
         if self.text.lstrip().startswith(("{", "[")):
-            return self.json(fix, None)
+            return self.json(fix, keys=None)
+
         try:
             reading = read_yaml(self.text)
         except InputError as error:
-            self.stop("import-syntax", error.findings[0].message, fix, line=error.findings[0].line)
-        self.findings += [replace(each, file=str(self.path)) for each in reading.findings]
-        self.stop_if_faulty()
+            first = error.findings[0]
+            self.stop("import-syntax", first.message, fix, line=first.line)
+
+        self._stop_at_findings(reading.findings)
         return reading.data
 
     def record(self, model: type[Record], values: object, fix: str) -> Record:
@@ -208,22 +235,27 @@ class Source:
         try:
             return model.model_validate(values)
         except ValidationError as error:
-            for each in error.errors():
-                general = each["msg"].replace("Input", f"`{str(each['input'])[:60]}`", 1)
-                message = _MESSAGES.get(each["type"], general)
-                self.add_error("import-syntax", message, fix, path=format_path(each["loc"]))
+            for detail in error.errors():
+                # Pydantic writes "Input should be ..."; the value itself says more.
+                value = str(detail["input"])[:60]
+                with_value = detail["msg"].replace("Input", f"`{value}`", 1)
+                message = _MESSAGES.get(detail["type"], with_value)
+                self.add_error("import-syntax", message, fix, path=format_path(detail["loc"]))
             self.stop_if_faulty()
             raise
 
     def note_ambiguous_points(self, separator: str) -> None:
         """Say how `6.100` is read in a table with semicolons, where it often means 6100."""
-        if separator == ";" and (ambiguous := ambiguous_points(self.text)):
+        if separator != ";":
+            return
+        ambiguous = ambiguous_points(self.text)
+        if ambiguous:
             accounting.note(ambiguous.note(self.name))
 
     def add_error(
         self, code: str, message: str, fix: str, *, line: int | None = None, path: str = ""
     ) -> None:
-        """Note one error."""
+        """Record an error at a `line`, or at the `path` of a key, without raising it."""
         where = str(self.path)
         self.findings.append(
             Finding(code=code, message=message, fix=fix, path=path, file=where, line=line)
@@ -249,6 +281,11 @@ class Source:
         self.stop_if_faulty()
         raise InputError(self.findings)
 
+    def _stop_at_findings(self, findings: Iterable[Finding]) -> None:
+        """Add a parser's errors, which lack the file name, and raise if there is any error."""
+        self.findings += [replace(finding, file=str(self.path)) for finding in findings]
+        self.stop_if_faulty()
+
     def _read(self) -> str:
         if not self.path.is_file():
             self.stop("import-missing", "there is no such file", "Check the name of the source.")
@@ -263,3 +300,15 @@ class Source:
             message = f"the file has {size} bytes, more than {LARGEST}"
             self.stop("import-size", message, self._size_fix)
         return self.path.read_bytes()
+
+
+def _without_comments(table: Table, needed: Collection[str]) -> Table:
+    """Return a table without the rows that begin with `#`, and note their lines."""
+    comment_lines = {line for line, cells in table.rows if _COMMENT_CELL.match(cells[0])}
+
+    # If the first column is optional, a cell such as `#A1` is more likely a label.
+    if not comment_lines or table.columns[0] not in needed:
+        return table
+
+    accounting.note(f"Left out as a comment: {in_lines(sorted(comment_lines))}.")
+    return replace(table, rows=[row for row in table.rows if row.line not in comment_lines])

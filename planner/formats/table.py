@@ -25,13 +25,13 @@ FORMAT = Format(
 )
 
 CHUNK = 100_000
-"""Rows that are made at a time."""
+"""Rows that are computed at a time; a plan can have millions."""
 
 
 def write(result: "Result", instance: "Instance", path: Path, options: Options) -> list[Path]:
-    """Write the table, units in brackets behind the names of its columns, figures exact.
+    """Write the table with exact numbers, and with units in its headings, as in `start [s]`.
 
-    Raises `CapabilityError` where there is no plan, or more rows than anybody reads.
+    Raises `CapabilityError` if there is no plan, or the table has more than `LONGEST` rows.
     """
     from planner.results.plan_table import LONGEST, check_length, heading, plan_table
 
@@ -40,13 +40,16 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
     check_length(table)
 
     def fill(file: IO[bytes]) -> None:
-        lines = csv.writer(codecs.getwriter(encoding="utf-8")(file), lineterminator="\n")
+        writer = csv.writer(codecs.getwriter(encoding="utf-8")(file), lineterminator="\n")
+
+        # An empty table takes one pass too, which writes its header.
         for begin in range(0, max(1, len(table)), CHUNK):
-            columns = table.make(np.arange(begin, min(begin + CHUNK, len(table))))
-            if not begin:
-                lines.writerow(_text(heading(column)) for column in columns)
+            end = min(begin + CHUNK, len(table))
+            columns = table.make(np.arange(begin, end))
+            if begin == 0:
+                writer.writerow(_text(heading(column)) for column in columns)
             values = [column.values.tolist() for column in columns]
-            lines.writerows(map(_text, row) for row in zip(*values, strict=True))
+            writer.writerows(map(_text, row) for row in zip(*values, strict=True))
 
     return write_file(path, fill)
 

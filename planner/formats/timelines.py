@@ -15,10 +15,14 @@ PROBLEMS = tuple(problem.name for problem in problems() if problem.timeline is n
 
 
 def timeline_of(result: "Result", instance: "Instance") -> "Timeline":
-    """Return the bars of a plan; raises `CapabilityError` where there is none that fits."""
-    entry = get(instance.problem).timeline
-    if entry is None or result.plan is None or (result.violations and not result.metrics):
+    """Return the bars of a plan; raises `CapabilityError` if the result has no schedule."""
+    timeline_hook = get(instance.problem).timeline
+
+    # A plan that violates limits can still be drawn, unless it could not even be evaluated.
+    is_malformed = result.violations and not result.metrics
+    if timeline_hook is None or result.plan is None or is_malformed:
         message = f"the result of `{instance.name}` is {result.status} and holds no schedule"
         raise CapabilityError(f"{message}; export one that has a plan")
-    timeline: Timeline = resolve(entry)(instance, result.plan)
+
+    timeline: Timeline = resolve(timeline_hook)(instance, result.plan)
     return timeline

@@ -9,7 +9,7 @@ import importlib.util
 import warnings
 from collections.abc import Iterator, Mapping
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 from planner.formats.accounting import note_unused_keys, unknown_keys
 from planner.formats.format import Format
@@ -36,7 +36,7 @@ FORMAT = Format(
     options={
         "problem": "`flow_splitting` (default), or `gossip_rates` for a network of workers",
         **DEMAND_OPTIONS,
-        **{name: f"gossip_rates: {meaning}" for name, meaning in NETWORK_OPTIONS.items()},
+        **{name: f"gossip_rates: {text}" for name, text in NETWORK_OPTIONS.items()},
     },
 )
 
@@ -60,37 +60,46 @@ def read(source: Path, options: Options) -> InstanceData:
     `import-reference` for every error in the file.
     """
     problem = options.choice("problem", PROBLEMS, PROBLEMS[0])
-    capacity = options.positive("capacity", 1.0) if "capacity" in options else None
+    common_capacity = options.positive("capacity", 1.0) if "capacity" in options else None
+
     packaged = _packaged(source)
     if packaged is not None:
-        values, origin = packaged
         file = None
+        values, origin = packaged
     else:
         file = Source(source)
-        values, origin = _parse(file), f"{source.name} (node-link JSON)"
+        values = _parse(file)
+        origin = f"{source.name} (node-link JSON)"
     reader = _Reader(file, values)
     reader.stop_if_faulty()
-    others = unknown_keys(values, _KEYS + _GRAPH_KEYS, {"demands": 2})
-    note_unused_keys(key for key in others if not meaning(key))
+
+    # The two levels below `demands` are keyed by node IDs. Keys with a `meaning`, such as
+    # `capacity` and `length`, are attributes of links, which are read or reported later.
+    other_keys = unknown_keys(values, _KEYS + _GRAPH_KEYS, named={"demands": 2})
+    note_unused_keys(key for key in other_keys if not meaning(key))
+
     if problem == "gossip_rates":
-        return reader.workers(source.stem, origin, options)
+        return reader.gossip_instance(source.stem, origin, options)
+
+    # The options `capacity` and `uniform` replace the file's capacities and demands.
     network = DemandNetwork(
         name=source.stem,
         origin=origin,
         labels=reader.labels,
-        edges=reader.capacities(is_ignored=capacity is not None),
+        edges=reader.capacities(is_ignored=common_capacity is not None),
         demands=[] if "uniform" in options else reader.demands(),
         is_directed=bool(values.get("directed")),
         notes=reader.notes,
     )
     reader.stop_if_faulty()
-    return demand_instance(network, options, capacity=capacity)
+    return demand_instance(network, options, capacity=common_capacity)
 
 
 def _packaged(source: Path) -> tuple[dict[str, Any], str] | None:
-    """Return a network of the installed package and what it is, unless `source` is a file."""
+    """Return a network of the package `topohub` and its origin; `None` if `source` is a path."""
     if source.is_file() or source.suffix == ".json" or source.is_absolute():
         return None
+
     key = source.as_posix()
     if importlib.util.find_spec("topohub") is None:
         message = f"`{key}` is not a file, and the package `topohub` is not installed"
@@ -116,126 +125,170 @@ def _parse(file: Source) -> dict[str, Any]:
     return network
 
 
-def _key(node: object) -> str:
-    """Return the id of a node as text; ids that went through a table of floats end in `.0`."""
-    return str(int(node) if isinstance(node, float) and node.is_integer() else node)
+def _id_text(node_id: object) -> str:
+    """Return the ID of a node as text. A table of floats may have turned the ID 3 into 3.0."""
+    if isinstance(node_id, float) and node_id.is_integer():
+        return str(int(node_id))
+    return str(node_id)
+
+
+class _Edge(NamedTuple):
+    """An edge between two nodes, which are given by their indices."""
+
+    source: int
+    target: int
+    attributes: Mapping[str, Any]
+    path: str
+    """Its place in the file, such as `edges[3]`."""
+
+
+class _Error(NamedTuple):
+    code: str
+    path: str
+    message: str
+    fix: str
 
 
 class _Reader:
-    """Reads nodes, edges and demands of node-link values and collects their errors."""
+    """Reads the nodes, edges and demands of node-link data, and collects their errors.
+
+    `file` is `None` for a network from the package.
+    """
 
     def __init__(self, file: Source | None, network: Mapping[str, Any]) -> None:
         self._file = file
         self._network = network
-        self._errors: list[tuple[str, str, str, str]] = []
+        self._errors: list[_Error] = []
         self.notes: list[str] = []
-        nodes = self._rows("nodes")
-        self._index = {_key(node.get("id", place)): place for place, node in enumerate(nodes)}
-        if len(self._index) < len(nodes) or not nodes:
+
+        nodes = self._objects("nodes")
+        self._index_by_id = {
+            _id_text(node.get("id", index)): index for index, node in enumerate(nodes)
+        }
+        if len(self._index_by_id) < len(nodes) or not nodes:
             self._add_error("import-syntax", "nodes", "every node needs a unique `id`")
         self.labels = [node.get("name", node.get("label", node.get("id"))) for node in nodes]
 
     def capacities(self, *, is_ignored: bool) -> list[tuple[int, int, float | None]]:
-        """Return both ends and the capacity of every edge, `None` for all if they are ignored.
+        """Return (source, target, capacity) of each edge; a missing or ignored capacity is `None`.
 
-        `notes` tell what edges measure besides.
+        The edges' other quantities, such as lengths, are named in `notes`.
         """
-        found: list[tuple[int, int, float | None]] = []
-        kinds: set[str] = set()
-        for where, a, b, edge in self._edges():
-            rate = None
-            try:
-                rate = None if is_ignored else bare_rate(edge)
-            except FigureError as invalid:
-                self._add_error("import-syntax", where, invalid.message, invalid.fix)
-            found.append((a, b, rate))
-            kinds.update(known.kind for name in edge if (known := meaning(name)) is not None)
-        if others := sorted(kinds - {"rate"}):
-            note = f"Ignored, as loads do not depend on it: {' and '.join(others)} of the edges."
-            self.notes.append(note)
-        return found
+        capacities: list[tuple[int, int, float | None]] = []
+        quantities: set[str] = set()
+        for edge in self._edges():
+            capacity = None if is_ignored else self._capacity(edge)
+            capacities.append((edge.source, edge.target, capacity))
+            for name in edge.attributes:
+                quantity = meaning(name)
+                if quantity is not None:
+                    quantities.add(quantity.kind)
 
-    def workers(self, name: str, origin: str, options: Options) -> InstanceData:
-        """Return a network of workers with what the edges measure."""
+        ignored = sorted(quantities - {"rate"})
+        if ignored:
+            note = f"Ignored, as loads do not depend on it: {' and '.join(ignored)} of the edges."
+            self.notes.append(note)
+        return capacities
+
+    def demands(self) -> list[tuple[int, int, float]]:
+        """Return (source, target, amount) of each demand above zero, in the order given."""
+        graph = self._network.get("graph")
+        matrix = graph.get("demands") if isinstance(graph, Mapping) else None
+        if not isinstance(matrix, Mapping) or not matrix:
+            message = "there are no demands; give the option `uniform`"
+            self._add_error("import-syntax", "graph.demands", message)
+            return []
+
+        demands: list[tuple[int, int, float]] = []
+        for source_id, amounts in matrix.items():
+            source_path = f"graph.demands.{source_id}"
+            source = self._node_index(source_path, source_id)
+            if not isinstance(amounts, Mapping):
+                self._add_error("import-syntax", source_path, "this is not an object")
+                continue
+
+            for target_id, amount in amounts.items():
+                path = f"{source_path}.{target_id}"
+                target = self._node_index(path, target_id)
+                if not _is_amount(amount):
+                    message = f"{amount!r} is not an amount of traffic"
+                    self._add_error("import-syntax", path, message)
+                elif amount and source is not None and target is not None:
+                    demands.append((source, target, amount))
+        return demands
+
+    def gossip_instance(self, name: str, origin: str, options: Options) -> InstanceData:
+        """Return an instance of `gossip_rates`, in which each node is a worker."""
         from planner.formats.gossip_rates.gossip.attributes import links_of
         from planner.formats.gossip_rates.gossip.links import network
 
         edges = []
-        for where, a, b, edge in self._edges():
-            edges.append((a, b, edge))
-            for key, value in edge.items():
-                if (invalid := value_error_of(key, value)) is not None:
-                    self._add_error("import-syntax", f"{where}.{key}", invalid.message, invalid.fix)
+        for edge in self._edges():
+            edges.append((edge.source, edge.target, edge.attributes))
+            for key, value in edge.attributes.items():
+                error = value_error_of(key, value)
+                if error is not None:
+                    self._add_error("import-syntax", f"{edge.path}.{key}", error.message, error.fix)
         self.stop_if_faulty()
+
         is_directed = bool(self._network.get("directed"))
         if is_directed:
-            note_one_way(self.labels, ((a, b) for a, b, _ in edges))
+            note_one_way(self.labels, ((source, target) for source, target, _ in edges))
         links = links_of(edges, {}, options, is_directed=is_directed)
         return network(name, origin, self.labels, links, options)
 
-    def _edges(self) -> Iterator[tuple[str, int, int, Mapping[str, Any]]]:
-        """Yield the place in the file, both ends and the values of edges between known nodes."""
-        edges = "edges" if "edges" in self._network else "links"
-        for place, edge in enumerate(self._rows(edges)):
-            where = f"{edges}[{place}]"
-            a = self._node(f"{where}.source", edge.get("source"))
-            b = self._node(f"{where}.target", edge.get("target"))
-            if a is not None and b is not None:
-                yield where, a, b, edge
-
-    def demands(self) -> list[tuple[int, int, float]]:
-        """Return both ends and the amount of every demand above zero, in the order given."""
-        graph = self._network.get("graph")
-        table = graph.get("demands") if isinstance(graph, Mapping) else None
-        if not isinstance(table, Mapping) or not table:
-            self._add_error(
-                "import-syntax", "graph.demands", "there are no demands; give the option `uniform`"
-            )
-            return []
-        rows: list[tuple[int, int, float]] = []
-        for source, row in table.items():
-            a = self._node(f"graph.demands.{source}", source)
-            if not isinstance(row, Mapping):
-                self._add_error("import-syntax", f"graph.demands.{source}", "this is not an object")
-                continue
-            for target, amount in row.items():
-                where = f"graph.demands.{source}.{target}"
-                b = self._node(where, target)
-                if self._is_amount(where, amount) and a is not None and b is not None:
-                    rows.append((a, b, amount))
-        return rows
-
     def stop_if_faulty(self) -> None:
-        """Raise `InputError` with every error so far, if there is one."""
-        if self._errors and self._file is None:
-            code, path, message, _ = self._errors[0]
-            raise refuse(code, message, "Choose another network of the package.", path)
+        """Raise `InputError` if there has been an error."""
         if self._file is not None:
-            for code, path, message, fix in self._errors:
-                self._file.add_error(code, message, fix, path=path)
+            for error in self._errors:
+                self._file.add_error(error.code, error.message, error.fix, path=error.path)
             self._file.stop_if_faulty()
+        elif self._errors:
+            # The user cannot correct a network of the package, so one error is enough.
+            first = self._errors[0]
+            fix = "Choose another network of the package."
+            raise refuse(first.code, first.message, fix, first.path)
 
-    def _rows(self, field: str) -> list[Mapping[str, Any]]:
-        rows = self._network.get(field)
-        if not isinstance(rows, list) or not all(isinstance(row, Mapping) for row in rows):
+    def _edges(self) -> Iterator[_Edge]:
+        """Yield the edges between known nodes, and add an error for each unknown node."""
+        field = "edges" if "edges" in self._network else "links"
+        for index, attributes in enumerate(self._objects(field)):
+            path = f"{field}[{index}]"
+            source = self._node_index(f"{path}.source", attributes.get("source"))
+            target = self._node_index(f"{path}.target", attributes.get("target"))
+            if source is not None and target is not None:
+                yield _Edge(source, target, attributes, path)
+
+    def _capacity(self, edge: _Edge) -> float | None:
+        try:
+            return bare_rate(edge.attributes)  # Like the demands, it must have no unit.
+        except FigureError as error:
+            self._add_error("import-syntax", edge.path, error.message, error.fix)
+            return None
+
+    def _objects(self, field: str) -> list[Mapping[str, Any]]:
+        objects = self._network.get(field)
+        if not isinstance(objects, list) or not all(isinstance(item, Mapping) for item in objects):
             self._add_error("import-syntax", field, f"`{field}` is not a list of objects")
             return []
-        return rows
+        return objects
 
-    def _node(self, where: str, node: object) -> int | None:
-        # Keys of the demands are text, also where they stand for a float.
-        place = self._index.get(_key(node), self._index.get(str(node).removesuffix(".0")))
-        if place is None:
-            self._add_error("import-reference", where, f"there is no node {node!r}")
-        return place
-
-    def _is_amount(self, where: str, amount: object) -> bool:
-        """Return whether a demand is a number above zero; other values but zero are errors."""
-        is_number = isinstance(amount, int | float) and not isinstance(amount, bool)
-        if not is_number or not 0 <= float(str(amount)) < float("inf"):
-            self._add_error("import-syntax", where, f"{amount!r} is not an amount of traffic")
-            return False
-        return bool(amount)
+    def _node_index(self, path: str, node_id: object) -> int | None:
+        index = self._index_by_id.get(_id_text(node_id))
+        if index is None:
+            # JSON keys are texts, so the demands refer to the node 3.0 as "3.0".
+            index = self._index_by_id.get(str(node_id).removesuffix(".0"))
+        if index is None:
+            self._add_error("import-reference", path, f"there is no node {node_id!r}")
+        return index
 
     def _add_error(self, code: str, path: str, message: str, fix: str = _FORM) -> None:
-        self._errors.append((code, path, message, fix))
+        self._errors.append(_Error(code, path, message, fix))
+
+
+def _is_amount(value: object) -> bool:
+    """Return whether a value is a finite number of at least zero."""
+    if isinstance(value, bool) or not isinstance(value, int | float):
+        return False
+    # By way of text, a huge integer becomes infinity instead of raising an error.
+    return 0 <= float(str(value)) < float("inf")
