@@ -6,8 +6,10 @@ A note is logged as a warning, and `import_file` adds it to the header of the in
 
 import contextlib
 import logging
+import re
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextvars import ContextVar
+from dataclasses import replace
 
 from planner.loading.data_files.tables import Row, Table
 from planner.loading.words import choices, in_lines, printable, shorten, with_values
@@ -15,6 +17,8 @@ from planner.loading.words import choices, in_lines, printable, shorten, with_va
 log = logging.getLogger(__name__)
 
 _NOTES: ContextVar[list[str]] = ContextVar("notes")
+_COMMENT_CELL = re.compile(r"#\D")
+"""The first cell of a comment; `#1` is a number."""
 
 
 @contextlib.contextmanager
@@ -32,6 +36,18 @@ def note(text: str, *, is_warning: bool = True) -> None:
     _NOTES.get([]).append(text)  # Outside an import, there is no header to add it to.
     if is_warning:
         log.warning("%s", text)
+
+
+def without_comments(table: Table, needed: Collection[str]) -> Table:
+    """Return a table without the rows that begin with `#`, and note their lines."""
+    comment_lines = {line for line, cells in table.rows if _COMMENT_CELL.match(cells[0])}
+
+    # If the first column is optional, a cell such as `#A1` is more likely a label.
+    if not comment_lines or table.columns[0] not in needed:
+        return table
+
+    note(f"Left out as a comment: {in_lines(sorted(comment_lines))}.")
+    return replace(table, rows=[row for row in table.rows if row.line not in comment_lines])
 
 
 def note_unused(columns: Sequence[str], rows: Sequence[Row], unused: Collection[str]) -> None:

@@ -76,8 +76,6 @@ _MESSAGES = {
 }
 """Replacements for the messages of pydantic that name Python types."""
 
-_COMMENT_CELL = re.compile(r"#\D")
-"""The first cell of a comment; `#1` is a number."""
 _SHELL_COMMAND = re.compile(r"\A(\s*).{0,200}[$%>#] +(aws|kubectl|cat) .*")
 """A prompt and a command in the first line; group 1 is the white space before them."""
 
@@ -170,7 +168,7 @@ class Source:
         except TableError as error:
             self.stop("import-syntax", error.message, error.fix, line=error.line)
         self.note_ambiguous_points(table.separator)
-        table = _without_comments(table, needed)
+        table = accounting.without_comments(table, needed)
 
         extra_columns: list[str] = []
         if is_used:
@@ -300,15 +298,3 @@ class Source:
             message = f"the file has {size} bytes, more than {LARGEST}"
             self.stop("import-size", message, self._size_fix)
         return self.path.read_bytes()
-
-
-def _without_comments(table: Table, needed: Collection[str]) -> Table:
-    """Return a table without the rows that begin with `#`, and note their lines."""
-    comment_lines = {line for line, cells in table.rows if _COMMENT_CELL.match(cells[0])}
-
-    # If the first column is optional, a cell such as `#A1` is more likely a label.
-    if not comment_lines or table.columns[0] not in needed:
-        return table
-
-    accounting.note(f"Left out as a comment: {in_lines(sorted(comment_lines))}.")
-    return replace(table, rows=[row for row in table.rows if row.line not in comment_lines])

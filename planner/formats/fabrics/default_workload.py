@@ -1,4 +1,8 @@
-"""A first workload for an imported fabric, so that it can be solved before anything is edited."""
+"""A first workload for an imported fabric, so that it can be solved before anything is edited.
+
+A topology that declares its hosts gets a collective. A graph without declared hosts cannot run
+collectives, so it gets an explicit list of flows.
+"""
 
 from collections.abc import Sequence
 from fractions import Fraction
@@ -19,8 +23,8 @@ OPTIONS = {
 }
 """The options an importer with a default workload offers."""
 CHOICES = ("auto", "halving_doubling", "ring", "direct", "all_to_all")
-LISTED = 128
-"""Hosts for which every pair is still listed as a flow, on graphs."""
+MAX_ALL_TO_ALL_HOSTS = 128
+"""The most hosts for which an all-to-all is written as a list of flows, one per ordered pair."""
 
 
 def default_workload(
@@ -31,43 +35,65 @@ def default_workload(
     `ranks` are the hosts that take part, in order; all hosts if it is empty. With `prefers_ring`,
     `auto` is NCCL's ring for any number of hosts.
     """
-    asked = options.choice("workload", CHOICES, "auto")
+    choice = options.choice("workload", CHOICES, "auto")
     size = Fraction(options.quantity("size", SIZE, "16 MB"))
+
     if shape.runs_collectives:
-        algorithm = "ring" if asked == "auto" and prefers_ring else asked
-        workload, what = _collective(len(ranks or shape.hosts), ranks, algorithm, size)
+        collective = "ring" if choice == "auto" and prefers_ring else choice
+        workload, comment = _collective(len(ranks or shape.hosts), ranks, collective, size)
     else:
-        workload, what = _on_graph(shape, asked, size)
-    if asked == "auto":
-        what += ". The file has no traffic, so this is a default: replace it with your own workload"
-    return workload, what + "."
+        workload, comment = _flows(shape.hosts, choice, size)
+
+    if choice == "auto":
+        comment += (
+            ". The file has no traffic, so this is a default: replace it with your own workload"
+        )
+    return workload, comment + "."
 
 
 def _collective(
-    hosts: int, ranks: Sequence[str], asked: str, size: Fraction
+    host_count: int, ranks: Sequence[str], choice: str, size: Fraction
 ) -> tuple[dict[str, object], str]:
-    if asked == "auto":
-        asked = "ring" if hosts & (hosts - 1) else "halving_doubling"
-    operation = "all_to_all" if asked == "all_to_all" else "all_reduce"
-    algorithm = "direct" if asked == "all_to_all" else asked
-    title = operation.replace("_", "-").capitalize()
-    collective = {"operation": operation, "algorithm": algorithm, "size": size_text(size)}
-    what = f"{title} ({algorithm}) of {size_text(size)} over {'' if ranks else 'all '}{hosts} hosts"
-    return {"collective": collective | ({"ranks": list(ranks)} if ranks else {})}, what
-
-
-def _on_graph(shape: Shape, asked: str, size: Fraction) -> tuple[dict[str, object], str]:
-    hosts = shape.hosts
-    if asked in ("auto", "ring"):
-        pairs = [(hosts[i], hosts[(i + 1) % len(hosts)]) for i in range(len(hosts))]
-        what = "One step of a ring all-reduce"
-    elif asked == "all_to_all" and len(hosts) <= LISTED:
-        pairs = [(a, b) for a in hosts for b in hosts if a != b]
-        what = "An all-to-all exchange"
+    """Return a collective of `size` bytes per rank as a workload, and its description."""
+    operation = "all_reduce"
+    if choice == "all_to_all":
+        operation = "all_to_all"
+        algorithm = "direct"
+    elif choice == "auto":
+        is_power_of_two = (host_count & (host_count - 1)) == 0
+        algorithm = "halving_doubling" if is_power_of_two else "ring"
     else:
-        message = f"the workload `{asked}` cannot be generated for a graph with {len(hosts)} hosts"
-        fix = f"Ask for `ring`, or for `all_to_all` up to {LISTED} hosts, and edit the file."
+        algorithm = choice
+
+    collective: dict[str, object] = {
+        "operation": operation,
+        "algorithm": algorithm,
+        "size": size_text(size),
+    }
+    if ranks:
+        collective["ranks"] = list(ranks)
+
+    title = operation.replace("_", "-").capitalize()
+    members = f"{host_count} hosts" if ranks else f"all {host_count} hosts"
+    return {"collective": collective}, f"{title} ({algorithm}) of {size_text(size)} over {members}"
+
+
+def _flows(hosts: Sequence[str], choice: str, size: Fraction) -> tuple[dict[str, object], str]:
+    """Return one step of a collective as a list of flows, and its description."""
+    if choice in ("auto", "ring"):
+        pairs = [(hosts[i], hosts[(i + 1) % len(hosts)]) for i in range(len(hosts))]
+        title = "One step of a ring all-reduce"
+    elif choice == "all_to_all" and len(hosts) <= MAX_ALL_TO_ALL_HOSTS:
+        pairs = [(a, b) for a in hosts for b in hosts if a != b]
+        title = "An all-to-all exchange"
+    else:
+        message = f"the workload `{choice}` cannot be generated for a graph with {len(hosts)} hosts"
+        fix = (
+            f"Ask for `ring`, or for `all_to_all` up to {MAX_ALL_TO_ALL_HOSTS} hosts, "
+            "and edit the file."
+        )
         raise refuse("option-value", message, fix, path="workload")
-    share = size_text(size / len(hosts))
-    flows = [{"from": a, "to": b, "size": share} for a, b in pairs if a != b]
-    return {"flows": flows}, f"{what} with {size_text(size)} per rank over {len(hosts)} hosts"
+
+    chunk_size = size_text(size / len(hosts))
+    flows = [{"from": a, "to": b, "size": chunk_size} for a, b in pairs if a != b]
+    return {"flows": flows}, f"{title} with {size_text(size)} per rank over {len(hosts)} hosts"

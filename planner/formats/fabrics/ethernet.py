@@ -1,4 +1,8 @@
-"""Cables between named devices: tells switches from servers, and imports the fabric as RoCE."""
+"""Imports a list of Ethernet cables as a RoCE fabric, and tells its switches from its servers.
+
+A cable list names the devices and ports at both ends, but seldom their roles. Unless the option
+`switches` lists the switches, they are guessed from the devices' names and cabling.
+"""
 
 import re
 from collections import Counter, defaultdict
@@ -8,7 +12,8 @@ from fractions import Fraction
 from planner.formats.fabrics.importer import FABRIC_OPTIONS, fabric_data
 from planner.formats.fabrics.inventory import UNNAMED_PORT, clean_name, matching
 from planner.formats.fabrics.links import End, Link
-from planner.formats.fabrics.report import MANAGEMENT_NAME, Finding
+from planner.formats.fabrics.report import Finding
+from planner.formats.fabrics.side_networks import MANAGEMENT_NAME
 from planner.formats.fabrics.units import rate_text
 from planner.formats.options import Options
 from planner.formats.source import Source
@@ -29,12 +34,18 @@ _SWITCH_NAME = re.compile(
     r"leaf|spine|switch|core|(?<![a-z])(sw|tor|aggr?|t[0-2])(?![a-z])", re.IGNORECASE
 )
 _SWITCH_PORT = re.compile(r"swp\d|[Ee]thernet-?\d|e\d+-\d|(et|xe|ge)-\d")
+"""Port names that only switches use, such as `swp1`, `Ethernet1/1` and `et-0/0/1`."""
 
 
 def port_of(device: str, port: str, place: object = "") -> End:
-    """Return one end of a cable; a port without a name is called after the cable's `place`."""
-    device, port = clean_name(device), port or f"{UNNAMED_PORT} {place})"
-    return End("adapter", device, port, f"{device} {port}")
+    """Return one end of a cable; a port without a name is called after the cable's `place`.
+
+    Every end begins as a server's adapter. `ethernet_data` later marks those on switches.
+    """
+    device = clean_name(device)
+    if not port:
+        port = f"{UNNAMED_PORT} {place})"
+    return End(kind="adapter", device=device, port=port, description=f"{device} {port}")
 
 
 def data_at_one_rate(
@@ -43,13 +54,14 @@ def data_at_one_rate(
     """Return `ethernet_data` for a format without rates, which needs the option `rate`."""
     if "rate" not in options:
         raise options.refuse("rate", "the cables have no rates", "Add `--option rate=400G`, say.")
-    rate = 8 * Fraction(options.quantity("rate", LINK_RATE, ""))
-    speed = rate_text(rate)
-    ends = (end for link in cables for end in (link.near, link.far))
-    roles = {end.device: True for end in ends if _SWITCH_PORT.match(end.port)}
+    bits_per_second = 8 * Fraction(options.quantity("rate", LINK_RATE, ""))  # From bytes/s.
+    speed = rate_text(bits_per_second)
+    rated_cables = [link._replace(speed=speed) for link in cables]
+
+    # A role that the file states overrides the one that the port names suggest.
+    roles = {end.device: True for end in _ends(cables) if _SWITCH_PORT.match(end.port)}
     roles |= {clean_name(device): role for device, role in is_switch.items()}
-    rated = [link._replace(speed=speed) for link in cables]
-    return ethernet_data(file, rated, options, {speed: rate}, is_switch=roles)
+    return ethernet_data(file, rated_cables, options, {speed: bits_per_second}, is_switch=roles)
 
 
 def ethernet_data(
@@ -60,45 +72,76 @@ def ethernet_data(
     *doubts: Finding,
     is_switch: Mapping[str, bool] = {},
 ) -> InstanceData:
-    """Return `fabric_data`; `rates` has the bit/s of each speed, `is_switch` the known roles."""
-    ends = [end for link in cables for end in (link.near, link.far)]
-    devices = {end.device for end in ends}
-    found = [Finding("Similar names", list(lookalike_notes(sorted(devices), "devices"))), *doubts]
+    """Return the cluster description or instance of an Ethernet fabric.
+
+    Parameters
+    ----------
+    rates
+        The bit/s of each `speed` of the cables.
+    doubts
+        What the reader of the file has found, for the import's report.
+    is_switch
+        The roles of the devices for which they are known.
+    """
+    devices = {end.device for end in _ends(cables)}
+    similar_names = list(lookalike_notes(sorted(devices), "devices"))
+    findings = [Finding("Similar names", similar_names), *doubts]
+
     if "switches" in options:
         switches = matching(options, "switches", devices)
     else:
-        excluded = matching(options, "exclude", devices | {end.description for end in ends})
-        kept = [link for link in cables if excluded.isdisjoint((link.near.device, link.far.device))]
-        switches = _guess_switches(kept, is_switch)
+        switches = _guess_switches(_without_excluded_devices(cables, options), is_switch)
         title = "Devices taken as switches, which the option `switches` corrects"
-        found.append(Finding(title, sorted(switches, key=natural)))
+        findings.append(Finding(title, sorted(switches, key=natural)))
 
-    def typed(end: End) -> End:
-        return (
-            end._replace(kind="switch", description=end.device) if end.device in switches else end
-        )
+    def with_role(end: End) -> End:
+        if end.device in switches:
+            return end._replace(kind="switch", description=end.device)
+        return end
 
-    cables = [link._replace(near=typed(link.near), far=typed(link.far)) for link in cables]
+    cables = [link._replace(near=with_role(link.near), far=with_role(link.far)) for link in cables]
     return fabric_data(
-        file, cables, options, doubts=found, rate_of=rates.__getitem__, protocol="roce"
+        file, cables, options, doubts=findings, rate_of=rates.__getitem__, protocol="roce"
     )
 
 
-def _guess_switches(cables: Collection[Link], is_switch: Mapping[str, bool]) -> set[str]:
-    """Return the devices named like switches, and those not cabled like servers.
+def _ends(cables: Sequence[Link]) -> list[End]:
+    return [end for link in cables for end in (link.near, link.far)]
 
-    A server is cabled only to devices named like switches, or to one device by a few cables.
-    """
-    peers: defaultdict[str, Counter[str]] = defaultdict(Counter)
+
+def _without_excluded_devices(cables: Sequence[Link], options: Options) -> list[Link]:
+    """Return the cables that touch no device named by the option `exclude`."""
+    # The option may name ports too, and a pattern that matches nothing is an error.
+    names = {name for end in _ends(cables) for name in (end.device, end.description)}
+    excluded = matching(options, "exclude", names)
+    return [link for link in cables if excluded.isdisjoint((link.near.device, link.far.device))]
+
+
+def _guess_switches(cables: Collection[Link], is_switch: Mapping[str, bool]) -> set[str]:
+    """Return the devices that are named like switches, or are not cabled like servers."""
+    cables_by_peer: defaultdict[str, Counter[str]] = defaultdict(Counter)
     for link in cables:
-        peers[link.near.device][link.far.device] += 1
-        peers[link.far.device][link.near.device] += 1
-    named = {device for device in peers if is_switch.get(device, _SWITCH_NAME.search(device))}
-    # A management switch, unlike a management server, has neighbours that are no switches.
-    named |= {x for x in peers if MANAGEMENT_NAME.search(x) and len(peers[x].keys() - named) > 1}
-    return named | {
+        cables_by_peer[link.near.device][link.far.device] += 1
+        cables_by_peer[link.far.device][link.near.device] += 1
+
+    named_switches = set()
+    for device in cables_by_peer:
+        has_switch_name = _SWITCH_NAME.search(device) is not None
+        if is_switch.get(device, has_switch_name):
+            named_switches.add(device)
+
+    # `mgmt1` may be a switch or a server. Only a switch has several peers that are not switches.
+    named_switches |= {
         device
-        for device, own in peers.items()
-        if device not in is_switch and not named.issuperset(own)
-        if len(own) > 1 or own.total() > SERVER_PORTS
+        for device, peers in cables_by_peer.items()
+        if MANAGEMENT_NAME.search(device) and len(peers.keys() - named_switches) > 1
     }
+
+    # A server is cabled only to named switches, or to a single device by a few cables.
+    switches = set(named_switches)
+    for device, peers in cables_by_peer.items():
+        if device in is_switch or named_switches.issuperset(peers):
+            continue
+        if len(peers) > 1 or peers.total() > SERVER_PORTS:
+            switches.add(device)
+    return switches

@@ -7,7 +7,8 @@ from fractions import Fraction
 from itertools import groupby
 from operator import attrgetter
 
-from planner.formats.fabrics.leaf_spine import NotLeafSpine, recognise
+from planner.formats.fabrics.leaf_spine import recognise
+from planner.formats.fabrics.two_tiers import NotLeafSpine
 from planner.formats.fabrics.units import rate_text, time_text
 from planner.formats.fabrics.wiring import Shape, Wiring
 
@@ -17,7 +18,8 @@ def shape_of(
 ) -> Shape:
     """Return the wiring as a leaf-spine fabric, or else as a graph with the reason as a note.
 
-    `has_detours` says that routes cross more than one switch between two leaves.
+    `has_detours` says that routes cross more than one switch between two leaves, which only a
+    graph can express. `name` gives a graph's node names by device number, if the wiring has none.
     """
     try:
         shape = recognise(wiring)
@@ -26,10 +28,12 @@ def shape_of(
         note = "Written as a graph, because the forwarding tables take detours through leaves."
     except NotLeafSpine as reason:
         note = f"Not a leaf-spine fabric: {reason}."
+
     graph = as_graph(wiring, name=name, notes=(note,))
+
     # Declared hosts never forward, which a device with several cables, as in a ring, may have to.
-    cables = Counter(end for cable in wiring.cables for end in (cable.a, cable.b))
-    if any(cables[host] != 1 for host in wiring.hosts):
+    cable_counts = Counter(end for cable in wiring.cables for end in (cable.a, cable.b))
+    if any(cable_counts[host] != 1 for host in wiring.hosts):
         return graph
     fields = {"hosts": list(graph.hosts), **wiring.server_field()}
     return replace(graph, topology={**graph.topology, **fields})
@@ -45,28 +49,38 @@ def as_graph(
 
     The most frequent rate becomes `link_rate`; parallel cables stay apart.
     """
-    is_host = set(wiring.hosts)
+    hosts = set(wiring.hosts)
 
-    def usual_name(device: int) -> str:
-        return f"host{device}" if device in is_host else f"switch{device}"
+    def name_of(device: int) -> str:
+        if wiring.names:
+            return wiring.names[device]
+        if name is not None:
+            return name(device)
+        return f"host{device}" if device in hosts else f"switch{device}"
 
-    call = wiring.names.__getitem__ if wiring.names else name or usual_name
-    kinds = groupby(wiring.cables, attrgetter("rate", "latency"))
-    runs = [(rate, latency, list(cables)) for (rate, latency), cables in kinds]
-    counts: Counter[Fraction] = Counter()
+    # Consecutive cables of equal rate and latency are handled together, as fractions are slow.
+    by_rate_and_latency = groupby(wiring.cables, attrgetter("rate", "latency"))
+    runs = [(rate, latency, list(cables)) for (rate, latency), cables in by_rate_and_latency]
+
+    cables_by_rate: Counter[Fraction] = Counter()
     for rate, _, cables in runs:
-        counts[rate] += len(cables)
-    usual = counts.most_common(1)[0][0]
+        cables_by_rate[rate] += len(cables)
+    usual_rate, _ = cables_by_rate.most_common(1)[0]
+
     links = []
     for rate, latency, cables in runs:
-        figures = {} if rate == usual else {"rate": rate_text(rate)}
-        figures |= {"latency": time_text(latency)} if latency else {}
-        links += [{"a": call(cable.a), "b": call(cable.b), **figures} for cable in cables]
+        fields = {}
+        if rate != usual_rate:
+            fields["rate"] = rate_text(rate)
+        if latency:
+            fields["latency"] = time_text(latency)
+        links += [{"a": name_of(cable.a), "b": name_of(cable.b), **fields} for cable in cables]
+
     topology: dict[str, object] = {
         "kind": "graph",
-        "nodes": [call(device) for device in (*wiring.hosts, *wiring.switches)],
-        "link_rate": rate_text(usual),
+        "nodes": [name_of(device) for device in (*wiring.hosts, *wiring.switches)],
+        "link_rate": rate_text(usual_rate),
         "links": links,
     }
-    hosts = tuple(call(host) for host in sorted(wiring.hosts))
-    return Shape(topology=topology, hosts=hosts, notes=notes)
+    host_names = tuple(name_of(host) for host in sorted(wiring.hosts))
+    return Shape(topology=topology, hosts=host_names, notes=notes)

@@ -29,32 +29,38 @@ def selected_hosts(options: Options, known: Collection[str]) -> dict[str, str]:
     option = "hostfile" if "hostfile" in options else "hosts"
     if option not in options:
         return {}
-    by_short_name = defaultdict(list)
+
+    known_by_short_name = defaultdict(list)
     for name in known:
-        by_short_name[_short(name)].append(name)
-    found: dict[str, str] = {}
+        known_by_short_name[_short_name(name)].append(name)
+
+    selected: dict[str, str] = {}
     unknown = []
     for name in listed_hosts(options, option, options.text(option, "")):
-        similar = by_short_name.get(_short(name), [])
-        matches = [name] if name in similar else similar
+        matches = known_by_short_name.get(_short_name(name), [])
+        if name in matches:
+            matches = [name]  # The exact spelling is never ambiguous.
+
         if not matches:
             unknown.append(name)
         elif len(matches) > 1:
             message = f"{quote(name)} can mean {quote(matches[0])} or {quote(matches[1])}"
             raise options.refuse(option, message, "Write the full name.")
-        elif matches[0] in found:
+        elif matches[0] in selected:
             raise options.refuse(option, f"{quote(name)} is listed twice", "List it once.")
         else:
-            found[matches[0]] = name
+            selected[matches[0]] = name
+
     if unknown:
         message = f"the file has no server {quote(hostlist(unknown))}"
         raise options.refuse(option, message, suggest(unknown[0], list(known), "servers"))
-    if not found:
+    if not selected:
         raise options.refuse(option, "no server is listed", "List the job's servers.")
-    return found
+    return selected
 
 
-def _short(name: str) -> str:
+def _short_name(name: str) -> str:
+    """Return a host name in lower case and without its domain; an IP address stays whole."""
     is_address = name.replace(".", "").isdecimal()
     return name if is_address else name.partition(".")[0].casefold()
 

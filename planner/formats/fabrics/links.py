@@ -1,4 +1,8 @@
-"""The lines of a fabric dump as links between ports, and the check that both ends agree."""
+"""The lines of a fabric dump as links between ports, and the check that both ends agree.
+
+A *dump* is the output of a tool such as `ibnetdiscover`, which lists the ports of each device with
+their peers. Each cable thus appears twice, once from either end. `merge_ends` pairs these lines.
+"""
 
 import re
 from collections.abc import Iterator, Sequence
@@ -29,13 +33,17 @@ RATES = {
 }
 """Bit/s of a link such as `4xNDR`."""
 AGAIN = "Dump it again, and copy the whole file without editing it."
+"""The suggested fix for a damaged dump."""
 LONGEST_LINE = 1000
+"""Characters of a line that are read."""
 
 _NOISE = re.compile(
-    r"#|\$ |\*\*\*|-[EWI]-|DR path|WARN|SubnGet|\S*\.c:\d+;|\S*(: )?ib(warn|error|panic)"
-    r"|(\(\S+\) )?\[?[\w.-]+@[\w.-]+[: ].*[$#%]|[\w.-]+(:[~/]\S* ?)?[$#]( |$)"
+    r"#|\$ "  # A comment, or a bare prompt.
+    r"|\*\*\*|-[EWI]-|DR path|WARN|SubnGet|\S*\.c:\d+;|\S*(: )?ib(warn|error|panic)"  # Messages.
+    r"|(\(\S+\) )?\[?[\w.-]+@[\w.-]+[: ].*[$#%]"  # A prompt such as `(env) [user@host ~]$`.
+    r"|[\w.-]+(:[~/]\S* ?)?[$#]( |$)"  # A prompt such as `host:~ #`.
 )
-"""Comments, the tools' messages on stderr, and shell prompts."""
+"""The beginning of a line that was copied from the terminal along with the dump."""
 
 
 class End(NamedTuple):
@@ -47,7 +55,7 @@ class End(NamedTuple):
     port: str
     description: str
     lid: int = 0
-    """InfiniBand address; 0 if there is none."""
+    """The local identifier, a port's InfiniBand address; 0 if there is none."""
 
     def __str__(self) -> str:
         return f"port {self.port} of {quote(self.description or self.device)}"
@@ -61,6 +69,10 @@ class Link(NamedTuple):
     speed: str
     """`4xNDR`, or a rate with its unit."""
     line: int
+
+    def reversed(self) -> "Link":
+        """Return the same cable as seen from its far end."""
+        return self._replace(near=self.far, far=self.near)
 
 
 def guid(digits: str) -> str:
@@ -94,41 +106,57 @@ def merge_ends(file: Source, links: Sequence[Link]) -> tuple[list[Link], list[Li
 
     Raises `InputError` (`import-reference`) at the first line that contradicts an earlier one.
     """
-    at_port: dict[tuple[str, str], Link] = {}
-    cables: dict[End, Link] = {}
-    confirmed = set()
+    first_listing: dict[tuple[str, str], Link] = {}  # By (device, port) of either end.
+    cables: dict[End, Link] = {}  # By the near end of their first listing.
+    listed_from_both_ends = set()
     for link in links:
-        near = (link.near.device, link.near.port)
-        far = (link.far.device, link.far.port)
-        earlier = at_port.get(near) or at_port.get(far)
+        near = _port_key(link.near)
+        far = _port_key(link.far)
+        earlier = first_listing.get(near) or first_listing.get(far)
         if earlier is None:
-            at_port[near] = at_port[far] = cables[link.near] = link
+            first_listing[near] = first_listing[far] = link
+            cables[link.near] = link
             continue
-        listed = [(end.device, end.port) for end in (earlier.near, earlier.far)]
-        message = None
-        if near not in listed or far not in listed:
-            message = (
-                f"{link.near} is cabled to {link.far}, but line {earlier.line} cables "
-                f"{earlier.near} to {earlier.far}"
-            )
-        elif len({each.speed.replace("FDR10", "QDR") for each in (link, earlier)}) > 1:
-            message = f"the link is {link.speed} here, and {earlier.speed} in line {earlier.line}"
-        if message is not None:
-            fix = "Correct one of the lines, or dump the fabric again."
-            file.stop("import-reference", message, fix, line=link.line)
-        # FDR10 is a vendor's extension: a port that cannot be asked about it shows QDR.
-        if link.speed.endswith("FDR10"):
-            cables[earlier.near] = cables[earlier.near]._replace(speed=link.speed)
-        if near == listed[1]:
-            confirmed.add(earlier.near)
-            # A node name map is applied to the peer of a line, but not to an adapter's heading.
-            described = earlier.near._replace(description=link.far.description)
-            if described != earlier.near:
-                cables[earlier.near] = cables[earlier.near]._replace(near=described)
+
+        _check_agreement(file, link, earlier)
+        cable = cables[earlier.near]
+        if link.speed.endswith("FDR10"):  # The other end may show this speed as QDR.
+            cable = cable._replace(speed=link.speed)
+        if near == _port_key(earlier.far):
+            listed_from_both_ends.add(earlier.near)
+            # `--node-name-map` renames an adapter only where it appears as a line's far end.
+            if link.far.description != earlier.near.description:
+                renamed = earlier.near._replace(description=link.far.description)
+                cable = cable._replace(near=renamed)
+        cables[earlier.near] = cable
+
     if not cables:
         fix = "Check that the file is the complete output of the program."
         file.stop("import-syntax", "the file lists no cables", fix, line=last_line(file))
-    return list(cables.values()), [link for end, link in cables.items() if end not in confirmed]
+
+    one_ended = [link for end, link in cables.items() if end not in listed_from_both_ends]
+    return list(cables.values()), one_ended
+
+
+def _port_key(end: End) -> tuple[str, str]:
+    return end.device, end.port
+
+
+def _check_agreement(file: Source, link: Link, earlier: Link) -> None:
+    """Raise `InputError` unless two lines that share a port describe the same cable."""
+    fix = "Correct one of the lines, or dump the fabric again."
+    earlier_ports = (_port_key(earlier.near), _port_key(earlier.far))
+    if _port_key(link.near) not in earlier_ports or _port_key(link.far) not in earlier_ports:
+        message = (
+            f"{link.near} is cabled to {link.far}, but line {earlier.line} cables "
+            f"{earlier.near} to {earlier.far}"
+        )
+        file.stop("import-reference", message, fix, line=link.line)
+
+    # FDR10 is a vendor's extension: a port that cannot be asked about it shows QDR.
+    if link.speed.replace("FDR10", "QDR") != earlier.speed.replace("FDR10", "QDR"):
+        message = f"the link is {link.speed} here, and {earlier.speed} in line {earlier.line}"
+        file.stop("import-reference", message, fix, line=link.line)
 
 
 def check_speed(file: Source, link: Link) -> Link:

@@ -52,12 +52,14 @@ def training_workload(options: Options, hosts: Sequence[str]) -> dict[str, objec
     pipeline = options.whole("pipeline", 1, least=1, most=MAX_HOSTS)
     nodes = _job_nodes(options, len(hosts), pipeline)
     expert_group = options.whole("expert_group", 1, least=1, most=MAX_HOSTS)
+
     fix = "Change it, or choose the job's servers with `hosts` or `nodes`."
     if nodes % pipeline:
         message = f"{nodes} nodes cannot be divided into {pipeline} equal stages"
         raise options.refuse("pipeline", message, fix)
-    if nodes // pipeline % expert_group:
-        message = f"a stage of {nodes // pipeline} nodes has no equal groups of {expert_group}"
+    stage_nodes = nodes // pipeline
+    if stage_nodes % expert_group:
+        message = f"a stage of {stage_nodes} nodes has no equal groups of {expert_group}"
         raise options.refuse("expert_group", message, fix)
 
     def size(name: str, default: str) -> str:
@@ -68,12 +70,16 @@ def training_workload(options: Options, hosts: Sequence[str]) -> dict[str, objec
     training: dict[str, object] = {"hosts": hostlist(hosts)}
     if "nodes" in options or nodes < len(hosts):
         training["nodes"] = nodes
-    if nodes > pipeline or "data_size" in options:
+
+    # With one node per stage, there is no data-parallel ring between nodes.
+    if stage_nodes > 1 or "data_size" in options:
         training["data_size"] = size("data_size", "8 GB")
+
     if pipeline > 1:
         training |= {"pipeline": pipeline, "pipeline_size": size("pipeline_size", "500 MB")}
     else:
         refuse_unused(options, ["pipeline_size"], "with `pipeline` above 1")
+
     if expert_group == 1:
         refuse_unused(options, ["expert_size"], "with `expert_group` above 1")
     elif "expert_size" in options:
@@ -86,7 +92,9 @@ def training_workload(options: Options, hosts: Sequence[str]) -> dict[str, objec
 def _job_nodes(options: Options, servers: int, pipeline: int) -> int:
     """Return the option `nodes`; unless the user chose the servers, as many as fill the stages."""
     is_chosen = any(name in options for name in ("nodes", *HOST_OPTIONS))
-    spare = 0 if is_chosen or pipeline > servers else servers % pipeline
+    spare = 0
+    if not is_chosen and pipeline <= servers:
+        spare = servers % pipeline
     if spare:
         note(f"The job takes {servers - spare} of {servers} servers, for {pipeline} equal stages.")
     return options.whole("nodes", servers - spare, least=1, most=servers)
@@ -114,17 +122,22 @@ def cluster_data(
         As in `InstanceData`.
     """
     refuse_unused(options, JOB_OPTIONS, "with `workload=training`")
+
     gpu = options.text("gpu", DEFAULT_GPU)
     try:
         look_up("gpus", gpu)
     except PydanticCustomError as error:
         raise options.refuse("gpu", error.message(), fix_of(error)) from None
-    count = options.whole("gpus_per_node", DEFAULT_GPUS_PER_NODE, least=1, most=64)
-    gpus = {"gpu": gpu, "gpus_per_node": count}
+    gpus_per_node = options.whole("gpus_per_node", DEFAULT_GPUS_PER_NODE, least=1, most=64)
+    gpu_fields = {"gpu": gpu, "gpus_per_node": gpus_per_node}
+
     comments = dict(comments or {})
-    if assumed := [f"`{name}={value}`" for name, value in gpus.items() if name not in options]:
+    assumed = [f"`{name}={value}`" for name, value in gpu_fields.items() if name not in options]
+    if assumed:
         text = f"assumed {' and '.join(assumed)}, because the file does not describe the GPUs"
         log.warning("warning: %s", text)
         comments["pools"] = f"The import {text}. {comments.get('pools', '')}"
-    values = {"kind": "cluster", "schema_version": 1, "pools": [{**pool, **gpus} for pool in pools]}
+
+    pools_with_gpus = [{**pool, **gpu_fields} for pool in pools]
+    values = {"kind": "cluster", "schema_version": 1, "pools": pools_with_gpus}
     return InstanceData(values | dict(fields), header=header, comments=comments)

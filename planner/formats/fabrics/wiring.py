@@ -1,4 +1,7 @@
-"""A network as a list of cables between numbered devices, before it is given a shape."""
+"""A network as a list of cables between numbered devices, before it becomes a topology.
+
+A *host* is an end point of traffic. In a real fabric it is one port, and a *server* has several.
+"""
 
 from collections import Counter
 from collections.abc import Hashable, Mapping, Sequence
@@ -59,23 +62,25 @@ class Shape:
         return self.topology["kind"] == "leaf_spine" or "hosts" in self.topology
 
 
-def most_common(values: Sequence[Value], first: Value | None = None) -> Value:
-    """Return the value that occurs most often; of several `first`, or else the one seen first.
+def most_common(values: Sequence[Value], preferred: Value | None = None) -> Value:
+    """Return the value that occurs most often, or `preferred` if there are no values.
 
-    Without any values it is `first`.
+    A tie goes to `preferred` if it is among the most frequent, and otherwise to the earliest value.
     """
     counts = Counter(values)
-    if first is not None and counts[first] == max(counts.values(), default=0):
-        return first
-    return counts.most_common(1)[0][0]
+    if preferred is not None and counts[preferred] == max(counts.values(), default=0):
+        return preferred
+    value, _ = counts.most_common(1)[0]
+    return value
 
 
 def ranges(numbers: list[int]) -> str:
     """Return integers in few words: `0-15, 32`."""
-    runs: list[list[int]] = []
+    runs: list[list[int]] = []  # Of consecutive numbers.
+    previous = None
     for number in sorted(numbers):
-        if runs and number == runs[-1][1] + 1:
-            runs[-1][1] = number
-        else:
-            runs.append([number, number])
-    return ", ".join(str(a) if a == b else f"{a}-{b}" for a, b in runs)
+        if previous != number - 1:
+            runs.append([])
+        runs[-1].append(number)
+        previous = number
+    return ", ".join(f"{run[0]}-{run[-1]}" if len(run) > 1 else str(run[0]) for run in runs)

@@ -13,7 +13,7 @@ from repeats import ALL, repeated
 import planner as pl
 from benchmarks.support.fabrics import Fabric, site, three_tiers
 from planner.cli.main import main
-from planner.formats.fabrics import tables
+from planner.formats.fabrics import table_dump
 from planner.models.descriptions.hostlist import expand_hostlist, hostlist
 
 SHIPPED = Path(__file__).parents[3] / "instances" / "fabrics"
@@ -206,7 +206,7 @@ def test_packed_tables_have_a_limit(read, pack, monkeypatch):
     packed = pack(table_text().encode())
     assert pl.load(read(small().blocks(), tables=packed, **RING)).topology.forwarding
     assert refusal(read, small().blocks(), tables=packed[:-20]).code == "import-encoding"
-    monkeypatch.setattr(tables, "LARGEST_TABLES", 500)
+    monkeypatch.setattr(table_dump, "LARGEST_TABLES", 500)
     assert refusal(read, small().blocks(), tables=packed).code == "import-size"
 
 

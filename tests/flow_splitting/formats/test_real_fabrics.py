@@ -10,7 +10,7 @@ import pytest
 
 import planner as pl
 from benchmarks.support.driver import DATA
-from planner.formats.fabrics.tables import _PackedSource, _tables
+from planner.formats.fabrics.table_dump import PackedSource, parse_tables
 from planner.models.topologies.fabrics.cabling import compile_cabling
 from planner.models.topologies.fabrics.table_paths import table_paths
 
@@ -133,7 +133,7 @@ def test_tables(name):
     flows = np.bincount(links[links >= 0], minlength=len(cabling.rate))
     assert len(topology.forwarding.switches) == expected["switches"]
     assert (flows * 1e9 / cabling.rate).max() == pytest.approx(expected["all_to_all_cables_ms"])
-    read = _tables(_PackedSource(FOLDER / tables), {})
+    read = parse_tables(PackedSource(FOLDER / tables), {})
     assert sum(len(table.ports) for table in read) == expected["entries"]
 
 
