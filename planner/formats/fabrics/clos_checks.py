@@ -107,9 +107,9 @@ def _uplinks_in_block(network: Switches, block: Block) -> dict[int, int]:
 
 
 def _comparable_uplinks(network: Switches, component: Sequence[int]) -> dict[int, int]:
-    """Return the uplinks of each leaf in a network that is no Clos, if most leaves are alike.
+    """Return the uplinks of each leaf in a network without blocks, if most leaves are alike.
 
-    The leaves of a dragonfly, say, have equally many uplinks, although their spines are no tier.
+    The leaves of a dragonfly, say, have equally many uplinks, although their spines form no tier.
     """
     leaves = [switch for switch in component if network.end_ports[switch]]
     uplinks = {leaf: network.neighbours[leaf].total() for leaf in leaves}

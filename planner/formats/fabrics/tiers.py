@@ -37,7 +37,7 @@ class Block(NamedTuple):
 
 
 class Pattern(NamedTuple):
-    """The regular structure of a connected network; both lists are empty if it is no Clos."""
+    """The regular structure of a connected network; both lists are empty if it has none."""
 
     blocks: list[Block]
     cables_within_tier: list[tuple[int, int]]
