@@ -5,6 +5,13 @@ numbers of the switches. Then one line per link: `source target rate latency err
 example `0 256 400Gbps 0.0005ms 0`.
 """
 
+# Two hosts (devices 0 and 1) below one switch (device 2):
+#
+#     3 1 2
+#     2
+#     0 2 400Gbps 0.0005ms 0
+#     1 2 400Gbps 0.0005ms 0
+
 from pathlib import Path
 
 from planner.formats.accounting import note_unused_keys
@@ -28,7 +35,8 @@ FORMAT = Format(
     options=OPTIONS,
 )
 
-_LINE = "Write `source target rate latency error-rate`, for example `0 256 400Gbps 0.0005ms 0`."
+MAX_DEVICES = 1_000_000
+_LINK_FIX = "Write `source target rate latency error-rate`, for example `0 256 400Gbps 0.0005ms 0`."
 
 
 def signature(sample: Sample) -> Match:
@@ -46,13 +54,15 @@ def read(source: Path, options: Options) -> InstanceData:
     `import-count` or `import-unsupported`.
     """
     file = Source(source)
-    wiring, lossy = _read_wiring(file)
+    wiring, lossy_links = _read_wiring(file)
     file.stop_if_faulty()
-    shape = shape_of(wiring)
+
+    shape = shape_of(wiring)  # A leaf-spine fabric if the cables form one, and otherwise a graph.
     workload, comment = default_workload(shape, options)
     notes = list(shape.notes)
-    if lossy:
-        notes.append(f"{lossy} links have an error rate above zero, which is ignored.")
+    if lossy_links:
+        notes.append(f"{lossy_links} links have an error rate above zero, which is ignored.")
+
     values = {
         "problem": "flow_splitting",
         "schema_version": 1,
@@ -65,87 +75,107 @@ def read(source: Path, options: Options) -> InstanceData:
 
 
 def _read_wiring(file: Source) -> tuple[Wiring, int]:
-    """Return the wiring and the number of links with an error rate."""
+    """Return the wiring and the number of links with an error rate above zero."""
     lines = file.lines()
     if len(lines) < 2:
         file.stop("import-syntax", "the file has no topology", "Begin with the numbers of devices.")
-    devices, switch_count, link_count = _read_head(file, *lines[0])
-    switches = _read_switches(file, *lines[1], devices, switch_count) if switch_count else []
+
+    (counts_line, count_words), *link_lines = lines
+    device_count, switch_count, link_count = _read_counts(file, counts_line, count_words)
+
+    # A network without switches has no line that lists them.
+    switches: set[int] = set()
+    if switch_count:
+        line, words = link_lines.pop(0)
+        switches = _read_switches(file, line, words, device_count, switch_count)
+
     cables = []
-    lossy = 0
-    for number, words in lines[2 if switch_count else 1 :]:
-        cable, error_rate = _read_link(file, number, words, devices)
-        lossy += error_rate > 0
+    lossy_links = 0
+    for line, words in link_lines:
+        cable, error_rate = _read_link(file, line, words, device_count)
+        if error_rate > 0:
+            lossy_links += 1
         if cable is not None:
             cables.append(cable)
-    found = len(lines) - (2 if switch_count else 1)
-    if found != link_count:
-        message = f"line {lines[0][0]} announces {link_count} links, the file has {found}"
+
+    if len(link_lines) != link_count:
+        message = f"line {counts_line} announces {link_count} links, the file has {len(link_lines)}"
         file.add_error("import-count", message, "Correct the number, or complete the file.")
     if not cables and not file.findings:
-        file.stop("import-syntax", "the file has no links", _LINE)
-    is_switch = set(switches)
-    hosts = tuple(device for device in range(devices) if device not in is_switch)
-    return Wiring(hosts=hosts, switches=tuple(sorted(is_switch)), cables=tuple(cables)), lossy
+        file.stop("import-syntax", "the file has no links", _LINK_FIX)
+
+    hosts = tuple(device for device in range(device_count) if device not in switches)
+    return Wiring(hosts=hosts, switches=tuple(sorted(switches)), cables=tuple(cables)), lossy_links
 
 
-def _read_head(file: Source, number: int, words: list[str]) -> tuple[int, int, int]:
-    numbers = [number for number in map(whole, words[:3]) if number is not None]
-    if len(numbers) < 3:
+def _read_counts(file: Source, line: int, words: list[str]) -> tuple[int, int, int]:
+    """Return the numbers of devices, switches and links that the first line announces."""
+    counts = [count for count in map(whole, words[:3]) if count is not None]
+    if len(counts) < 3:
         fix = "Begin with the numbers of devices, switches and links, for example `272 16 512`."
-        file.stop("import-syntax", "the first line is not three integers", fix, line=number)
-    devices, switches, links = numbers
-    note_unused_keys(words[3:], f"Further entries of line {number}", is_warning=False)
-    if not 2 <= devices <= 1_000_000 or switches >= devices:
+        file.stop("import-syntax", "the first line is not three integers", fix, line=line)
+    note_unused_keys(words[3:], f"Further entries of line {line}", is_warning=False)
+
+    devices, switches, links = counts
+    if not 2 <= devices <= MAX_DEVICES or switches >= devices:
         message = f"a network cannot have {switches} switches among {devices} devices"
-        file.stop("import-count", message, "Check the first two numbers.", line=number)
+        file.stop("import-count", message, "Check the first two numbers.", line=line)
     return devices, switches, links
 
 
 def _read_switches(
-    file: Source, number: int, words: list[str], devices: int, count: int
-) -> list[int]:
+    file: Source, line: int, words: list[str], device_count: int, switch_count: int
+) -> set[int]:
+    """Return the devices that the second line lists as switches."""
     switches = []
     for word in words:
         switch = whole(word)
-        if switch is None or switch >= devices:
-            message = f"`{word}` is not the number of a device (0 to {devices - 1})"
+        if switch is None or switch >= device_count:
+            message = f"`{word}` is not the number of a device (0 to {device_count - 1})"
             fix = "List the numbers of the switches in this line."
-            file.add_error("import-reference", message, fix, line=number)
+            file.add_error("import-reference", message, fix, line=line)
         else:
             switches.append(switch)
-    if len(words) != count or len(set(switches)) != len(switches):
-        message = f"the file announces {count} switches, this line names {len(set(switches))}"
-        file.add_error("import-count", message, "Name every switch once.", line=number)
-    return switches
+
+    distinct = set(switches)
+    if len(words) != switch_count or len(distinct) != len(switches):
+        message = f"the file announces {switch_count} switches, this line names {len(distinct)}"
+        file.add_error("import-count", message, "Name every switch once.", line=line)
+    return distinct
 
 
 def _read_link(
-    file: Source, number: int, words: list[str], devices: int
+    file: Source, line: int, words: list[str], device_count: int
 ) -> tuple[Cable | None, float]:
-    """Return the cable of one line (`None` if it is faulty) and its error rate."""
+    """Return the cable of one line (`None` if the line is invalid) and its error rate."""
     if len(words) != 5:
         message = f"a link has 5 entries, this line has {len(words)}"
-        file.add_error("import-syntax", message, _LINE, line=number)
+        file.add_error("import-syntax", message, _LINK_FIX, line=line)
         return None, 0.0
-    ends = [whole(word) for word in words[:2]]
-    rate, latency, loss = read_rate(words[2]), read_time(words[3]), share(words[4])
-    errors = [
-        (f"`{word}` is not the number of a device (0 to {devices - 1})", "import-reference")
-        for word, end in zip(words, ends, strict=False)
-        if end is None or end >= devices
-    ]
-    if not errors and ends[0] == ends[1]:
-        errors.append((f"this links device {ends[0]} to itself", "import-reference"))
+
+    source_word, target_word, rate_word, latency_word, loss_word = words
+    source, target = whole(source_word), whole(target_word)
+    rate = read_rate(rate_word)
+    latency = read_time(latency_word)
+    loss = share(loss_word)
+
+    errors = []
+    for word, device in ((source_word, source), (target_word, target)):
+        if device is None or device >= device_count:
+            message = f"`{word}` is not the number of a device (0 to {device_count - 1})"
+            errors.append(("import-reference", message))
+    if not errors and source == target:
+        errors.append(("import-reference", f"this links device {source} to itself"))
     if not rate:
-        errors.append((f"`{words[2]}` is not a rate above zero", "import-syntax"))
+        errors.append(("import-syntax", f"`{rate_word}` is not a rate above zero"))
     if latency is None:
-        errors.append((f"`{words[3]}` is not a latency", "import-syntax"))
+        errors.append(("import-syntax", f"`{latency_word}` is not a latency"))
     if loss is None:
-        errors.append((f"`{words[4]}` is not an error rate between 0 and 1", "import-syntax"))
-    for message, code in errors:
-        file.add_error(code, message, _LINE, line=number)
-    a, b = ends
-    if errors or a is None or b is None or not rate or latency is None or loss is None:
+        errors.append(("import-syntax", f"`{loss_word}` is not an error rate between 0 and 1"))
+    for code, message in errors:
+        file.add_error(code, message, _LINK_FIX, line=line)
+
+    # The tests after `errors` only narrow the types.
+    if errors or source is None or target is None or not rate or latency is None or loss is None:
         return None, 0.0
-    return Cable(a, b, rate, latency), loss
+    return Cable(source, target, rate, latency), loss

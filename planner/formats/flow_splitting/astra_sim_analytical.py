@@ -5,8 +5,16 @@ and `latency: [ 500.0 ]` in ns, each a list with one entry per dimension. A GB h
 (`common/NetworkFunction.cpp` of the back end).
 """
 
+# Eight NPUs (accelerators) in a ring:
+#
+#     topology: [ Ring ]
+#     npus_count: [ 8 ]
+#     bandwidth: [ 50.0 ]
+#     latency: [ 500.0 ]
+
 from fractions import Fraction
 from pathlib import Path
+from typing import NamedTuple
 
 import yaml
 
@@ -32,10 +40,18 @@ FORMAT = Format(
 
 KEYS = ("topology", "npus_count", "bandwidth", "latency")
 SHAPES = ("Ring", "FullyConnected", "Switch")
+MAX_NPUS = 100_000
 MOST_FULLY_CONNECTED = 512
 """NPUs of a fully connected network; more would list over 130,000 links."""
 
 _FORM = "Write one entry for each key, for example `npus_count: [ 8 ]` and `bandwidth: [ 50.0 ]`."
+
+
+class _Field(NamedTuple):
+    """The value of a key as it is written, with one entry per dimension, and its line."""
+
+    entries: list[str]
+    line: int
 
 
 def signature(sample: Sample) -> Match:
@@ -50,16 +66,20 @@ def read(source: Path, options: Options) -> InstanceData:
     with several dimensions and shapes that are no graph of links.
     """
     file = Source(source)
-    fields = _fields(file)
-    shape, npus = _shape(file, fields), _npus(file, fields)
-    bandwidth = _number(file, fields, "bandwidth", least=Fraction(1, 10**6))
-    latency = _number(file, fields, "latency", least=Fraction(0))
+    fields = _read_fields(file)
+    shape = _read_shape(file, fields)
+    npus = _read_npu_count(file, fields, shape)
+    gib_per_second = _read_number(file, fields, "bandwidth", minimum=Fraction(1, 10**6))
+    nanoseconds = _read_number(file, fields, "latency", minimum=Fraction(0))
     file.stop_if_faulty()
-    rate, seconds = bandwidth * 8 * 2**30, latency / 10**9
-    pairs, switches = _pairs(shape, npus)
-    cables = tuple(Cable(a, b, rate, seconds) for a, b in pairs)
+
+    bits_per_second = gib_per_second * 8 * 2**30
+    seconds = nanoseconds / 10**9
+    pairs, switches = _linked_pairs(shape, npus)
+    cables = tuple(Cable(a, b, bits_per_second, seconds) for a, b in pairs)
     wiring = Wiring(hosts=tuple(range(npus)), switches=switches, cables=cables)
     graph = as_graph(wiring, name=lambda device: f"npu{device}" if device < npus else "switch0")
+
     workload, comment = default_workload(graph, options)
     values = {
         "problem": "flow_splitting",
@@ -72,17 +92,20 @@ def read(source: Path, options: Options) -> InstanceData:
     return InstanceData(values, comments={"workload": comment})
 
 
-def _pairs(shape: str, npus: int) -> tuple[list[tuple[int, int]], tuple[int, ...]]:
-    """Return the linked pairs of devices, and the switches."""
+def _linked_pairs(shape: str, npus: int) -> tuple[list[tuple[int, int]], tuple[int, ...]]:
+    """Return the linked pairs of devices, and the switches, which are numbered after the NPUs."""
     if shape == "Switch":
-        return [(npu, npus) for npu in range(npus)], (npus,)
+        switch = npus
+        return [(npu, switch) for npu in range(npus)], (switch,)
     if shape == "Ring" and npus > 2:
         return [(npu, (npu + 1) % npus) for npu in range(npus)], ()
+
+    # The network is fully connected. So is a ring of two NPUs, which has a single link.
     return [(a, b) for a in range(npus) for b in range(a + 1, npus)], ()
 
 
-def _fields(file: Source) -> dict[str, tuple[list[str], int]]:
-    """Return the words of each key and its line; every value is one entry of a list."""
+def _yaml_mapping(file: Source) -> yaml.MappingNode:
+    """Return the file as YAML nodes, which keep their lines and any repeated keys."""
     try:
         root = yaml.compose(file.text, Loader=yaml.SafeLoader)
     except yaml.YAMLError as error:
@@ -91,29 +114,36 @@ def _fields(file: Source) -> dict[str, tuple[list[str], int]]:
         file.stop("import-syntax", "this is not YAML", _FORM, line=line)
     except RecursionError:
         file.stop("import-syntax", "this is nested too deeply", _FORM)
+
     if not isinstance(root, yaml.MappingNode):
         file.stop("import-syntax", "the file has no keys", _FORM)
-    fields: dict[str, tuple[list[str], int]] = {}
-    for key, value in root.value:
-        items = value.value if isinstance(value, yaml.SequenceNode) else [value]
-        words = [str(item.value) for item in items]
-        name, line = str(key.value), value.start_mark.line + 1
+    return root
+
+
+def _read_fields(file: Source) -> dict[str, _Field]:
+    """Return the field of each key; raises `InputError` unless each of `KEYS` has one entry."""
+    fields: dict[str, _Field] = {}
+    for key_node, value_node in _yaml_mapping(file).value:
+        name = str(key_node.value)
+        line = value_node.start_mark.line + 1
         if name in fields:
             file.add_error("duplicate-key", f"`{name[:60]}` occurs twice", "Keep one.", line=line)
-        fields[name] = words, line
+        items = value_node.value if isinstance(value_node, yaml.SequenceNode) else [value_node]
+        fields[name] = _Field([str(item.value) for item in items], line)
     note_unused_keys(name for name in fields if name not in KEYS)
+
     for key in KEYS:
         if key not in fields:
             file.add_error("import-syntax", f"`{key}` is missing", _FORM, path=key)
-        elif len(fields[key][0]) != 1:
-            message = f"`{key}` has {len(fields[key][0])} dimensions"
+        elif len(fields[key].entries) != 1:
+            message = f"`{key}` has {len(fields[key].entries)} dimensions"
             fix = "Only one-dimensional networks can be imported; keep one dimension."
-            file.add_error("import-unsupported", message, fix, line=fields[key][1], path=key)
+            file.add_error("import-unsupported", message, fix, line=fields[key].line, path=key)
     file.stop_if_faulty()
     return fields
 
 
-def _shape(file: Source, fields: dict[str, tuple[list[str], int]]) -> str:
+def _read_shape(file: Source, fields: dict[str, _Field]) -> str:
     (shape,), line = fields["topology"]
     if shape not in SHAPES:
         fix = f"These can be imported: {', '.join(SHAPES)}."
@@ -122,29 +152,34 @@ def _shape(file: Source, fields: dict[str, tuple[list[str], int]]) -> str:
     return shape
 
 
-def _npus(file: Source, fields: dict[str, tuple[list[str], int]]) -> int:
-    count = _number(file, fields, "npus_count", least=Fraction(2))
-    line = fields["npus_count"][1]
-    if count.denominator != 1 or count > 100_000:
-        message = f"`{fields['npus_count'][0][0]}` is not a number of devices"
+def _read_npu_count(file: Source, fields: dict[str, _Field], shape: str) -> int:
+    (word,), line = fields["npus_count"]
+    count = _read_number(file, fields, "npus_count", minimum=Fraction(2))
+    if count.denominator != 1 or count > MAX_NPUS:
+        message = f"`{word}` is not a number of devices"
         file.add_error("import-syntax", message, _FORM, line=line, path="npus_count")
-    if fields["topology"][0] == ["FullyConnected"] and count > MOST_FULLY_CONNECTED:
+    if shape == "FullyConnected" and count > MOST_FULLY_CONNECTED:
         message = f"{count} devices are too many for a fully connected network"
         fix = f"Up to {MOST_FULLY_CONNECTED} can be imported."
         file.add_error("import-unsupported", message, fix, line=line, path="npus_count")
     return int(count)
 
 
-def _number(
-    file: Source, fields: dict[str, tuple[list[str], int]], key: str, *, least: Fraction
+def _read_number(
+    file: Source, fields: dict[str, _Field], key: str, *, minimum: Fraction
 ) -> Fraction:
+    """Return the exact value of a key. If it is invalid, add an error and return `minimum`."""
     (word,), line = fields[key]
+
+    # An exponent, as in `1e999999999`, or very many digits would give a huge exact fraction.
+    is_short_and_plain = len(word) <= 20 and "e" not in word.lower()
     try:
-        value = Fraction(word) if len(word) <= 20 and "e" not in word.lower() else None
+        value = Fraction(word) if is_short_and_plain else None
     except (ValueError, ZeroDivisionError):
         value = None
-    if value is None or value < least:
-        message = f"`{word[:40]}` is not a number of at least {float(least):g}"
+
+    if value is None or value < minimum:
+        message = f"`{word[:40]}` is not a number of at least {float(minimum):g}"
         file.add_error("import-syntax", message, _FORM, line=line, path=key)
-        return least
+        return minimum
     return value

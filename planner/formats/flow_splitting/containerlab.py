@@ -1,5 +1,15 @@
 """The `topology.links` of a containerlab file, in the brief or the extended form."""
 
+# The first link has the brief form, and the second the extended form:
+#
+#     topology:
+#       nodes:
+#         leaf1: {kind: nokia_srlinux}
+#         gpu1: {kind: linux}
+#       links:
+#         - endpoints: [leaf1:e1-1, gpu1:eth1]
+#         - endpoints: [{node: leaf1, interface: e1-2}, {node: gpu1, interface: eth2}]
+
 from pathlib import Path
 from typing import Any
 
@@ -12,6 +22,7 @@ from planner.formats.options import Options
 from planner.formats.sample import Match, Sample
 from planner.formats.source import Source
 from planner.formats.yaml_writer import InstanceData
+from planner.loading.documents.places import Spot
 from planner.loading.documents.yaml_reader import read_yaml
 from planner.loading.words import fold, in_lines, quote
 from planner.models.base.errors import InputError
@@ -28,10 +39,10 @@ FORMAT = Format(
     required=("rate",),
 )
 
-_OUTSIDE = {"host", "mgmt-net", "macvlan"}
+_LAB_HOST_NAMES = {"host", "mgmt-net", "macvlan"}
 """Reserved node names for the machine that runs the lab."""
-_ANY_ROLE = ("", "linux", "genericvm", "extcontainer", "k8skind", "freebsd", "openbsd")
-"""Kinds of node that are no network operating system."""
+_GENERIC_KINDS = ("", "linux", "genericvm", "extcontainer", "k8skind", "freebsd", "openbsd")
+"""Kinds of node that may be servers or switches. Any other kind is taken to be a switch."""
 _FIX = "List `topology.links` as `- endpoints: [leaf1:e1-1, gpu1:eth1]`; render a template first."
 
 
@@ -45,45 +56,71 @@ def read(source: Path, options: Options) -> InstanceData:
     file = Source(source)
     try:
         reading = read_yaml(file.text)
-        if repeated := [each for each in reading.findings if each.code == "duplicate-key"]:
-            raise InputError(repeated)
+        repeated_keys = [finding for finding in reading.findings if finding.code == "duplicate-key"]
+        if repeated_keys:
+            raise InputError(repeated_keys)
     except InputError as error:
-        file.stop("import-syntax", error.findings[0].message, _FIX, line=error.findings[0].line)
-    topology, spots = given_at(reading.data, "topology"), reading.scan()
-    nodes, entries = given_at(topology, "nodes"), given_at(topology, "links")
-    if not isinstance(nodes, dict) or not isinstance(entries, list):
+        first = error.findings[0]
+        file.stop("import-syntax", first.message, _FIX, line=first.line)
+
+    # `given_at` returns the value at a dotted path of keys, or `None`.
+    topology = given_at(reading.data, "topology")
+    positions = reading.scan()
+    nodes = given_at(topology, "nodes")
+    link_entries = given_at(topology, "links")
+    if not isinstance(nodes, dict) or not isinstance(link_entries, list):
         file.stop("import-syntax", "`topology` needs `nodes` and `links`", _FIX)
-    links, outside = [], []
-    for at, entry in enumerate(entries):
-        line = spots.find(("topology", "links", at))[0].place.line
-        written = given_at(entry, "endpoints")
-        ends = [_end(each) for each in written] if isinstance(written, list) else []
-        unknown = {node for node, _ in ends if node not in nodes}
-        if given_at(entry, "endpoint") or unknown & _OUTSIDE:
-            outside.append(line)
+
+    links = _read_links(file, link_entries, nodes, positions)
+    note("Only the links' endpoints and the nodes' kinds are used.", is_warning=False)
+
+    is_switch = {name: True for name in nodes if _kind(topology, nodes[name]) not in _GENERIC_KINDS}
+    cables, _ = merge_ends(file, links)
+    return data_at_one_rate(file, cables, options, is_switch)
+
+
+def _read_links(
+    file: Source, entries: list[Any], nodes: dict[str, Any], positions: Spot
+) -> list[Link]:
+    """Return the links between two nodes of the lab; `positions` locates values in the text."""
+    links = []
+    skipped_lines = []
+    for index, entry in enumerate(entries):
+        position, _ = positions.find(("topology", "links", index))
+        line = position.place.line
+
+        endpoints = given_at(entry, "endpoints")
+        ends = [_node_and_port(end) for end in endpoints] if isinstance(endpoints, list) else []
+        unknown_nodes = {node for node, _ in ends if node not in nodes}
+
+        # In the extended form, a link with only one end in the lab has the key `endpoint`.
+        leaves_lab = given_at(entry, "endpoint") or unknown_nodes & _LAB_HOST_NAMES
+        if leaves_lab:
+            skipped_lines.append(line)
         elif len(ends) != 2 or not all(port for _, port in ends):
             file.stop("import-syntax", "the link does not have two ports", _FIX, line=line)
-        elif unknown:
-            message = f"there is no node {quote(min(unknown))}"
+        elif unknown_nodes:
+            message = f"there is no node {quote(min(unknown_nodes))}"
             file.stop("import-reference", message, "Add it to `topology.nodes`.", line=line)
         else:
-            links.append(Link(port_of(*ends[0]), port_of(*ends[1]), "", line))
-    if outside:
-        note(f"Left out as links that leave the lab: {in_lines(outside, 20)}.")
-    note("Only the links' endpoints and the nodes' kinds are used.", is_warning=False)
-    is_switch = {name: True for name in nodes if _kind(topology, nodes[name]) not in _ANY_ROLE}
-    return data_at_one_rate(file, merge_ends(file, links)[0], options, is_switch)
+            near, far = ends
+            links.append(Link(port_of(*near), port_of(*far), speed="", line=line))
+
+    if skipped_lines:
+        note(f"Left out as links that leave the lab: {in_lines(skipped_lines, 20)}.")
+    return links
 
 
 def _kind(topology: Any, node: Any) -> str:
-    of_group = given_at(topology, f"groups.{given_at(node, 'group')}.kind")
-    return fold(
-        str(given_at(node, "kind") or of_group or given_at(topology, "defaults.kind") or "")
-    )
+    """Return a node's own, group's or default kind, without case and punctuation."""
+    group_kind = given_at(topology, f"groups.{given_at(node, 'group')}.kind")
+    kind = given_at(node, "kind") or group_kind or given_at(topology, "defaults.kind") or ""
+    return fold(str(kind))
 
 
-def _end(written: object) -> tuple[str, str]:
-    if isinstance(written, dict):
-        return str(written.get("node")), str(written.get("interface") or "")
-    node, _, port = str(written).partition(":")
+def _node_and_port(endpoint: object) -> tuple[str, str]:
+    """Return the node and the port of an endpoint in either form; a missing port is empty."""
+    if isinstance(endpoint, dict):
+        return str(endpoint.get("node")), str(endpoint.get("interface") or "")
+    node, _, port = str(endpoint).partition(":")
     return node, port

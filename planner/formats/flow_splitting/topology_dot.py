@@ -1,5 +1,13 @@
 """A cabling plan in Graphviz's DOT language: `"leaf01":"swp51" -- "spine01":"swp1"`."""
 
+# An edge is a cable between two ports. The attribute `function` or `role` of a node tells a switch
+# from a server; `fake` marks a placeholder, whose cables are left out.
+#
+#     graph site {
+#       "leaf01" [function="leaf"]
+#       "leaf01":"swp51" -- "spine01":"swp1"
+#     }
+
 import re
 from pathlib import Path
 
@@ -26,16 +34,18 @@ FORMAT = Format(
     required=("rate",),
 )
 
+# The part of DOT's grammar that is read. The quantifiers `*+` and `++` never backtrack.
 _QUOTED = r'"(?:[^"\\]|\\.)*+"'
-_ID = rf"(?:{_QUOTED}|(?:[\w./]|-(?![->]))++)"
-_END = rf"{_ID}(?:\s*:\s*{_ID})*+"
-_HEADER = rf"(?i:(?:strict\s+)?(?:di|sub)?graph)\s*+{_ID}?\s*\{{"
-_COMMENT = re.compile(rf"({_QUOTED})|(?://|#).*|/\*(?s:.*?)(?:\*/|\Z)")
+_ID = rf"(?:{_QUOTED}|(?:[\w./]|-(?![->]))++)"  # A bare name may contain `-`, but no `--` or `->`.
+_END = rf"{_ID}(?:\s*:\s*{_ID})*+"  # `device` or `device:port`
+_HEADER = rf"(?i:(?:strict\s+)?(?:di|sub)?graph)\s*+{_ID}?\s*\{{"  # `graph site {`
 _STATEMENT = re.compile(
-    rf"{_HEADER}|[{{}};]|{_ID}\s*=\s*{_ID}"
-    rf'|(?P<ends>{_END}(?:\s*-[->]\s*{_END})*)(?P<attributes>(?:\s*\[(?:{_QUOTED}|[^]["])*+\])*)'
+    rf"{_HEADER}|[{{}};]|{_ID}\s*=\s*{_ID}"  # These are skipped, as is a setting like `rankdir=LR`.
+    rf"|(?P<ends>{_END}(?:\s*-[->]\s*{_END})*)"  # A node or an edge,
+    rf'(?P<attributes>(?:\s*\[(?:{_QUOTED}|[^]["])*+\])*)'  # followed by any `[key=value]`.
     r"|(?P<unknown>\S.*)"
 )
+_STRING_OR_COMMENT = re.compile(rf"(?P<string>{_QUOTED})|(?://|#).*|/\*(?s:.*?)(?:\*/|\Z)")
 _ROLE = re.compile(r"(?P<switch>leaf|spine|switch|exit|core)|host|server|fake", re.IGNORECASE)
 _FIX = 'Write each cable as `"leaf01":"swp51" -- "spine01":"swp1"`, within `graph { ... }`.'
 
@@ -48,30 +58,65 @@ def signature(sample: Sample) -> Match:
 def read(source: Path, options: Options) -> InstanceData:
     """Return a cluster description or an instance; raises `InputError` with the first error."""
     file = Source(source)
-    text = _COMMENT.sub(lambda match: match[1] or "\n" * match[0].count("\n"), file.text)
+    links, roles = _read_graph(file)
+
+    placeholders = {device for device, role in roles.items() if role.group() == "fake"}
+    note_unused_keys(sorted(placeholders), "Placeholders with the function `fake` are")
+    links = [link for link in links if placeholders.isdisjoint((link.near.device, link.far.device))]
+
+    is_switch = {device: bool(role["switch"]) for device, role in roles.items()}
+    cables, _ = merge_ends(file, links)
+    return data_at_one_rate(file, cables, options, is_switch)
+
+
+def _read_graph(file: Source) -> tuple[list[Link], dict[str, re.Match[str]]]:
+    """Return the edges, and the match of `_ROLE` for each device that has a known role."""
+    text = _without_comments(file.text)
     if not text.rstrip("; \t\n").endswith("}"):
         file.stop("import-syntax", "the graph does not end with `}`", _FIX, line=last_line(file))
-    lines, links, roles, keys = Lines(text), list[Link](), {}, set[str]()
+
+    lines = Lines(text)
+    links: list[Link] = []
+    roles = {}
+    unused_attributes: set[str] = set()
     for statement in _STATEMENT.finditer(text):
         line = lines.place(statement.start()).line
-        written = re.findall(_END, re.sub(rf"({_ID})|-[->]", r"\1 ", statement["ends"] or ""))
-        ends = [_end(each, f"{line}.{len(links)}") for each in written]
+        ends = _ends(statement["ends"] or "", cable_id=f"{line}.{len(links)}")
         if statement["unknown"] or len(ends) > 2 or not all(end.device for end in ends):
-            file.stop("import-syntax", f"{quote(statement[0])} is no cable", _FIX, line=line)
+            file.stop("import-syntax", f"{quote(statement.group())} is no cable", _FIX, line=line)
+
         attributes = dict(re.findall(rf"\b(\w+)\s*=\s*({_ID})", statement["attributes"] or ""))
         if len(ends) == 2:
-            links.append(Link(ends[0], ends[1], "", line))
-        elif role := _ROLE.search(attributes.pop("function", "") + attributes.pop("role", "")):
-            roles[ends[0].device] = role
-        keys.update(attributes)
-    note_unused_keys(sorted(keys), "Attributes")
-    fake = {device for device, role in roles.items() if role[0] == "fake"}
-    note_unused_keys(sorted(fake), "Placeholders with the function `fake` are")
-    links = [link for link in links if fake.isdisjoint((link.near.device, link.far.device))]
-    is_switch = {device: bool(role["switch"]) for device, role in roles.items()}
-    return data_at_one_rate(file, merge_ends(file, links)[0], options, is_switch)
+            near, far = ends
+            links.append(Link(near, far, speed="", line=line))
+        elif len(ends) == 1:
+            role = _ROLE.search(attributes.pop("function", "") + attributes.pop("role", ""))
+            if role:
+                roles[ends[0].device] = role
+        unused_attributes.update(attributes)
+
+    note_unused_keys(sorted(unused_attributes), "Attributes")
+    return links, roles
 
 
-def _end(text: str, place: str) -> End:
-    device, _, port = text.replace('"', "").partition(":")
-    return port_of(device, port.strip(), place)
+def _without_comments(text: str) -> str:
+    """Remove the comments outside strings, but keep their line breaks for the line numbers."""
+
+    def replacement(match: re.Match[str]) -> str:
+        if match["string"]:
+            return match["string"]
+        return "\n" * match.group().count("\n")
+
+    return _STRING_OR_COMMENT.sub(replacement, text)
+
+
+def _ends(node_or_edge: str, cable_id: str) -> list[End]:
+    """Return the ports in `a:p1 -- b:p2`. A port without a name is called after `cable_id`."""
+    # Remove the edge operators. Names are matched first, since a quoted one may contain `--`.
+    without_operators = re.sub(rf"({_ID})|-[->]", r"\1 ", node_or_edge)
+
+    ends = []
+    for text in re.findall(_END, without_operators):
+        device, _, port = text.replace('"', "").partition(":")
+        ends.append(port_of(device, port.strip(), cable_id))
+    return ends
