@@ -1,5 +1,13 @@
 """A cable sheet: rows with two devices, a rate, and optionally ports, a count and a status."""
 
+# A row may stand for several cables, by a count or by ranges of ports. Rows that are not working
+# network cables, such as the last one here, are left out and named in a note.
+#
+#     Device A,Port A,Device B,Port B,Speed,Status
+#     gpu1,eth0,leaf1,swp1,400G,connected
+#     leaf1,swp[25-28],spine1,swp[1-4],400G,connected
+#     leaf1,swp29,spine2,swp1,400G,planned
+
 import re
 from collections import defaultdict
 from collections.abc import Collection
@@ -16,13 +24,20 @@ from planner.formats.fabrics.links import End, Link, merge_ends
 from planner.formats.fabrics.port_ranges import dashed_prefixes, may_be_range, ports_in
 from planner.formats.fabrics.report import Finding
 from planner.formats.fabrics.units import rate_text
+from planner.formats.flow_splitting.fabrics.sheet_columns import (
+    DEVICE_COLUMNS,
+    PORT_COLUMNS,
+    rate_unit,
+    read_sheet,
+)
+from planner.formats.flow_splitting.fabrics.sheet_rows import NO_PORT, Cells, skip_reasons
 from planner.formats.format import Format
 from planner.formats.options import Options
 from planner.formats.sample import Match, Sample
 from planner.formats.source import Source, whole_cell
 from planner.formats.yaml_writer import InstanceData
-from planner.loading.data_files.tables import FIRST_END, SECOND_END, Table
-from planner.loading.words import fold, in_lines, quote
+from planner.loading.data_files.tables import Table
+from planner.loading.words import in_lines, quote
 from planner.models.base.field_errors import fix_of
 from planner.models.base.quantities import LINK_RATE, parse
 
@@ -49,212 +64,154 @@ FORMAT = Format(
 )
 
 MOST_PER_ROW = 1024
+"""Most cables that one row may stand for."""
 MOST_ADDED = 100_000
 """Most cables that counts and ranges may add to the rows of a sheet."""
 
 
-def _headings(sides: Collection[str], *nouns: str) -> tuple[str, ...]:
-    pairs = [(side, noun) for side in sides for noun in nouns]
-    return (*(side + noun for side, noun in pairs), *(noun + side for side, noun in pairs))
-
-
-_FIRST = ("start", "source", "src", "from", "local", "a", "side a", "a end", "1")
-_SECOND = (
-    "end",
-    "target",
-    "destination",
-    "dest",
-    "dst",
-    "to",
-    "remote",
-    "peer",
-    "b",
-    "side b",
-    "z",
-    "z end",
-    "2",
-)
-_DEVICES = {
-    "from_column": ("Device A", *_headings(_FIRST, "device"), "side a"),
-    "to_column": ("Device B", *_headings(_SECOND, "device"), "side b"),
-}
-_PORTS = {
-    "from_port_column": (*_headings(_FIRST, "port", "interface"), "side a name", "termination a"),
-    "to_port_column": (*_headings(_SECOND, "port", "interface"), "side b name", "termination b"),
-}
-_TYPES = ("type", "cable_type", "side_a_type", "side_b_type")
-_UNITS = ("", "link", "Gbps", "Gbit/s", "Mbps", "Mbit/s")
-_COUNTS = ("qty", "quantity", "count", "cables", "links")
-_COLUMNS = {
-    "from_column": (*_DEVICES["from_column"], *FIRST_END),
-    "to_column": (*_DEVICES["to_column"], *SECOND_END),
-    **_PORTS,
-    "rate_column": _headings(_UNITS, "bandwidth", "speed", "rate"),
-    "count_column": _headings(("", "cable", "link", "number of", "no of", "num"), *_COUNTS),
-    "status_column": (*_headings(("", "cable", "link", "oper"), "status", "state"), "connected"),
-    **dict.fromkeys(_TYPES, ()),
-}
-_CONNECTED = re.compile(
-    r"connected|(link)?up|active|ok|installed|in(service|use)|live|online|enabled|y(es)?|true|1"
-)
-_NOT_CONNECTED = re.compile(
-    r"planned|decom\w*|(dis|not|un)connect(ed)?|\w*(down|disabled)|failed|faulty|broken|offline"
-    r"|inactive|spare|reserved|unused|removed|retired|pending|maintenance|no?|false|0"
-)
-_OTHER_TYPE = re.compile(r"(dcim)?(power|console)(\w*port|outlet|feed|cable|cord)?|circuit\w*")
-_OTHER_PORT = re.compile(r"psu|pwr|power|outlet|console|mgmt|management|bmc|ipmi|idrac|ilo")
-_NO_PORT = re.compile(r"n/?a|tb[acd]|none|null|unknown|[-?\u2013\u2014]*", re.IGNORECASE)
-_PANEL = re.compile(r"(?<![a-z])(patch|odf)|panel|(front|rear) ?port", re.IGNORECASE)
-
-
 def signature(sample: Sample) -> Match:
-    """Match a table with two columns of devices; an edge list has none that are called so."""
-    return Match.of(sample.has_columns(_DEVICES), possible=sample.has_columns(_PORTS))
+    """Match a table with two headings of devices, or possibly of ports; an edge list has none."""
+    return Match.of(sample.has_columns(DEVICE_COLUMNS), possible=sample.has_columns(PORT_COLUMNS))
 
 
 def read(source: Path, options: Options) -> InstanceData:
     """Return a cluster description or an instance; raises `InputError` with the first error."""
     file = Source(source)
-    named = {name: (options.text(name, ""),) for name in _COLUMNS if name in options}
-    ignored = {name for name in named if named[name] == ("none",)} - _DEVICES.keys()
-    empty = dict.fromkeys(_PORTS, "unnamed ports") | dict.fromkeys(_TYPES, "network cables")
-    empty |= {"count_column": "one cable per port", "status_column": "connected"}
-    # Power cables and circuits have no rate or device; in other rows these are required later.
-    empty |= dict.fromkeys(_DEVICES, "missing") | {"rate_column": options.text("rate", "missing")}
-    table = file.table(
-        {name: headings for name, headings in (_COLUMNS | named).items() if name not in ignored},
-        needed=[name for name in _DEVICES | named if name not in ignored],
-        numbers=["rate_column", "count_column"],
-        quantities={"rate_column": LINK_RATE},
-        empty=empty,
-    )
-    rates: dict[str, Fraction] = {}
-    cables, unconfirmed = merge_ends(file, _links(file, table, options, rates))
-    pairs = {(link.near.device, link.far.device) for link in unconfirmed}
+    links, rate_of_speed = _read_links(file, read_sheet(file, options), options)
+
+    # Two rows that name the same two ports are one cable. Rows from A to B and from B to A whose
+    # ports do not match may be one cable too, so the user is warned of them.
+    cables, listed_once = merge_ends(file, links)
+    pairs = {(link.near.device, link.far.device) for link in listed_once}
     both_ways = [f"{a} and {b}" for a, b in sorted(pairs) if a < b and (b, a) in pairs]
     title = "Devices listed in both directions without matching ports; each row counts as a cable"
-    return ethernet_data(file, cables, options, rates, Finding(title, both_ways))
+    return ethernet_data(file, cables, options, rate_of_speed, Finding(title, both_ways))
 
 
-def _links(file: Source, table: Table, options: Options, rates: dict[str, Fraction]) -> list[Link]:
-    """Return the working cables, add their bit/s to `rates`, and name the rows read specially."""
-    unit = _unit(table, options)
+def _read_links(
+    file: Source, table: Table, options: Options
+) -> tuple[list[Link], dict[str, Fraction]]:
+    """Return the working cables, and the bit/s of each of their speeds, which are texts."""
+    unit = rate_unit(table, options)
     rows = {line: defaultdict(str, cells) for line, cells in table.records()}
-    reasons = {line: _reason_to_skip(file, line, cells, options) for line, cells in rows.items()}
-    # A cable that is listed from both ends is down if either row says so.
-    mirrored = {_ends(rows[line])[::-1]: reason for line, reason in reasons.items() if reason}
-    ports = {cells[name] for cells in rows.values() for name in _PORTS}
-    dashed = None if options.flag("single_ports") else dashed_prefixes(ports)
+    skip_reason = skip_reasons(file, rows, options)
+
+    # `Ethernet1-2` could be a range. If the sheet also has `Ethernet1-1`, which cannot be one, then
+    # `Ethernet` is a dashed prefix: the dash is part of its ports' names.
+    dashed = None
+    if not options.flag("single_ports"):
+        port_cells = {cells[column] for cells in rows.values() for column in PORT_COLUMNS}
+        dashed = dashed_prefixes(port_cells)
+
     links: list[Link] = []
-    readings: defaultdict[str, list[int]] = defaultdict(list)
+    rate_of_speed: dict[str, Fraction] = {}
+    lines_by_note: defaultdict[str, list[int]] = defaultdict(list)
     for line, cells in rows.items():
-        has_ports = not any(_NO_PORT.fullmatch(cells[name]) for name in _PORTS)
-        if reason := reasons[line] or (has_ports and mirrored.get(_ends(cells))):
-            readings[f"Left out as no working network cable ({quote(reason)})"].append(line)
+        if reason := skip_reason[line]:
+            lines_by_note[f"Left out as no working network cable ({quote(reason)})"].append(line)
             continue
-        if not all(clean_name(cells[name]) for name in _DEVICES):
+        if not all(clean_name(cells[column]) for column in DEVICE_COLUMNS):
             fix = "Remove totals and section titles, and fill in merged cells."
             file.stop("import-syntax", "the row does not name two devices", fix, line=line)
-        rate = _rate(file, line, cells["rate_column"], unit, options)
+
+        rate = _bits_per_second(file, line, cells["rate_column"], unit, options)
         speed = rate_text(rate)
-        rates[speed] = rate
-        pairs = _port_pairs(file, line, cells, dashed)
-        if len(pairs) > 1:
-            readings[f"Read as {len(pairs)} cables of {speed} each"].append(line)
-        elif dashed is not None and any(map(may_be_range, pairs[0])):
-            readings["Read as one cable, not as a port range such as `swp[1-8]`"].append(line)
-        for number, (near, far) in enumerate(pairs):
-            unnamed = f"{UNNAMED_PORT} {line}{f'.{number}' if number else ''})"
-            first = _end(file, line, cells["from_column"], near or unnamed)
-            second = _end(file, line, cells["to_column"], far or unnamed)
-            links.append(Link(first, second, speed, line))
+        rate_of_speed[speed] = rate
+
+        port_pairs = _port_pairs(file, line, cells, dashed)
+        if len(port_pairs) > 1:
+            lines_by_note[f"Read as {len(port_pairs)} cables of {speed} each"].append(line)
+        elif dashed is not None and any(map(may_be_range, port_pairs[0])):
+            lines_by_note["Read as one cable, not as a port range such as `swp[1-8]`"].append(line)
+
+        links += _links_of_row(file, line, cells, port_pairs, speed)
         if len(links) > len(rows) + MOST_ADDED:
             message = f"counts and ranges add more than {MOST_ADDED:,} cables"
             file.stop("import-size", message, "Check them, or import a part.", line=line)
-    for reading, lines in readings.items():
-        note(f"{reading}: {in_lines(lines, 20)}.")
-    return links
 
-
-def _ends(cells: dict[str, str]) -> tuple[tuple[str, str], ...]:
-    return tuple((cells[at], cells[port]) for at, port in zip(_DEVICES, _PORTS, strict=True))
-
-
-def _reason_to_skip(file: Source, line: int, cells: dict[str, str], options: Options) -> str:
-    """Return the cell that shows that a row is no working network cable; empty if it is one."""
-    reasons = [cells[name] for name in _TYPES if _OTHER_TYPE.fullmatch(fold(cells[name]))]
-    if not cells["rate_column"]:  # The option `rate` must not turn these into fabric links.
-        reasons += [cells[name] for name in _PORTS if _OTHER_PORT.match(fold(cells[name]))]
-    if reasons or whole_cell(cells["count_column"]) == 0:
-        return reasons[0] if reasons else "count 0"
-    status = cells["status_column"]
-    listed = map(fold, options.text("connected", "").split(","))
-    if status and fold(status) not in listed and not _CONNECTED.fullmatch(fold(status)):
-        if "connected" in options or _NOT_CONNECTED.fullmatch(fold(status)):
-            return status
-        fix = (
-            "List further statuses of working cables in the option `connected`; other unknown "
-            "ones are then left out. The option `status_column=none` ignores the column."
-        )
-        file.stop("import-syntax", f"the status {quote(status)} is unknown", fix, line=line)
-    if panel := next(filter(_PANEL.search, (cells[name] for name in (*_TYPES, *_DEVICES))), ""):
-        fix = "Write one row for the whole path, with the devices at its two ends."
-        file.stop("import-unsupported", f"{quote(panel)} is a patch panel", fix, line=line)
-    return ""
+    for text, lines in lines_by_note.items():
+        note(f"{text}: {in_lines(lines, 20)}.")
+    return links, rate_of_speed
 
 
 def _port_pairs(
-    file: Source, line: int, cells: dict[str, str], dashed: Collection[str] | None
+    file: Source, line: int, cells: Cells, dashed: Collection[str] | None
 ) -> list[tuple[str, str]]:
-    """Return both ports of each cable of a row; with `dashed=None` no cell is a range."""
-    written = ["" if _NO_PORT.fullmatch(cells[name]) else cells[name] for name in _PORTS]
-    ends = [[cell] if dashed is None else ports_in(cell, dashed) for cell in written]
-    counts = {quote(cell): len(end) for cell, end in zip(written, ends, strict=True) if cell}
-    if cell := cells["count_column"]:
-        counts[f"count {quote(cell)}"] = whole_cell(cell) or 0
-    count, *others = set(counts.values()) or {1}
-    if others or not 0 < count <= MOST_PER_ROW:
-        problem = "different numbers of cables" if others else "no valid number of cables"
+    """Return the two ports of each cable of a row; a port without a name is empty.
+
+    `dashed` holds the prefixes that start no range. If it is `None`, every cell is a single port.
+    """
+    # The port cells and the count each give a number of cables, which must all agree. The keys are
+    # the cells as an error message quotes them.
+    counts = {}
+    ports_by_end = []
+    for column in PORT_COLUMNS:
+        cell = "" if NO_PORT.fullmatch(cells[column]) else cells[column]
+        ports = [cell] if dashed is None else ports_in(cell, dashed)
+        ports_by_end.append(ports)
+        if cell:
+            counts[quote(cell)] = len(ports)
+    if count_cell := cells["count_column"]:
+        counts[f"count {quote(count_cell)}"] = whole_cell(count_cell) or 0
+
+    count, *other_counts = set(counts.values()) or {1}
+    if other_counts or not 0 < count <= MOST_PER_ROW:
+        problem = "different numbers of cables" if other_counts else "no valid number of cables"
         fix = (
             f"Give equally many ports at both ends, at most {MOST_PER_ROW}, and a row to each leg "
             "of a breakout. Or use `single_ports=true` (`1-2` is a name) or `count_column=none`."
         )
         file.stop("import-count", f"the row gives {problem}: {', '.join(counts)}", fix, line=line)
-    near, far = (end * (count // len(end)) for end in ends)
-    return list(zip(near, far, strict=True))
+
+    # An end without port names has one empty entry, which is repeated for every cable.
+    near_ports, far_ports = (ports * (count // len(ports)) for ports in ports_by_end)
+    return list(zip(near_ports, far_ports, strict=True))
 
 
-def _end(file: Source, line: int, cell: str, port: str) -> End:
-    if re.search(r"^#|\d,\S|\[\d+[-,]", cell):
-        message = f"{quote(cell)} is {'a comment' if cell[0] == '#' else 'several devices'}"
-        file.stop("import-syntax", message, "Name one device at each end.", line=line)
-    return port_of(cell, port)
+def _links_of_row(
+    file: Source, line: int, cells: Cells, port_pairs: list[tuple[str, str]], speed: str
+) -> list[Link]:
+    """Return a link for each pair of ports. Unnamed ports become `(line 7)`, `(line 7.1)`, ..."""
+    links = []
+    for index, (near_port, far_port) in enumerate(port_pairs):
+        suffix = f".{index}" if index else ""
+        stand_in = f"{UNNAMED_PORT} {line}{suffix})"
+        near = _end(file, line, cells["from_column"], near_port or stand_in)
+        far = _end(file, line, cells["to_column"], far_port or stand_in)
+        links.append(Link(near, far, speed, line))
+    return links
 
 
-def _unit(table: Table, options: Options) -> str:
-    """Return the unit of rates that are bare numbers; empty if it is unknown."""
-    headings = dict(zip(table.columns, table.header.cells, strict=True))
-    heading = headings.get("rate_column", "")
-    anywhere = re.search(r"[gm]b(ps|it/?s)", heading, re.IGNORECASE)
-    is_sonic = (fold(headings["from_column"]), fold(heading)) == ("startdevice", "bandwidth")
-    unit = anywhere[0] if anywhere else "Mbit/s" if is_sonic else ""
-    return options.text("rate_unit", table.units.get("rate_column", unit))
+def _end(file: Source, line: int, device: str, port: str) -> End:
+    """Return one end of a cable; raises `InputError` unless the cell names a single device."""
+    if device.startswith("#"):
+        problem = "a comment"
+    elif re.search(r"\d,\S|\[\d+[-,]", device):  # Such as `gpu1,gpu2` or `gpu[1-4]`.
+        problem = "several devices"
+    else:
+        return port_of(device, port)
+
+    message = f"{quote(device)} is {problem}"
+    file.stop("import-syntax", message, "Name one device at each end.", line=line)
 
 
-def _rate(file: Source, line: int, cell: str, unit: str, options: Options) -> Fraction:
-    """Return the bit/s of a cable."""
+def _bits_per_second(file: Source, line: int, cell: str, unit: str, options: Options) -> Fraction:
+    """Return the rate of a cable; `unit` is that of a bare number, and empty if it is unknown."""
     if not cell and "rate" in options:
         return 8 * Fraction(options.quantity("rate", LINK_RATE, ""))
-    if re.fullmatch(r"[\d.]+([eE]\+?\d+)?", cell):
+
+    is_bare_number = re.fullmatch(r"[\d.]+([eE]\+?\d+)?", cell)
+    if is_bare_number:
         if not unit:
             fix = "Give it with the option `rate_unit`, such as `Gbit/s`."
             file.stop("import-syntax", f"the rate `{cell[:40]}` has no unit", fix, line=line)
         cell = f"{cell} {unit}"
+
     try:
-        rate = parse(cell or "0", LINK_RATE)
+        bytes_per_second = parse(cell or "0", LINK_RATE)
     except PydanticCustomError as error:
         file.stop("import-syntax", error.message(), fix_of(error), line=line)
-    if rate <= 0:
+    if bytes_per_second <= 0:
         fix = "Fill it in, name its column with `rate_column`, or give the option `rate`."
         file.stop("import-syntax", "the cable has no rate above zero", fix, line=line)
-    return 8 * Fraction(rate)
+    return 8 * Fraction(bytes_per_second)

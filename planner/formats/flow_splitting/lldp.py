@@ -1,23 +1,33 @@
 """The neighbours that lldpd reports as `json` or `json0`, paired into cables."""
 
+# The source is a folder with one JSON file per device, which is named after the device:
+#
+#     leaf1.json   lists the neighbour on its port swp1: the port swp7 of spine1
+#     spine1.json  lists the neighbour on its port swp7: the port swp1 of leaf1
+#
+# These two entries are one cable. A neighbour without a file, such as a server, is imported too.
+
 import re
 from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Any, NamedTuple
 
 from planner.formats.accounting import note, note_unused_keys
 from planner.formats.fabrics.ethernet import ETHERNET_OPTIONS, data_at_one_rate, port_of
 from planner.formats.fabrics.importer import PROBLEMS
 from planner.formats.fabrics.links import Link
+from planner.formats.flow_splitting.fabrics.lldp_json import (
+    FIX,
+    Neighbour,
+    read_neighbours,
+    short_host_name,
+)
 from planner.formats.format import Format
 from planner.formats.options import Options
 from planner.formats.sample import Match, Sample
 from planner.formats.source import Source
 from planner.formats.yaml_writer import InstanceData
 from planner.loading.words import quote
-from planner.models.descriptions.expansion import given_at
-from planner.models.descriptions.hostlist import natural
 
 FORMAT = Format(
     name="lldp",
@@ -31,15 +41,7 @@ FORMAT = Format(
 )
 
 _AFFIX = re.compile(r"^(lldp[a-z]*[-_.])?(neighbou?rs[-_.])?|([-_.](lldp[a-z]*|neighbou?rs))+$")
-_FIX = "Save the output of `lldpcli -f json0 show neighbors` on each switch as HOSTNAME.json."
-
-
-class _Neighbour(NamedTuple):
-    port: str
-    """The local port."""
-    peer: str
-    peer_port: str
-    """Empty if the peer sends no name for it."""
+"""The words around the device's name in a file name such as `lldp-leaf1` or `leaf1_neighbors`."""
 
 
 def signature(sample: Sample) -> Match:
@@ -51,79 +53,88 @@ def signature(sample: Sample) -> Match:
 
 def read(source: Path, options: Options) -> InstanceData:
     """Return a cluster description or an instance; raises `InputError` with the first error."""
-    listed = sorted(source.glob("[!.]*")) if source.is_dir() else []
-    paths = [path for path in listed if path.suffix == ".json"] or listed or [source]
-    note_unused_keys((path.name for path in listed if path not in paths), "Files")
+    paths = _device_files(source)
     note("Only the names of the files, neighbours and ports are used.", is_warning=False)
-    seen: dict[str, list[_Neighbour]] = {}
+
+    neighbours_of: dict[str, list[Neighbour]] = {}
     for path in paths:
-        file, device = Source(path), _host(_AFFIX.sub("", path.stem))
-        if device in seen:
+        file = Source(path)
+        device = short_host_name(_AFFIX.sub("", path.stem))
+        if device in neighbours_of:
             file.stop("import-reference", f"another file describes {quote(device)}", "Keep one.")
-        seen[device] = _neighbours(file)
-    spelling = {each.peer.lower(): each.peer for own in seen.values() for each in own}
-    cables = list(_cables({spelling.get(name.lower(), name): own for name, own in seen.items()}))
-    file.path, file.text = source.resolve(), ""  # What follows concerns the whole folder.
-    for end, count in Counter(end for link in cables for end in (link.near, link.far)).items():
+        neighbours_of[device] = read_neighbours(file)
+    cables = list(_cables(_with_reported_names(neighbours_of)))
+
+    # What follows concerns the whole folder, so the last file is made to stand for it.
+    file.path = source.resolve()
+    file.text = ""
+    cables_at_port = Counter(end for link in cables for end in (link.near, link.far))
+    for end, count in cables_at_port.items():
         if count > 1:
-            fix = f"Give every device its own host name. {_FIX}"
+            fix = f"Give every device its own host name. {FIX}"
             file.stop("import-reference", f"{end} has {count} cables", fix)
     return data_at_one_rate(file, cables, options)
 
 
-def _host(name: str) -> str:
-    return name if name.replace(".", "").isdecimal() else name.partition(".")[0]
+def _device_files(source: Path) -> list[Path]:
+    """Return a folder's `.json` files, or else all its visible files, or else the source itself."""
+    visible = sorted(source.glob("[!.]*")) if source.is_dir() else []
+    json_files = [path for path in visible if path.suffix == ".json"]
+    paths = json_files or visible or [source]
+    note_unused_keys((path.name for path in visible if path not in paths), "Files")
+    return paths
 
 
-def _entries(owner: Any, key: str) -> list[Any]:
-    """Return the values of a key; `json0` always lists them, and `json` only several."""
-    value = given_at(owner, key) or []
-    return value if isinstance(value, list) else [value]
+def _with_reported_names(neighbours_of: dict[str, list[Neighbour]]) -> dict[str, list[Neighbour]]:
+    """Spell each device as its neighbours do, since the name of its file may differ in case."""
+    reported_name = {}
+    for neighbours in neighbours_of.values():
+        for neighbour in neighbours:
+            reported_name[neighbour.peer.lower()] = neighbour.peer
+    return {
+        reported_name.get(device.lower(), device): neighbours
+        for device, neighbours in neighbours_of.items()
+    }
 
 
-def _text(owner: Any, key: str, field: str = "value") -> str:
-    value = next(iter(_entries(owner, key)), "")
-    return str(value.get(field, "") if isinstance(value, dict) else value)
+def _cables(neighbours_of: dict[str, list[Neighbour]]) -> Iterator[Link]:
+    """Yield each cable once, and remove its entries at both ends from `neighbours_of`."""
+    local_ports = {
+        (device, neighbour.port)
+        for device, neighbours in neighbours_of.items()
+        for neighbour in neighbours
+    }
+    for device, neighbours in neighbours_of.items():
+        # Entries that name an existing port of the peer come first (`False` sorts before `True`),
+        # so that no other cable takes that port.
+        neighbours.sort(key=lambda entry: (entry.peer, entry.peer_port) not in local_ports)
 
-
-def _named(owner: Any, key: str) -> Iterator[tuple[str, Any]]:
-    """Yield names and entries; `json0` has the name in the entry, and `json` as its key."""
-    for entry in _entries(owner, key):
-        is_keyed = isinstance(entry, dict) and entry.keys().isdisjoint(("name", "id"))
-        yield from entry.items() if is_keyed else [(_text(entry, "name"), entry)]
-
-
-def _neighbours(file: Source) -> list[_Neighbour]:
-    """Return the neighbour on each port that has exactly one with a name, in the order of ports."""
-    data = file.json(_FIX, None)
-    if given_at(data, "lldp") is None:
-        file.stop("import-syntax", "the key `lldp` is missing", _FIX)
-    peers: dict[str, dict[str, str]] = {}
-    for port, entry in (x for root in _entries(data, "lldp") for x in _named(root, "interface")):
-        remote = next(iter(_entries(entry, "port")), None)
-        name = _text(remote, "id")
-        if _text(remote, "id", "type") == "mac" or name.isdecimal():
-            name = "" if " " in _text(remote, "descr") else _text(remote, "descr")
-        named = {_host(peer): name for peer, _ in _named(entry, "chassis") if peer}
-        peers[port] = named | peers.get(port, {})
-    unclear = [port for port in peers if len(peers[port]) != 1]
-    note_unused_keys(unclear, f"{file.name}: ports with several neighbours or an unnamed one are")
-    clear = sorted(peers.keys() - unclear, key=natural)
-    return [_Neighbour(port, *peers[port].popitem()) for port in clear]
-
-
-def _cables(seen: dict[str, list[_Neighbour]]) -> Iterator[Link]:
-    """Yield each cable once. Its ends are paired by port name, or else (aliases) in port order."""
-    local_ports = {(device, each.port) for device, own in seen.items() for each in own}
-    for device, neighbours in seen.items():
-        # Exact matches come first, so that no other cable takes their ends.
-        neighbours.sort(key=lambda each: (each.peer, each.peer_port) not in local_ports)
         while neighbours:
-            port, peer, peer_port = neighbours.pop(0)
-            if back := [each for each in seen.get(peer, ()) if each.peer == device]:
-                other = max(back, key=lambda each: each.port == peer_port or each.peer_port == port)
-                seen[peer].remove(other)
-                peer_port = other.port
-            elif peer in seen:
-                note(f"Only {quote(device)} lists its cable from {quote(port)} to {quote(peer)}.")
-            yield Link(port_of(device, port), port_of(peer, peer_port, f"{device} {port}"), "", 0)
+            entry = neighbours.pop(0)
+            port, peer, peer_port = entry
+            if peer in neighbours_of:
+                reverse = _reverse_entry(device, entry, neighbours_of[peer])
+                if reverse is None:
+                    note(
+                        f"Only {quote(device)} lists its cable from {quote(port)} to {quote(peer)}."
+                    )
+                else:
+                    neighbours_of[peer].remove(reverse)
+                    peer_port = reverse.port
+
+            # If the peer's port has no name, it is called after the local port.
+            far = port_of(peer, peer_port, f"{device} {port}")
+            yield Link(port_of(device, port), far, speed="", line=0)
+
+
+def _reverse_entry(
+    device: str, entry: Neighbour, peer_entries: list[Neighbour]
+) -> Neighbour | None:
+    """Return the peer's entry for the cable that `entry` of `device` describes, if it has one."""
+    candidates = [other for other in peer_entries if other.peer == device]
+    for other in candidates:
+        if other.port == entry.peer_port or other.peer_port == entry.port:
+            return other
+
+    # Both devices send aliases instead of port names, so their cables are paired in order.
+    return candidates[0] if candidates else None

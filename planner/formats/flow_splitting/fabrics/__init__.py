@@ -1,1 +1,1 @@
-"""The topology and connection files of htsim."""
+"""Parsers of the files that describe fabrics: htsim's, cable sheets and LLDP neighbours."""
