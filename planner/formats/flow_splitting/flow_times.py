@@ -1,5 +1,11 @@
 """The completion time of every flow under max-min fair sharing, from the start of its step."""
 
+# The column `rates` is `exact` if the simulation recomputed the fair rates whenever a subflow
+# ended, and `batched` if it handled several ends at once. For a normalised instance:
+#
+#     step,flow,name,ends,time,rates
+#     0,0,,host0 -> host4,1.5,exact
+
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -22,7 +28,7 @@ FORMAT = Format(
 
 
 def write(result: "Result", instance: "FlowSplitting", path: Path, options: Options) -> list[Path]:
-    """Write the table, in seconds or normalised; `rates` is as the metric `fluid_rates`."""
+    """Write the table, with times in seconds or normalised."""
     import numpy as np
 
     from planner.models.flow_splitting.evaluation.fluid import simulated_samples, step_simulations
@@ -31,16 +37,25 @@ def write(result: "Result", instance: "FlowSplitting", path: Path, options: Opti
 
     if not isinstance(result.plan, PLANS) or result.violations:
         raise CapabilityError("the result has no feasible plan")
-    labels, rows = Labels(instance), []
-    numbers = simulated_samples(instance, result.plan)
-    samples = [step_simulations(instance, result.plan, number) for number in numbers]
-    for step, simulations in enumerate(zip(*samples, strict=True)):
+    labels = Labels(instance)
+
+    # Simulate every step once, or under ECMP once for each random sample of the hash.
+    samples = simulated_samples(instance, result.plan)
+    simulations_by_sample = [step_simulations(instance, result.plan, sample) for sample in samples]
+
+    rows = []
+    for step, simulations in enumerate(zip(*simulations_by_sample, strict=True)):
+        end_times = []  # [sample][flow]
+        for simulation in simulations:
+            all_subflows = np.arange(len(simulation.flow))
+            end_times.append(simulation.ends(all_subflows))
+        rates = "exact" if all(simulation.is_exact for simulation in simulations) else "batched"
+
         flows = instance.view.steps[step].flows
-        ends = np.mean([each.ends(np.arange(len(each.flow))) for each in simulations], axis=0)
-        rates = "exact" if all(each.is_exact for each in simulations) else "batched"
-        for flow, end in enumerate(ends.tolist()):
+        for flow, mean_time in enumerate(np.mean(end_times, axis=0).tolist()):
             name = flows.names[flow] if flows.names else ""
-            rows.append((step, flow, name, labels.flow_ends(flows, flow), end, rates))
+            rows.append((step, flow, name, labels.flow_ends(flows, flow), mean_time, rates))
+
     is_in_seconds = not (instance.is_normalised or instance.workload.is_steady)
     head = ("step", "flow", "name", "ends", "time", "rates")
     return write_csv(path, head, rows, {"time": "s"} if is_in_seconds else None)

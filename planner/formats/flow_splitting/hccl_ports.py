@@ -1,6 +1,6 @@
 """HCCL's `MultiQpSrcPort.cfg`: a line `source,target=port,port` for each pair of addresses."""
 
-from planner.formats.flow_splitting.source_ports import FORMAT as TABLE
+from planner.formats.flow_splitting.source_ports import FORMAT as SOURCE_PORTS
 from planner.formats.format import Format, Target
 
 FORMAT = Format(
@@ -8,7 +8,7 @@ FORMAT = Format(
     summary="HCCL's `MultiQpSrcPort.cfg`: the UDP source ports of each pair, from probed paths.",
     problems=("flow_splitting",),
     suffixes=(".cfg",),
-    write="planner.formats.flow_splitting.plans.queue_pairs:write_hccl",
-    options={name: TABLE.options[name] for name in ("addresses", "probe", "observations")},
+    write="planner.formats.flow_splitting.plans.hccl:write",
+    options={name: SOURCE_PORTS.options[name] for name in ("addresses", "probe", "observations")},
     target=Target(program="HCCL", note="Follows CANN 8.5's manual; carried out with TCP only."),
 )

@@ -3,6 +3,9 @@
 Two tiers become a leaf-spine fabric, three tiers a graph with the hosts as nodes.
 """
 
+# A `.topo` file has settings such as `Nodes 16` and `Tiers 2`. A `.cm` file has a line such as
+# `0->1 id 1 start 0 size 1000000` for each connection. Their parsers show whole examples.
+
 from fractions import Fraction
 from pathlib import Path
 
@@ -47,8 +50,9 @@ def read(source: Path, options: Options) -> InstanceData:
     `import-unsupported`.
     """
     tree = read_topo(Source(source))
-    matrix = None
     origin = f"{source.name} (htsim topology)"
+
+    matrix = None
     if "connections" in options:
         file = Source(Path(options.text("connections", "")))
         matrix = read_connections(file, len(tree.wiring.hosts))
@@ -57,10 +61,13 @@ def read(source: Path, options: Options) -> InstanceData:
     elif "round" in options:
         fix = "Name the .cm file with `connections`, or leave `round` out."
         raise options.refuse("round", "there are no connections", fix)
+
     shape = shape_of(tree.wiring, name=tree.name)
-    workload, comment = (
-        default_workload(shape, options) if matrix is None else _flows(matrix, options)
-    )
+    if matrix is None:
+        workload, comment = default_workload(shape, options)
+    else:
+        workload, comment = _listed_workload(matrix, options)
+
     values = {
         "problem": "flow_splitting",
         "schema_version": 1,
@@ -75,39 +82,46 @@ def read(source: Path, options: Options) -> InstanceData:
 def _after_failures(file: Source, tree: FatTree, matrix: Matrix) -> FatTree:
     """Return the network without the links that the connection matrix takes down."""
     for failure in matrix.failures:
-        left = tree.without(failure.switch, failure.link)
-        if left is None:
+        reduced = tree.without(failure.switch, failure.link)
+        if reduced is None:
             message = (
                 f"htsim finds no link {failure.link} above aggregation switch {failure.switch}"
             )
             fix = "Leave the line out, and remove the link from the instance."
             file.add_error("import-reference", message, fix, line=failure.line)
         else:
-            tree = left
+            tree = reduced
     file.stop_if_faulty()
     return tree
 
 
-def _flows(matrix: Matrix, options: Options) -> tuple[dict[str, object], str]:
+def _listed_workload(matrix: Matrix, options: Options) -> tuple[dict[str, object], str]:
+    """Return the connections of the chosen round as a workload, and a comment on it.
+
+    Round 0 waits for no trigger, and each further round is started by the end of the one before.
+    """
     connections = matrix.connections
-    rounds = 1 + max(connection.round for connection in connections)
-    asked = options.text("round", "0" if rounds == 1 else "")
-    choices = ["all", *(str(place) for place in range(rounds))]
-    if asked not in choices:
-        message = f"the connections start one after the other in {rounds} rounds"
-        fix = f"Say which are planned together: `round` from 0 to {rounds - 1}, or `all`."
+    round_count = 1 + max(connection.round for connection in connections)
+
+    # The option is required if there is more than one round.
+    chosen_round = options.text("round", "0" if round_count == 1 else "")
+    if chosen_round not in ["all", *map(str, range(round_count))]:
+        message = f"the connections start one after the other in {round_count} rounds"
+        fix = f"Say which are planned together: `round` from 0 to {round_count - 1}, or `all`."
         raise options.refuse("round", message, fix)
-    chosen = [item for item in connections if asked in ("all", str(item.round))]
+
     flows = [
         {
-            "from": f"host{item.source}",
-            "to": f"host{item.target}",
-            "size": size_text(Fraction(item.size)),
+            "from": f"host{connection.source}",
+            "to": f"host{connection.target}",
+            "size": size_text(Fraction(connection.size)),
         }
-        for item in chosen
+        for connection in connections
+        if chosen_round in ("all", str(connection.round))
     ]
-    which = "All rounds, planned as one step" if asked == "all" else f"Round {asked}"
-    comment = f"{which}: {len(flows)} of {len(connections)} connections."
+
+    title = "All rounds, planned as one step" if chosen_round == "all" else f"Round {chosen_round}"
+    comment = f"{title}: {len(flows)} of {len(connections)} connections."
     if matrix.starts_differ:
         comment += " Their different start times are ignored: the flows of a round start together."
     return {"flows": flows}, comment

@@ -1,8 +1,18 @@
 """The queue pairs of a plan as a connection matrix of htsim, which chooses their paths itself."""
 
+# Each execution of a step of the workload is a round of concurrent connections. A barrier starts a
+# round once all connections of the round before have been sent. For two rounds:
+#
+#     Nodes 2
+#     Connections 2
+#     Triggers 1
+#     0->1 id 1 start 0 size 4096 send_done_trigger 1
+#     1->0 id 2 trigger 1 size 4096
+#     trigger id 1 barrier count 1
+
 import logging
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from planner.formats.format import Format, Target
 from planner.formats.options import MissingOptionError, Options
@@ -11,6 +21,7 @@ from planner.models.base.errors import CapabilityError
 
 if TYPE_CHECKING:
     from planner.models.flow_splitting.instance import FlowSplitting
+    from planner.models.flow_splitting.network.traffic import Flows
     from planner.results.result import Result
 
 FORMAT = Format(
@@ -28,50 +39,88 @@ FORMAT = Format(
 )
 
 
-def write(result: "Result", instance: "FlowSplitting", path: Path, options: Options) -> list[Path]:
-    """Write the matrix; flows below one leaf are in it, and equal steps follow one another."""
-    import numpy as np
+_ALL_STEPS = -1
 
+
+class _Connection(NamedTuple):
+    source: int
+    target: int
+    size: int
+
+
+def write(result: "Result", instance: "FlowSplitting", path: Path, options: Options) -> list[Path]:
+    """Write the matrix, with each step as often in a row as the workload repeats it."""
     from planner.formats.flow_splitting.fabrics.htsim_cm import MOST_CONNECTIONS
     from planner.formats.flow_splitting.plans.rows import traffic_rows, whole_bytes
 
-    steps, rows = instance.view.steps, whole_bytes(traffic_rows(instance, result.plan))
-    fabric = instance.view.fabric
-    if fabric is None or instance.is_normalised or getattr(instance.topology, "rails", None):
+    steps = instance.view.steps
+    subflows = whole_bytes(traffic_rows(instance, result.plan))
+    has_rails = getattr(instance.topology, "rails", None)
+    if instance.view.fabric is None or instance.is_normalised or has_rails:
         raise CapabilityError(
             "htsim needs sizes in bytes, and a leaf-spine or fat-tree fabric without rails"
         )
-    nics = len(instance.topology.host_names())  # The ports of a striped NIC are one node.
-    parts: dict[tuple[int, int], list[float]] = {}
-    for row in rows:
-        parts.setdefault((row.step, row.flow), []).append(row.size)
-    only, rounds = options.whole("step", -1, least=0, most=len(steps) - 1), []
+    nic_count = len(instance.topology.host_names())
+
+    subflow_sizes: list[dict[int, list[float]]] = [{} for _ in steps]  # [step][flow]
+    for subflow in subflows:
+        subflow_sizes[subflow.step].setdefault(subflow.flow, []).append(subflow.size)
+
+    chosen_step = options.whole("step", _ALL_STEPS, least=0, most=len(steps) - 1)
+    rounds = []
     for number, step in enumerate(steps):
-        flows = step.flows
-        if min(flows.source_host.min(), flows.target_host.min()) < 0:
-            raise CapabilityError("htsim needs flows between hosts, and some end at a leaf")
-        source, target = np.array([flows.source_host, flows.target_host]) % nics
-        sent = [
-            (f"{source[flow]}->{target[flow]}", max(1, round(size)))
-            for flow, whole in enumerate(flows.size.tolist())
-            for size in parts.get((number, flow), [whole])
-        ]
-        rounds += [sent] * (step.repeat if only < 0 else number == only)
-    if (count := sum(map(len, rounds))) > MOST_CONNECTIONS:
+        connections = _connections(step.flows, subflow_sizes[number], nic_count)
+        if chosen_step == _ALL_STEPS:
+            rounds += [connections] * step.repeat
+        elif chosen_step == number:
+            rounds.append(connections)
+
+    count = sum(map(len, rounds))
+    if count > MOST_CONNECTIONS:
         message = f"{count:,} connections are more than {MOST_CONNECTIONS:,}"
         raise MissingOptionError(f"{message}; choose one step (option `step`), or fewer ranks")
-    lines: list[str] = []
-    for turn, sent in enumerate(rounds):
-        start = f"trigger {turn}" if turn else "start 0"
-        done = f" send_done_trigger {turn + 1}" * (turn + 1 < len(rounds))
-        numbered = enumerate(sent, len(lines) + 1)
-        lines += [f"{ends} id {at} {start} size {size}{done}" for at, (ends, size) in numbered]
-    lines += [
-        f"trigger id {at} barrier count {len(sent)}" for at, sent in enumerate(rounds[:-1], 1)
-    ]
-    head = f"Nodes {nics}\nConnections {count}\nTriggers {len(rounds) - 1}\n"
+
     logging.getLogger(__name__).warning(
         "This is the traffic, not the plan: the file has no paths and no topology. htsim routes it "
         "by its own settings, so its time is not the plan's."
     )
-    return write_file(path, head + "\n".join(lines) + "\n")
+    header = f"Nodes {nic_count}\nConnections {count}\nTriggers {len(rounds) - 1}\n"
+    return write_file(path, header + "\n".join(_lines(rounds)) + "\n")
+
+
+def _connections(
+    flows: "Flows", subflow_sizes: dict[int, list[float]], nic_count: int
+) -> list[_Connection]:
+    """Return a connection of at least one byte for each subflow of a step."""
+    # The host is -1 where a flow starts or ends at a leaf switch.
+    if min(flows.source_host.min(), flows.target_host.min()) < 0:
+        raise CapabilityError("htsim needs flows between hosts, and some end at a leaf")
+
+    # A NIC that stripes its flows over several planes counts as one host per plane. Host h belongs
+    # to NIC h modulo the number of NICs, and each NIC is one node of htsim.
+    source = (flows.source_host % nic_count).tolist()
+    target = (flows.target_host % nic_count).tolist()
+
+    connections = []
+    for flow, flow_size in enumerate(flows.size.tolist()):
+        # A flow that stays below its leaf has no subflows in the plan, and is sent whole.
+        for size in subflow_sizes.get(flow, [flow_size]):
+            connections.append(_Connection(source[flow], target[flow], max(1, round(size))))
+    return connections
+
+
+def _lines(rounds: list[list[_Connection]]) -> list[str]:
+    """Return the lines of all connections, and then of the barriers. Barrier r starts round r."""
+    connection_lines: list[str] = []
+    barrier_lines = []
+    for number, connections in enumerate(rounds):
+        start = f"trigger {number}" if number else "start 0"
+        on_end = ""
+        if number + 1 < len(rounds):
+            on_end = f" send_done_trigger {number + 1}"
+            barrier_lines.append(f"trigger id {number + 1} barrier count {len(connections)}")
+
+        for source, target, size in connections:
+            line_id = len(connection_lines) + 1
+            connection_lines.append(f"{source}->{target} id {line_id} {start} size {size}{on_end}")
+    return connection_lines + barrier_lines

@@ -1,9 +1,21 @@
 """The output of `iblinkinfo`: a heading per node and a line per port, or with `-l` only lines."""
 
+# A port's line has its LID (InfiniBand address) and number, the state of the link, and the peer's
+# LID, port and description. A GUID is the unique number of a switch or of an adapter's port.
+#
+#     Switch: 0x10 leaf1:
+#       1  1[  ] ==( 4X 106.25 Gbps Active/ LinkUp)==>  12  1[  ] "gpu01 mlx5_0" ( )
+#     CA: gpu01 mlx5_0:
+#       0xc1  12  1[  ] ==( 4X 106.25 Gbps Active/ LinkUp)==>  1  1[  ] "leaf1" ( )
+#
+# With `-l`, a line begins with its device's GUID and description, and has the peer's GUID too:
+#
+#     0x10 "leaf1" 1 1[  ] ==( 4X 106.25 Gbps Active/ LinkUp)==> 0xc1 12 1[  ] "gpu01 mlx5_0" ( )
+
 import re
 from collections import defaultdict
 from pathlib import Path
-from typing import NamedTuple
+from typing import NamedTuple, NoReturn
 
 from planner.formats.fabrics.importer import INFINIBAND_OPTIONS, PROBLEMS, fabric_data
 from planner.formats.fabrics.links import (
@@ -49,23 +61,28 @@ SIGNALLING = {
 ADAPTER_PORTS = 2
 """A device that is only named as a peer is a switch if its port number is higher."""
 
-_GUID = r"0x([0-9a-fA-F]{1,16})"
 _KINDS: dict[str, Kind] = {"Switch": "switch", "CA": "adapter", "Router": "router"}
-_HEADING = re.compile(rf"(Switch|CA|Router):?\s+(?:{_GUID}\s*)?(.*):")
+
+_GUID = r"0x(?P<guid>[0-9a-fA-F]{1,16})"
+_LID_AND_PORT = r"(?P<lid>\d{1,5})\s+(?P<port>\d{1,3})\[[ \d]*\]"
+_HEADING = re.compile(rf"(?P<kind>Switch|CA|Router):?\s+(?:{_GUID}\s*)?(?P<description>.*):")
 _PORT = re.compile(
-    rf'(?:{_GUID}\s+(?:"(.*?)"\s+)?)?(\d{{1,5}})\s+(\d{{1,3}})\[[ \d]*\]\s*==\((.*)\)==>\s*(.*)'
+    rf'(?:{_GUID}\s+(?:"(?P<description>.*?)"\s+)?)?{_LID_AND_PORT}'
+    r"\s*==\((?P<state>.*)\)==>\s*(?P<peer>.*)"
 )
-_PEER = re.compile(rf'(?:{_GUID}\s+)?(\d{{1,5}})\s+(\d{{1,3}})\[[ \d]*\]\s*"(.*)"\s*\(.*\)')
+_PEER = re.compile(rf'(?:{_GUID}\s+)?{_LID_AND_PORT}\s*"(?P<description>.*)"\s*\(.*\)')
 _NO_PEER = re.compile(r'\[\s*\]\s*""\s*\(.*\)|"Port not available"')
-_SPEED = re.compile(r"\s*(\d+)X\s+(\d+\.?\d*) Gbps\s*(\(FDR10\))?")
+_SPEED = re.compile(r"\s*(?P<width>\d+)X\s+(?P<lane_rate>\d+\.?\d*) Gbps\s*(?P<fdr10>\(FDR10\))?")
 
 
 class _Port(NamedTuple):
-    """A line of the file. Kinds are provisional, and the peer may have no GUID."""
+    """The line of one port."""
 
     end: End
     peer: End | None
+    """As far as the line describes it, which is without its kind and perhaps without its GUID."""
     state: str
+    """Such as `4X 106.25 Gbps Active/ LinkUp`."""
     line: int
 
 
@@ -77,18 +94,20 @@ def signature(sample: Sample) -> Match:
 def read(source: Path, options: Options) -> InstanceData:
     """Return a cluster description or an instance; raises `InputError` with the first error."""
     file = Source(source)
-    ports = _ports(file)
-    # Old versions and `--switches-only` name adapters only as peers.
-    lists_adapters = any(port.end.kind != "switch" for port in ports)
+    ports = _read_ports(file)
     cables, one_ended = merge_ends(file, _links(file, ports))
-    refuse_one_ended(
-        file, [link for link in one_ended if lists_adapters or link.far.kind == "switch"]
-    )
-    inactive = [
-        f"{port.end} in line {port.line}"
-        for port in ports
-        if "Down" not in port.state and (port.peer is None or "Active" not in port.state)
-    ]
+
+    # A complete dump lists each cable from both ends. Old versions and `--switches-only` name
+    # adapters only as peers, so that only the cables between switches must then be listed twice.
+    lists_adapters = any(port.end.kind != "switch" for port in ports)
+    incomplete = [link for link in one_ended if lists_adapters or link.far.kind == "switch"]
+    refuse_one_ended(file, incomplete)
+
+    inactive = []
+    for port in ports:
+        is_up = "Down" not in port.state
+        if is_up and (port.peer is None or "Active" not in port.state):
+            inactive.append(f"{port.end} in line {port.line}")
     doubts = [
         Finding(
             "The file lists only switches, or was cut off. Cables listed from one end only",
@@ -99,66 +118,98 @@ def read(source: Path, options: Options) -> InstanceData:
     return fabric_data(file, cables, options, doubts=doubts)
 
 
-def _ports(file: Source) -> list[_Port]:
+def _read_ports(file: Source) -> list[_Port]:
+    """Return the ports in the order of the file."""
     ports = []
     heading = None
-    for number, line in dump_lines(file, r"(Switch|CA|Router):? .*:$|.*\]\s*==\("):
-        match = _PORT.fullmatch(line)
-        if match is None and (heading := _HEADING.fullmatch(line)):
+    for line, text in dump_lines(file, first=r"(Switch|CA|Router):? .*:$|.*\]\s*==\("):
+        port_match = _PORT.fullmatch(text)
+        if port_match is None:
+            heading = _HEADING.fullmatch(text)
+            if heading is None:
+                _refuse_line(file, line, text)
             continue
-        far = _PEER.fullmatch(match[6]) if match else None
-        if match is None or not (far or _NO_PEER.fullmatch(match[6])):
-            message = f"{quote(line)} is not a complete line of `iblinkinfo`"
-            file.stop("import-syntax", message, AGAIN, line=number)
-        digits, description, lid, port, state, _ = match.groups()
-        kind: Kind = "adapter"
-        if description is None:
-            if heading is None or not (digits or heading[2]):
-                message = "this port follows no heading with a GUID"
-                file.stop("import-syntax", message, AGAIN, line=number)
-            kind = _KINDS[heading[1]]
-            digits = digits or heading[2]
-            description = heading[3]
+
+        peer_match = _PEER.fullmatch(port_match["peer"])
+        if peer_match is None and not _NO_PEER.fullmatch(port_match["peer"]):
+            _refuse_line(file, line, text)
+
+        end = _local_end(file, line, port_match, heading)
+        state = port_match["state"]
         peer = None
-        if far is not None and "Down" not in state:
-            peer = End(
-                "adapter", guid(far[1]) if far[1] else "", far[3], far[4].strip(), int(far[2])
-            )
-        end = End(kind, guid(digits), port, description.strip(), int(lid))
-        ports.append(_Port(end, peer, state, number))
-    # `-l` gives no kinds, but only the ports of a switch share a GUID.
-    numbers = defaultdict(set)
-    for each in ports:
-        numbers[each.end.device].add(each.end.port)
-    return [
-        each._replace(end=each.end._replace(kind="switch"))
-        if heading is None and len(numbers[each.end.device]) > 1
-        else each
-        for each in ports
-    ]
+        if peer_match is not None and "Down" not in state:
+            peer = _peer_end(peer_match)
+        ports.append(_Port(end, peer, state, line))
+
+    if heading is None:
+        return _with_switches_marked(ports)
+    return ports
+
+
+def _refuse_line(file: Source, line: int, text: str) -> NoReturn:
+    message = f"{quote(text)} is not a complete line of `iblinkinfo`"
+    file.stop("import-syntax", message, AGAIN, line=line)
+
+
+def _local_end(file: Source, line: int, match: re.Match[str], heading: re.Match[str] | None) -> End:
+    """Return the port that a line describes. Without `-l`, its device is in the last heading."""
+    kind: Kind = "adapter"
+    digits, description = match["guid"], match["description"]
+    if description is None:
+        if heading is None or not (digits or heading["guid"]):
+            file.stop("import-syntax", "this port follows no heading with a GUID", AGAIN, line=line)
+        kind = _KINDS[heading["kind"]]
+        digits = digits or heading["guid"]
+        description = heading["description"]
+    return End(kind, guid(digits), match["port"], description.strip(), int(match["lid"]))
+
+
+def _peer_end(match: re.Match[str]) -> End:
+    """Return the peer of a line, provisionally as an adapter; `device` is empty without a GUID."""
+    device = guid(match["guid"]) if match["guid"] else ""
+    return End("adapter", device, match["port"], match["description"].strip(), int(match["lid"]))
+
+
+def _with_switches_marked(ports: list[_Port]) -> list[_Port]:
+    """Find the switches in the output of `-l`: only the ports of a switch share a GUID."""
+    port_numbers = defaultdict(set)
+    for port in ports:
+        port_numbers[port.end.device].add(port.end.port)
+
+    marked = []
+    for port in ports:
+        if len(port_numbers[port.end.device]) > 1:
+            marked.append(port._replace(end=port.end._replace(kind="switch")))
+        else:
+            marked.append(port)
+    return marked
 
 
 def _links(file: Source, ports: list[_Port]) -> list[Link]:
-    """Return the links; a peer without a GUID is found by its LID and description."""
+    """Return a link for each port with a peer, whose kind and GUID come from its own lines."""
     by_guid = {port.end.device: port.end for port in ports}
     by_address = defaultdict(list)
     for end in by_guid.values():
         by_address[end.lid, end.description].append(end)
+
     links = []
     for end, peer, state, line in ports:
         if peer is None:
             continue
+
+        # A peer without a GUID is found by its LID and description.
         if peer.device:
-            listed = [by_guid[peer.device]] if peer.device in by_guid else []
+            candidates = [by_guid[peer.device]] if peer.device in by_guid else []
         else:
-            listed = by_address[peer.lid, peer.description]
-        if len(listed) > 1:
+            candidates = by_address[peer.lid, peer.description]
+        if len(candidates) > 1:
             message = f"several devices have LID {peer.lid} and are {quote(peer.description)}"
             fix = "Use `iblinkinfo -l`, which prints the GUID of each peer."
             file.stop("import-reference", message, fix, line=line)
-        if listed:
-            far = listed[0]._replace(port=peer.port)
-        else:
+
+        if candidates:
+            far = candidates[0]._replace(port=peer.port)
+        else:  # The peer has no lines of its own, so its kind is guessed.
             kind: Kind = "switch" if int(peer.port) > ADAPTER_PORTS else "adapter"
             far = peer._replace(kind=kind, device=peer.device or f"lid{peer.lid}")
         links.append(check_speed(file, Link(end, far, _speed(state), line)))
@@ -168,7 +219,8 @@ def _links(file: Source, ports: list[_Port]) -> list[Link]:
 def _speed(state: str) -> str:
     """Return `4xNDR` for `4X 106.25 Gbps Active/ LinkUp`; an unknown speed as it is written."""
     if match := _SPEED.match(state):
-        for name, lane in SIGNALLING.items():
-            if round(float(match[2]), 1) == round(lane, 1):
-                return f"{match[1]}x{'FDR10' if match[3] else name}"
+        for name, lane_rate in SIGNALLING.items():
+            if round(float(match["lane_rate"]), 1) == round(lane_rate, 1):
+                generation = "FDR10" if match["fdr10"] else name
+                return f"{match['width']}x{generation}"
     return " ".join(state.split())

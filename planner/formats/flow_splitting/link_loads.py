@@ -5,6 +5,12 @@ steady traffic it is in bytes per second, and the ratio is the utilisation. The 
 repeat load and rate in the units of their headers. A normalised instance has no units.
 """
 
+# For a normalised instance, where a lane is one of the parallel links between two nodes:
+#
+#     step,from,to,lane,load,rate,load_over_rate
+#     0,leaf0,spine0,0,3.0,2.0,1.5
+
+from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -32,7 +38,7 @@ GBIT = 1e9 / 8
 """Bytes of a gigabit."""
 
 Row = tuple[int, str, str, int, float, float]
-"""Step, both ends of a link, its place among parallel ones, load and rate."""
+"""Step, both ends of a link, its lane, load and rate."""
 
 
 def link_rows(result: "Result", instance: "FlowSplitting") -> list[Row]:
@@ -49,20 +55,17 @@ def link_rows(result: "Result", instance: "FlowSplitting") -> list[Row]:
 def write(result: "Result", instance: "FlowSplitting", path: Path, options: Options) -> list[Path]:
     """Write the table: bytes and bytes per second, or normalised; the ratio is the time needed."""
     rows = link_rows(result, instance)
-    head = ("step", "from", "to", "lane", "load", "rate", "load_over_rate")
+    columns = ("step", "from", "to", "lane", "load", "rate", "load_over_rate")
     if instance.is_normalised:
-        return write_csv(
-            path, head, ((*link, load, rate, load / rate) for *link, load, rate in rows)
-        )
+        plain_cells = ((*link, load, rate, load / rate) for *link, load, rate in rows)
+        return write_csv(path, columns, plain_cells)
+
     load_unit, load_scale = ("Gbit/s", GBIT) if instance.workload.is_steady else ("GB", 1e9)
-    return write_csv(
-        path,
-        (*head, f"load [{load_unit}]", "rate [Gbit/s]"),
-        (
-            (*link, load, rate, load / rate, load / load_scale, rate / GBIT)
-            for *link, load, rate in rows
-        ),
+    cells = (
+        (*link, load, rate, load / rate, load / load_scale, rate / GBIT)
+        for *link, load, rate in rows
     )
+    return write_csv(path, (*columns, f"load [{load_unit}]", "rate [Gbit/s]"), cells)
 
 
 def _fabric_rows(instance: "FlowSplitting", plan: "FabricPlan") -> Iterator[Row]:
@@ -72,20 +75,23 @@ def _fabric_rows(instance: "FlowSplitting", plan: "FabricPlan") -> Iterator[Row]
     from planner.models.flow_splitting.evaluation.labels import Labels
 
     fabric = instance.view.fabric
-    if fabric is not None and fabric.is_tiered:
-        yield from tier_loads(instance, plan)
-        return
-    loads = fabric_loads(instance.view, plan)
     if fabric is None:
         raise CapabilityError("this is a plan for a leaf-spine fabric, and the instance a graph")
+    if fabric.is_tiered:  # It also has core links, or the ports of several planes.
+        yield from tier_loads(instance, plan)
+        return
+
+    # Loads and rates are indexed by [leaf, spine, lane]. A link that is down has the rate 0.
+    loads_by_step = fabric_loads(instance.view, plan)
     labels = Labels(instance)
-    for step, both in enumerate(loads):
-        for load, rate, is_up in ((both.up, fabric.up, True), (both.down, fabric.down, False)):
+    for step, loads in enumerate(loads_by_step):
+        directions = ((loads.up, fabric.up, True), (loads.down, fabric.down, False))
+        for load, rate, is_uplink in directions:
             for leaf, spine, lane in np.argwhere(rate > 0).tolist():
-                at = (leaf, spine, lane)
-                ends = (labels.ends[leaf], labels.spine_above(leaf, spine))
-                source, target = ends if is_up else ends[::-1]
-                yield step, source, target, lane, float(load[at]), float(rate[at])
+                link = (leaf, spine, lane)
+                lower, upper = labels.ends[leaf], labels.spine_above(leaf, spine)
+                source, target = (lower, upper) if is_uplink else (upper, lower)
+                yield step, source, target, lane, float(load[link]), float(rate[link])
 
 
 def _arc_rows(
@@ -94,12 +100,15 @@ def _arc_rows(
     from planner.formats.flow_splitting.plans.link_loads import arc_loads
     from planner.models.flow_splitting.evaluation.labels import Labels
 
-    network, nodes = instance.view.network, Labels(instance).ends
+    network = instance.view.network
     if network is None:
         raise CapabilityError("this is a plan for a graph, and the instance a leaf-spine fabric")
+
+    nodes = Labels(instance).ends
     for step in range(len(instance.view.steps)):
-        seen: dict[tuple[int, int], int] = {}
+        parallel_arcs: Counter[tuple[int, int]] = Counter()
         for arc, load in enumerate(arc_loads(instance.view, plan, step).tolist()):
-            ends = int(network.tail[arc]), int(network.head[arc])
-            lane = seen[ends] = seen.get(ends, -1) + 1
-            yield step, nodes[ends[0]], nodes[ends[1]], lane, load, float(network.rate[arc])
+            tail, head = int(network.tail[arc]), int(network.head[arc])
+            lane = parallel_arcs[tail, head]
+            parallel_arcs[tail, head] += 1
+            yield step, nodes[tail], nodes[head], lane, load, float(network.rate[arc])

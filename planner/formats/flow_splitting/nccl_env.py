@@ -7,6 +7,11 @@ over the queue pairs, but not into less than a packet of 4,096 bytes. On InfiniB
 changes no static route, and no variable is set.
 """
 
+# The file is a shell script, with the predicted times as comments before these lines:
+#
+#     export NCCL_IB_QPS_PER_CONNECTION=4
+#     export NCCL_IB_SPLIT_DATA_ON_QPS=1
+
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -33,7 +38,8 @@ FORMAT = Format(
 
 def write(result: "Result", instance: "FlowSplitting", path: Path, options: Options) -> list[Path]:
     """Write the variables; raises `CapabilityError` where ECMP cannot be sampled."""
-    name = " ".join(result.instance.name.split())  # a line of its own would be a command
+    # The name goes into a comment, where a line break would start a shell command.
+    name = " ".join(result.instance.name.split())
     if instance.is_infiniband:
         lines = [
             "# InfiniBand forwards by destination, so NCCL_IB_QPS_PER_CONNECTION changes no static",
@@ -45,6 +51,7 @@ def write(result: "Result", instance: "FlowSplitting", path: Path, options: Opti
 
 
 def _tuned_variables(result: "Result", instance: "FlowSplitting") -> list[str]:
+    """Return the predicted time for each count of queue pairs, and the variables for the best."""
     from planner.models.flow_splitting.plan import uses_ecmp
     from planner.solvers.flow_splitting.baselines.queue_pairs import format_time, tune_queue_pairs
 
@@ -54,29 +61,37 @@ def _tuned_variables(result: "Result", instance: "FlowSplitting") -> list[str]:
         raise CapabilityError(f"{message}. Give a graph `hosts`, or plan a part of the workload")
 
     chosen = tuning.count
-    if uses_ecmp(result.plan):  # Such a plan assumes a uniform hash.
-        tuning, chosen = tuning.plain, result.plan.queue_pairs
+    if uses_ecmp(result.plan):
+        # The plan has its own count, and assumes that ECMP does not weight links by bandwidth.
+        tuning = tuning.plain
+        chosen = result.plan.queue_pairs
 
     title = f"Predicted transfer time under {tuning.scheme} by queue pairs"
     lines = [f"# {title}: mean (5th to 95th percentile)"]
     for count, spread in tuning.times.items():
         mean, low, high = (format_time(instance, t) for t in (spread.mean, spread.p5, spread.p95))
-        note = ", NCCL's default" * (count == 1) + ", set below" * (count == chosen)
-        lines.append(
-            f"# {count:>3}: {mean} ({low} to {high}; {counted(spread.draws, 'sample')}){note}"
-        )
+        line = f"# {count:>3}: {mean} ({low} to {high}; {counted(spread.draws, 'sample')})"
+        if count == 1:
+            line += ", NCCL's default"
+        if count == chosen:
+            line += ", set below"
+        lines.append(line)
     if tuning.limit:
         lines.append(f"# No higher count: {tuning.limit}.")
+
     if result.value is not None and result.method != "ecmp":
-        plan = format_time(instance, result.value)
-        how = ", but stock NCCL cannot choose its paths"
-        if instance.view.per_target:
-            how = " with these variables and the export `frr-policy`"
-        lines.append(f"# The plan's transfer takes {plan}{how}.")
+        plan_time = format_time(instance, result.value)
+        if instance.view.per_target:  # One next hop per target can be loaded as BGP routes.
+            condition = " with these variables and the export `frr-policy`"
+        else:
+            condition = ", but stock NCCL cannot choose its paths"
+        lines.append(f"# The plan's transfer takes {plan_time}{condition}.")
+
+    split_messages = 1 if chosen > 1 else 0
     return [
         *lines,
         f"export NCCL_IB_QPS_PER_CONNECTION={chosen}",
         "# 1 splits each message equally, as predicted, but adds latency to small messages.",
         "# 0 sends whole messages in turn, and needs many in flight to use all queue pairs.",
-        f"export NCCL_IB_SPLIT_DATA_ON_QPS={int(chosen > 1)}",
+        f"export NCCL_IB_SPLIT_DATA_ON_QPS={split_messages}",
     ]

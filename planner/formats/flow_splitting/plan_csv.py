@@ -5,6 +5,12 @@ that covers billions of flows is too large to expand; export it as `plan-json`. 
 one line per queue pair, with `ECMP` in place of the spine.
 """
 
+# For a flow that is split over two spines:
+#
+#     step,flow,name,part,bytes,from,to,path
+#     0,0,,0,500000.0,host0,host4,leaf0>spine0>leaf1
+#     0,0,,1,500000.0,host0,host4,leaf0>spine1>leaf1
+
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -26,7 +32,7 @@ FORMAT = Format(
 
 
 def write(result: "Result", instance: "FlowSplitting", path: Path, options: Options) -> list[Path]:
-    """Write the parts; sizes are exact, in bytes, bytes per second or the normalised unit.
+    """Write the subflows; sizes are exact, in bytes, bytes per second or the normalised unit.
 
     Traffic that stays below its leaf takes no path and has no line.
     """
@@ -34,5 +40,17 @@ def write(result: "Result", instance: "FlowSplitting", path: Path, options: Opti
 
     rows = traffic_rows(instance, result.plan)
     head = ("step", "flow", "name", "part", size_column(instance), "from", "to", "path")
-    cells = ((*row[:7], ">".join(row.path)) for row in rows)
+    cells = (
+        (
+            row.step,
+            row.flow,
+            row.name,
+            row.part,
+            row.size,
+            row.source,
+            row.target,
+            ">".join(row.path),
+        )
+        for row in rows
+    )
     return write_csv(path, head, cells)

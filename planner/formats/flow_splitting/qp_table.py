@@ -4,6 +4,11 @@ Every subflow is one queue pair. Sizes are rounded to bytes and add up to the me
 that rounds to zero is omitted.
 """
 
+# On a leaf-spine fabric, where a lane is one of the parallel links between a leaf and a spine:
+#
+#     step,flow,name,qp,bytes,source,target,leaf,spine,target_leaf,up_lane,down_lane
+#     0,0,,0,500000,host0,host4,leaf0,spine0,leaf1,0,0
+
 from planner.formats.format import Format
 
 FORMAT = Format(

@@ -6,12 +6,25 @@ Capacities and demands are in one unit, kbit/s as a rule (Gay, Schaus, Vissicchi
 1710.08665).
 """
 
+# A `.graph` file, and beside it a `.demands` file:
+#
+#     NODES 2                               DEMANDS 1
+#     label x y                             label src dest bw
+#     Chicago -87.6 41.8                    demand_0 0 1 250
+#     Denver -104.9 39.7
+#     EDGES 1
+#     label src dest weight bw delay
+#     edge_0 0 1 10 1000 1913
+
+import math
 from collections.abc import Sequence
 from pathlib import Path
+from typing import NamedTuple
 
 from planner.formats.accounting import note_unused_keys
 from planner.formats.format import Format
 from planner.formats.graphs.demand_network import (
+    MAX_AMOUNT,
     OPTIONS,
     DemandNetwork,
     demand_instance,
@@ -34,9 +47,19 @@ FORMAT = Format(
         "demands": "the .demands file (default: the first one named after the graph)",
     },
 )
-_GRAPH = "Give a `.graph` of REPETITA: `NODES`, `EDGES`, below each a line of column names."
-_DEMANDS = "Give a `.demands` of REPETITA: `DEMANDS` and `label src dest bw`, then the demands."
-_COLUMNS = {"NODES": "label", "EDGES": "label src dest weight bw", "DEMANDS": "label src dest bw"}
+_GRAPH_FIX = "Give a `.graph` of REPETITA: `NODES`, `EDGES`, below each a line of column names."
+_DEMANDS_FIX = "Give a `.demands` of REPETITA: `DEMANDS` and `label src dest bw`, then the demands."
+_COLUMNS = {
+    "NODES": ("label",),
+    "EDGES": ("label", "src", "dest", "weight", "bw"),
+    "DEMANDS": ("label", "src", "dest", "bw"),
+}
+"""The columns that are read from each section, in their usual order."""
+
+
+class _Row(NamedTuple):
+    line: int
+    cells: dict[str, str]
 
 
 def signature(sample: Sample) -> Match:
@@ -51,21 +74,25 @@ def read(source: Path, options: Options) -> InstanceData:
     `import-reference` or `import-count`.
     """
     capacity = options.positive("capacity", 1.0) if "capacity" in options else None
+
     file = Source(source)
-    sections = _sections(file, ("NODES", "EDGES"), _GRAPH)
-    labels = [words[0] for _, words in sections["NODES"]]
-    edges = _amounts(file, sections["EDGES"], len(labels), 4, _GRAPH)
+    sections = _read_sections(file, ("NODES", "EDGES"), _GRAPH_FIX)
+    labels = [row.cells["label"] for row in sections["NODES"]]
+    edges = _ends_and_amounts(file, sections["EDGES"], len(labels), _GRAPH_FIX)
     if not edges:
-        file.add_error("import-syntax", "there are no edges", _GRAPH)
+        file.add_error("import-syntax", "there are no edges", _GRAPH_FIX)
     file.stop_if_faulty()
-    origin, notes = f"{source.name} (REPETITA)", ["Weights and delays of the arcs are ignored."]
+
+    origin = f"{source.name} (REPETITA)"
+    notes = ["Weights and delays of the arcs are ignored."]
     demands: list[tuple[int, int, float]] = []
     if "uniform" not in options:
-        matrix = _matrix(file, options, notes)
-        rows = _sections(matrix, ("DEMANDS",), _DEMANDS)["DEMANDS"]
-        demands = _amounts(matrix, rows, len(labels), 3, _DEMANDS)
-        matrix.stop_if_faulty()
-        origin = f"{source.name} with {matrix.name} (REPETITA)"
+        demand_file = _demand_file(file, options, notes)
+        rows = _read_sections(demand_file, ("DEMANDS",), _DEMANDS_FIX)["DEMANDS"]
+        demands = _ends_and_amounts(demand_file, rows, len(labels), _DEMANDS_FIX)
+        demand_file.stop_if_faulty()
+        origin = f"{source.name} with {demand_file.name} (REPETITA)"
+
     network = DemandNetwork(
         name=source.stem,
         origin=origin,
@@ -78,77 +105,99 @@ def read(source: Path, options: Options) -> InstanceData:
     return demand_instance(network, options, capacity=capacity)
 
 
-def _matrix(file: Source, options: Options, notes: list[str]) -> Source:
-    """Return the file of the demands: the one asked for, else the first beside the graph."""
+def _demand_file(graph_file: Source, options: Options, notes: list[str]) -> Source:
+    """Return the file that the option names, or else the first beside the graph; add to `notes`."""
     if "demands" in options:
-        return Source(other_file(file.path, options.text("demands", "")))
-    folder, stem = file.path.parent, file.path.stem
+        return Source(other_file(graph_file.path, options.text("demands", "")))
+
+    # The demands of `net.graph` are in `net.demands`, or in files such as `net.0000.demands`.
+    folder, stem = graph_file.path.parent, graph_file.path.stem
     names = sorted(
         path.name
         for path in folder.iterdir()
-        if path.suffix == ".demands" and path.name.removesuffix(".demands").split(".")[0] == stem
+        if path.suffix == ".demands" and path.name.split(".")[0] == stem
     )
     if not names:
         message = f"there is no `{stem}.demands` beside the graph"
-        file.stop("import-missing", message, "Name one with the option `demands`, or `uniform`.")
-    if names[1:]:
+        fix = "Name one with the option `demands`, or `uniform`."
+        graph_file.stop("import-missing", message, fix)
+    if len(names) > 1:
         notes.append(f"There are {len(names)} demand files; choose one with the option `demands`.")
     return Source(folder / names[0])
 
 
-def _sections(
-    file: Source, names: Sequence[str], form: str
-) -> dict[str, list[tuple[int, list[str]]]]:
-    """Return the rows (line, words) of each section, with the words in the order of `_COLUMNS`."""
-    found: dict[str, list[tuple[int, list[str]]]] = {name: [] for name in names}
-    announced: dict[str, tuple[int, int]] = {}
-    section, width = "", 0
-    for line, words in enumerate(map(str.split, file.text.split("\n")), start=1):
-        if len(words) == 2 and words[0] in names and (count := whole(words[1])) is not None:
-            section, width = words[0], 0
-            announced[section] = line, count
-        elif words and section and not width:
-            # A column with another heading is taken from its usual place.
-            usual = enumerate(_COLUMNS[section].split())
-            places = [words.index(name) if name in words else at for at, name in usual]
-            width = max(len(words), len(places))
-            others = {word for at, word in enumerate(words) if at not in places}
-            note_unused_keys(sorted(others - {"x", "y", "delay"}), "Columns")
-        elif words and section and (len(words) == width or places == [0]):
+def _read_sections(file: Source, names: Sequence[str], fix: str) -> dict[str, list[_Row]]:
+    """Return the rows of each section, which follow its heading and a line of column names."""
+    rows_of: dict[str, list[_Row]] = {name: [] for name in names}
+    headings: dict[str, tuple[int, int]] = {}  # The line, and the announced number of rows.
+    section = ""
+    positions: dict[str, int] = {}  # Empty until the section's column names have been read.
+    column_count = 0
+    for line, text in enumerate(file.text.split("\n"), start=1):
+        words = text.split()
+        if not words:
+            continue
+
+        is_heading = len(words) == 2 and words[0] in names and whole(words[1]) is not None
+        if is_heading:
+            section = words[0]
+            headings[section] = line, int(words[1])
+            positions = {}
+        elif section and not positions:
+            positions = _column_positions(section, words)
+            column_count = max(len(words), len(positions))
+        elif section and (len(words) == column_count or positions == {"label": 0}):
             # Only the first word of a node is read, so its coordinates may be missing.
-            found[section].append((line, [words[at] for at in places]))
-        elif words:
+            cells = {column: words[position] for column, position in positions.items()}
+            rows_of[section].append(_Row(line, cells))
+        else:
             message = f"the line does not have the columns of `{section or names[0]}`"
-            file.add_error("import-syntax", message, form, line=line)
-    for name, rows in found.items():
-        if name not in announced:
-            file.add_error("import-syntax", f"there is no `{name}`", form)
-        elif announced[name][1] != len(rows):
-            line, count = announced[name]
+            file.add_error("import-syntax", message, fix, line=line)
+
+    for name, rows in rows_of.items():
+        if name not in headings:
+            file.add_error("import-syntax", f"there is no `{name}`", fix)
+            continue
+        line, count = headings[name]
+        if count != len(rows):
             message = f"`{name}` announces {count} lines, and {len(rows)} follow"
             file.add_error("import-count", message, "Correct it, or complete the file.", line=line)
     file.stop_if_faulty()
-    return found
+    return rows_of
 
 
-def _amounts(
-    file: Source, rows: Sequence[tuple[int, list[str]]], nodes: int, column: int, form: str
+def _column_positions(section: str, column_names: list[str]) -> dict[str, int]:
+    """Return where each column is. One that has another name is taken from its usual position."""
+    positions = {}
+    for usual, column in enumerate(_COLUMNS[section]):
+        positions[column] = column_names.index(column) if column in column_names else usual
+
+    unread = {name for index, name in enumerate(column_names) if index not in positions.values()}
+    note_unused_keys(sorted(unread - {"x", "y", "delay"}), "Columns")
+    return positions
+
+
+def _ends_and_amounts(
+    file: Source, rows: Sequence[_Row], node_count: int, fix: str
 ) -> list[tuple[int, int, float]]:
-    """Return both ends of each row and the amount in a column; note what is no node or amount."""
-    found = []
-    for line, words in rows:
-        a, b = (whole(word) for word in words[1:3])
-        if a is None or b is None or max(a, b) >= nodes:
-            message = f"`{words[1]} {words[2]}` are not two nodes from 0 to {nodes - 1}"
-            file.add_error("import-reference", message, form, line=line)
+    """Return the source, target and capacity or demand of each row; add errors for invalid ones."""
+    valid = []
+    for line, cells in rows:
+        source, target = whole(cells["src"]), whole(cells["dest"])
+        if source is None or target is None or max(source, target) >= node_count:
+            message = (
+                f"`{cells['src']} {cells['dest']}` are not two nodes from 0 to {node_count - 1}"
+            )
+            file.add_error("import-reference", message, fix, line=line)
             continue
+
         try:
-            amount = float(words[column])
+            amount = float(cells["bw"])
         except ValueError:
-            amount = -1.0
-        if not 0 <= amount < 1e18:
-            message = f"`{words[column][:40]}` is not an amount of traffic"
-            file.add_error("import-syntax", message, form, line=line)
+            amount = math.nan  # This fails the test below.
+        if 0 <= amount < MAX_AMOUNT:
+            valid.append((source, target, amount))
         else:
-            found.append((a, b, amount))
-    return found
+            message = f"`{cells['bw'][:40]}` is not an amount of traffic"
+            file.add_error("import-syntax", message, fix, line=line)
+    return valid

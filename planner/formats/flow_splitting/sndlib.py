@@ -10,14 +10,13 @@ sun, each is one arc; otherwise each is two. The option `directed` overrides thi
 """
 
 import math
-import re
-from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from planner.formats.accounting import note
+from planner.formats.flow_splitting.fabrics.sndlib_file import FIX, Entry, read_contents
 from planner.formats.format import Format
 from planner.formats.graphs.demand_network import (
+    MAX_AMOUNT,
     OPTIONS,
     DemandNetwork,
     demand_instance,
@@ -27,10 +26,6 @@ from planner.formats.options import Options
 from planner.formats.sample import Match, Sample
 from planner.formats.source import Source
 from planner.formats.yaml_writer import InstanceData
-from planner.loading.words import in_lines
-
-if TYPE_CHECKING:
-    from xml.etree.ElementTree import Element
 
 FORMAT = Format(
     name="sndlib",
@@ -52,22 +47,6 @@ FORMAT = Format(
         "demands": "another SNDlib file to take the demands from, such as those of one hour",
     },
 )
-_FORM = "Give a network file of SNDlib, as XML or in the native form."
-_SECTION = re.compile(r"([A-Z_]+)\s*\(\s*\)?")
-_ROW = re.compile(r"(\S+)\s*\(\s*(\S+)\s+(\S+)\s*\)\s*(.*)")
-
-
-@dataclass(slots=True)
-class _Parts:
-    """What a file holds, as texts; ids are for messages."""
-
-    nodes: list[str] = field(default_factory=list)
-    links: list[tuple[str, str, str, str]] = field(default_factory=list)
-    """Id, both ends, installed capacity."""
-    demands: list[tuple[str, str, str, str, str]] = field(default_factory=list)
-    """Id, both ends, value, routing unit."""
-    is_restricted: bool = False
-    """Whether some demand may not use every path."""
 
 
 def signature(sample: Sample) -> Match:
@@ -82,50 +61,43 @@ def read(source: Path, options: Options) -> InstanceData:
     Raises `InputError` (`import-syntax`, `import-reference`) with every error of the file, and
     (`option-value`) where nothing is installed and `capacity` asks for it.
     """
-    is_installed = options.text("capacity", "") == "installed"
-    capacity = None if is_installed else options.positive("capacity", 1.0)
+    # One capacity for all arcs, or `None` to use the installed ones.
+    capacity = None
+    if options.text("capacity", "") != "installed":
+        capacity = options.positive("capacity", 1.0)
+
     file = Source(source)
-    parts = _parts(file)
-    index = {name: place for place, name in enumerate(parts.nodes)}
-    if len(index) < len(parts.nodes) or not parts.nodes:
-        file.add_error("import-syntax", "every node needs a unique name", _FORM)
-    if not parts.links:
-        file.add_error("import-syntax", "there are no links", _FORM)
-    edges = _amounts(file, index, "link", [(*link, "1") for link in parts.links])
+    contents = read_contents(file)
+    node_number = {name: number for number, name in enumerate(contents.nodes)}
+    if len(node_number) < len(contents.nodes) or not contents.nodes:
+        file.add_error("import-syntax", "every node needs a unique name", FIX)
+    if not contents.links:
+        file.add_error("import-syntax", "there are no links", FIX)
+    edges = _ends_and_amounts(file, node_number, "link", contents.links)
     file.stop_if_faulty()
-    is_directed = options.flag("directed")
-    ways = {(a, b) for a, b, _ in edges}
-    if "directed" not in options and all((b, a) in ways for a, b in ways):
-        is_directed = True
-        note(
-            "Every link has a reverse link, so each is read as a single arc. "
-            "`directed=false` makes each two arcs, which doubles the capacity."
-        )
-    if installed := sum(rate > 0 for _, _, rate in edges):
-        if "capacity" not in options:
-            note(
-                f"The installed capacities of {installed} of {len(edges)} links are ignored: "
-                "every arc has capacity 1. Use the option `capacity=installed` to keep them."
-            )
-    elif is_installed:
-        fix = "Leave `capacity` out for a rate of 1, or write a number."
-        raise options.refuse("capacity", "no link has an installed capacity", fix)
-    origin, asked = f"{source.name} (SNDlib)", file
+
+    is_directed = _is_directed(edges, options)
+    _check_installed_capacities(edges, options)
+
+    origin = f"{source.name} (SNDlib)"
+    demand_file, demand_contents = file, contents
     if "demands" in options:
-        asked = Source(other_file(source, options.text("demands", "")))
-        parts = _parts(asked)
-        origin = f"{source.name} with the demands of {asked.name} (SNDlib)"
-    if not parts.demands and "uniform" not in options:
+        demand_file = Source(other_file(source, options.text("demands", "")))
+        demand_contents = read_contents(demand_file)
+        origin = f"{source.name} with the demands of {demand_file.name} (SNDlib)"
+
+    if not demand_contents.demands and "uniform" not in options:
         fix = "Name a file that has some with the option `demands`, or give `uniform`."
-        asked.add_error("import-syntax", "there are no demands", fix)
-    demands = _amounts(asked, index, "demand", parts.demands)
-    asked.stop_if_faulty()
-    if parts.is_restricted:
+        demand_file.add_error("import-syntax", "there are no demands", fix)
+    demands = _ends_and_amounts(demand_file, node_number, "demand", demand_contents.demands)
+    demand_file.stop_if_faulty()
+    if demand_contents.restricts_paths:
         note("Hop limits and admissible paths are ignored: demands may use any path.")
+
     network = DemandNetwork(
         name=source.stem,
         origin=origin,
-        labels=list(index),
+        labels=list(node_number),
         edges=edges,
         demands=demands,
         is_directed=is_directed,
@@ -134,82 +106,53 @@ def read(source: Path, options: Options) -> InstanceData:
     return demand_instance(network, options, capacity=capacity)
 
 
-def _parts(file: Source) -> _Parts:
-    if file.text.lstrip().startswith("<"):
-        return _xml_parts(file)
-    return _native_parts(file)
+def _is_directed(edges: list[tuple[int, int, float]], options: Options) -> bool:
+    """Return whether each link is one arc: by the option, or if every link has a reverse link."""
+    if "directed" in options:
+        return options.flag("directed")
+
+    arcs = {(a, b) for a, b, _ in edges}
+    is_symmetric = all((b, a) in arcs for a, b in arcs)
+    if is_symmetric:
+        note(
+            "Every link has a reverse link, so each is read as a single arc. "
+            "`directed=false` makes each two arcs, which doubles the capacity."
+        )
+    return is_symmetric
 
 
-def _xml_parts(file: Source) -> _Parts:
-    from planner.formats.graphs.xml_text import descendants, parse
-
-    def text(element: "Element", tag: str, default: str = "") -> str:
-        found = descendants(element, tag)
-        return (found[0].text or "").strip() if found else default
-
-    root = parse(file, _FORM)
-    parts = _Parts([node.get("id", "") for node in descendants(root, "node")])
-    for link in descendants(root, "link"):
-        installed = descendants(link, "preInstalledModule")
-        rate = text(installed[0], "capacity", "0") if installed else "0"
-        parts.links.append((link.get("id", ""), text(link, "source"), text(link, "target"), rate))
-    for demand in descendants(root, "demand"):
-        ends = text(demand, "source"), text(demand, "target")
-        amount = text(demand, "demandValue"), text(demand, "routingUnit", "1")
-        parts.demands.append((demand.get("id", ""), *ends, *amount))
-    parts.is_restricted = any(descendants(root, tag) for tag in ("maxPathLength", "admissiblePath"))
-    return parts
+def _check_installed_capacities(edges: list[tuple[int, int, float]], options: Options) -> None:
+    """Warn if installed capacities are ignored by default, and refuse a request for absent ones."""
+    installed = sum(capacity > 0 for _, _, capacity in edges)
+    if installed and "capacity" not in options:
+        note(
+            f"The installed capacities of {installed} of {len(edges)} links are ignored: "
+            "every arc has capacity 1. Use the option `capacity=installed` to keep them."
+        )
+    if not installed and options.text("capacity", "") == "installed":
+        fix = "Leave `capacity` out for a rate of 1, or write a number."
+        raise options.refuse("capacity", "no link has an installed capacity", fix)
 
 
-def _native_parts(file: Source) -> _Parts:
-    parts = _Parts()
-    section, unread = "", []
-    for line, text in enumerate(file.text.split("\n"), start=1):
-        row = text.partition("#")[0].strip()
-        if (match := _SECTION.fullmatch(row)) is not None:
-            section = match[1]
-        elif row == ")" or not row:
-            section = "" if row else section
-        elif section == "NODES":
-            parts.nodes.append(row.split()[0])
-        elif section in ("LINKS", "DEMANDS"):
-            found = _ROW.fullmatch(row)
-            rest = found[4].split() if found is not None else []
-            if found is None or len(rest) < 2:
-                message = f"unexpected line `{row[:60]}` in `{section}`"
-                file.add_error("import-syntax", message, _FORM, line=line)
-            elif section == "LINKS":
-                parts.links.append((found[1], found[2], found[3], rest[0]))
-            else:
-                parts.demands.append((found[1], found[2], found[3], rest[1], rest[0]))
-                parts.is_restricted |= len(rest) > 2 and rest[2] != "UNLIMITED"
-        elif section not in ("META", "ADMISSIBLE_PATHS") and not row.startswith("?"):
-            unread.append(line)
-        else:
-            parts.is_restricted |= section == "ADMISSIBLE_PATHS"
-    if unread:
-        note(f"Not used, as outside `NODES`, `LINKS` and `DEMANDS`: {in_lines(unread)}.")
-    file.stop_if_faulty()
-    return parts
-
-
-def _amounts(
-    file: Source, index: dict[str, int], kind: str, rows: list[tuple[str, str, str, str, str]]
+def _ends_and_amounts(
+    file: Source, node_number: dict[str, int], kind: str, entries: list[Entry]
 ) -> list[tuple[int, int, float]]:
-    """Return both ends and the amount, value times unit, of links or demands."""
-    found = []
-    for name, source, target, *factors in rows:
+    """Return the source, target and amount of each link or demand; add errors for invalid ones."""
+    valid = []
+    for name, source, target, value, unit in entries:
         path = f"{kind} {name}"
-        if missing := [end for end in (source, target) if end not in index]:
-            file.add_error("import-reference", f"there is no node `{missing[0]}`", _FORM, path=path)
+        if missing := [end for end in (source, target) if end not in node_number]:
+            file.add_error("import-reference", f"there is no node `{missing[0]}`", FIX, path=path)
             continue
+
         try:
-            amount = math.prod(map(float, factors))
+            amount = float(value) * float(unit)
         except ValueError:
-            amount = -1.0
-        if 0 <= amount < 1e18:
-            found.append((index[source], index[target], amount))
+            amount = math.nan  # This fails the test below.
+        if 0 <= amount < MAX_AMOUNT:
+            valid.append((node_number[source], node_number[target], amount))
         else:
-            message = f"`{' x '.join(factors)[:60]}` is not an amount of traffic"
-            file.add_error("import-syntax", message, _FORM, path=path)
-    return found
+            product = f"{value} x {unit}"
+            message = f"`{product[:60]}` is not an amount of traffic"
+            file.add_error("import-syntax", message, FIX, path=path)
+    return valid

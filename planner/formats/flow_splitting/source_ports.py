@@ -1,5 +1,10 @@
 """For each queue pair, a UDP source port that ECMP hashes onto its planned path."""
 
+# For example:
+#
+#     step,flow,name,qp,bytes,source,target,source_ip,target_ip,udp_source_port,path
+#     0,0,,0,500000,host0,host4,10.0.0.1,10.0.0.5,49153,leaf0>spine0>leaf1
+
 from planner.formats.format import Format
 
 FORMAT = Format(

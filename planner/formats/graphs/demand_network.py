@@ -15,18 +15,22 @@ OPTIONS = {
     "uniform": "demand between every ordered pair of nodes, replacing the demands in the file",
 }
 """Options of every format that reads a graph with demands."""
+MAX_AMOUNT = 1e18
+"""The readers refuse capacities and demands from this value on."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DemandNetwork:
-    """Nodes by number; amounts and rates are bare numbers in one unit."""
+    """A graph whose nodes are indices into `labels`; capacities and demands share one unit."""
 
     name: str
     origin: str
+    """The file and its format, in words."""
     labels: Sequence[object]
     edges: Sequence[tuple[int, int, float | None]]
     """The two ends and the capacity, `None` where it is not known."""
     demands: Sequence[tuple[int, int, float]]
+    """The source, the target and the amount."""
     is_directed: bool = False
     """Whether an edge leads one way only."""
     notes: Sequence[str] = ()
@@ -34,7 +38,7 @@ class DemandNetwork:
 
 
 def other_file(source: Path, name: str) -> Path:
-    """Return a second file that an option names: from here, or else from beside the source."""
+    """Return the file `name` in the working directory if it exists, or else beside `source`."""
     return Path(name) if Path(name).is_file() else source.parent / name
 
 
@@ -48,25 +52,13 @@ def demand_instance(
     uniform = options.positive("uniform", 1.0) if "uniform" in options else None
     names = usable_names(network.labels)
     ends = [(a, b) for a, b, _ in network.edges]
-    notes = [*changed(network.labels, names, ends), *network.notes]
-    rates = [rate for _, _, rate in network.edges]
-    if capacity is not None or not any(rates):
-        rates = [None] * len(rates)
-    if zeros := rates.count(0):
-        notes.append(f"{zeros} edges have capacity 0 and are left out.")
-    if any(rates) and (unknown := rates.count(None)):
-        notes.append(f"{unknown} edges have no capacity in the file, so they use `link_rate`.")
-    first, second = ("from", "to") if network.is_directed else ("a", "b")
-    rows: list[dict[str, object]] = []
-    for (a, b), rate in zip(ends, rates, strict=True):
-        if a != b and rate != 0:
-            own = {} if rate is None else {"rate": rate}
-            rows.append({first: names[a], second: names[b], **own})
-    usual = {"link_rate": capacity or 1.0} if None in rates or not rates else {}
+    topology, capacity_notes = _topology(network, names, capacity)
+    notes = [*changed(network.labels, names, ends), *network.notes, *capacity_notes]
+
     pairs = [
-        {"from": names[a], "to": names[b], "size": amount}
-        for a, b, amount in network.demands
-        if a != b and amount
+        {"from": names[source], "to": names[target], "size": amount}
+        for source, target, amount in network.demands
+        if source != target and amount
     ]
     values = {
         "problem": "flow_splitting",
@@ -74,15 +66,44 @@ def demand_instance(
         "name": network.name,
         "source": network.origin,
         "units": "normalised",
-        "topology": {
-            "kind": "graph",
-            "nodes": names,
-            **usual,
-            "arcs" if network.is_directed else "links": rows,
-        },
+        "topology": topology,
         "workload": {"demands": {"uniform": uniform} if uniform else {"pairs": pairs}},
     }
     comment = (
         "Demands and capacities are in the source's unit; the objective is load over capacity."
     )
     return InstanceData(values, header=notes, comments={"workload": comment})
+
+
+def _topology(
+    network: DemandNetwork, names: list[str], capacity: float | None
+) -> tuple[dict[str, object], list[str]]:
+    """Return the instance's field `topology`, and notes on edges without a capacity."""
+    # An edge whose rate is `None` gets the topology's `link_rate`. All edges do so if the user
+    # gives a capacity, or if the file has none above 0.
+    rates = [rate for _, _, rate in network.edges]
+    if capacity is not None or not any(rates):
+        rates = [None] * len(rates)
+
+    notes = []
+    if 0 in rates:
+        notes.append(f"{rates.count(0)} edges have capacity 0 and are left out.")
+    if any(rates) and None in rates:
+        unknown = rates.count(None)
+        notes.append(f"{unknown} edges have no capacity in the file, so they use `link_rate`.")
+
+    first_key, second_key = ("from", "to") if network.is_directed else ("a", "b")
+    edges = []
+    for (a, b, _), rate in zip(network.edges, rates, strict=True):
+        if a == b or rate == 0:
+            continue
+        edge: dict[str, object] = {first_key: names[a], second_key: names[b]}
+        if rate is not None:
+            edge["rate"] = rate
+        edges.append(edge)
+
+    topology: dict[str, object] = {"kind": "graph", "nodes": names}
+    if None in rates or not rates:
+        topology["link_rate"] = capacity or 1.0
+    topology["arcs" if network.is_directed else "links"] = edges
+    return topology, notes

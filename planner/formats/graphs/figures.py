@@ -1,7 +1,9 @@
-"""What links measure, by the names that people give to attributes and columns.
+"""Reads the length, rate, latency and cost of a link from freely named attributes or columns.
 
-A unit stands in the value (`10 Gbit/s`), in the name (`latency_ms`, `capacity (Gbit/s)`), or
-nowhere: then lengths are kilometres, rates bits per second and latencies milliseconds.
+Such a value is called a *figure* here, and a `row` holds the attributes of one link. An attribute's
+name says what it measures. The unit may be in the value (`10 Gbit/s`) or in the name (`latency_ms`,
+`capacity (Gbit/s)`). Without one, lengths are read as kilometres, rates as bits per second and
+latencies as milliseconds.
 """
 
 import contextlib
@@ -28,15 +30,18 @@ NAMES: dict[Kind, tuple[str, ...]] = {
     "latency": ("latency", "delay"),
     "cost": ("cost", "weight"),
 }
-"""Without case, blanks, `_` and `edge` or `link` in front; of several the first counts."""
-_MEASURED = {"length": (LENGTH, "km"), "rate": (LINK_RATE, "bit/s"), "latency": (DURATION, "ms")}
-"""What is measured, and the unit of a bare number."""
-_UNIT = re.compile(r"(.+?)[\s_-]*[(\[]\s*(\S+)\s*[)\]]\s*|(.+)[\s_-](\S+)")
+"""The names of each kind, without case, separators and a leading `edge` or `link`. If a link has
+several attributes of one kind, the earliest name in this order is used."""
+_DIMENSION = {"length": LENGTH, "rate": LINK_RATE, "latency": DURATION}
+_DEFAULT_UNIT = {"length": "km", "rate": "bit/s", "latency": "ms"}
+
+_UNIT_IN_BRACKETS = re.compile(r"(.+?)[\s_-]*[(\[]\s*(\S+)\s*[)\]]\s*")
+_UNIT_AS_SUFFIX = re.compile(r"(.+)[\s_-](\S+)")
 _BYTES = re.compile(r"[Bb]yte|B\b|Bps")
 UNKNOWN = ("", "-", "?", "n/a", "na", "none", "null", "unknown")
-"""What a cell says that knows nothing."""
+"""Texts that stand for an unknown value."""
 LEAST, MOST = 1e-18, 1e18
-"""What a figure of an instance may be."""
+"""The range of valid numbers."""
 FIX = f"Write a number from {LEAST:g} to {MOST:g}; write 0 or nothing if it is unknown."
 
 
@@ -50,41 +55,33 @@ class FigureError(PicklableError, ValueError):
 
 @dataclass(frozen=True, slots=True)
 class Meaning:
-    """What an attribute measures, how its name ranks among others, and the unit in its name."""
+    """What the name of an attribute says."""
 
     kind: Kind
     rank: int
+    """The position of the name in `NAMES[kind]`; a lower rank takes precedence."""
     unit: str | None = None
 
 
 @functools.lru_cache
 def meaning(name: str) -> Meaning | None:
-    """Return what an attribute measures by its name; `None` where that is no figure of a link."""
-    if (found := _plain(name)) is not None:
-        return found
-    match = _UNIT.fullmatch(name.strip())
-    found = None if match is None else _plain(match[1] or match[3])
-    if match is None or found is None or found.kind == "cost":
+    """Return what an attribute measures according to its name; `None` if it is not a figure."""
+    if (plain := _meaning_without_unit(name)) is not None:
+        return plain
+
+    match = _UNIT_IN_BRACKETS.fullmatch(name.strip()) or _UNIT_AS_SUFFIX.fullmatch(name.strip())
+    if match is None:
         return None
-    unit = _unit(match[2] or match[4], _MEASURED[found.kind][0])
-    return None if unit is None else Meaning(found.kind, found.rank, unit)
+    stem, unit_word = match.groups()
+    plain = _meaning_without_unit(stem)
+    if plain is None or plain.kind == "cost":  # A cost has no unit.
+        return None
+
+    unit = _unit(unit_word, _DIMENSION[plain.kind])
+    return None if unit is None else Meaning(plain.kind, plain.rank, unit)
 
 
-def _unit(word: str, dimension: Dimension) -> str | None:
-    """Return the unit that a word of a name stands for, `None` if it is none.
-
-    Names are written large by programs, and so `Latency Ms` counts milliseconds. What tells bits
-    from bytes is kept: `figure` refuses `GBPS`, which can mean both.
-    """
-    small = word.lower()
-    for unit in (word, small) if dimension is LINK_RATE else (small,):
-        meaning = dimension.meaning(unit)
-        if isinstance(meaning, Fraction) or (meaning is not None and len(unit) > 1):
-            return unit
-    return None
-
-
-def _plain(name: str) -> Meaning | None:
+def _meaning_without_unit(name: str) -> Meaning | None:
     folded = re.sub(r"[\s_-]+", "", name).lower()
     for word in (folded, re.sub("^(edge|link)", "", folded)):
         for kind, names in NAMES.items():
@@ -93,49 +90,78 @@ def _plain(name: str) -> Meaning | None:
     return None
 
 
-def figure(name: str, value: object, *, is_strict: bool = False) -> float | None:
-    """Return a figure in km, bytes per second, seconds or as a bare cost; `None` if not known.
+def _unit(word: str, dimension: Dimension) -> str | None:
+    """Return the unit that the last word of a name stands for; `None` if it is not a unit."""
+    # Programs capitalise names, as in `Latency Ms`. In a rate, however, case tells bits from bytes.
+    spellings = (word, word.lower()) if dimension is LINK_RATE else (word.lower(),)
+    for unit in spellings:
+        factor = dimension.meaning(unit)
+        if isinstance(factor, Fraction):
+            return unit
 
-    Not known is what is no figure by its name, a zero, and a text that does not begin with a
-    number. With `is_strict`, rates and latencies without a unit are refused, and so are texts other
-    than those of `UNKNOWN`. Raises `FigureError` for what no link can have.
+        # An ambiguous unit, such as `GBPS`, is accepted here so that `figure` can refuse its
+        # values with an explanation. An ambiguous single letter is not taken for a unit.
+        is_ambiguous = factor is not None
+        if is_ambiguous and len(unit) > 1:
+            return unit
+    return None
+
+
+def figure(name: str, value: object, *, is_strict: bool = False) -> float | None:
+    """Return the value of an attribute in km, bytes per second, seconds or as a bare cost.
+
+    The result is `None` if the attribute is not a figure, or if its value is unknown: zero, or a
+    text that does not begin with a number. With `is_strict`, only the texts in `UNKNOWN` are
+    allowed, and rates and latencies need a unit. Raises `FigureError` for an invalid value.
     """
-    known, text = meaning(name), str(value).strip()
+    attribute = meaning(name)
+    text = str(value).strip()
     number = _number(text)
-    is_word = number is None and re.match(r"[-+.]*[0-9]", text) is None
-    if known is None or number == 0 or (is_word and not is_strict) or text.lower() in UNKNOWN:
+    if attribute is None or number == 0 or text.lower() in UNKNOWN:
         return None
+    is_word = number is None and re.match(r"[-+.]*[0-9]", text) is None
+    if is_word and not is_strict:
+        return None
+
     if number is not None and not LEAST <= number <= MOST:
         raise FigureError(f"`{name}` is `{text[:40]}`, which is not a valid length, rate or cost")
-    if known.kind == "cost":
+    if attribute.kind == "cost":
         if number is None:
             raise FigureError(f"`{name}` is `{text[:40]}`, which is not a plain number")
         return number
-    dimension, usual = _MEASURED[known.kind]
-    if number is not None and (known.unit or known.kind == "length" or not is_strict):
-        text = f"{text} {known.unit or usual}"
+
+    # A bare number gets the unit in the name, or the default. Without either, `parse` refuses it.
+    allows_default_unit = attribute.kind == "length" or not is_strict
+    if number is not None and (attribute.unit or allows_default_unit):
+        text = f"{text} {attribute.unit or _DEFAULT_UNIT[attribute.kind]}"
     try:
-        found = parse(text, dimension)
+        quantity = parse(text, _DIMENSION[attribute.kind])
     except PydanticCustomError as error:
         fix = fix_of(error, FIX)
         raise FigureError(f"`{name}`: {error.message()}", fix) from None
-    if found < 0:
+    if quantity < 0:
         raise FigureError(f"`{name}` is `{text[:40]}`, which no length, rate or cost can be")
-    return (found / 1e3 if known.kind == "length" else found) or None
+
+    if attribute.kind == "length":
+        quantity /= 1e3  # From metres to kilometres.
+    return quantity or None
 
 
 def measured(text: str) -> Kind | None:
-    """Return what a text with a unit measures, `None` where it is no figure of a link."""
+    """Return the kind of a text with a unit, such as `10 Gbit/s`; `None` for any other text."""
+    if _number(text) is not None:
+        return None
+
     kinds: tuple[Kind, ...] = ("rate", "length", "latency")
-    for kind in kinds if _number(text) is None else ():
+    for kind in kinds:
         with contextlib.suppress(PydanticCustomError):
-            parse(text, _MEASURED[kind][0])
+            parse(text, _DIMENSION[kind])
             return kind
     return None
 
 
 def _number(text: str) -> float | None:
-    """Return a bare number, infinities and `nan` included."""
+    """Return a bare number, which may be infinite or `nan`; `None` for any other text."""
     try:
         return float(text)
     except ValueError:
@@ -143,7 +169,7 @@ def _number(text: str) -> float | None:
 
 
 def value_error_of(name: str, value: object) -> FigureError | None:
-    """Return what is wrong with an attribute of a link, `None` for nothing."""
+    """Return the error in the value of an attribute; `None` if it is valid."""
     try:
         figure(name, value)
     except FigureError as error:
@@ -152,31 +178,64 @@ def value_error_of(name: str, value: object) -> FigureError | None:
 
 
 def figures(row: Mapping[str, object]) -> dict[Kind, float]:
-    """Return what the attributes of a link say, see `figure`; raises `FigureError`."""
-    found: dict[Kind, tuple[int, float]] = {}
+    """Return a link's known figures by kind, in the units of `figure`; raises `FigureError`."""
+    values: dict[Kind, float] = {}
+    ranks: dict[Kind, int] = {}
     for name, value in row.items():
-        known = meaning(name)
-        if known is None or (known.kind in found and found[known.kind][0] < known.rank):
+        attribute = meaning(name)
+        if attribute is None:
             continue
-        if (number := figure(name, value)) is not None:
-            found[known.kind] = known.rank, number
-    if "rate" not in found and {"LinkSpeed", "LinkSpeedUnits"} <= row.keys():
-        # The Topology Zoo parts `10 Gbit/s` in two; what it writes loosely (`10-40`) is not known.
-        unit = str(row["LinkSpeedUnits"]).strip().replace("K", "k")
-        with contextlib.suppress(FigureError):
-            speed = figure("rate", f"{row['LinkSpeed']} {unit}bit/s")
-            found |= {} if speed is None else {"rate": (0, speed)}
-    return {kind: number for kind, (_, number) in found.items()}
+        is_outranked = attribute.kind in ranks and ranks[attribute.kind] < attribute.rank
+        number = None if is_outranked else figure(name, value)
+        if number is not None:
+            values[attribute.kind] = number
+            ranks[attribute.kind] = attribute.rank
+
+    if "rate" not in values:
+        rate = _topology_zoo_rate(row)
+        if rate is not None:
+            values["rate"] = rate
+    return values
+
+
+def _topology_zoo_rate(row: Mapping[str, object]) -> float | None:
+    """Return the rate that the Topology Zoo writes as `LinkSpeed 10` and `LinkSpeedUnits G`."""
+    if "LinkSpeed" not in row or "LinkSpeedUnits" not in row:
+        return None
+
+    prefix = str(row["LinkSpeedUnits"]).strip().replace("K", "k")
+    try:
+        return figure("rate", f"{row['LinkSpeed']} {prefix}bit/s")
+    except FigureError:  # A range, such as `10-40`, counts as unknown.
+        return None
 
 
 def note_assumptions(rows: Sequence[Mapping[str, object]]) -> None:
     """Name the units that are assumed, and the values that count as unknown, such as `n/a` or 0."""
     for name, unit in assumed(rows).items():
         note(f"`{name}` of links has no unit and is read in {unit}.", is_warning=False)
-    for name in filter(meaning, dict.fromkeys(name for row in rows for name in row)):
-        given = (row[name] for row in rows if row.get(name) not in ("", None))
-        if unknown := [value for value in given if figure(name, value) is None]:
+
+    names = dict.fromkeys(name for row in rows for name in row)
+    for name in filter(meaning, names):
+        values = (row[name] for row in rows if row.get(name) not in ("", None))
+        if unknown := [value for value in values if figure(name, value) is None]:
             note(f"Read as unknown, so that a default applies: {with_values(name, unknown)}.")
+
+
+def assumed(rows: Iterable[Mapping[str, object]]) -> dict[str, str]:
+    """Return the default unit of each rate and latency that some link gives as a bare number."""
+    units: dict[str, str] = {}
+    for row in rows:
+        for name, value in row.items():
+            # The Topology Zoo defines `LinkSpeedRaw` in bit/s, so nothing is assumed there.
+            if name in units or name == "LinkSpeedRaw":
+                continue
+            attribute = meaning(name)
+            if attribute is None or attribute.kind not in ("rate", "latency"):
+                continue
+            if attribute.unit is None and _number(str(value)):
+                units[name] = _DEFAULT_UNIT[attribute.kind]
+    return units
 
 
 def is_in_bytes(text: str) -> bool:
@@ -185,38 +244,33 @@ def is_in_bytes(text: str) -> bool:
 
 
 def writes_bytes(row: Mapping[str, object]) -> bool:
-    """Return whether the rate of a link is written in bytes."""
-    known = {name: found for name in row if (found := meaning(name)) and found.kind == "rate"}
-    return any(is_in_bytes(f"{row[name]} {found.unit}") for name, found in known.items())
+    """Return whether the rate of a link is written in bytes, in its value or in its name."""
+    rates = _rate_attributes(row)
+    return any(is_in_bytes(f"{row[name]} {attribute.unit}") for name, attribute in rates.items())
 
 
 def bare_rate(row: Mapping[str, object]) -> float | None:
-    """Return the rate of a link in a file whose amounts have no unit; `None` if it has none.
+    """Return the rate of a link in a file whose demands have no unit; `None` if it is unknown.
 
-    A zero is a rate here. Raises `FigureError` where the rate has a unit.
+    Unlike in `figure`, zero is a known rate. Raises `FigureError` if the rate has a unit.
     """
-    known = {name: found for name in row if (found := meaning(name)) and found.kind == "rate"}
-    for name in sorted(known, key=lambda name: known[name].rank):
+    rates = _rate_attributes(row)
+    for name in sorted(rates, key=lambda name: rates[name].rank):
         number = _number(str(row[name]))
-        if number != 0 and figure(name, row[name]) is None:
+        is_unknown = number != 0 and figure(name, row[name]) is None
+        if is_unknown:
             continue
-        if number is None or known[name].unit is not None:
+        if number is None or rates[name].unit is not None:
             fix = "Write it as a plain number, in the unit of the demands."
             raise FigureError(f"`{name}` has a unit, and the demands have none", fix)
         return number
     return None
 
 
-def assumed(rows: Iterable[Mapping[str, object]]) -> dict[str, str]:
-    """Return the rates and latencies whose numbers have no unit, and the unit they are read in."""
-    found: dict[str, str] = {}
-    for row in rows:
-        for name in row:
-            known = None if name in found else meaning(name)
-            if known is None or known.unit is not None or known.kind in ("length", "cost"):
-                continue
-            if name == "LinkSpeedRaw":  # The Topology Zoo says that these are bit/s.
-                continue
-            if _number(str(row[name])):
-                found[name] = _MEASURED[known.kind][1]
-    return found
+def _rate_attributes(row: Mapping[str, object]) -> dict[str, Meaning]:
+    rates = {}
+    for name in row:
+        attribute = meaning(name)
+        if attribute is not None and attribute.kind == "rate":
+            rates[name] = attribute
+    return rates

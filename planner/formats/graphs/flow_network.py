@@ -21,19 +21,23 @@ def flow_network(graph: GraphFile, options: Options) -> InstanceData:
     names = usable_names(graph.labels)
     notes = [*changed(graph.labels, names, [(a, b) for a, b, _ in graph.edges])]
     edges = [(a, b, first_values(row)) for a, b, row in graph.edges if a != b]
-    note_assumptions([row for _, _, row in edges])
-    first, second = ("from", "to") if graph.is_directed else ("a", "b")
+    note_assumptions([attributes for _, _, attributes in edges])
+
+    first_key, second_key = ("from", "to") if graph.is_directed else ("a", "b")
     links = []
-    for a, b, row in edges:
-        rate = figures(row).get("rate")
-        own = {} if rate is None else {"rate": f"{rate * 8 / 1e9:.12g} Gbit/s"}
-        links.append({first: names[a], second: names[b], **own})
+    for a, b, attributes in edges:
+        link = {first_key: names[a], second_key: names[b]}
+        rate = figures(attributes).get("rate")
+        if rate is not None:
+            link["rate"] = _in_gigabits(rate)
+        links.append(link)
+
     topology: dict[str, object] = {"kind": "graph", "nodes": names}
-    if unknown := sum("rate" not in link for link in links):
-        rate = options.quantity("link_rate", LINK_RATE, _LINK_RATE)
-        topology["link_rate"] = f"{rate * 8 / 1e9:.12g} Gbit/s"
-        notes.append(f"{unknown} links have no rate in the file, so they use `link_rate`.")
+    if without_rate := sum("rate" not in link for link in links):
+        topology["link_rate"] = _in_gigabits(options.quantity("link_rate", LINK_RATE, _LINK_RATE))
+        notes.append(f"{without_rate} links have no rate in the file, so they use `link_rate`.")
     topology["arcs" if graph.is_directed else "links"] = links
+
     demand = options.quantity("uniform", SIZE, _DEMAND)
     values = {
         "problem": "flow_splitting",
@@ -45,3 +49,7 @@ def flow_network(graph: GraphFile, options: Options) -> InstanceData:
     }
     comment = "The file has no traffic. Replace this with your own demands."
     return InstanceData(values, header=notes, comments={"workload": comment})
+
+
+def _in_gigabits(bytes_per_second: float) -> str:
+    return f"{bytes_per_second * 8 / 1e9:.12g} Gbit/s"

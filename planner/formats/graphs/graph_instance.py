@@ -1,4 +1,9 @@
-"""The instance that a graph file becomes, for each problem that reads graphs."""
+"""Turns a GML or GraphML file into an instance of one of three problems.
+
+The graph becomes a network of workers (`gossip_rates`), a quantum network
+(`entanglement_scheduling`), or a network that carries traffic (`flow_splitting`). This module
+chooses the problem, names the attributes that are not used, and calls the problem's own builder.
+"""
 
 from planner.formats.accounting import note_unused_keys, unknown_keys
 from planner.formats.entanglement_scheduling.quantum.options import OPTIONS as QUANTUM_OPTIONS
@@ -24,16 +29,19 @@ OPTIONS = {
         "the nodes have qubits, else gossip_rates)"
     ),
     **{
-        name: f"{problem}: {meaning}"
-        for problem, own in _OPTIONS_OF.items()
-        for name, meaning in own.items()
+        name: f"{problem}: {description}"
+        for problem, descriptions in _OPTIONS_OF.items()
+        for name, description in descriptions.items()
     },
 }
 """Options of every format that reads a graph for any of these problems."""
-_ALSO_READ = ("source", "target", "id", "key", "LinkSpeed", "LinkSpeedUnits")
+
+_OTHER_EDGE_KEYS = ("source", "target", "id", "key", "LinkSpeed", "LinkSpeedUnits")
+"""Edge attributes that are read besides the lengths, rates, latencies and costs."""
 QUBITS = ("comm_qs", "communication_qubits")
 """Node attributes that make a network a quantum network."""
-_READ_OF_NODES = {
+_NAME_KEYS = ("id", "label", "Label", "name", "Name")
+_NODE_KEYS_OF = {
     "gossip_rates": ("Latitude", "Longitude"),
     "entanglement_scheduling": (*QUBITS, "storage_qs", "storage_qubits", "end_node"),
 }
@@ -44,39 +52,62 @@ def instance_data(graph: GraphFile, options: Options) -> InstanceData:
 
     Raises `InputError` as the builders of the problems do.
     """
-    is_quantum = any(key in row for row in graph.nodes for key in QUBITS)
-    problem = options.choice("problem", PROBLEMS, PROBLEMS[is_quantum])
-    for other, own in _OPTIONS_OF.items():
-        for name in own:
-            if name in options and name not in _OPTIONS_OF[problem]:
-                fix = f"Leave it out, or write `problem={other}`."
-                raise options.refuse(name, f"it does not apply to `{problem}`", fix)
-    attributes = (name for _, _, row in graph.edges for name in row if not meaning(name))
-    note_unused_keys((name for name in attributes if name not in _ALSO_READ), "Edge attributes")
-    repeated = (name for _, _, row in graph.edges for name in row if row[name][1:])
-    note_unused_keys(filter(meaning, repeated), "Second values of edge attributes")
-    read = ("id", "label", "Label", "name", "Name", *_READ_OF_NODES.get(problem, ()))
-    note_unused_keys(unknown_keys(graph.nodes, read), "Node attributes", is_warning=is_quantum)
+    has_qubits = any(key in node for node in graph.nodes for key in QUBITS)
+    default_problem = "entanglement_scheduling" if has_qubits else "gossip_rates"
+    problem = options.choice("problem", PROBLEMS, default_problem)
+    _refuse_options_of_other_problems(options, problem)
+
+    _note_unused_edge_attributes(graph)
+    node_keys = (*_NAME_KEYS, *_NODE_KEYS_OF.get(problem, ()))
+    note_unused_keys(unknown_keys(graph.nodes, node_keys), "Node attributes", is_warning=has_qubits)
+
     if problem == "flow_splitting":
         return flow_network(graph, options)
+
+    # In the other two problems, every link works in both directions.
     if graph.is_directed:
         note_one_way(graph.labels, ((a, b) for a, b, _ in graph.edges))
     if problem == "entanglement_scheduling":
         from planner.formats.entanglement_scheduling.quantum.network_data import quantum_network
 
         return quantum_network(graph, options)
-    return _workers(graph, options)
+    return _worker_network(graph, options)
 
 
-def _workers(graph: GraphFile, options: Options) -> InstanceData:
+def _refuse_options_of_other_problems(options: Options, problem: str) -> None:
+    for other_problem, names in _OPTIONS_OF.items():
+        for name in names:
+            if name in options and name not in _OPTIONS_OF[problem]:
+                fix = f"Leave it out, or write `problem={other_problem}`."
+                raise options.refuse(name, f"it does not apply to `{problem}`", fix)
+
+
+def _note_unused_edge_attributes(graph: GraphFile) -> None:
+    """Name the unknown attributes, and the known ones that an edge repeats."""
+    unknown = []
+    repeated = []
+    for _, _, attributes in graph.edges:
+        for name, values in attributes.items():
+            is_quantity = meaning(name) is not None  # A length, rate, latency or cost.
+            if is_quantity and len(values) > 1:
+                repeated.append(name)
+            elif not is_quantity and name not in _OTHER_EDGE_KEYS:
+                unknown.append(name)
+
+    note_unused_keys(unknown, "Edge attributes")
+    note_unused_keys(repeated, "Second values of edge attributes")
+
+
+def _worker_network(graph: GraphFile, options: Options) -> InstanceData:
     from planner.formats.gossip_rates.gossip.attributes import links_of, place_of
     from planner.formats.gossip_rates.gossip.links import network
 
-    places = {
-        place: found
-        for place, row in enumerate(graph.nodes)
-        if (found := place_of(first_values(row))) is not None
-    }
-    edges = [(a, b, first_values(row)) for a, b, row in graph.edges]
-    links = links_of(edges, places, options, is_directed=graph.is_directed)
+    coordinates = {}
+    for node, attributes in enumerate(graph.nodes):
+        place = place_of(first_values(attributes))
+        if place is not None:
+            coordinates[node] = place
+
+    edges = [(a, b, first_values(attributes)) for a, b, attributes in graph.edges]
+    links = links_of(edges, coordinates, options, is_directed=graph.is_directed)
     return network(graph.name, graph.origin, graph.labels, links, options)

@@ -3,6 +3,9 @@
 import re
 from collections.abc import Iterable, Sequence
 
+MAX_LABEL_LENGTH = 180
+"""A longer label is truncated."""
+
 
 def usable_names(given: Sequence[object], prefix: str = "node") -> list[str]:
     """Return one name per entry, as close to the given one as can be.
@@ -14,10 +17,13 @@ def usable_names(given: Sequence[object], prefix: str = "node") -> list[str]:
     names = []
     for position, label in enumerate(given):
         text = "" if label is None else str(label)
-        base = re.sub(r"[\s,;]+", "_", text.strip())[:180] or f"{prefix}{position}"
-        name, number = base, 2
+        base = re.sub(r"[\s,;]+", "_", text.strip())[:MAX_LABEL_LENGTH] or f"{prefix}{position}"
+
+        name = base
+        number = 1
         while name in taken:
-            name, number = f"{base}_{number}", number + 1
+            number += 1
+            name = f"{base}_{number}"
         taken.add(name)
         names.append(name)
     return names
@@ -26,9 +32,13 @@ def usable_names(given: Sequence[object], prefix: str = "node") -> list[str]:
 def changed(
     given: Sequence[object], names: Sequence[str], ends: Iterable[tuple[int, int]]
 ) -> tuple[str, ...]:
-    """Return one sentence each on nodes that were renamed and links from a node to itself."""
-    renamed = [f"{a} ({b})" for a, b in zip(given, names, strict=True) if str(a) != b]
-    found = [f"Renamed nodes: {', '.join(renamed)}."] if renamed else []
+    """Return notes on the renamed nodes, and on the self-loops among the links' `ends`."""
+    notes = []
+    renamed = [
+        f"{label} ({name})" for label, name in zip(given, names, strict=True) if str(label) != name
+    ]
+    if renamed:
+        notes.append(f"Renamed nodes: {', '.join(renamed)}.")
     if loops := sum(a == b for a, b in ends):
-        found.append(f"Links from a node to itself (self-loops) are left out: {loops}.")
-    return tuple(found)
+        notes.append(f"Links from a node to itself (self-loops) are left out: {loops}.")
+    return tuple(notes)

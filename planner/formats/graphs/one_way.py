@@ -13,8 +13,11 @@ def note_one_way(
     labels: Sequence[object], arcs: Iterable[tuple[int, int]], outcome: str = AS_TWO_WAY
 ) -> None:
     """Warn of the arcs (pairs of node numbers) that have no reverse, and say what they become."""
-    given = dict.fromkeys(arcs)
-    if one_way := [(a, b) for a, b in given if (b, a) not in given]:
-        shown = (f"{shorten(str(labels[a]))} -> {shorten(str(labels[b]))}" for a, b in one_way)
-        found = f"The file has {counted(len(one_way), 'one-way edge')} ({choices(shown, most=3)})"
-        note(printable(f"{found}. Such edges are {outcome}."))
+    distinct = dict.fromkeys(arcs)
+    one_way = [(a, b) for a, b in distinct if (b, a) not in distinct]
+    if not one_way:
+        return
+
+    names = (f"{shorten(str(labels[a]))} -> {shorten(str(labels[b]))}" for a, b in one_way)
+    finding = f"The file has {counted(len(one_way), 'one-way edge')} ({choices(names, most=3)})"
+    note(printable(f"{finding}. Such edges are {outcome}."))

@@ -11,8 +11,8 @@ if TYPE_CHECKING:
 def parse(file: Source, form: str) -> "Element":
     """Return the root of an XML file; `form` says how the file should be written.
 
-    Raises `InputError` (`import-syntax`) for what is no XML or declares entities, which can unfold
-    to any size.
+    Raises `InputError` (`import-syntax`) if the file is not XML, or if it declares entities, which
+    can expand to any size.
     """
     from xml.etree import ElementTree
 
@@ -28,13 +28,14 @@ def parse(file: Source, form: str) -> "Element":
 
 def children(element: "Element", tag: str) -> "list[Element]":
     """Return the elements right below another that have a tag."""
-    return [child for child in element if _is(child, tag)]
+    return [child for child in element if _has_tag(child, tag)]
 
 
 def descendants(element: "Element", tag: str) -> "list[Element]":
     """Return the elements anywhere below another that have a tag, in the order of the file."""
-    return [child for child in element.iter() if _is(child, tag)]
+    return [child for child in element.iter() if _has_tag(child, tag)]
 
 
-def _is(element: "Element", tag: str) -> bool:
+def _has_tag(element: "Element", tag: str) -> bool:
+    # ElementTree writes a tag in a namespace as `{namespace}tag`.
     return isinstance(element.tag, str) and element.tag.rpartition("}")[2] == tag

@@ -7,7 +7,7 @@ from collections import Counter
 import pytest
 
 import planner as pl
-from planner.formats.flow_splitting.plans import probes, queue_pairs
+from planner.formats.flow_splitting.plans import hccl, probes
 from planner.formats.options import MissingOptionError
 
 FABRIC = {
@@ -299,7 +299,7 @@ def test_routes_per_target_make_a_job_fit_hccl(write):
 
 
 def test_limits_of_size(write, thirds, monkeypatch):
-    monkeypatch.setattr(queue_pairs, "HCCL_LINES", 1)
+    monkeypatch.setattr(hccl, "HCCL_LINES", 1)
     monkeypatch.setattr(probes, "MOST_PATHS", 2)
     with pytest.raises(pl.CapabilityError, match="HCCL reads at most 1 pairs"):
         write(thirds, "hccl-ports", probe=True)

@@ -1,1 +1,1 @@
-"""Parsers of the files that describe fabrics: htsim's, cable sheets and LLDP neighbours."""
+"""Parsers of network files: those of htsim, SNDlib and lldpd, and cable sheets."""

@@ -1,9 +1,21 @@
-"""Reads the `.topo` files of htsim: fat-trees of two or three tiers.
+"""Reads the `.topo` files of the packet simulator htsim: fat-trees of two or three tiers.
 
-Tier 0 are the switches above the hosts (ToR), tier 1 the aggregation switches of a pod, tier 2 the
-core. The speed of a tier is that of its links downwards, `Bundle` their number between two
-switches. Aggregation switch a of every pod is linked to the core switches a, a + A, a + 2 A, ...,
-for A aggregation switches in a pod. With two tiers there is one pod.
+    Nodes 16
+    Tiers 2
+    Podsize 16
+    Tier 0
+    Downlink_speed_Gbps 400
+    Radix_Down 4
+    Radix_Up 4
+    Tier 1
+    Downlink_speed_Gbps 400
+    Radix_Down 8
+    Bundle 2
+
+Tier 0 holds the top-of-rack (ToR) switches, tier 1 the aggregation switches, and tier 2 the core.
+A tier's speed, latency and `Bundle` (the parallel links between two switches) describe its links
+downwards. Within a pod, every ToR switch is linked to every aggregation switch. With two tiers
+there is one pod. Devices are numbered in the order hosts, ToR, aggregation and core switches.
 """
 
 from collections.abc import Callable
@@ -17,7 +29,7 @@ from planner.formats.source import Source, whole
 MOST_HOSTS = 100_000
 _FORM = "Write `Nodes`, `Tiers`, `Podsize` and per `Tier` speed, radixes, latency and bundle."
 
-_KEYS = {
+_TIER_KEYS = {
     "downlink_speed_gbps": "speed",
     "radix_down": "down",
     "radix_up": "up",
@@ -25,7 +37,11 @@ _KEYS = {
     "downlink_latency_ns": "latency",
     "switch_latency_ns": "switch_latency",
 }
-_UNUSED = {"oversubscribed", "queue_down", "queue_up"}
+"""The settings of a tier, with the short names that the code and its messages use."""
+_UNUSED_KEYS = {"oversubscribed", "queue_down", "queue_up"}
+
+_Settings = dict[str, int]
+"""The values of the header, or of one tier."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,61 +52,73 @@ class FatTree:
     name: Callable[[int], str]
     first_agg: int
     first_core: int
-    aggs: int
-    """Aggregation switches in a pod."""
+    aggs_per_pod: int
 
     def without(self, agg: int, link: int) -> "FatTree | None":
-        """Return the network after a failure as htsim has it, `None` where there is no such link.
+        """Return the network without uplink `link` of aggregation switch `agg`; `None` if absent.
 
-        That is link number `link` of aggregation switch `agg`, of a bundle only one: htsim takes it
-        to the core switch `link` + A times the place of `agg` in its pod.
+        Of a bundle, only one link fails. The core switch of the link is computed as in htsim.
         """
-        ends = (self.first_agg + agg, self.first_core + agg % self.aggs * self.aggs + link)
+        agg_in_pod = agg % self.aggs_per_pod
+        core = agg_in_pod * self.aggs_per_pod + link
+        ends = (self.first_agg + agg, self.first_core + core)
+
         cables = list(self.wiring.cables)
-        for place, cable in enumerate(cables):
+        for index, cable in enumerate(cables):
             if (cable.a, cable.b) == ends:
-                del cables[place]
+                del cables[index]
                 return replace(self, wiring=replace(self.wiring, cables=tuple(cables)))
         return None
 
 
 @dataclass(frozen=True, slots=True)
 class _Sizes:
-    """How many switches there are; `tors` and `aggs` per pod."""
-
     hosts: int
     pods: int
-    tors: int
-    aggs: int
+    tors_per_pod: int
+    aggs_per_pod: int
     cores: int
 
 
 def read_topo(file: Source) -> FatTree:
-    """Return the network of a `.topo` file; notes its errors in `file` and raises `InputError`."""
-    head, tiers = _read_values(file)
-    _check_values(file, head, tiers)
+    """Return the network of a `.topo` file; raises `InputError` with its errors."""
+    header, tiers = _read_settings(file)
+    _check_required(file, header, tiers)
     file.stop_if_faulty()
-    sizes = _sizes(file, head, tiers)
+
+    sizes = _sizes(file, header, tiers)
     file.stop_if_faulty()
-    tors, aggs = sizes.pods * sizes.tors, sizes.pods * sizes.aggs
-    first_tor, first_agg = sizes.hosts, sizes.hosts + tors
-    first_core = first_agg + aggs
+    return _fat_tree(sizes, tiers)
+
+
+def _fat_tree(sizes: _Sizes, tiers: list[_Settings]) -> FatTree:
+    """Return the network, with its cables tier by tier."""
+    tor_count = sizes.pods * sizes.tors_per_pod
+    first_tor = sizes.hosts
+    first_agg = first_tor + tor_count
+    first_core = first_agg + sizes.pods * sizes.aggs_per_pod
+
     rates = [Fraction(tier["speed"] * 10**9) for tier in tiers]
     latencies = [Fraction(tier["latency"] + tier["switch_latency"], 10**9) for tier in tiers]
-    cables = [
-        Cable(host, first_tor + host // tiers[0]["down"], rates[0], latencies[0])
-        for host in range(sizes.hosts)
-    ]
-    for tor in range(tors):
-        pod = tor // sizes.tors
-        for agg in range(pod * sizes.aggs, (pod + 1) * sizes.aggs):
-            cable = Cable(first_tor + tor, first_agg + agg, rates[1], latencies[1])
-            cables += [cable] * tiers[1]["bundle"]
+
+    def bundle(lower: int, upper: int, tier: int) -> list[Cable]:
+        return [Cable(lower, upper, rates[tier], latencies[tier])] * tiers[tier]["bundle"]
+
+    cables = []
+    hosts_per_tor = tiers[0]["down"]
+    for host in range(sizes.hosts):
+        cables += bundle(host, first_tor + host // hosts_per_tor, tier=0)
+
+    for tor in range(tor_count):
+        pod = tor // sizes.tors_per_pod
+        for agg in range(pod * sizes.aggs_per_pod, (pod + 1) * sizes.aggs_per_pod):
+            cables += bundle(first_tor + tor, first_agg + agg, tier=1)
+
+    # A core switch is linked to the aggregation switch at the same position in every pod.
     for core in range(sizes.cores):
         for pod in range(sizes.pods):
-            agg = pod * sizes.aggs + core % sizes.aggs
-            cable = Cable(first_agg + agg, first_core + core, rates[2], latencies[2])
-            cables += [cable] * tiers[2]["bundle"]
+            agg = pod * sizes.aggs_per_pod + core % sizes.aggs_per_pod
+            cables += bundle(first_agg + agg, first_core + core, tier=2)
 
     def name(device: int) -> str:
         for prefix, first in (("core", first_core), ("agg", first_agg), ("tor", first_tor)):
@@ -100,81 +128,97 @@ def read_topo(file: Source) -> FatTree:
 
     switches = tuple(range(first_tor, first_core + sizes.cores))
     wiring = Wiring(tuple(range(sizes.hosts)), switches, tuple(cables))
-    return FatTree(wiring, name, first_agg, first_core, sizes.aggs)
+    return FatTree(wiring, name, first_agg, first_core, sizes.aggs_per_pod)
 
 
-def _read_values(file: Source) -> tuple[dict[str, int], list[dict[str, int]]]:
-    head: dict[str, int] = {}
-    tiers: dict[int, dict[str, int]] = {}
-    values = head
-    first_line: dict[tuple[int, str], int] = {}
-    for number, words in file.lines():
-        key, value = words[0].lower(), whole(words[1]) if len(words) == 2 else None
+def _read_settings(file: Source) -> tuple[_Settings, list[_Settings]]:
+    """Return the settings before the first `Tier` line, and those of each tier."""
+    header: _Settings = {}
+    tiers: dict[int, _Settings] = {}
+    tier: int | None = None  # The tier that is being read; `None` in the header.
+    first_line_of: dict[tuple[int | None, str], int] = {}
+    for line, words in file.lines():
+        key = words[0].lower()
+        value = whole(words[1]) if len(words) == 2 else None
         if value is None:
             message = f"`{' '.join(words)[:60]}` is not a name and an integer"
-            file.add_error("import-syntax", message, _FORM, line=number)
-        elif key == "tier":
-            values = tiers.setdefault(value, {"bundle": 1, "latency": 0, "switch_latency": 0})
-        elif (first := first_line.setdefault((id(values), key), number)) != number:
+            file.add_error("import-syntax", message, _FORM, line=line)
+            continue
+        if key == "tier":
+            tier = value
+            tiers.setdefault(tier, {"bundle": 1, "latency": 0, "switch_latency": 0})
+            continue
+
+        first_line = first_line_of.setdefault((tier, key), line)
+        if first_line != line:
+            message = f"line {first_line} has `{words[0]}` too"
             fix = "Keep one of the two, or add the missing `Tier` line."
-            file.add_error("duplicate-key", f"line {first} has `{words[0]}` too", fix, line=number)
-        elif key in _KEYS and values is not head:
-            values[_KEYS[key]] = value
-        elif key in ("nodes", "tiers", "podsize") and values is head:
-            head[key] = value
-        elif key not in _UNUSED:
-            file.add_error(
-                "import-syntax", f"`{words[0]}` is not a known setting", _FORM, line=number
-            )
+            file.add_error("duplicate-key", message, fix, line=line)
+        elif tier is not None and key in _TIER_KEYS:
+            tiers[tier][_TIER_KEYS[key]] = value
+        elif tier is None and key in ("nodes", "tiers", "podsize"):
+            header[key] = value
+        elif key not in _UNUSED_KEYS:
+            message = f"`{words[0]}` is not a known setting"
+            file.add_error("import-syntax", message, _FORM, line=line)
     file.stop_if_faulty()
-    note_unused_keys((key for _, key in first_line if key in _UNUSED), is_warning=False)
+
+    note_unused_keys((key for _, key in first_line_of if key in _UNUSED_KEYS), is_warning=False)
     note("An absent `Bundle` is read as 1, and an absent latency as 0.", is_warning=False)
-    if sorted(tiers) != list(range(head.get("tiers", 0))) or len(tiers) not in (2, 3):
+
+    announced_tiers = list(range(header.get("tiers", 0)))
+    if sorted(tiers) != announced_tiers or len(tiers) not in (2, 3):
         message = f"there are values for the tiers {sorted(tiers)}"
         fix = "Give `Tiers 2` or `Tiers 3`, and values for each of them, counted from 0."
         file.stop("import-unsupported", message, fix)
-    return head, [tiers[tier] for tier in range(len(tiers))]
 
-
-def _check_values(file: Source, head: dict[str, int], tiers: list[dict[str, int]]) -> None:
     if len(tiers) == 2:
-        head.setdefault("podsize", head.get("nodes", 0))
-    wanted = [(head, key, key.capitalize()) for key in ("nodes", "podsize")]
-    for place, tier in enumerate(tiers):
-        is_top = place == len(tiers) - 1
+        header.setdefault("podsize", header.get("nodes", 0))
+    return header, [tiers[number] for number in announced_tiers]
+
+
+def _check_required(file: Source, header: _Settings, tiers: list[_Settings]) -> None:
+    """Add an error for each required setting that is missing or zero, and for too many hosts."""
+    missing = [key.capitalize() for key in ("nodes", "podsize") if not header.get(key)]
+    for number, tier in enumerate(tiers):
+        is_top = number == len(tiers) - 1
         keys = ("speed", "down", "bundle") if is_top else ("speed", "down", "up", "bundle")
-        wanted += [(tier, key, f"tier {place}: {key}") for key in keys]
-    for values, key, name in wanted:
-        if not values.get(key):
-            file.add_error("import-syntax", f"{name} is missing or zero", _FORM)
-    if head.get("nodes", 0) > MOST_HOSTS:
-        file.add_error(
-            "import-unsupported", f"more than {MOST_HOSTS} nodes", "Take a smaller network."
-        )
+        missing += [f"tier {number}: {key}" for key in keys if not tier.get(key)]
+    for name in missing:
+        file.add_error("import-syntax", f"{name} is missing or zero", _FORM)
+
+    if header.get("nodes", 0) > MOST_HOSTS:
+        message = f"more than {MOST_HOSTS} nodes"
+        file.add_error("import-unsupported", message, "Take a smaller network.")
 
 
-def _sizes(file: Source, head: dict[str, int], tiers: list[dict[str, int]]) -> _Sizes:
-    """Return the numbers of switches; note where radixes, bundles and hosts do not fit."""
-    hosts, podsize = head["nodes"], head["podsize"]
-    checks = [
-        (hosts % podsize, f"{hosts} nodes are not a multiple of the pod size {podsize}"),
-        (podsize % tiers[0]["down"], f"a pod of {podsize} hosts does not fill its ToR switches"),
-        (tiers[0]["bundle"] - 1, "hosts with several links are not supported"),
-        (tiers[0]["up"] % tiers[1]["bundle"], "the ToR uplinks do not fill their bundles"),
-    ]
-    pods, tors = hosts // podsize, podsize // tiers[0]["down"]
-    aggs = tiers[0]["up"] // tiers[1]["bundle"]
-    wanted = tors * tiers[1]["bundle"]
-    checks.append((tiers[1]["down"] - wanted, f"tier 1 needs Radix_Down {wanted}"))
+def _sizes(file: Source, header: _Settings, tiers: list[_Settings]) -> _Sizes:
+    """Return the numbers of devices; add an error where radixes, bundles and hosts do not fit."""
+
+    def require(condition: bool, message: str) -> None:
+        if not condition:
+            file.add_error("import-count", message, "Correct the radixes, bundles or sizes.")
+
+    hosts, podsize = header["nodes"], header["podsize"]
+    tor, agg = tiers[:2]
+    require(hosts % podsize == 0, f"{hosts} nodes are not a multiple of the pod size {podsize}")
+    require(podsize % tor["down"] == 0, f"a pod of {podsize} hosts does not fill its ToR switches")
+    require(tor["bundle"] == 1, "hosts with several links are not supported")
+    require(tor["up"] % agg["bundle"] == 0, "the ToR uplinks do not fill their bundles")
+
+    pods = hosts // podsize
+    tors_per_pod = podsize // tor["down"]
+    aggs_per_pod = tor["up"] // agg["bundle"]
+    agg_downlinks = tors_per_pod * agg["bundle"]
+    require(agg["down"] == agg_downlinks, f"tier 1 needs Radix_Down {agg_downlinks}")
+
     cores = 0
     if len(tiers) == 3:
-        checks.append((tiers[1]["up"] % tiers[2]["bundle"], "the uplinks of tier 1 do not fill"))
-        cores = aggs * (tiers[1]["up"] // tiers[2]["bundle"])
-        wanted = pods * tiers[2]["bundle"]
-        checks.append((tiers[2]["down"] - wanted, f"tier 2 needs Radix_Down {wanted}"))
-    elif pods != 1:
-        checks.append((1, "a network of two tiers has one pod, so `Podsize` must equal `Nodes`"))
-    for excess, message in checks:
-        if excess:
-            file.add_error("import-count", message, "Correct the radixes, bundles or sizes.")
-    return _Sizes(hosts=hosts, pods=pods, tors=tors, aggs=aggs, cores=cores)
+        core = tiers[2]
+        require(agg["up"] % core["bundle"] == 0, "the uplinks of tier 1 do not fill")
+        cores = aggs_per_pod * (agg["up"] // core["bundle"])
+        core_downlinks = pods * core["bundle"]
+        require(core["down"] == core_downlinks, f"tier 2 needs Radix_Down {core_downlinks}")
+    else:
+        require(pods == 1, "a network of two tiers has one pod, so `Podsize` must equal `Nodes`")
+    return _Sizes(hosts, pods, tors_per_pod, aggs_per_pod, cores)

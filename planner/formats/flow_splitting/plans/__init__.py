@@ -1,1 +1,1 @@
-"""Plans of flow splitting as lists of parts, whatever the kind of the plan."""
+"""Plans of flow splitting as subflows, link loads, queue pairs and BGP routes, for export."""

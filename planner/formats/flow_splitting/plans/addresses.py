@@ -1,10 +1,16 @@
-"""Reads the option `addresses`: a host and its IP address on each line, in either order."""
+"""Reads the option `addresses`: a file with a host and its IP address on each line.
+
+    gpu01/0,10.0.0.1/31
+    10.0.0.3 gpu01/1
+
+A host is one NIC; `gpu01/1` is port 1 of the server `gpu01`. The two cells may come in either
+order, and other cells are skipped. The prefix length is optional, and only routes need it.
+"""
 
 import functools
 import itertools
 import re
 from collections.abc import Iterable
-from contextlib import suppress
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_interface, ip_network
 from pathlib import Path
 from typing import NamedTuple
@@ -22,25 +28,32 @@ Prefix = IPv4Network | IPv6Network
 class _Entry(NamedTuple):
     ip: Address
     subnet: Prefix | None
+    """`None` if the file gives no prefix length."""
 
 
 @functools.lru_cache
 def parse_address(text: str) -> Address | None:
     """Return the unicast address in `10.0.0.1` or `10.0.0.1/24`; `10.0.0.0/24` is a subnet."""
-    with suppress(ValueError):
+    try:
         interface = ip_interface(text)
-        ip, subnet = interface.ip, interface.network
-        is_subnet = subnet.num_addresses > 2 and ip == subnet.network_address
-        return None if is_subnet or ip.is_loopback or ip.is_unspecified or ip.is_multicast else ip
-    return None
+    except ValueError:
+        return None
+
+    # Both addresses of a point-to-point subnet (/31) belong to hosts.
+    ip, subnet = interface.ip, interface.network
+    is_subnet = subnet.num_addresses > 2 and ip == subnet.network_address
+    if is_subnet or ip.is_loopback or ip.is_unspecified or ip.is_multicast:
+        return None
+    return ip
 
 
 def addressed_names(options: Options, ports: Naming, nics: Naming) -> Naming:
-    """Return the `ports` of striped NICs if the file names any, and otherwise the `nics`.
+    """Return the names that the file uses: the `ports` if it has any of them, or else the `nics`.
 
-    Either way, the address of host h is that of entry h modulo the number of names.
+    A NIC that stripes its flows over several planes (copies of the fabric) has a port in each, and
+    every port counts as a host. Either way, host h has the address of name h modulo `len(names)`.
     """
-    if ports[:1] == nics[:1]:  # Without stripes, hosts are NICs.
+    if ports[:1] == nics[:1]:  # Without striping, the hosts are the NICs.
         return nics
     for _, words in Source(Path(options.text("addresses", ""))).lines():
         if any(ports.find(cell) is not None for cell in _cells(words)):
@@ -48,67 +61,123 @@ def addressed_names(options: Options, ports: Naming, nics: Naming) -> Naming:
     return nics
 
 
-def _cells(words: Iterable[str]) -> list[str]:
-    return re.findall(r'[^,;"\s]+', " ".join(words))
-
-
 def read_addresses(options: Options, hosts: Naming, needed: Iterable[int]) -> dict[int, Address]:
     """Return address[host]; raises `InputError` unless each needed host has one of its own."""
-    return {host: entry.ip for host, entry in _read(options, hosts, needed, "10.0.0.1").items()}
+    entries = _read_entries(options, hosts, needed, example="10.0.0.1")
+    return {host: entry.ip for host, entry in entries.items()}
 
 
 def read_prefixes(
     options: Options, hosts: Naming, needed: list[int]
 ) -> tuple[dict[int, Prefix], list[str]]:
-    """Return prefix[host], and warnings of host routes that the leaves may not advertise."""
-    entries = _read(options, hosts, needed, "10.0.0.1/31")
-    subnets = {x.ip: x.subnet or ip_network(x.ip) for x in entries.values()}
-    # If a subnet holds another address, it holds an adjacent one in sorted order.
-    pairs = list(itertools.pairwise(sorted(subnets, key=lambda ip: (ip.version, ip))))
-    shared = {low for low, high in pairs if high in subnets[low]}
-    shared |= {high for low, high in pairs if low in subnets[high]}
-    subnets |= {ip: ip_network(ip) for ip in shared}
-    prefixes = {host: subnets[entries[host].ip] for host in needed}
-    doubtful = {
-        "share a subnet": [hosts[at] for at in prefixes if entries[at].ip in shared],
-        "are not given as IP/LENGTH": [hosts[at] for at in prefixes if not entries[at].subnet],
+    """Return a prefix for each needed host that holds no other host's address, and warnings.
+
+    The prefix is the host's subnet. If that is unknown or shared, it is a host route (the single
+    address), which gets a warning because the host's leaf may not advertise it.
+    """
+    entries = _read_entries(options, hosts, needed, example="10.0.0.1/31")
+    prefix_of_ip = {entry.ip: entry.subnet or ip_network(entry.ip) for entry in entries.values()}
+    shared = _in_shared_subnets(prefix_of_ip)
+    for ip in shared:
+        prefix_of_ip[ip] = ip_network(ip)
+    prefixes = {host: prefix_of_ip[entries[host].ip] for host in needed}
+
+    names_by_reason = {
+        "share a subnet": [hosts[host] for host in prefixes if entries[host].ip in shared],
+        "are not given as IP/LENGTH": [
+            hosts[host] for host in prefixes if not entries[host].subnet
+        ],
     }
     risk = "stay on ECMP unless their leaves advertise host routes (/32 or /128)"
-    return prefixes, [f"NICs that {why} {risk}: {choices(x)}." for why, x in doubtful.items() if x]
+    warnings = []
+    for reason, names in names_by_reason.items():
+        if names:
+            warnings.append(f"NICs that {reason} {risk}: {choices(names)}.")
+    return prefixes, warnings
 
 
-def _read(options: Options, hosts: Naming, needed: Iterable[int], sample: str) -> dict[int, _Entry]:
-    """Return the entry of each host; an error suggests an address in the form of `sample`."""
-    with_length: list[str] = []
-    source = Source(Path(options.text("addresses", "")))
-    found, owner, unused = dict[int, Address](), dict[Address, int](), list[int]()
-    for line, words in source.lines():
-        cells = _cells(words)
-        # A name with spaces is all that stands beside the address.
-        name = " ".join(cell for cell in cells if not parse_address(cell))
-        if " " in name and hosts.find(name) is not None:
-            cells = [name, *filter(parse_address, cells)]
-        named = [host for host in map(hosts.find, cells) if host is not None]
-        pairs = [(host, ip) for ip in map(parse_address, cells) if ip for host in named]
-        with_length += (cell for cell in cells if "/" in cell and parse_address(cell))
-        unused += [] if len(cells) == 2 and pairs else [line]
-        for server, _, port in (cell.rpartition("/") for cell in cells if not named):
-            if port.isdigit() and hosts.find(f"{server}/0") is not None:
-                message = f"`{server}` has no port {port}, so its other ports may have moved too"
-                fix = "Working ports are numbered from 0 without a gap; renumber their addresses."
-                source.add_error("import-reference", message, fix, line=line)
-        for host, ip in pairs:
-            if found.setdefault(host, ip) != ip or owner.setdefault(ip, host) != host:
-                other = owner.get(ip, host)
-                message = f"`{hosts[host]}` is given {ip}, but `{hosts[other]}` has {found[other]}"
+def _in_shared_subnets(subnets: dict[Address, Prefix]) -> set[Address]:
+    """Return the addresses whose subnet also holds another of the addresses."""
+    # A subnet is a range, so if it holds another address, it holds an adjacent one in sorted order.
+    shared = set()
+    for low, high in itertools.pairwise(sorted(subnets, key=lambda ip: (ip.version, ip))):
+        if high in subnets[low]:
+            shared.add(low)
+        if low in subnets[high]:
+            shared.add(high)
+    return shared
+
+
+def _read_entries(
+    options: Options, hosts: Naming, needed: Iterable[int], example: str
+) -> dict[int, _Entry]:
+    """Return the entry of each host in the file; an error suggests the address `example`."""
+    file = Source(Path(options.text("addresses", "")))
+    ip_of_host: dict[int, Address] = {}
+    host_of_ip: dict[Address, int] = {}
+    cells_with_length: list[str] = []
+    partly_skipped_lines = []
+    for line, words in file.lines():
+        cells = _with_name_joined(_cells(words), hosts)
+        line_hosts = [host for host in map(hosts.find, cells) if host is not None]
+        line_ips = [ip for ip in map(parse_address, cells) if ip]
+        cells_with_length += [cell for cell in cells if "/" in cell and parse_address(cell)]
+
+        if not (len(cells) == 2 and line_hosts and line_ips):
+            partly_skipped_lines.append(line)
+        if not line_hosts:
+            _check_for_missing_ports(file, line, cells, hosts)
+
+        for ip, host in itertools.product(line_ips, line_hosts):
+            has_other_ip = ip_of_host.setdefault(host, ip) != ip
+            if has_other_ip or host_of_ip.setdefault(ip, host) != host:
+                other = host_of_ip.get(ip, host)
+                message = (
+                    f"`{hosts[host]}` is given {ip}, but `{hosts[other]}` has {ip_of_host[other]}"
+                )
                 fix = "Give each host one address of its own: that of its NIC on this fabric."
-                source.add_error("import-syntax", message, fix, line=line)
-    if missing := [hosts[host] for host in sorted(set(needed) - found.keys())]:
-        fix = f"Write a line such as `{missing[0]},{sample}` for each."
+                file.add_error("import-syntax", message, fix, line=line)
+
+    if missing := [hosts[host] for host in sorted(set(needed) - ip_of_host.keys())]:
+        fix = f"Write a line such as `{missing[0]},{example}` for each."
         raise options.refuse("addresses", f"no IP address for {choices(missing, 50)}", fix)
-    source.stop_if_faulty()
-    if unused:
-        note(f"{source.name}: all but hosts and their addresses is skipped in {in_lines(unused)}.")
-    widest_last = sorted(map(ip_interface, with_length), key=lambda x: x.network.num_addresses)
-    subnets = {x.ip: ip_network((x.ip, x.network.prefixlen), strict=False) for x in widest_last}
-    return {host: _Entry(ip, subnets.get(ip)) for host, ip in found.items()}
+    file.stop_if_faulty()
+    if partly_skipped_lines:
+        lines = in_lines(partly_skipped_lines)
+        note(f"{file.name}: all but hosts and their addresses is skipped in {lines}.")
+
+    subnets = _widest_subnets(cells_with_length)
+    return {host: _Entry(ip, subnets.get(ip)) for host, ip in ip_of_host.items()}
+
+
+def _cells(words: Iterable[str]) -> list[str]:
+    """Split a line at blanks, commas and semicolons, and drop quotation marks."""
+    return re.findall(r'[^,;"\s]+', " ".join(words))
+
+
+def _with_name_joined(cells: list[str], hosts: Naming) -> list[str]:
+    """Join the cells that are not addresses, if together they are a host's name with spaces."""
+    name = " ".join(cell for cell in cells if not parse_address(cell))
+    if " " in name and hosts.find(name) is not None:
+        return [name, *filter(parse_address, cells)]
+    return cells
+
+
+def _check_for_missing_ports(file: Source, line: int, cells: list[str], hosts: Naming) -> None:
+    """Add an error if a line without a known host names a further port of a known server."""
+    for cell in cells:
+        server, _, port = cell.rpartition("/")
+        if port.isdigit() and hosts.find(f"{server}/0") is not None:
+            message = f"`{server}` has no port {port}, so its other ports may have moved too"
+            fix = "Working ports are numbered from 0 without a gap; renumber their addresses."
+            file.add_error("import-reference", message, fix, line=line)
+
+
+def _widest_subnets(cells: list[str]) -> dict[Address, Prefix]:
+    """Return, for each address in cells such as `10.0.0.1/24`, the widest subnet given for it."""
+    interfaces = sorted(map(ip_interface, cells), key=lambda each: each.network.num_addresses)
+    subnets = {}
+    for interface in interfaces:  # A wider subnet comes later, and replaces a narrower one.
+        length = interface.network.prefixlen
+        subnets[interface.ip] = ip_network((interface.ip, length), strict=False)
+    return subnets

@@ -5,6 +5,22 @@ detour never wins. The origin is advertised onwards: set on a spine, it would at
 traffic of all leaves. Spines therefore use the MED, which ranks the routes of one neighbouring AS.
 """
 
+# A prefix is pinned if the plan chooses its next hop. These lines of a leaf pin one to `swp1`:
+#
+#     ip prefix-list TOPOPLAN-VIA-V4-swp1 seq 1 permit 10.0.0.0/31 le 32
+#     route-map TOPOPLAN permit 1
+#      match ip address prefix-list TOPOPLAN-VIA-V4-swp1
+#      match peer swp1
+#      set origin igp
+#     exit
+#     route-map TOPOPLAN permit 2
+#      match ip address prefix-list TOPOPLAN-VIA-V4-swp1
+#      set origin incomplete
+#     exit
+#
+# FRR applies the first entry that matches a route, and BGP prefers the origin `igp`. Each switch
+# gets two files, or fragments: `remove` deletes any earlier plan, and `load` also adds this one.
+
 import itertools
 import logging
 import re
@@ -13,7 +29,8 @@ from pathlib import Path
 from urllib.parse import quote
 
 from planner.formats.flow_splitting.plans.addresses import Prefix
-from planner.formats.flow_splitting.plans.bgp_sessions import Pins, pins_by_switch, read_rows
+from planner.formats.flow_splitting.plans.bgp_sessions import Pins, pins_by_switch
+from planner.formats.flow_splitting.plans.neighbour_table import read_rows
 from planner.formats.options import Options
 from planner.loading.output import write_files
 from planner.loading.words import choices
@@ -50,7 +67,8 @@ OUTAGE_WARNING = (
     "default, a neighbour left without one loses ALL its routes until you attach the map again.",
     "If `show running-config` has an inbound route map, use the export `frr-policy` instead.",
 )
-# Earlier versions loaded this list, and deleting a missing one is an error.
+# A switch may still have this list from an earlier release. Deleting a missing list is an error, so
+# the list is first created.
 REMOVE_PATH_LIST = """bgp as-path access-list TOPOPLAN seq 5 permit ^$
 no bgp as-path access-list TOPOPLAN\n"""
 IN_FAMILY = "{router}\n address-family ipv{version} unicast\n  {line}\n exit-address-family\nexit\n"
@@ -59,90 +77,123 @@ IN_FAMILY = "{router}\n address-family ipv{version} unicast\n  {line}\n exit-add
 def write_policy(
     result: Result, instance: FlowSplitting, path: Path, options: Options
 ) -> list[Path]:
-    """Write the predicted times and the set-up to `path`, and two fragments per switch."""
-    switches, notes, tables = pins_by_switch(result, instance, path, options)
+    """Write `frr-policy`: for each switch, one route map that the site's own policy calls.
+
+    The file at `path` gets the predicted times and the instructions for the set-up.
+    """
+    pins_of, notes, example_tables = pins_by_switch(result, instance, path, options)
     notes += [f"The routes take effect only after the one-time set-up in {path.name!r}."]
     logging.getLogger(__name__).warning("%s", "\n".join(notes))
+
     files = {path: _comments([*notes, SET_UP])}
-    for switch, pins in switches.items():
+    for switch, pins in pins_of.items():
         remove, load = _called_map(pins)
         title = TITLE.format(switch=switch, job=instance.name)
         files[_fragment(path, switch, "load")] = _comments([title, *notes, USAGE]) + remove + load
         files[_fragment(path, switch, "remove")] = _comments([title]) + remove
-    return [*write_files(files), *tables]
+    return [*write_files(files), *example_tables]
 
 
 def write(result: Result, instance: FlowSplitting, path: Path, options: Options) -> list[Path]:
-    """Write the predicted times to `path`, and fragments that attach a map to each neighbour."""
-    switches, notes, tables = pins_by_switch(result, instance, path, options)
-    routers = _routers(sorted(switches), options)
+    """Write `frr`: for each switch, a route map per neighbour that is attached to its session.
+
+    The file at `path` gets the predicted times.
+    """
+    pins_of, notes, example_tables = pins_by_switch(result, instance, path, options)
+    router_lines = _router_lines(sorted(pins_of), options)
     logging.getLogger(__name__).warning("%s", "\n".join([*notes, *OUTAGE_WARNING]))
-    lists = [prefixes for pins in switches.values() for prefixes in pins.prefixes.values()]
-    versions = sorted({prefix.version for prefixes in lists for prefix in prefixes} or IP_KEYWORD)
+
+    versions = _ip_versions(pins_of.values())
     files = {path: _comments([*OUTAGE_WARNING, *notes])}
-    for switch, pins in switches.items():
-        remove, load = _attached_maps(pins, routers[switch], versions)
+    for switch, pins in pins_of.items():
+        remove, load = _attached_maps(pins, router_lines[switch], versions)
         head = _comments([*OUTAGE_WARNING, TITLE.format(switch=switch, job=instance.name)])
         files[_fragment(path, switch, "load")] = head + _comments([*notes, USAGE]) + remove + load
         files[_fragment(path, switch, "remove")] = head + remove
-    return [*write_files(files), *tables]
+    return [*write_files(files), *example_tables]
+
+
+def _ip_versions(switches: Iterable[Pins]) -> list[int]:
+    """Return the IP versions of the pinned prefixes; both for a plan that only clears routes."""
+    versions: set[int] = set()
+    for pins in switches:
+        for prefixes in pins.prefixes.values():
+            versions.update(prefix.version for prefix in prefixes)
+    return sorted(versions or IP_KEYWORD)
 
 
 def _called_map(pins: Pins) -> tuple[str, str]:
     """Return the commands that empty the map `TOPOPLAN`, and those that fill it."""
-    remove, load, numbers = EMPTY_POLICY, "", itertools.count(1)
     prefer, avoid = _actions(pins)
-    for (version, ip), neighbour in itertools.product(IP_KEYWORD.items(), pins.prefixes):
-        name = f"TOPOPLAN-VIA-V{version}-{neighbour}"
-        remove += f"no {ip} prefix-list {name}\n"
-        if prefix_list := _prefix_list(name, version, pins.prefixes[neighbour]):
-            match = f"match {ip} address prefix-list {name}"
-            load += prefix_list
-            load += _entry("TOPOPLAN", next(numbers), match, f"match peer {neighbour}", prefer)
-            load += _entry("TOPOPLAN", next(numbers), match, avoid)
+    numbers = itertools.count(1)
+    remove = EMPTY_POLICY
+    load = ""
+    for version, ip in IP_KEYWORD.items():
+        for neighbour, prefixes in pins.prefixes.items():
+            name = f"TOPOPLAN-VIA-V{version}-{neighbour}"
+            remove += f"no {ip} prefix-list {name}\n"
+
+            if prefix_list := _prefix_list(name, version, prefixes):
+                match = f"match {ip} address prefix-list {name}"
+                load += prefix_list
+                load += _entry("TOPOPLAN", next(numbers), match, f"match peer {neighbour}", prefer)
+                load += _entry("TOPOPLAN", next(numbers), match, avoid)
     return remove, load
 
 
-def _attached_maps(pins: Pins, router: str, versions: Iterable[int]) -> tuple[str, str]:
-    """Return the commands that detach and delete each neighbour's map, and those that add it."""
-    remove, load, vrf = "", "", router.partition(" vrf ")[2] or "default"
+def _attached_maps(pins: Pins, router_line: str, versions: Iterable[int]) -> tuple[str, str]:
+    """Return the commands that detach and delete each neighbour's map, and those that add it.
+
+    A neighbour's map has three entries: number 10 prefers the prefixes that are pinned to it, 15
+    avoids all other pinned prefixes, and 20 accepts the remaining routes unchanged.
+    """
     prefer, avoid = _actions(pins)
+    _, _, vrf = router_line.partition(" vrf ")
+    remove = load = ""
     for version in versions:
-        ip, all_name = IP_KEYWORD[version], f"TOPOPLAN-ALL-V{version}-{vrf}"
+        ip = IP_KEYWORD[version]
+        all_name = f"TOPOPLAN-ALL-V{version}-{vrf or 'default'}"
         all_pinned = _prefix_list(all_name, version, itertools.chain(*pins.prefixes.values()))
         load += all_pinned
+
         for neighbour, prefixes in pins.prefixes.items():
             name = f"TOPOPLAN-V{version}-{neighbour}"
             attach = f"neighbor {neighbour} route-map {name} in"
-            remove += IN_FAMILY.format(router=router, version=version, line=f"no {attach}")
+            remove += IN_FAMILY.format(router=router_line, version=version, line=f"no {attach}")
             remove += f"no route-map {name}\nno {ip} prefix-list {name}\n"
-            if own := _prefix_list(name, version, prefixes):
-                load += own + _entry(name, 10, f"match {ip} address prefix-list {name}", prefer)
+
+            if pinned_to_neighbour := _prefix_list(name, version, prefixes):
+                load += pinned_to_neighbour
+                load += _entry(name, 10, f"match {ip} address prefix-list {name}", prefer)
             if all_pinned:
                 load += _entry(name, 15, f"match {ip} address prefix-list {all_name}", avoid)
                 load += _entry(name, 20)
-                load += IN_FAMILY.format(router=router, version=version, line=attach)
+                load += IN_FAMILY.format(router=router_line, version=version, line=attach)
         remove += f"no {ip} prefix-list {all_name}\n"
     return remove + REMOVE_PATH_LIST, load
 
 
 def _actions(pins: Pins) -> tuple[str, str]:
     """Return the action on a prefix from its planned neighbour, and from any other."""
-    if pins.among_parallel_links:
+    if pins.among_parallel_links:  # A spine; FRR calls the MED `metric`, and the lowest one wins.
         return "", "set metric +1"
     return "set origin igp", "set origin incomplete"
 
 
 def _prefix_list(name: str, version: int, prefixes: Iterable[Prefix]) -> str:
-    """Return the list of one address family. A subnet also matches the host routes in it."""
+    """Return the commands that list the prefixes of one IP version; empty if there are none."""
     lines = []
-    for number, prefix in enumerate((each for each in prefixes if each.version == version), 1):
-        match = f"{prefix} le {prefix.max_prefixlen}" if prefix.num_addresses > 1 else prefix
+    of_version = [prefix for prefix in prefixes if prefix.version == version]
+    for number, prefix in enumerate(of_version, start=1):
+        match = str(prefix)
+        if prefix.num_addresses > 1:  # A subnet also matches the host routes in it.
+            match += f" le {prefix.max_prefixlen}"
         lines.append(f"{IP_KEYWORD[version]} prefix-list {name} seq {number} permit {match}\n")
     return "".join(lines)
 
 
 def _entry(name: str, number: int, *clauses: str) -> str:
+    """Return an entry of the route map `name`, without any empty clauses."""
     return "\n ".join([f"route-map {name} permit {number}", *filter(None, clauses)]) + "\nexit\n"
 
 
@@ -154,12 +205,13 @@ def _fragment(path: Path, switch: str, action: str) -> Path:
     return Path(f"{path.with_suffix('')}.{quote(switch, safe='')}.{action}.conf")
 
 
-def _routers(switches: list[str], options: Options) -> dict[str, str]:
+def _router_lines(switches: list[str], options: Options) -> dict[str, str]:
     """Return each switch's `router bgp` line. Without a number FRR opens its only BGP instance."""
     rows = read_rows(options, "as_numbers", "switch", "as")
-    given = {row["switch"]: row["as"] for row in rows}
-    missing = [switch for switch in switches if not AS_AND_VRF.fullmatch(given.get(switch, ""))]
+    as_of = {row["switch"]: row["as"] for row in rows}
+
+    missing = [switch for switch in switches if not AS_AND_VRF.fullmatch(as_of.get(switch, ""))]
     if missing and "as_numbers" in options:
         fix = f"Write rows such as `{missing[0]},65101` or `{missing[0]},65101 vrf NAME`."
         raise options.refuse("as_numbers", f"no AS number for {choices(missing)}", fix)
-    return {switch: f"router bgp {given.get(switch, '')}".strip() for switch in switches}
+    return {switch: f"router bgp {as_of.get(switch, '')}".strip() for switch in switches}

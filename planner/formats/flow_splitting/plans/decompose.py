@@ -1,8 +1,9 @@
-"""Paths from amounts on arcs: the traffic of one source node taken apart, target by target.
+"""Lists the paths of a plan on a graph, by flow decomposition if it has only amounts on arcs.
 
-Flow decomposition (Ford and Fulkerson 1962): walk back from the target along arcs with traffic
-until the source is reached, take the least amount on the way, repeat. A circle that the walk runs
-into is taken off.
+An aggregated plan gives the traffic of each source node on each arc. To find the paths of a flow
+(Ford and Fulkerson 1962), walk back from its target along arcs with traffic until the source is
+reached. Subtract the smallest amount on that path from all its arcs, and repeat until the flow's
+size is covered. A cycle that the walk runs into is cancelled in the same way.
 """
 
 from collections import defaultdict
@@ -20,128 +21,143 @@ from planner.models.flow_splitting.plans.shape import shape_violations
 from planner.models.flow_splitting.view import View
 from planner.models.topologies.fabrics.arrays import ArcNetwork
 
-LEFT_OVER = 1e-6
-"""Share of a flow that rounding may leave without a path; it is spread over the others."""
-NOTHING = 1e-9
-"""Amounts below this share of a flow are taken for rounding."""
+MAX_UNROUTED = 1e-6
+"""Share of a flow that rounding errors may leave without a path; it is spread over its paths."""
+NEGLIGIBLE = 1e-9
+"""Once only this share of a flow remains, no further path is sought."""
+
+Arcs = tuple[int, ...]
+"""The arcs of a path, in order."""
 
 
 @dataclass(frozen=True, slots=True)
 class PathPart:
-    """A part of a flow: its size and the arcs it takes, in order."""
+    """A subflow: its flow, its size and its path."""
 
     flow: int
     size: float
-    arcs: tuple[int, ...]
+    arcs: Arcs
 
 
 def list_paths(
     view: View, plan: ExplicitPathsPlan | AggregatedArcsPlan, step: int = 0
 ) -> list[PathPart]:
-    """Return every part of one step of a plan on a graph, by flow.
+    """Return every subflow of one step of a plan on a graph, sorted by flow.
 
     Raises `CapabilityError` for plans that do not send what the workload asks for.
     """
     network = view.network
     if network is None:
         raise CapabilityError("this is a plan for a graph, and the instance a leaf-spine fabric")
+
     arcs = plan.arcs if isinstance(plan, ExplicitPathsPlan) else plan.arc
     if list(shape_violations(plan)) or not ((arcs >= 0) & (arcs < len(network.rate))).all():
         raise CapabilityError("the plan names arcs that do not exist; evaluate it first")
+
     flows = listed_flows(view.steps[step])
     plan = plan_of_step(plan, step)
     if isinstance(plan, ExplicitPathsPlan):
-        return _explicit(plan, flows)
-    parts: list[PathPart] = []
+        return _explicit_paths(plan, flows)
+
+    subflows: list[PathPart] = []
     for source in np.unique(flows.source):
-        at = plan.source == source
+        is_from_source = plan.source == source
         amount: FloatArray = np.zeros(len(network.rate))
-        np.add.at(amount, plan.arc[at], plan.size[at])
-        parts += _decompose(network, flows, int(source), amount)
-    return sorted(parts, key=lambda part: (part.flow, -part.size))
+        np.add.at(amount, plan.arc[is_from_source], plan.size[is_from_source])
+        subflows += _decompose(network, flows, int(source), amount)
+    return sorted(subflows, key=lambda subflow: (subflow.flow, -subflow.size))
 
 
-def _explicit(plan: ExplicitPathsPlan, flows: Flows) -> list[PathPart]:
+def _explicit_paths(plan: ExplicitPathsPlan, flows: Flows) -> list[PathPart]:
     if not ((plan.flow >= 0) & (plan.flow < len(flows))).all():
         raise CapabilityError("the plan names flows that do not exist; evaluate it first")
+
+    # `plan.arcs` holds all paths one after the other.
     bounds = zip(plan.path_start[:-1], plan.path_start[1:], strict=True)
-    parts = [
-        PathPart(int(flow), float(size), tuple(plan.arcs[first:beyond].tolist()))
-        for flow, size, (first, beyond) in zip(plan.flow, plan.size, bounds, strict=True)
+    subflows = [
+        PathPart(int(flow), float(size), tuple(plan.arcs[start:end].tolist()))
+        for flow, size, (start, end) in zip(plan.flow, plan.size, bounds, strict=True)
     ]
-    return sorted(parts, key=lambda part: part.flow)
+    return sorted(subflows, key=lambda subflow: subflow.flow)
 
 
 def _decompose(
     network: ArcNetwork, flows: Flows, source: int, amount: FloatArray
 ) -> list[PathPart]:
-    """Take the traffic of one source apart; `amount` is its traffic on every arc."""
-    numbers = np.flatnonzero((flows.source == source) & (flows.target != source))
-    into = _arcs_into(network)
-    parts = []
+    """Return the subflows of one source, and subtract them from its traffic, amount[arc]."""
+    outgoing = np.flatnonzero((flows.source == source) & (flows.target != source))
+    arcs_into = _arcs_into(network)
+
     # Smallest first: the rounding error of a large flow can exceed a small flow altogether.
-    for flow in numbers[np.argsort(flows.size[numbers], kind="stable")]:
-        wanted, target = float(flows.size[flow]), int(flows.target[flow])
-        found: list[tuple[float, tuple[int, ...]]] = []
-        left = wanted
-        least = NOTHING * wanted
-        while left > least:
-            path = _walk_back(network, into, amount, source, target, least)
+    subflows = []
+    for flow in outgoing[np.argsort(flows.size[outgoing], kind="stable")]:
+        size = float(flows.size[flow])
+        target = int(flows.target[flow])
+        negligible = NEGLIGIBLE * size
+
+        size_on_path: defaultdict[Arcs, float] = defaultdict(float)
+        remaining = size
+        while remaining > negligible:
+            # Arcs with far less than a negligible amount count as empty.
+            path = _walk_back(network, arcs_into, amount, source, target, negligible * NEGLIGIBLE)
             if path is None:
                 break
-            taken = min(left, float(amount[list(path)].min()))
+            taken = min(remaining, float(amount[list(path)].min()))
             amount[list(path)] -= taken
-            left -= taken
-            found.append((taken, path))
-        if left > LEFT_OVER * wanted or not found:
+            remaining -= taken
+            size_on_path[path] += taken
+
+        if remaining > MAX_UNROUTED * size or not size_on_path:
             message = "the amounts on the arcs violate flow conservation; evaluate the plan first"
             raise CapabilityError(message)
-        scale = wanted / (wanted - left)
-        parts += [PathPart(int(flow), size * scale, path) for size, path in _merged(found)]
-    return parts
+
+        # Scale the subflows so that they add up to the flow.
+        scale = size / (size - remaining)
+        subflows += [PathPart(int(flow), sent * scale, arcs) for arcs, sent in size_on_path.items()]
+    return subflows
 
 
 def _arcs_into(network: ArcNetwork) -> dict[int, IntArray]:
-    arcs: defaultdict[int, list[int]] = defaultdict(list)
+    """Return the incoming arcs of each node that has any."""
+    incoming: defaultdict[int, list[int]] = defaultdict(list)
     for arc, head in enumerate(network.head.tolist()):
-        arcs[head].append(arc)
-    return {head: np.array(listed) for head, listed in arcs.items()}
+        incoming[head].append(arc)
+    return {head: np.array(arcs) for head, arcs in incoming.items()}
 
 
 def _walk_back(
     network: ArcNetwork,
-    into: dict[int, IntArray],
+    arcs_into: dict[int, IntArray],
     amount: FloatArray,
     source: int,
     target: int,
-    least: float,
-) -> tuple[int, ...] | None:
-    """Return arcs with traffic from `source` to `target`, widest last arcs first, or `None`."""
-    path: list[int] = []
-    place_of = {target: 0}
+    threshold: float,
+) -> Arcs | None:
+    """Return a path with amounts above `threshold`, or `None` if the walk gets stuck.
+
+    At each node, the walk takes the incoming arc with the largest amount.
+    """
+    walked: list[int] = []
+    arcs_to_reach = {target: 0}  # By visited node, the length of the walk when it was reached.
     node = target
     while node != source:
-        arcs = into.get(node)
-        if arcs is None:
+        incoming = arcs_into.get(node)
+        if incoming is None:
             return None
-        arc = int(arcs[np.argmax(amount[arcs])])
-        if amount[arc] <= least * NOTHING:
+        arc = int(incoming[np.argmax(amount[incoming])])
+        if amount[arc] <= threshold:
             return None
-        path.append(arc)
+
+        walked.append(arc)
         node = int(network.tail[arc])
-        if node in place_of:
-            circle = path[place_of[node] :]
-            amount[circle] -= float(amount[circle].min())
-            path, place_of, node = [], {target: 0}, target
-        else:
-            place_of[node] = len(path)
-    return tuple(reversed(path))
+        if node not in arcs_to_reach:
+            arcs_to_reach[node] = len(walked)
+            continue
 
-
-def _merged(
-    found: list[tuple[float, tuple[int, ...]]],
-) -> list[tuple[float, tuple[int, ...]]]:
-    sums: defaultdict[tuple[int, ...], float] = defaultdict(float)
-    for size, path in found:
-        sums[path] += size
-    return [(size, path) for path, size in sums.items()]
+        # Cancel the cycle, which empties one of its arcs, and start again.
+        cycle = walked[arcs_to_reach[node] :]
+        amount[cycle] -= float(amount[cycle].min())
+        walked = []
+        arcs_to_reach = {target: 0}
+        node = target
+    return tuple(reversed(walked))

@@ -13,19 +13,25 @@ def to_networkx(result: Result, instance: FlowSplitting) -> Any:
     """Return a `DiGraph` with `load`, `rate` and `utilisation`, over all steps and lanes."""
     import networkx
 
-    graph, topology = networkx.DiGraph(), instance.topology
-    graph.add_nodes_from(topology.node_names() if isinstance(topology, Graph) else ())
+    graph = networkx.DiGraph()
+    if isinstance(instance.topology, Graph):
+        graph.add_nodes_from(instance.topology.node_names())
+
+    # Every step lists every link, so the rates of parallel links are added up in step 0 only.
     for step, source, target, _, load, rate in link_rows(result, instance):
-        graph.add_edge(source, target)
+        if not graph.has_edge(source, target):
+            graph.add_edge(source, target, load=0, rate=0)
         link = graph[source][target]
-        link["load"] = link.get("load", 0) + load * instance.view.steps[step].repeat
-        link["rate"] = link.get("rate", 0) + (rate if step == 0 else 0)
+        link["load"] += load * instance.view.steps[step].repeat
+        if step == 0:
+            link["rate"] += rate
+
     # Sizes are spread over the time that the plan takes; steady loads are rates already.
-    is_timed = (
-        instance.view.unit == "s" or getattr(result.objective, "name", "") == "completion_time"
-    )
+    objective = getattr(result.objective, "name", "")
+    is_timed = instance.view.unit == "s" or objective == "completion_time"
     duration = result.value if is_timed and result.value else 1
-    for *_, link in graph.edges(data=True):
+    for _, _, link in graph.edges(data=True):
         link["utilisation"] = link["load"] / (link["rate"] * duration)
+
     labels = node_labels(instance, list(graph))
     return networkx.relabel_nodes(graph, dict(zip(graph, labels, strict=True)))

@@ -1,10 +1,21 @@
-"""Source ports from observed paths: hashes differ by vendor and seed, so the switches are asked."""
+"""Chooses UDP source ports from observed paths, so that ECMP sends each subflow as planned.
 
-import functools
+Hash functions differ by vendor and seed, so the switches are probed. The first export writes the
+pairs of addresses and the ports to try. The user fills in the column `path`, with enough switches
+or interfaces to identify it, and the second export gives each subflow a port that took its path:
+
+    source_ip,target_ip,udp_source_port,path
+    10.0.0.1,10.0.1.1,49152,spine1
+    10.0.0.1,10.0.1.1,49153,leaf0>swp2
+
+A *pair* is a sending and a receiving host, and a *route* is the number of a path between them.
+"""
+
 import itertools
 import math
 import re
 from collections import Counter, defaultdict
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 import numpy as np
@@ -21,7 +32,11 @@ from planner.models.flow_splitting.network.routes import Routes
 from planner.models.flow_splitting.network.traffic import Flows
 
 Pair = tuple[int, int]
+NamedPath = list[str]
+"""Switches, with the outgoing interface (empty if unknown) between them: leaf0, swp2, spine1."""
+
 PORTS = range(49_152, 65_536)
+"""The dynamic UDP ports, from which the source ports are taken."""
 MOST_PATHS = 1_000_000
 RISK = 0.01
 """Accepted probability that the probes miss the path of some subflow."""
@@ -34,100 +49,181 @@ COLUMNS = {
 
 
 class Probes:
-    """The subflows that need a port, each as its pair and route, and the paths open to them."""
+    """The probes for `subflows`, each of which is given as its pair and its planned route."""
 
     def __init__(self, instance: FlowSplitting, options: Options, subflows: list[tuple[Pair, int]]):
-        if "addresses" not in options or options.flag("probe") == ("observations" in options):
+        if "addresses" not in options or not _has_one_mode(options):
             fix = "`probe=true` or, once that table is filled in, `observations=FILE`"
             raise MissingOptionError(f"probing needs the option `addresses`, and either {fix}")
+
         self.options = options
         self.subflows = subflows
         self.hosts = Labels(instance).hosts
-        self.pairs = Counter(pair for pair, _ in subflows)
-        self.address = read_addresses(options, self.hosts, itertools.chain(*self.pairs))
-        self.paths = _working_paths(instance, list(self.pairs))
+        self.subflows_per_pair = Counter(pair for pair, _ in subflows)
+
+        pairs = list(self.subflows_per_pair)
+        self.address = read_addresses(options, self.hosts, needed=itertools.chain(*pairs))
+        self.paths = _working_paths(instance, pairs)
 
     def write_form(self, file: Path) -> list[Path]:
         """Write the probes to make, as a table of observations whose column `path` is empty."""
-        # k t ports all miss one of k equally likely paths with a probability below exp(-t).
-        tries = math.ceil(math.log(max(1, len(self.subflows)) / RISK))
+        # If a pair has k equally likely paths, then k t ports all miss a given one with a
+        # probability below exp(-t). With n subflows, t = ln(n / RISK) keeps the sum below `RISK`.
+        tries_per_path = math.ceil(math.log(max(1, len(self.subflows)) / RISK))
         rows = (
             (self.address[source], self.address[target], port, None)
-            for (source, target), subflows in self.pairs.items()
-            for port in PORTS[: subflows * len(self.paths[source, target]) * tries]
+            for (source, target), subflows in self.subflows_per_pair.items()
+            for port in PORTS[: subflows * len(self.paths[source, target]) * tries_per_path]
         )
         return write_csv(file, COLUMNS, rows)
 
     def select_ports(self) -> list[int]:
         """Return a distinct port for each subflow; raises `InputError` where none was observed."""
-        free = defaultdict[tuple[Pair, int], list[int]](list)
+        # The ports are listed in descending order, so that `pop` takes the lowest first.
+        ports: defaultdict[tuple[Pair, int], list[int]] = defaultdict(list)
         for (pair, port), route in sorted(self._observed_routes().items(), reverse=True):
-            free[pair, route].append(port)
-        if missing := [
-            f"{self.hosts[source]} to {self.hosts[target]} over {path}"
-            for ((source, target), route), count in Counter(self.subflows).items()
-            if len(free[(source, target), route]) < count
-            for path in [">".join(filter(None, self.paths[source, target].get(route, ())))]
-        ]:
+            ports[pair, route].append(port)
+
+        missing = []
+        for (pair, route), needed in Counter(self.subflows).items():
+            if len(ports[pair, route]) < needed:
+                source, target = pair
+                path = _path_text(self.paths[pair].get(route, []))
+                missing.append(f"{self.hosts[source]} to {self.hosts[target]} over {path}")
+        if missing:
             fix = "Probe more ports. If a path never occurs, give each tier its own hash seed."
             raise self.options.refuse("observations", f"too few ports for {choices(missing)}", fix)
+
         note("Probe the ports again whenever an ECMP group changes, as when a link fails.")
-        return [free[subflow].pop() for subflow in self.subflows]
+        return [ports[pair, route].pop() for pair, route in self.subflows]
 
     def _observed_routes(self) -> dict[tuple[Pair, int], int]:
         """Return route[pair, port]; raises `InputError` with each line that cannot be used."""
-        source = Source(Path(self.options.text("observations", "")))
-        table = source.table(COLUMNS, needed=COLUMNS, empty={"path": "not probed"})
-        pairs = {tuple(map(self.address.get, pair)): pair for pair in self.pairs}
-        observed, unused = dict[tuple[Pair, int], int](), list[int]()
+        file = Source(Path(self.options.text("observations", "")))
+        table = file.table(COLUMNS, needed=COLUMNS, empty={"path": "not probed"})
+        pair_of = {tuple(map(self.address.get, pair)): pair for pair in self.subflows_per_pair}
+
+        observed: dict[tuple[Pair, int], int] = {}
+        unused_lines = []
         for line, row in table.records():
-            refuse = functools.partial(source.add_error, "import-syntax", line=line)
-            ends = parse_address(row["source_ip"]), parse_address(row["target_ip"])
-            port, words = whole_cell(row["udp_source_port"]), re.findall(r"[^\s>,;]+", row["path"])
-            if None in ends or not port or port > PORTS[-1]:
-                refuse("an address or the port is invalid", "Write two IP addresses and a port.")
-            elif ends not in pairs:
-                unused.append(line)
-            elif words:
-                paths = self.paths[pairs[ends]]
-                routes = [route for route, path in paths.items() if _describes(words, path)]
-                if len(routes) != 1:
-                    example = ">".join(filter(None, next(iter(paths.values()))))
-                    fix = f"Name one, as `{example}`; `topology.interfaces` names the links."
-                    refuse(f"{len(routes)} working paths of the pair match `{row['path']}`", fix)
-                elif observed.setdefault((pairs[ends], port), routes[0]) != routes[0]:
-                    refuse("an earlier line gives this pair and port another path", "Probe again.")
-        source.stop_if_faulty()
-        if unused:
-            note(f"{source.name}: no subflow joins the addresses in {in_lines(unused)}.")
+            addresses = parse_address(row["source_ip"]), parse_address(row["target_ip"])
+            port = whole_cell(row["udp_source_port"])
+            if None in addresses or not port or port > PORTS[-1]:
+                message = "an address or the port is invalid"
+                file.add_error(
+                    "import-syntax", message, "Write two IP addresses and a port.", line=line
+                )
+                continue
+            if addresses not in pair_of:
+                unused_lines.append(line)
+                continue
+
+            pair = pair_of[addresses]
+            route = _identify_route(file, line, row["path"], self.paths[pair])
+            if route is not None and observed.setdefault((pair, port), route) != route:
+                message = "an earlier line gives this pair and port another path"
+                file.add_error("import-syntax", message, "Probe again.", line=line)
+        file.stop_if_faulty()
+
+        if unused_lines:
+            note(f"{file.name}: no subflow joins the addresses in {in_lines(unused_lines)}.")
         return observed
 
 
-def _working_paths(instance: FlowSplitting, pairs: list[Pair]) -> dict[Pair, dict[int, list[str]]]:
-    """Return path[pair][route]: a switch, its interface (empty if unknown), the next switch..."""
-    fabric, interfaces = instance.view.fabric, getattr(instance.topology, "interfaces", {})
+def _has_one_mode(options: Options) -> bool:
+    """Return whether the user either asks for probes or gives observations, but not both."""
+    return options.flag("probe") != ("observations" in options)
+
+
+def _working_paths(instance: FlowSplitting, pairs: list[Pair]) -> dict[Pair, dict[int, NamedPath]]:
+    """Return path[pair][route] for the routes whose links are all up."""
+    fabric = instance.view.fabric
     assert fabric is not None
-    hosts, leaf = np.array(pairs, dtype=np.int64).reshape(-1, 2).T, fabric.host_leaf
-    flows = Flows(leaf[hosts[0]], leaf[hosts[1]], np.ones(len(pairs)), *hosts)
-    routes, paths = Routes(fabric, flows), defaultdict[Pair, dict[int, list[str]]](dict)
+
+    # `Routes` numbers the paths of flows, so make one flow for each pair.
+    sources, targets = np.array(pairs, dtype=np.int64).reshape(-1, 2).T
+    source_leaf, target_leaf = fabric.host_leaf[sources], fabric.host_leaf[targets]
+    routes = Routes(fabric, Flows(source_leaf, target_leaf, np.ones(len(pairs)), sources, targets))
     if len(pairs) * routes.count > MOST_PATHS:
         raise MissingOptionError(f"{len(pairs):,} pairs are too many to probe; use `frr-policy`")
-    flow, route = routes.width(np.arange(len(pairs))[:, None], np.arange(routes.count)).nonzero()
-    # A plane has switches of its own, so its lane selects no interface.
-    up, _, _, down = routes.choices(route * (fabric.port is None))
-    for at, switches in enumerate(Labels(instance).paths(routes, flow, route)):
-        path = paths[pairs[flow[at]]][int(route[at])] = [switches[0]]
-        for tail, head in itertools.pairwise(switches):
-            lane = up[at] if tail == switches[0] else down[at] if head == switches[-1] else 0
-            path += ["".join(interfaces.get(tail, {}).get(head, ())[lane : lane + 1]), head]
+
+    # The width[flow, route] is the rate of the path's slowest link, which is 0 if it is down.
+    width = routes.width(np.arange(len(pairs))[:, None], np.arange(routes.count))
+    flow, route = width.nonzero()
+
+    # A lane is one of the parallel links between a leaf and a spine. If NICs have several ports, it
+    # is instead a plane, which has switches of its own. The first interface then always applies.
+    up_lane, _, _, down_lane = routes.choices(route)
+    if fabric.port is not None:
+        up_lane = down_lane = np.zeros_like(route)
+
+    interfaces = getattr(instance.topology, "interfaces", {})
+    paths: defaultdict[Pair, dict[int, NamedPath]] = defaultdict(dict)
+    for index, switches in enumerate(Labels(instance).paths(routes, flow, route)):
+        path = _with_interfaces(switches, interfaces, up_lane[index], down_lane[index])
+        paths[pairs[flow[index]]][int(route[index])] = path
     return paths
 
 
-def _describes(words: list[str], path: list[str]) -> bool:
-    """Return whether `words` are a subsequence of a path, with each interface behind its switch."""
-    matched, follows = 0, False
-    for at, name in enumerate(path if words[-1] in path else ()):
-        # The first uplink may stand alone; other switches may use the same name for another link.
-        follows = (at % 2 == 0 or at == 1 or follows) and words[matched : matched + 1] == [name]
-        matched += follows
-    return matched == len(words)
+def _with_interfaces(
+    switches: Sequence[str],
+    interfaces: Mapping[str, Mapping[str, Sequence[str]]],
+    up_lane: int,
+    down_lane: int,
+) -> NamedPath:
+    """Return a path, given its switches and interfaces[switch][peer][lane]."""
+    source_leaf, target_leaf = switches[0], switches[-1]
+    path = [source_leaf]
+    for switch, peer in itertools.pairwise(switches):
+        if switch == source_leaf:
+            lane = up_lane
+        elif peer == target_leaf:
+            lane = down_lane
+        else:  # A link to or from a core switch.
+            lane = 0
+        names = interfaces.get(switch, {}).get(peer, ())
+        path += [names[lane] if lane < len(names) else "", peer]
+    return path
+
+
+def _identify_route(file: Source, line: int, cell: str, paths: dict[int, NamedPath]) -> int | None:
+    """Return the one route that a cell describes; `None` if it is empty or an error was added."""
+    words = re.findall(r"[^\s>,;]+", cell)
+    if not words:
+        return None
+
+    routes = [route for route, path in paths.items() if _describes(words, path)]
+    if len(routes) == 1:
+        return routes[0]
+
+    example = _path_text(next(iter(paths.values())))
+    message = f"{len(routes)} working paths of the pair match `{cell}`"
+    fix = f"Name one, as `{example}`; `topology.interfaces` names the links."
+    file.add_error("import-syntax", message, fix, line=line)
+    return None
+
+
+def _describes(words: list[str], path: NamedPath) -> bool:
+    """Return whether `words` are a subsequence of a path, with each interface behind its switch.
+
+    Different switches use the same interface names, so only the first uplink may stand alone.
+    """
+    if words[-1] not in path:  # This rules out most paths quickly.
+        return False
+
+    matched = 0
+    previous_matched = False
+    for position, name in enumerate(path):
+        is_switch = position % 2 == 0
+        is_first_uplink = position == 1
+        may_match = is_switch or is_first_uplink or previous_matched
+        previous_matched = may_match and name == words[matched]
+        if previous_matched:
+            matched += 1
+            if matched == len(words):
+                return True
+    return False
+
+
+def _path_text(path: NamedPath) -> str:
+    return ">".join(name for name in path if name)

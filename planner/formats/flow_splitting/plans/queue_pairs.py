@@ -1,58 +1,84 @@
-"""Writes the queue pairs of a plan: `qp-table`, `source-routes`, `source-ports`, `hccl-ports`."""
+"""Writes the queue pairs of a plan as `qp-table`, `source-routes` and `source-ports`."""
 
-import binascii
-import math
-import struct
-from collections import defaultdict
+# Each subflow is one RDMA queue pair, and one row. The tables have the same first columns, up to
+# `target`, and then say in different ways how to steer the subflow. For example, in `qp-table`:
+#
+#     step,flow,name,qp,bytes,source,target,leaf,spine,target_leaf,up_lane,down_lane
+#     0,0,,0,500000,host0,host4,leaf0,spine0,leaf1,0,0
+#
+# A lane is one of the parallel links between a leaf and a spine. If the NICs have several ports
+# (`Fabric.port`), a lane is instead a plane: a copy of the fabric with one port of every NIC.
+
 from collections.abc import Callable, Iterable
-from fractions import Fraction
-from ipaddress import ip_address
+from ipaddress import IPv4Address
 from pathlib import Path
-
-import numpy as np
 
 from planner.formats.accounting import note
 from planner.formats.csv_file import write_csv
 from planner.formats.flow_splitting.plans.addresses import Address, addressed_names, read_addresses
-from planner.formats.flow_splitting.plans.probes import PORTS, Pair, Probes
+from planner.formats.flow_splitting.plans.crc_ports import crc_ports
+from planner.formats.flow_splitting.plans.probes import Probes
 from planner.formats.flow_splitting.plans.rows import PartRow, queue_pairs, size_column
-from planner.formats.options import MissingOptionError, Options
-from planner.loading.output import write_file
+from planner.formats.options import Options
 from planner.models.base.errors import CapabilityError
 from planner.models.flow_splitting.evaluation.labels import Labels
 from planner.models.flow_splitting.instance import FlowSplitting
-from planner.models.flow_splitting.network.routes import Routes
 from planner.models.flow_splitting.network.traffic import AllPairs, Step
 from planner.results.result import Result
 
-HCCL_PORTS, HCCL_LINES = 32, 131_072
-Cells = Callable[[PartRow], Iterable[object]]
+FIRST_ASSUMED_ADDRESS = IPv4Address("10.0.0.1")
+"""Without the option `addresses`, the hosts have consecutive addresses from this one."""
+UDP_PORT_COUNT = 65_536
 
 
 def write_qp_table(
     result: Result, instance: FlowSplitting, path: Path, options: Options
 ) -> list[Path]:
-    """Write `qp-table`; lanes count the parallel links between a leaf and a spine."""
-    fabric = instance.view.fabric
-    is_fabric = fabric is not None and not fabric.is_tiered
-    rows, base = queue_pairs(instance, result.plan), _port_base(instance, options)
-    head = ["leaf", "spine", "target_leaf"] if is_fabric else ["path"]
-    head += ["up_lane", "down_lane"] if fabric else []
-    head += ["udp_source_port"] if base is not None else []
+    """Write `qp-table`, with the switches and lanes of each queue pair."""
+    fabric = instance.view.fabric  # `None` on a general graph.
+    is_plain_leaf_spine = fabric is not None and not fabric.is_tiered
+    rows = queue_pairs(instance, result.plan)
+    base_port = _base_port(instance, options)
 
-    def cells(row: PartRow) -> tuple[object, ...]:
-        path = row.path if is_fabric else (">".join(row.path),)
-        port = () if base is None else (base + row.path_number,)
-        return *path, *(row.lanes if fabric else ()), *port
+    columns = ["leaf", "spine", "target_leaf"] if is_plain_leaf_spine else ["path"]
+    if fabric is not None:
+        columns += ["up_lane", "down_lane"]
+    if base_port is not None:
+        columns.append("udp_source_port")
 
+    def cells(row: PartRow) -> list[object]:
+        values: list[object] = [*row.path] if is_plain_leaf_spine else [">".join(row.path)]
+        if fabric is not None:
+            values += row.lanes
+        if base_port is not None:
+            values.append(base_port + row.path_number)
+        return values
+
+    # Write a size of 3.0 as `3`.
     rows = (row._replace(size=int(row.size)) if row.size % 1 == 0 else row for row in rows)
-    return _write(path, instance, rows, head, cells)
+    return _write_table(path, instance, rows, columns, cells)
+
+
+def _base_port(instance: FlowSplitting, options: Options) -> int | None:
+    """Return the option `udp_base`, the source port that selects the first uplink, if given."""
+    if "udp_base" not in options:
+        return None
+
+    fabric = instance.view.fabric
+    if instance.is_infiniband:
+        raise options.refuse("udp_base", "InfiniBand has no UDP ports", "Omit the option.")
+    if fabric is None or fabric.is_tiered:
+        message = "on a graph, a fat-tree or planes, an uplink does not identify a path"
+        raise options.refuse("udp_base", message, "Omit the option, or export `source-ports`.")
+
+    uplinks = fabric.spines * fabric.lanes
+    return options.whole("udp_base", 0, least=1, most=UDP_PORT_COUNT - uplinks)
 
 
 def write_source_routes(
     result: Result, instance: FlowSplitting, path: Path, options: Options
 ) -> list[Path]:
-    """Write `source-routes`; a choice that a path does not come to is 0.
+    """Write `source-routes`; a choice that a path skips, such as the core within a pod, is 0.
 
     `path_id` has the core in its high and the uplink in its low byte, as Ethereal packs them
     (arXiv 2407.00550); it is empty where one of them needs more.
@@ -62,17 +88,24 @@ def write_source_routes(
         raise CapabilityError("a graph has no numbered ports; `qp-table` lists its paths")
     rows = queue_pairs(instance, result.plan)
     planes = 1 if fabric.port is None else fabric.lanes
-    nics = len(instance.topology.host_names())
+    nic_count = len(instance.topology.host_names())
 
     def cells(row: PartRow) -> tuple[object, ...]:
-        uplink, port = divmod(row.path_number, planes)
+        # `path_number` is spine * lanes + lane. With planes, the lane is the port of the NIC.
+        uplink, nic_port = divmod(row.path_number, planes)
         if instance.view.is_striped:
-            port = max(row.nics[0], 0) // nics
-        packed = row.core << 8 | uplink if max(row.core, uplink) < 256 else None
-        return ">".join(row.path), port, uplink, row.core, row.lanes[1], packed
+            # Each port is then a host, numbered port * `nic_count` + NIC; -1 stands for no host.
+            sender, _ = row.nics
+            nic_port = max(sender, 0) // nic_count
 
-    head = ("segments", "nic_port", "uplink", "core", "down_lane", "path_id")
-    return _write(path, instance, rows, head, cells)
+        path_id = None
+        if max(row.core, uplink) < 256:
+            path_id = (row.core << 8) | uplink
+        _, down_lane = row.lanes
+        return ">".join(row.path), nic_port, uplink, row.core, down_lane, path_id
+
+    columns = ("segments", "nic_port", "uplink", "core", "down_lane", "path_id")
+    return _write_table(path, instance, rows, columns, cells)
 
 
 def host_queue_pairs(result: Result, instance: FlowSplitting) -> Iterable[PartRow]:
@@ -98,135 +131,55 @@ def write_source_ports(
     """Write `source-ports`, or the probes that it needs."""
     rows = list(host_queue_pairs(result, instance))
     if options.flag("probe") or "observations" in options:
-        for name in filter(options.__contains__, ("hash", "seed", "rotate")):
-            raise options.refuse(name, "probed paths need no hash function", "Omit the option.")
+        for name in ("hash", "seed", "rotate"):
+            if name in options:
+                raise options.refuse(name, "probed paths need no hash function", "Omit the option.")
         probes = Probes(instance, options, [(row.nics, row.route) for row in rows])
         if options.flag("probe"):
             return probes.write_form(path)
-        address, ports = probes.address, iter(probes.select_ports())
+        address = probes.address
+        ports = probes.select_ports()
     else:
-        used = {host for row in rows for host in row.nics}
-        address = {host: ip_address(0x0A000001 + host) for host in used}
-        if "addresses" in options:
-            names = addressed_names(options, Labels(instance).hosts, instance.topology.host_names())
-            given = read_addresses(options, names, {host % len(names) for host in used})
-            address = {host: given[host % len(names)] for host in used}
-        ports = iter(_crc_ports(instance, rows, address, options))
+        address = _given_or_assumed_addresses(instance, rows, options)
+        ports = crc_ports(instance, rows, address, options)
         assumed = "The CRC is" if "addresses" in options else "The CRC and the addresses are"
         note(f"{assumed} assumed, so these ports suit simulators only; see the option `probe`.")
 
+    remaining_ports = iter(ports)  # One for each row, in order.
+
     def cells(row: PartRow) -> tuple[object, ...]:
-        return *(address[host] for host in row.nics), next(ports), ">".join(row.path)
+        sender, receiver = row.nics
+        return address[sender], address[receiver], next(remaining_ports), ">".join(row.path)
 
-    head = ("source_ip", "target_ip", "udp_source_port", "path")
-    return _write(path, instance, rows, head, cells)
-
-
-def write_hccl(result: Result, instance: FlowSplitting, path: Path, options: Options) -> list[Path]:
-    """Write `MultiQpSrcPort.cfg`, or the probes that it needs."""
-    probes = Probes(instance, options, _hccl_subflows(host_queue_pairs(result, instance)))
-    if any(address.version == 6 for address in probes.address.values()):
-        raise options.refuse("addresses", "HCCL 8.5 reads no IPv6", "Give IPv4 addresses.")
-    if options.flag("probe"):
-        return probes.write_form(path)
-    ports = defaultdict[tuple[Address, Address], list[str]](list)
-    for ((source, target), _), port in zip(probes.subflows, probes.select_ports(), strict=True):
-        ports[probes.address[source], probes.address[target]].append(str(port))
-    # A direction without traffic needs as many ports as the other, but any will do.
-    lines = {(target, source): own for (source, target), own in ports.items()} | ports
-    note("Set HCCL_RDMA_QP_PORT_CONFIG_PATH to the folder of this file, as `MultiQpSrcPort.cfg`.")
-    note("HCCL uses fewer ports for transfers below HCCL_MULTI_QP_THRESHOLD (512 KB) per port.")
-    return write_file(path, "".join(f"{a},{b}={','.join(own)}\n" for (a, b), own in lines.items()))
+    columns = ("source_ip", "target_ip", "udp_source_port", "path")
+    return _write_table(path, instance, rows, columns, cells)
 
 
-def _hccl_subflows(rows: Iterable[PartRow]) -> list[tuple[Pair, int]]:
-    """Return the pair and route of each port; HCCL splits every transfer equally over them."""
-    loads = defaultdict[tuple[Pair, int], dict[int, float]](lambda: defaultdict(float))
-    lines = set[Pair]()
-    for row in rows:
-        loads[row.nics, row.step][row.route] += row.size
-        lines |= {row.nics, row.nics[::-1]}
-        if len(lines) > HCCL_LINES:
-            raise CapabilityError(f"HCCL reads at most {HCCL_LINES:,} pairs of addresses")
-    shares, subflows = dict[Pair, dict[int, Fraction]](), []
-    for (pair, _), load in loads.items():
-        total = sum(load.values())
-        share = {route: Fraction(load[route] / total).limit_denominator(1000) for route in load}
-        if shares.setdefault(pair, share) != share:
-            message = "HCCL keeps the ports of a pair in all steps, but this plan changes its paths"
-            raise CapabilityError(f"{message}. Solve with `--set workload.routes=per_target`")
-    for pair, share in shares.items():
-        # HCCL refuses a connection whose two ends have different numbers of ports.
-        both_ways = (*share.values(), *shares.get(pair[::-1], {}).values())
-        if (count := math.lcm(*(part.denominator for part in both_ways))) > HCCL_PORTS:
-            fix = "Solve with `--set workload.splitting=equal`, or `workload.routes=per_target`"
-            raise CapabilityError(f"HCCL needs at most {HCCL_PORTS} equal subflows a pair. {fix}")
-        subflows += [(pair, route) for route in share for _ in range(int(share[route] * count))]
-    return subflows
+def _given_or_assumed_addresses(
+    instance: FlowSplitting, rows: list[PartRow], options: Options
+) -> dict[int, Address]:
+    """Return address[host] for the hosts that send or receive."""
+    hosts = {host for row in rows for host in row.nics}
+    if "addresses" not in options:
+        return {host: FIRST_ASSUMED_ADDRESS + host for host in hosts}
+
+    # A host may be a port of a NIC. If only the NICs have addresses, the modulo maps it to its NIC.
+    names = addressed_names(options, Labels(instance).hosts, instance.topology.host_names())
+    address_of_name = read_addresses(options, names, {host % len(names) for host in hosts})
+    return {host: address_of_name[host % len(names)] for host in hosts}
 
 
-def _write(
-    path: Path, instance: FlowSplitting, rows: Iterable[PartRow], head: Iterable[str], cells: Cells
+def _write_table(
+    path: Path,
+    instance: FlowSplitting,
+    rows: Iterable[PartRow],
+    columns: Iterable[str],
+    cells: Callable[[PartRow], Iterable[object]],
 ) -> list[Path]:
-    """Write the columns that all three tables begin with, then `head` with `cells`."""
-    first = ("step", "flow", "name", "qp", size_column(instance), "source", "target")
-    return write_csv(path, (*first, *head), ((*row[: len(first)], *cells(row)) for row in rows))
-
-
-def _port_base(instance: FlowSplitting, options: Options) -> int | None:
-    if "udp_base" not in options:
-        return None
-    fabric = instance.view.fabric
-    if instance.is_infiniband:
-        raise options.refuse("udp_base", "InfiniBand has no UDP ports", "Omit the option.")
-    if fabric is None or fabric.is_tiered:
-        message = "on a graph, a fat-tree or planes, an uplink does not identify a path"
-        raise options.refuse("udp_base", message, "Omit the option, or export `source-ports`.")
-    return options.whole("udp_base", 0, least=1, most=65_536 - fabric.spines * fabric.lanes)
-
-
-def _crc_ports(
-    instance: FlowSplitting, rows: list[PartRow], address: dict[int, Address], options: Options
-) -> list[int]:
-    """Return the first port that an assumed CRC hashes onto each path.
-
-    The key is source address, target address, protocol 17, source port and port 4791 of RoCEv2, in
-    network order. A switch takes the hash modulo the number of its next hops towards the target.
-    CRCs are affine, so one table of ports serves all addresses (Zhang et al., USENIX ATC 2021,
-    "Hashing linearity enables relative path control in data centers").
-    """
-    fabric = instance.view.fabric
-    assert fabric is not None
-    bits = int(options.choice("hash", ("crc32", "crc16"), "crc32")[3:])
-    crc = binascii.crc32 if bits == 32 else binascii.crc_hqx
-    seed = options.whole("seed", 0, least=0, most=2**bits - 1)
-    rotate = options.whole("rotate", 6, least=0, most=bits - 1)
-    effect = np.array([crc(struct.pack("!HH", port, 0), 0) ^ crc(bytes(4), 0) for port in PORTS])
-    steps, ports = [Routes(fabric, step.flows) for step in instance.view.steps], []
-    for row in rows:
-        routes, (spine, up) = steps[row.step], divmod(row.path_number, fabric.lanes)
-        works = (
-            routes.width(np.array([row.flow]), np.arange(routes.count).reshape(routes.shape)) > 0
-        )
-        uplinks = np.asarray(works.any(axis=(2, 3)))
-        hops = [
-            (uplinks.T.ravel(), row.path_number) if fabric.port is None else (uplinks[up], spine),
-            (works[up, spine].any(axis=1), row.core),
-            (works[up, spine, row.core], row.lanes[1] % routes.shape[3]),
-        ]
-        ends = b"".join(address[host].packed for host in row.nics)
-        value = crc(ends + struct.pack("!BHH", 17, 0, 4791), seed)
-        for tried in (8 * routes.count, len(PORTS)):
-            hashes = effect[:tried] ^ value
-            suits = hashes >= 0
-            for choices, wanted in hops if len(row.path) > 1 else ():
-                chosen = hashes % max(1, choices.sum())
-                suits &= choices[wanted] & (chosen == choices[:wanted].sum())
-                hashes = hashes >> rotate | (hashes % 2**rotate) << (bits - rotate)
-            if suits.any():
-                break
-        else:
-            message = f"under this hash no port leads from {row.source} along {'>'.join(row.path)}"
-            raise MissingOptionError(f"{message}; use the option `rotate` to hash other bits")
-        ports.append(PORTS[int(suits.argmax())])
-    return ports
+    """Write the columns that all three tables begin with, and then `columns` with their `cells`."""
+    header = ("step", "flow", "name", "qp", size_column(instance), "source", "target", *columns)
+    lines = (
+        (row.step, row.flow, row.name, row.part, row.size, row.source, row.target, *cells(row))
+        for row in rows
+    )
+    return write_csv(path, header, lines)

@@ -1,8 +1,14 @@
-"""The parts of a plan with names in place of numbers: one row per part."""
+"""Lists the subflows of any kind of plan as rows, with names for their hosts and switches.
+
+A workload has steps of concurrent flows, and a plan splits each flow into subflows, or *parts*,
+which take one path each. The network is a general graph or a Clos fabric. On a fabric, a path
+chooses a spine, in a fat-tree a core switch, and a *lane* up and down, which is one of the parallel
+links between a leaf and a spine. A *route* is one number for all these choices.
+"""
 
 import itertools
-from collections.abc import Iterator, Sequence
-from typing import NamedTuple
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from typing import NamedTuple, TypeVar
 
 import numpy as np
 
@@ -25,15 +31,18 @@ from planner.models.flow_splitting.plans.ecmp_step import Forwarding
 from planner.models.flow_splitting.plans.hashing import forwarding
 from planner.models.flow_splitting.plans.listing import ListedSubflows, list_subflows
 
+StepPlan = TypeVar("StepPlan")
+
 
 class PartRow(NamedTuple):
-    """One part of one flow, all positions from 0."""
+    """One subflow. Steps, flows and all other indices count from 0."""
 
     step: int
     flow: int
     name: str
     """Name of the flow, empty where it has none."""
     part: int
+    """The index of the subflow within its flow."""
     size: float
     """Bytes, bytes per second or the normalised unit; see `size_column`."""
     source: str
@@ -42,29 +51,29 @@ class PartRow(NamedTuple):
     path: tuple[str, ...]
     """Names of the leaf, spine and leaf, or of every node."""
     path_number: int
-    """Spine times parallel links plus uplink lane; on graphs the place of the part."""
+    """The uplink of the leaf, as spine * lanes + lane; on a graph, the same as `part`."""
     lanes: tuple[int, int]
     """Which of the parallel links are taken up and down."""
     core: int = 0
     """Which core switch of the spine."""
     route: int = 0
-    """All these choices, numbered by `Routes`."""
+    """As numbered by `Routes`."""
     nics: tuple[int, int] = (-1, -1)
-    """The hosts whose NICs send and receive."""
+    """The hosts whose NICs send and receive; -1 for none."""
 
 
 def part_rows(instance: FlowSplitting, plan: Plan | None) -> Iterator[PartRow]:
-    """Yield every part that takes a path, by step, flow and part.
+    """Yield every subflow that takes a path, sorted by step, flow and part.
 
     Raises `CapabilityError` for plans that cannot be listed or do not fit the instance, before
     the first row.
     """
+    view = instance.view
     if isinstance(plan, ExplicitPlan | AggregatedPlan | RulePlan):
-        steps = list_subflows(instance.view, plan)
-        return (row for number, parts in enumerate(steps) for row in _rows(instance, number, parts))
+        return _all_steps(_fabric_rows, instance, list_subflows(view, plan))
     if isinstance(plan, ExplicitPathsPlan | AggregatedArcsPlan):
-        paths = [list_paths(instance.view, plan, n) for n in range(len(instance.view.steps))]
-        return (row for n, listed in enumerate(paths) for row in _path_rows(instance, n, listed))
+        paths = [list_paths(view, plan, step) for step in range(len(view.steps))]
+        return _all_steps(_graph_rows, instance, paths)
     raise CapabilityError("the result has no plan, so there is nothing to export")
 
 
@@ -72,101 +81,137 @@ def traffic_rows(instance: FlowSplitting, plan: Plan | None) -> Iterator[PartRow
     """Return `part_rows`, with a row via `ECMP` for each queue pair of a hashed flow."""
     if not uses_ecmp(plan):
         return part_rows(instance, plan)
-    steps = list(forwarding(instance.view, plan))
-    return (row for at, step in enumerate(steps) for row in _hashed_rows(instance, at, step))
-
-
-def _hashed_rows(instance: FlowSplitting, number: int, step: Forwarding) -> Iterator[PartRow]:
-    flows, flow = step.routes.flows, step.routes.routed
-    route = np.zeros(len(flows), dtype=np.int64)
-    route[step.pinned.flow] = step.pinned.route
-    up, spine, _, down = step.routes.choices(route[flow])
-    subflows = dict(zip(step.hashed.tolist(), step.subflows.tolist(), strict=True))
-    for row in _rows(
-        instance, number, ListedSubflows(flows, flow, spine, flows.size[flow], up, down)
-    ):
-        count = subflows.get(row.flow, 1)
-        path = (row.path[0], HASHED_NAME, row.path[-1]) if row.flow in subflows else row.path
-        for part in range(count):
-            yield row._replace(part=part, size=row.size / count, path=path)
+    return _all_steps(_ecmp_rows, instance, list(forwarding(instance.view, plan)))
 
 
 def queue_pairs(instance: FlowSplitting, plan: Plan | None) -> Iterator[PartRow]:
-    """Yield `part_rows` in whole bytes, where sizes are bytes; parts of none are left out."""
+    """Yield `part_rows`, rounded by `whole_bytes` if the sizes are bytes."""
     rows = part_rows(instance, plan)
     return whole_bytes(rows) if size_column(instance) == "bytes" else rows
 
 
 def whole_bytes(rows: Iterator[PartRow]) -> Iterator[PartRow]:
-    """Cut every flow at whole bytes, so that its parts add up to the rounded message."""
-    for _, parts in itertools.groupby(rows, key=lambda row: (row.step, row.flow)):
-        end, cut, number = 0.0, 0, 0
-        for row in parts:
-            end += row.size
-            size = round(end) - cut
+    """Round the subflows to bytes that add up to their rounded flow, and omit the empty ones.
+
+    The running total is rounded, so three subflows of 3.33 bytes become 3, 4 and 3 bytes.
+    """
+    for _, subflows in itertools.groupby(rows, key=lambda row: (row.step, row.flow)):
+        exact_total = 0.0
+        rounded_total = 0
+        part = 0
+        for row in subflows:
+            exact_total += row.size
+            size = round(exact_total) - rounded_total
             if size > 0:
-                yield row._replace(size=size, part=number)
-                cut, number = cut + size, number + 1
+                yield row._replace(size=size, part=part)
+                rounded_total += size
+                part += 1
 
 
 def size_column(instance: FlowSplitting) -> str:
-    """Return what the size of a part is called in a table."""
+    """Return the heading for the sizes of subflows in a table."""
     if instance.is_normalised:
         return "amount"
     return "bytes_per_second" if instance.workload.is_steady else "bytes"
 
 
-def _rows(instance: FlowSplitting, step: int, parts: ListedSubflows) -> Iterator[PartRow]:
-    fabric, flows, labels = instance.view.fabric, parts.flows, Labels(instance)
+def _all_steps(
+    rows_of_step: Callable[[FlowSplitting, int, StepPlan], Iterator[PartRow]],
+    instance: FlowSplitting,
+    step_plans: Iterable[StepPlan],
+) -> Iterator[PartRow]:
+    for step, step_plan in enumerate(step_plans):
+        yield from rows_of_step(instance, step, step_plan)
+
+
+def _fabric_rows(instance: FlowSplitting, step: int, subflows: ListedSubflows) -> Iterator[PartRow]:
+    """Yield the rows of one step on a fabric."""
+    fabric = instance.view.fabric
     assert fabric is not None
+    flows = subflows.flows
+    labels = Labels(instance)
     routes = Routes(fabric, flows)
-    numbers = parts.routed(routes).route
-    paths = labels.paths(routes, parts.flow, numbers) if fabric.is_tiered else None
-    columns = (parts.flow, parts.number_in_flow(), parts.size, numbers, *routes.choices(numbers))
-    for flow, part, size, route, up, spine, core, down in zip(
-        *(column.tolist() for column in columns), strict=True
-    ):
+    route_numbers = subflows.routed(routes).route
+
+    # Without core switches and planes, a path is simply a leaf, a spine and a leaf.
+    tiered_paths = labels.paths(routes, subflows.flow, route_numbers) if fabric.is_tiered else None
+
+    columns = (subflows.flow, subflows.number_in_flow(), subflows.size, route_numbers)
+    lists = [column.tolist() for column in (*columns, *routes.choices(route_numbers))]
+    for flow, part, size, route, up_lane, spine, core, down_lane in zip(*lists, strict=True):
         leaf = int(flows.source[flow])
-        source = labels.ends[leaf]
-        target = labels.ends[int(flows.target[flow])]
+        source_leaf = labels.ends[leaf]
+        target_leaf = labels.ends[int(flows.target[flow])]
+        if tiered_paths is not None:
+            path = next(tiered_paths)
+        else:
+            path = (source_leaf, labels.spine_above(leaf, spine), target_leaf)
+
+        senders, receivers = flows.nics
         yield PartRow(
             step=step,
             flow=flow,
             name=flows.names[flow] if flows.names else "",
             part=part,
             size=size,
-            source=_end(flows.source_host[flow], labels.hosts, source),
-            target=_end(flows.target_host[flow], labels.hosts, target),
-            path=next(paths) if paths else (source, labels.spine_above(leaf, spine), target),
-            path_number=spine * fabric.lanes + up,
-            lanes=(up, down),
+            source=_end_name(flows.source_host[flow], labels.hosts, source_leaf),
+            target=_end_name(flows.target_host[flow], labels.hosts, target_leaf),
+            path=path,
+            path_number=spine * fabric.lanes + up_lane,
+            lanes=(up_lane, down_lane),
             core=core,
             route=route,
-            nics=(int(flows.nics[0][flow]), int(flows.nics[1][flow])),
+            nics=(int(senders[flow]), int(receivers[flow])),
         )
 
 
-def _path_rows(instance: FlowSplitting, step: int, listed: list[PathPart]) -> Iterator[PartRow]:
-    view, labels = instance.view, Labels(instance)
-    network, flows = view.network, view.steps[step].flows
+def _ecmp_rows(instance: FlowSplitting, step: int, routing: Forwarding) -> Iterator[PartRow]:
+    """Yield the rows of a step in which each flow is pinned to one route, or hashed by ECMP."""
+    # List every flow that uses a link as a single subflow. Hashed flows get route 0 for now.
+    flows, listed = routing.routes.flows, routing.routes.routed
+    route = np.zeros(len(flows), dtype=np.int64)
+    route[routing.pinned.flow] = routing.pinned.route
+    up_lane, spine, _, down_lane = routing.routes.choices(route[listed])
+    unsplit = ListedSubflows(flows, listed, spine, flows.size[listed], up_lane, down_lane)
+
+    # Split each hashed flow equally over its queue pairs, whose spines are not known.
+    queue_pair_counts = dict(zip(routing.hashed.tolist(), routing.subflows.tolist(), strict=True))
+    for row in _fabric_rows(instance, step, unsplit):
+        count = 1
+        path = row.path
+        if row.flow in queue_pair_counts:
+            count = queue_pair_counts[row.flow]
+            path = (row.path[0], HASHED_NAME, row.path[-1])
+        for part in range(count):
+            yield row._replace(part=part, size=row.size / count, path=path)
+
+
+def _graph_rows(instance: FlowSplitting, step: int, subflows: list[PathPart]) -> Iterator[PartRow]:
+    """Yield the rows of one step on a graph; `subflows` are sorted by flow."""
+    network = instance.view.network
     assert network is not None
-    for flow, items in itertools.groupby(listed, key=lambda item: item.flow):
-        for part, item in enumerate(items):
-            nodes = (*network.tail[list(item.arcs[:1])], *network.head[list(item.arcs)])
+    flows = instance.view.steps[step].flows
+    labels = Labels(instance)
+
+    for flow, subflows_of_flow in itertools.groupby(subflows, key=lambda subflow: subflow.flow):
+        for part, subflow in enumerate(subflows_of_flow):
+            arcs = list(subflow.arcs)
+            nodes = (*network.tail[arcs[:1]], *network.head[arcs])
             path = tuple(labels.ends[int(node)] for node in nodes)
             yield PartRow(
                 step=step,
                 flow=flow,
                 name=flows.names[flow] if flows.names else "",
                 part=part,
-                size=item.size,
-                source=_end(flows.source_host[flow], labels.hosts, path[0]),
-                target=_end(flows.target_host[flow], labels.hosts, path[-1]),
+                size=subflow.size,
+                source=_end_name(flows.source_host[flow], labels.hosts, path[0]),
+                target=_end_name(flows.target_host[flow], labels.hosts, path[-1]),
                 path=path,
                 path_number=part,
                 lanes=(0, 0),
             )
 
 
-def _end(host: int, hosts: Sequence[str], otherwise: str) -> str:
-    return hosts[int(host)] if host >= 0 else otherwise
+def _end_name(host: int, hosts: Sequence[str], switch: str) -> str:
+    """Return the name of a flow's host, or that of its `switch` if the host is -1."""
+    return hosts[int(host)] if host >= 0 else switch

@@ -1,0 +1,112 @@
+"""Finds the BGP session of each link between a leaf and a spine.
+
+FRR knows a session by its *neighbour*, which is a local interface or the peer's address. The names
+come from `topology.interfaces`, and from the CSV file of the option `neighbours`, which overrides
+it. A row lists the neighbours of parallel links (lanes) in order, and may match several switches:
+
+    switch,peer,neighbour
+    leaf*,spine0,swp1 swp2
+    spine0,leaf0,10.1.0.1 10.1.0.3
+"""
+
+import fnmatch
+import re
+from pathlib import Path
+from typing import NamedTuple
+
+from planner.formats.options import Options
+from planner.formats.source import Source
+from planner.loading.words import choices
+from planner.models.flow_splitting.evaluation.fabric_names import LinkLabel
+from planner.models.flow_splitting.evaluation.labels import Labels
+from planner.models.flow_splitting.instance import FlowSplitting
+from planner.models.flow_splitting.network.routes import LEAF_DOWN, LEAF_UP, Routes
+
+NEIGHBOUR = re.compile(r"[A-Za-z][\w.-]{0,14}|\d+(\.\d+){3}|[\dA-Fa-f]+:[\dA-Fa-f:]+", re.ASCII)
+"""A Linux interface name, an IPv4 address or an IPv6 address."""
+OTHER_HEADINGS = {"neighbour": ("neighbor", "interface"), "as": ("asn",)}
+
+
+class Sessions(NamedTuple):
+    """The sessions among which the switches choose."""
+
+    links: dict[tuple[str, str], int]
+    """Link[switch, neighbour]. Failed links are included, as they may have old preferences."""
+    missing_rows: dict[tuple[str, str], str]
+    """By switch and peer, a row for the user to fill in, where a working link has no valid name."""
+
+
+def leaf_spine_links(instance: FlowSplitting, routes: Routes) -> dict[int, LinkLabel]:
+    """Return the switch, peer and lane of each uplink and downlink, by its number in `routes`."""
+    labels = Labels(instance)
+    links = range(routes.first[LEAF_UP], routes.first[LEAF_DOWN + 1])
+    return {link: labels.link(routes, link) for link in links}
+
+
+def is_downlink(routes: Routes, link: int) -> bool:
+    """Return whether one of the `leaf_spine_links` leads down; the uplinks are numbered first."""
+    return bool(link >= routes.first[LEAF_DOWN])
+
+
+def find_sessions(instance: FlowSplitting, routes: Routes, options: Options) -> Sessions:
+    """Return the sessions of all leaves, and of the spines that have a choice of downlinks."""
+    fabric = routes.fabric
+    link_ends = leaf_spine_links(instance, routes)
+    neighbours = _neighbours(instance, link_ends, options)
+
+    # A spine has a choice if a link beyond the first lane works. It has none if the lanes are
+    # planes (copies of the fabric) that never meet, since a path then stays in its plane.
+    with_choice: set[str] = set()
+    if not fabric.keeps_lane:
+        for link, (switch, _, lane) in link_ends.items():
+            if lane > 0 and routes.rate[link] > 0:
+                with_choice.add(switch)
+
+    sessions = Sessions(links={}, missing_rows={})
+    for link, (switch, peer, lane) in link_ends.items():
+        if is_downlink(routes, link) and switch not in with_choice:
+            continue
+
+        # With planes (`is_tiered`), each lane has its own leaves, so no links are parallel.
+        position = 0 if fabric.is_tiered else lane
+        names = neighbours[switch][peer]
+        name = names[position] if position < len(names) else ""
+
+        if NEIGHBOUR.fullmatch(name) and (switch, name) not in sessions.links:
+            sessions.links[switch, name] = link
+        elif routes.rate[link] > 0:
+            placeholders = " ".join(["NAME"] * (position + 1))
+            sessions.missing_rows[switch, peer] = f"{switch},{peer},{placeholders}"
+    return sessions
+
+
+def _neighbours(
+    instance: FlowSplitting, link_ends: dict[int, LinkLabel], options: Options
+) -> dict[str, dict[str, list[str]]]:
+    """Return neighbour[switch][peer][lane], as far as the instance or the option names them."""
+    interfaces = getattr(instance.topology, "interfaces", {})
+    neighbours: dict[str, dict[str, list[str]]] = {}
+    for switch, peer, _ in link_ends.values():
+        neighbours.setdefault(switch, {})[peer] = interfaces.get(switch, {}).get(peer, [])
+
+    for row in read_rows(options, "neighbours", "switch", "peer", "neighbour"):
+        matches = [
+            (switch, peer)
+            for switch in fnmatch.filter(neighbours, row["switch"])
+            for peer in fnmatch.filter(neighbours[switch], row["peer"])
+        ]
+        if not matches:
+            message = f"no link leads from {row['switch']!r} to {row['peer']!r}"
+            raise options.refuse("neighbours", message, f"The switches are {choices(neighbours)}.")
+        for switch, peer in matches:
+            neighbours[switch][peer] = row["neighbour"].split()
+    return neighbours
+
+
+def read_rows(options: Options, option: str, *columns: str) -> list[dict[str, str]]:
+    """Return the rows of the CSV file that an option names, if it is given."""
+    if option not in options:
+        return []
+    spellings = {column: OTHER_HEADINGS.get(column, ()) for column in columns}
+    table = Source(Path(options.text(option, ""))).table(spellings, needed=columns)
+    return [row for _, row in table.records()]
