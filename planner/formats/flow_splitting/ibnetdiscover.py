@@ -67,7 +67,7 @@ _BLOCK_IGNORED = re.compile(r"(vendid|devid|\w+guid)=0x|Chassis \d|Non-Chassis N
 
 # The line of `-p`. A port without a peer has only its own description after the speed.
 _PORT_START = rf"(?P<kind>SW|CA|RT)\s+(?P<lid>\d{{1,5}})\s+(?P<port>\d{{1,3}})\s+0x(?P<guid>{_HEX})"
-_PEER_START = _PORT_START.replace("?P<", "?P<peer_")
+_PEER_START = _PORT_START.replace("?P<", "?P<peer_")  # The same, with groups such as `peer_lid`.
 _PORT = re.compile(
     rf"{_PORT_START}\s+(?P<width>\S+)\s+(?P<speed>\S+)\s+"
     rf"(?:'.*'|-\s+{_PEER_START}\s+\(\s*'(?P<description>.*?)' - '(?P<peer_description>.*)'\s*\))"

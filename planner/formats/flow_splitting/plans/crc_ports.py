@@ -50,7 +50,8 @@ def crc_ports(
     seed = options.whole("seed", 0, least=0, most=2**bits - 1)
     rotate = options.whole("rotate", 6, least=0, most=bits - 1)
 
-    # The effect of each port on the hash. Only the two bytes of the target port follow it.
+    # What each source port XORs into the hash. Bytes before the port do not affect this value, so
+    # it is computed from the last four bytes of the key: the source port and the target port.
     port_effect = np.array(
         [crc(struct.pack("!HH", port, 0), 0) ^ crc(bytes(4), 0) for port in PORTS]
     )

@@ -46,6 +46,7 @@ COLUMNS = {
     "udp_source_port": ("source port", "src port", "sport", "port"),
     "path": ("switches", "spine", "uplink", "interface"),
 }
+"""The columns of the observations, with the other headings that are accepted."""
 
 
 class Probes:
@@ -110,9 +111,8 @@ class Probes:
             port = whole_cell(row["udp_source_port"])
             if None in addresses or not port or port > PORTS[-1]:
                 message = "an address or the port is invalid"
-                file.add_error(
-                    "import-syntax", message, "Write two IP addresses and a port.", line=line
-                )
+                fix = "Write two IP addresses and a port."
+                file.add_error("import-syntax", message, fix, line=line)
                 continue
             if addresses not in pair_of:
                 unused_lines.append(line)

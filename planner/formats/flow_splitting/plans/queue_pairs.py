@@ -36,7 +36,7 @@ def write_qp_table(
 ) -> list[Path]:
     """Write `qp-table`, with the switches and lanes of each queue pair."""
     fabric = instance.view.fabric  # `None` on a general graph.
-    is_plain_leaf_spine = fabric is not None and not fabric.is_tiered
+    is_plain_leaf_spine = fabric is not None and not fabric.is_tiered  # No cores or planes.
     rows = queue_pairs(instance, result.plan)
     base_port = _base_port(instance, options)
 
