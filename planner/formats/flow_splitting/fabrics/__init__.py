@@ -1,1 +1,1 @@
-"""The topology and connection files of htsim."""
+"""Parsers of network files: those of htsim, SNDlib and lldpd, and cable sheets."""
