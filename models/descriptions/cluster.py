@@ -55,7 +55,7 @@ class PoolNic(Nic):
 
     @property
     def large_efficiency(self) -> float:
-        """The efficiency of large transfers: of curves, the lowest at their largest sizes."""
+        """The efficiency of large transfers; with curves, the lowest of their last points."""
         if isinstance(self.efficiency, float):
             return self.efficiency
         largest = (max(curve.points, key=lambda point: point.size) for curve in self.efficiency)
@@ -90,10 +90,10 @@ class Pool(Record):
     nodes_per_domain: Degree = 1
     """Consecutive nodes that share one NVLink domain: 18 in a GB200 NVL72 rack."""
     calibration: Annotated[Calibration, named("calibrations", Calibration)] | None = None
-    """`a100`, `a100_one_node`, `h100` or `ideal`, all constants, or some as in
-    `{base: h100, matrix_efficiency: 0.6}`. If not given, layouts and hierarchical sharding use the
-    constants shipped for the GPU and the framework. Other problems take `h100` above 500 TFLOP/s,
-    else `a100`; an MI250 has its own."""
+    """The constants of the cost model. Name a set (`a100`, `a100_one_node`, `h100` or `ideal`),
+    give all constants, or change some as in `{base: h100, matrix_efficiency: 0.6}`. If not given,
+    layouts and hierarchical sharding use the constants shipped for the GPU and the framework. Other
+    problems take `h100` for a GPU above 500 TFLOP/s, else `a100`; an MI250 has its own."""
     speed: Factor = 1.0
     """Relative speed; layer times are divided by it. Use 0.8, say, for stragglers."""
     price: Price | Mapping[Text, Price] | None = None
@@ -146,10 +146,10 @@ class Pool(Record):
 
     @property
     def fit(self) -> Calibration:
-        """`calibration`, or the default for the GPU."""
+        """The constants of the cost model: `calibration`, or the default for the GPU."""
         if self.calibration is None and validation_notes(self.gpu):
-            # A GPU has validation notes if its constants rest on only a few runs, as for the
-            # MI250X. They are used all the same, since an A100's are far too fast for it.
+            # Validation notes mark a GPU, such as the MI250X, whose own constants were fitted to
+            # only a few runs. They are used all the same, since an A100's are far too fast for it.
             return shipped(self.gpu, "megatron")
         return self.calibration or default_calibration(self.gpu.peak, self.gpu.link)
 
@@ -180,7 +180,8 @@ class Cluster(Record):
     """The hosts of each scheduler group, such as a switch of Slurm's `topology.conf`. Only
     `rank_placement` uses them."""
     further_groups: tuple[Mapping[Name, Hosts], ...] = Field(default=(), max_length=32)
-    """Further levels of the hosts in `groups`, such as the leaves below pods, by importance."""
+    """Further ways to group the hosts in `groups`, the most important first. If `groups` lists the
+    pods, for example, this can list the leaves below them."""
     links: tuple[Link, ...] = ()
     """Trunks and distances between pools."""
     storage: Storage | None = None
@@ -260,11 +261,13 @@ class Cluster(Record):
         if not job_nics:
             return {}
 
+        # `cabled` is the wiring of a fabric that lists its hosts, and gives their leaves directly.
         cabled = self.fabrics[fabric].cabled
         if cabled is not None:
             leaves = cabled.leaves(job_nics)
             return {"leaf": leaves} if leaves else {}
 
+        # `switches` describes the leaves and pods; it is `None` for a graph or an invalid fabric.
         switches = self.fabrics[fabric].switches
         if switches is None:
             return None
@@ -278,7 +281,8 @@ class Cluster(Record):
         position_of = {host: index for index, host in enumerate(all_hosts) if host in job_nics}
 
         tiers: dict[str, dict[str, NodeSwitch]] = {}
-        for tier in switches.tiers([*position_of.values()], len(all_hosts), fastest.count):
+        # `tier.uplinks` has, for each of the job's hosts, the total uplink rate of its switch.
+        for tier in switches.tiers([*position_of.values()], len(all_hosts), nics=fastest.count):
             nic_rate_below = tier.nodes_per_switch * fastest.node_bandwidth
             tiers[tier.name] = {}
             for (host, position), rate in zip(position_of.items(), tier.uplinks, strict=True):

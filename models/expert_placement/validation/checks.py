@@ -5,7 +5,8 @@ the instance's arrays are read into a `View`, and `find_size_issues` checks what
 sizes. Each error names the field's path, the problem and a suggested fix.
 
 A *slot* holds one expert on one GPU in one layer. *Redundant experts* are the slots of a layer
-beyond one per expert, and hold replicas.
+beyond one per expert, and hold replicas. The *load objectives* minimise the peak load of a GPU;
+`fields.balances` says whether the instance has one of them.
 """
 
 from collections.abc import Iterator
@@ -45,7 +46,9 @@ def find_issues(fields: Fields) -> Iterator[Issue]:
 def find_size_issues(view: View) -> Iterator[Issue]:
     """Yield the validation errors that depend on the sizes of the arrays."""
     yield from _unevenly_filled_gpus(view)
-    if view.rule is not None:
+    # Under a rule (`split: nearest` or `by_rank`), each GPU picks the replica that it sends to.
+    has_replicas_and_rule = view.rule is not None
+    if has_replicas_and_rule:
         yield from _replica_rule_conflicts(view.fields)
     yield from _expert_count_issues(view)
     yield from _layer_count_issues(view)
@@ -86,9 +89,10 @@ def _missing_inputs(fields: Fields) -> Iterator[Issue]:
     """Yield the fields that are given without another field that they need."""
     workload = fields.workload
     limits = fields.limits
-    model = fields.model.completed()
+    model = fields.model.completed()  # A named model takes omitted sizes from the catalog.
 
-    if workload.is_synthetic and workload.synthetic is None:
+    has_no_recording = workload.is_synthetic
+    if has_no_recording and workload.synthetic is None:
         yield _missing_input("workload", "`trace`, `loads`, `transitions` or `synthetic`")
     if workload.cumulative and workload.loads is None:
         yield _missing_input("workload.cumulative", "`workload.loads`")
@@ -155,10 +159,12 @@ def _unevenly_filled_gpus(view: View) -> Iterator[Issue]:
     experts = view.experts
     gpus = view.fields.topology.gpus
     redundant = view.fields.limits.redundant_experts
+    # Without `fills_slots`, every expert is placed exactly once, and slots may stay empty.
     if not view.fills_slots or redundant is None or (experts + redundant) % gpus == 0:
         return
 
-    # Suggest the number that fills the slots, and the one for a slot less on each GPU.
+    # `view.slots` is per GPU. Suggest the number of redundant experts that fills these slots, and
+    # the one for a slot less on each GPU.
     larger = view.slots * gpus - experts
     smaller = larger - gpus
     message = f"{experts} experts and {redundant} redundant ones do not fill {gpus} GPUs evenly"
@@ -184,6 +190,7 @@ def _replica_rule_conflicts(fields: Fields) -> Iterator[Issue]:
 def _expert_count_issues(view: View) -> Iterator[Issue]:
     """Yield an error if the experts do not form equal groups, or are too few to fill a GPU."""
     experts = view.experts
+    # `view.groups` counts the expert groups if each must stay on one node, and is 0 otherwise.
     if view.groups and experts % view.groups:
         message = f"{experts} experts cannot be divided into {view.groups} equal groups"
         yield _size_issue("model.groups", message, "Give a divisor of the experts.")
@@ -208,10 +215,10 @@ def _layer_count_issues(view: View) -> Iterator[Issue]:
         fix = "Give one more than there are layers."
         yield _size_issue("topology.attention_gpus", message, fix)
 
-    # A stored result lists all dense layers of a named model, even if only its first layers were
-    # planned, so it is exempt. It holds all sizes itself, and is therefore read with the empty
-    # edition of the model catalog, `none`.
+    # A stored result is exempt from the check of dense layers: it lists all those of a named model,
+    # even if only the first layers were planned.
     model = view.fields.model
+    # Such a result holds all sizes itself, so it is read with the empty model catalog, `none`.
     is_from_stored_result = model.edition == "none"
     if is_from_stored_result:
         return
@@ -225,7 +232,7 @@ def _layer_count_issues(view: View) -> Iterator[Issue]:
 
 def _oversized_arrays(view: View) -> Iterator[Issue]:
     """Yield an error if planning would need an array of more than `MAX_ENTRIES` entries."""
-    layer_slots = view.width
+    layer_slots = view.width  # GPUs times slots per GPU.
     counts_expert_pairs = view.fields.objective in ("affinity", "max_link", "fan_out")
     entries_per_slot = layer_slots if counts_expert_pairs else max(view.gpus, view.slots)
     entries = view.layers * layer_slots * entries_per_slot
@@ -238,6 +245,7 @@ def _oversized_arrays(view: View) -> Iterator[Issue]:
 
 def _too_few_steps(view: View) -> Iterator[Issue]:
     """Yield an error if a setting needs the loads of several steps, and there is only one."""
+    # Without a trace of single tokens, `records` holds the loads of each step.
     if view.profile.trace is not None or len(view.profile.records) >= 2:
         return
 

@@ -1,8 +1,9 @@
-"""Choice of one `link_success` for all generations, and of the slot, by first-fit trials.
+"""Choice of one `link_success` for all links, and of the slot length, by first-fit trials.
 
-Every link tries to generate a pair until it has the success probability `link_success`. Long
-generations suit routes of many links, and short ones suit short coherence times. Each trial takes
-one such value, chooses periods for it, and inserts the demands by first fit without distillation.
+In a *generation*, a link tries to create an entangled pair for as long as it takes to succeed with
+the probability `link_success`. Long generations suit routes of many links, and short ones suit
+short coherence times. Each trial takes one such value, chooses the period at which each demand
+repeats, and inserts the demands into a schedule by first fit, without distillation.
 """
 
 from contextlib import suppress
@@ -26,8 +27,10 @@ FINE_SUCCESSES = (0.75, 0.8, 0.85, 0.7)
 def uniform_timing(instance: Fields) -> tuple[dict[str, float], list[int] | None]:
     """Return the hardware fields of the best trial, and its periods, if it has chosen any.
 
-    Plan files of 0.2.0 count in the slots and periods that this chooses, so it must not change. If
-    the time limit interrupts the trials, the best finished one is returned, or else the first.
+    If the time limit interrupts the trials, the best finished one is returned, or else the first.
+
+    This choice must not change: plan files of release 0.2.0 give their times in the slots and
+    periods that are chosen here.
     """
     trials = [{"link_success": success} for success in LINK_SUCCESSES]
 
@@ -45,9 +48,9 @@ def uniform_timing(instance: Fields) -> tuple[dict[str, float], list[int] | None
     with suppress(StoppedError):
         for number, settings in enumerate(trials):
             score, periods[number] = _trial(swap_only, **settings)
-            # Trials rank by the mandatory demands and the value that they admit (`objective`).
-            # More slots make the search slower, so the fine slot loses a tie. The other fields of
-            # the score break the remaining ties.
+            # Trials rank first by `score.objective`: the number of admitted mandatory demands, then
+            # the total admitted value. In a tie the fine slot loses, since more slots make the
+            # search slower. The rest of the score (more demands, less load) comes last.
             has_coarse_slot = "slot" not in settings
             ranks[number] = (score.objective, has_coarse_slot, score)
             if score.admitted == count_demands(instance):
@@ -58,7 +61,10 @@ def uniform_timing(instance: Fields) -> tuple[dict[str, float], list[int] | None
 
 
 def _without_distillation(instance: Fields) -> Fields:
-    """Return the instance with only the protocol scheme `pareto`, and without distillation."""
+    """Return the instance with protocols of the scheme `pareto` only, without distillation.
+
+    The scheme `pareto` offers every trade-off of fidelity, latency and qubit time that it finds.
+    """
     rules = instance.protocols.model_copy(update={"schemes": ("pareto",), "distillation": ()})
     return instance.model_copy(update={"protocols": rules})
 
@@ -79,8 +85,9 @@ def _trial(instance: Fields, **settings: float) -> tuple[FirstFit, list[int] | N
     if is_large or any(find_issues(trial, lambda: compile_view(trial))):
         return FirstFit(), None
 
-    # The search may not stretch the hyperperiod to admit more. Otherwise a setting that needs a
-    # long one could displace a setting that admits as much without.
+    # Try two sets of harmonic periods (each divides the next). The hyperperiod, after which the
+    # schedule repeats, may not be stretched to admit more. Otherwise a setting that needs a long
+    # one could displace a setting that admits as much without.
     periods, _ = search_periods(trial, harmonic_sets=2, may_stretch=False)
     view = compile_view(trial._with_periods(periods))
 

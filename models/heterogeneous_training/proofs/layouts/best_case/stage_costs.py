@@ -67,7 +67,7 @@ class BestCaseCosts(NamedTuple):
     sync_latency: FloatArray
     """The time that the stage adds to the `closing` of its parts."""
     handoff: FloatArray
-    """The overhead of each pass of a chunk."""
+    """The overhead of each forward or backward pass of a chunk (a virtual stage)."""
     sent: FloatArray
     """The bytes that a tensor group sends to the next stage per micro-batch."""
 
@@ -99,7 +99,8 @@ class BestCaseModel:
             cluster = view.clusters[index]
             efficiency = view.constants[index].matrix_efficiency
             flop_rate = (cluster.gpu.peak or 0) * cluster.speed * efficiency
-            return -flop_rate, -float(view.network.mixed_rate(index, 1))
+            rate_to_other_clusters = float(view.network.mixed_rate(index, tensor=1))
+            return -flop_rate, -rate_to_other_clusters
 
         self.clusters = sorted(view.alive, key=fastest_first)
         self.gpus = np.array([view.usable[index] for index in self.clusters])
@@ -110,16 +111,20 @@ class BestCaseModel:
 
     def costs(self, style: Style, families: Families) -> BestCaseCosts:
         """Return the costs of families of one style; of mixed stages only if there can be any."""
+        # There is one layout per variant, whose degrees are arrays over the families.
         layouts = variants(self.view, style, families)
         mixed_kinds = [MIXED, SHARING] if self.may_mix else []
         costs = self._zero_costs(1 + len(mixed_kinds), len(layouts), len(families.data))
 
         for variant, layout in enumerate(layouts):
             is_supported = is_runnable(self.view, layout)
+            # A shape is the stride and the number of members of a gradient ring. Its table has the
+            # ring's best-case latency and time per byte inside each cluster.
             shapes = ring_shapes(layout)
             ring_tables = self._rings.pure_tables(shapes)
 
             for row, cluster in enumerate(self.clusters):
+                # `view.prices`, the cost model, tests whether the groups fit the cluster's nodes.
                 can_run = is_supported & self.view.prices.can_run(cluster, layout)
 
                 pure_rings, can_be_pure = self._rings.pure_stage(row, layout, ring_tables)
@@ -145,7 +150,7 @@ class BestCaseModel:
     def _zero_costs(self, kind_count: int, variant_count: int, family_count: int) -> BestCaseCosts:
         """Return arrays of zeros for `costs` to fill."""
         shape = kind_count, len(self.clusters), variant_count
-        layer_kind_count = len(np.bincount(self.view.prices.kinds))
+        layer_kind_count = len(np.bincount(self.view.prices.kinds))  # `kinds` is by layer.
         part_count = layer_kind_count + len((EMBEDDING, OUTPUT))
 
         # Five fields have a `part` axis, and five belong to the whole stage.
@@ -160,7 +165,7 @@ class BestCaseModel:
         """Write the costs of one cluster and one variant into `best_case`, for all stage kinds."""
         cluster = self.clusters[row]
         costs: ModelCosts = self.view.prices.costs(cluster, layout, rings)
-        entry = slice(None), row, variant
+        entry = slice(None), row, variant  # [every kind of stage, cluster, variant]
 
         for part_index, part in enumerate([*costs.layers, costs.embedding, costs.output]):
             best_case.forward[*entry, part_index] = part.forward
@@ -169,7 +174,9 @@ class BestCaseModel:
             best_case.resident[*entry, part_index] = part.state + part.buffers
             best_case.activations[*entry, part_index] = part.kept
 
-        best_case.free_memory[entry] = self.view.memory_limit(cluster, 1) - costs.workspace
+        # The best case is the limit of a stage without TP.
+        memory_limit = self.view.memory_limit(cluster, tensor=1)
+        best_case.free_memory[entry] = memory_limit - costs.workspace
         best_case.sync_latency[entry] = costs.sync_latency
         best_case.handoff[entry] = costs.handoff
         best_case.sent[entry] = costs.sent

@@ -4,6 +4,9 @@ On a two-tier fabric, each flow is split into equal subflows. A move removes som
 reinserts each with the fewest subflows that fit into the free capacity of the links. Best fit
 takes the fullest paths that suffice, and worst fit the emptiest. Solutions are compared
 lexicographically by `Rank`.
+
+A solution (`Routed`) lists the flow, route and size of each subflow. The `source` and `target` of a
+flow are leaves. The `residual` of a link is its rate times the allowed `time`, less its load.
 """
 
 from collections.abc import Iterator
@@ -70,8 +73,9 @@ def reduce_subflows(
             yield candidate
             best, best_rank = candidate, rank
 
-    # `rounds_for` is the number of such rounds that a limit on the work allows. Each one beyond the
-    # first permits up to 2 sweeps and 8 moves of leaves, so the largest steps get no moves at all.
+    # The number of moves shrinks as the problem grows. `rounds_for` says how often a fixed work
+    # limit allows all flows to be inserted. Each round beyond the first permits 2 sweeps and 8
+    # moves of leaves, so the largest problems get no moves at all.
     spare_rounds = rounds_for(fabric, flows) - 1
     flow_sweeps = [_reinsert_each_flow] * min(MAX_FLOW_SWEEPS, 2 * spare_rounds)
     leaf_moves = [_reinsert_some_leaves] * min(MAX_LEAF_REINSERTIONS, 8 * spare_rounds)
@@ -104,12 +108,14 @@ def _reinsert_each_flow(
     subflows = concatenate_by_flow([subflows])  # Sorts them by flow.
     subflow_count = np.bincount(subflows.flow, minlength=len(flows))
     first_subflow = np.cumsum(subflow_count) - subflow_count
+    # Flows within one leaf have no subflows, and are left out.
     order = rng.permutation(np.flatnonzero(subflow_count))
 
     # Flows that share no leaf do not affect each other, so they are handled together.
     new_subflows = []
     for batch in independent_batches(flows.source[order], flows.target[order], fabric.leaves):
         flow = order[batch]
+        # `spans` concatenates the index ranges of these flows' subflows.
         _, removed_index = spans(first_subflow[flow], subflow_count[flow])
         removed = subflows.take(removed_index)
         release(flows, removed, residual)
@@ -163,6 +169,6 @@ def _reinsert_some_leaves(
 def rank_of(fabric: Fabric, flows: Flows, subflows: Routed, target_time: float) -> Rank:
     """Return the rank of a solution; all solutions that meet `target_time` are equally fast."""
     time = max_link_time(fabric, flows, subflows)
-    if time <= target_time * (1 + COMBINATORIAL):
+    if time <= target_time * (1 + COMBINATORIAL):  # A tolerance for rounding error.
         time = target_time
     return Rank(time, *count_subflows(subflows.flow))
