@@ -23,6 +23,9 @@ from planner.models.gossip_rates.validation.issues import find_issues
 from planner.models.gossip_rates.validation.unused import unused
 from planner.models.gossip_rates.view import NetworkView, compile_view
 
+_OBJECTIVES_WITH_BANDWIDTH = ("fastest_mixing", "gradient_rate", "total_resistance")
+"""The objectives that respect a bandwidth limit; the others reject or ignore it."""
+
 
 def _may_overload(instance: "GossipRates") -> bool:
     """Return whether the given limits let the rates exceed the bandwidth of a link or a NIC.
@@ -35,25 +38,29 @@ def _may_overload(instance: "GossipRates") -> bool:
     if instance.message_size is None or budget.matching:
         return False
 
-    # A worker with one exchange at a time cannot overload its links or its NIC. `budget.node` is
-    # the default number of concurrent exchanges, and is unlimited if not given. A worker without a
-    # number of its own is covered by that default, so it counts as 0 in the maximum.
+    # Workers with one exchange at a time cannot overload their links or their NICs. `budget.node`
+    # limits the concurrent exchanges of every worker that has no `concurrency` of its own.
     workers = getattr(instance.topology, "workers", ())
-    concurrencies = [budget.node or math.inf, *(worker.concurrency or 0 for worker in workers)]
-    if max(concurrencies) <= 1:
+    default_concurrency = budget.node or math.inf
+    own_concurrencies = [worker.concurrency for worker in workers if worker.concurrency]
+    if max([default_concurrency, *own_concurrencies]) <= 1:
         return False
 
+    # A NIC's rate should apply whatever the budgets are. An algorithm's default objective depends
+    # on whether there is such a limit, so it is looked up on a copy that has one.
     if any(worker.nic_rate for worker in workers):
-        # A NIC's rate should apply whatever the budgets are. Limiting it can change the default
-        # objective from `fewest_messages` to `gradient_rate` (see `_with_objective`), so the
-        # objective is tested below on a copy that has the limit switched on.
-        instance = instance.model_copy(update={"budget": Budget(bandwidth=True)})
-    elif budget.link or not (budget.total or budget.node or budget.clock):
-        # Either each link is limited already, or the user has given no budget to tighten.
+        limited = instance.model_copy(update={"budget": Budget(bandwidth=True)})
+        return limited.corrected().objective in _OBJECTIVES_WITH_BANDWIDTH
+
+    # That leaves the links, which are safe if each is limited to one exchange at a time.
+    if budget.link:
         return False
 
-    # The other objectives reject or ignore a bandwidth limit.
-    return instance.corrected().objective in ("fastest_mixing", "gradient_rate", "total_resistance")
+    # The default only tightens a budget that the user has given: on the total cost per second, or
+    # on each worker's concurrent exchanges or wake-ups per second.
+    if not (budget.total or budget.node or budget.clock):
+        return False
+    return instance.corrected().objective in _OBJECTIVES_WITH_BANDWIDTH
 
 
 class GossipRates(Fields):
@@ -67,18 +74,25 @@ class GossipRates(Fields):
     `edge_selection` is lambda_2 again, of at most `budget.edges` edges at their `max_rate`.
     """
 
+    # A given `objective` must be one of those that suit the given `algorithm`.
     _compatible = (("algorithm", "objective", OBJECTIVES_OF),)
     _defaults = (
         Default(
             path="budget.bandwidth",
             value=lambda instance: _may_overload(instance) or None,  # `None` leaves it unset.
             meaning="rates that fit the links and NICs",
-            matters=lambda _: False,  # `gossip-over-capacity` warns of an actual overload.
+            # Files of schema version 1 do not get this default. They need no warning about that,
+            # since a plan that actually overloads a link has a warning of its own.
+            matters=lambda _: False,
         ),
     )
 
     def corrected(self) -> Self:
-        """Return the instance with its default objective, and the current formulas switched on."""
+        """Return the instance with its default objective, and a correction to release 0.2.0.
+
+        The loader calls this on new input, but not on stored results, which must keep their values.
+        The correction leaves forbidden edges out of the duration of a round of matchings.
+        """
         return former.with_corrections(self._with_objective())
 
     def _with_objective(self) -> Self:
@@ -86,15 +100,16 @@ class GossipRates(Fields):
         if self.algorithm is None or "objective" in self.model_fields_set:
             return self
 
-        # `fewest_messages` is scale-invariant, so it cannot respect limits on workers or links.
+        # An algorithm's default is the first of the objectives that suit it.
         objective = OBJECTIVES_OF[self.algorithm][0]
+        # `fewest_messages` is scale-invariant, so it cannot respect limits on workers or links.
         if objective == "fewest_messages" and (self.has_capacity_limits or rate_limits(self)):
             objective = "gradient_rate"
         return self.model_copy(update={"objective": objective})
 
     @property
     def family(self) -> Family | None:
-        """The family whose edges the workers have, `None` for other networks and for overlays."""
+        """The named graph family, such as a ring, if exchanges use only its edges; else `None`."""
         topology = self.topology
         return topology if isinstance(topology, Family) and self.overlay == "given" else None
 

@@ -2,6 +2,8 @@
 
 The links of a leaf-spine fabric are indexed [leaf, spine, lane] in each direction, where a lane is
 one of the parallel links between a leaf and a spine. A link that is down has the rate 0.
+`fabric.up` and `fabric.down` are these rates, and `up_total` and `down_total` their sums over the
+lanes. A general graph (`ArcNetwork`) has a list of arcs instead. `Labels` gives the user's names.
 """
 
 from dataclasses import dataclass
@@ -31,6 +33,7 @@ class BusiestLink:
     theta: float | None
     """Its load / rate; `None` if a failed or missing link carries traffic."""
     link: str | None
+    """Its name; `None` if `theta` is 0 or `None`."""
     load: float
     """The highest load of a link, whatever its rate."""
     all_loads: Loads | FloatArray | None = None
@@ -49,9 +52,9 @@ def subflow_loads(
     for leaf, lane in zip(leaves, lanes, strict=True):
         link = leaf * fabric.spines  # Becomes the flat index of [leaf, spine, lane].
         link += spine
-        if fabric.lanes > 1:
+        if fabric.lanes > 1:  # With a single lane, the index is complete already.
             link = link * fabric.lanes + lane
-        sums.append(sum_by(link, size, *fabric.up.shape))
+        sums.append(sum_by(link, size, *fabric.up.shape))  # By [leaf, spine, lane].
     up, down = sums
     return Loads(up, down)
 
@@ -70,7 +73,7 @@ def shared_loads(fabric: Fabric, up: FloatArray, down: FloatArray) -> Loads:
 def _shares(rate: FloatArray, total: FloatArray) -> FloatArray:
     """Return each lane's share[leaf, spine, lane] of the `total` rate[leaf, spine]."""
     shares = rate / np.where(total > 0, total, 1.0)[:, :, None]
-    shares[total <= 0, 0] = 1.0
+    shares[total <= 0, 0] = 1.0  # Lane 0 of each [leaf, spine] without a working link.
     return shares
 
 
@@ -112,4 +115,5 @@ def busiest_arc(network: ArcNetwork, load: FloatArray, labels: Labels) -> Busies
 
 
 def _times(rate: FloatArray, load: FloatArray) -> FloatArray:
+    """Return load / rate, and 0 for a link that is down."""
     return np.divide(load, rate, out=np.zeros_like(load), where=rate > 0)

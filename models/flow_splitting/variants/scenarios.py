@@ -59,8 +59,8 @@ def single_spine_failures(instance: FlowSplitting) -> Variants:
     # The working links that lead up to each switch. On a plain two-tier fabric, every spine gets a
     # scenario, even one without working links.
     links_of: dict[str, list[_Link]] = {}
-    has_core_switches = fabric.is_tiered
-    if not has_core_switches and not instance.planes:
+    has_cores_or_ports = fabric.is_tiered
+    if not has_cores_or_ports and not instance.planes:
         links_of = {spine: [] for spine in Labels(instance).spines}
 
     for link in _working_links(instance):
@@ -95,7 +95,8 @@ def _working_links(instance: FlowSplitting) -> Iterator[_Link]:
         yield from _switch_cables(topology)
     else:
         # On a graph without hosts, all links between two nodes fail together.
-        nodes = Labels(instance).ends
+        nodes = Labels(instance).ends  # The name of each node.
+        # `arc_ends` is [arc, 2]; sorting each row merges the two directions of a link.
         unordered_pairs = np.unique(np.sort(instance.view.arc_ends()), axis=0)
         for pair in unordered_pairs.tolist():
             a, b = (nodes[node] for node in pair)
@@ -104,8 +105,8 @@ def _working_links(instance: FlowSplitting) -> Iterator[_Link]:
 
 def _fabric_links(instance: FlowSplitting, topology: LeafSpine) -> Iterator[_Link]:
     """Yield the working links of a Clos fabric, and the NIC ports of its planes."""
-    # A striped view makes each plane's copy of a leaf a leaf of its own, but a failure must name
-    # the original leaf and a plane.
+    # With striping, flows are divided equally among the planes, and the view makes each plane's
+    # copy of a leaf a leaf of its own. A failure must name the original leaf and a plane.
     if instance.view.is_striped:
         instance = instance._with_striping(striped=False)
     fabric = instance.view.fabric
@@ -113,14 +114,17 @@ def _fabric_links(instance: FlowSplitting, topology: LeafSpine) -> Iterator[_Lin
     labels = Labels(instance)
     routes = Routes(fabric)
 
-    # A tier is one direction of a layer of links. The even tiers lead up, and have each link once.
+    # `routes.tiers` has an array of rates for each direction of each layer of links. The even tiers
+    # lead up, and have each link once. Those of NIC ports and of core links are the very arrays
+    # `fabric.port` and `fabric.core`; the remaining one is from leaves to spines.
     for tier in range(0, len(routes.tiers), 2):
         rates = routes.tiers[tier]
         links = _working_in_tier(routes, labels, tier)
         if rates is fabric.port:
             yield from _nic_ports(links)
         elif rates is fabric.core:
-            yield from _core_links(links, labels, has_core_per_plane=fabric.keeps_lane)
+            planes_never_meet = fabric.keeps_lane
+            yield from _core_links(links, labels, has_core_per_plane=planes_never_meet)
         elif topology.planes:
             yield from _leaf_cables_in_planes(links, labels, topology, topology.planes.count)
         else:
@@ -130,6 +134,7 @@ def _fabric_links(instance: FlowSplitting, topology: LeafSpine) -> Iterator[_Lin
 def _working_in_tier(routes: Routes, labels: Labels, tier: int) -> _TierLinks:
     """Yield the links of a tier whose rate is not zero."""
     rates = routes.tiers[tier]
+    # Links are numbered tier by tier, and `routes.first` holds the first number of each tier.
     link_numbers = (routes.first[tier] + np.flatnonzero(rates)).tolist()
     for number, coordinates in zip(link_numbers, np.argwhere(rates).tolist(), strict=True):
         label = labels.link(routes, number)
@@ -153,7 +158,7 @@ def _core_links(links: _TierLinks, labels: Labels, *, has_core_per_plane: bool) 
 
 def _leaf_cables(links: _TierLinks, labels: Labels) -> Iterator[_Link]:
     """Yield the cables from leaves to spines; without planes, each of `links` is one cable."""
-    for ends, (leaf, spine, _) in links:
+    for ends, (leaf, spine, _lane) in links:
         entry = {"leaf": labels.ends[leaf], "spine": labels.spines[spine], "links": 1}
         yield _Link(ends, "failed_links", entry)
 
@@ -166,7 +171,7 @@ def _leaf_cables_in_planes(
     cable_counts = []  # By plane, the number of working cables as [leaf, spine].
     if has_parallel_cables:
         for plane in range(planes):
-            up_rate, _down_rate = link_rates(topology, plane)
+            up_rate, _down_rate = link_rates(topology, plane)  # Each is [leaf, spine, cable].
             cable_counts.append(np.count_nonzero(up_rate, axis=2))
 
     for ends, (leaf, spine, plane) in links:

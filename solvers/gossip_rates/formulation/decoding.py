@@ -2,7 +2,7 @@
 
 The solver meets the constraints only to its tolerance, so the rates are clipped and scaled to be
 exactly feasible. A certificate is a dual solution from which a bound is recomputed without a
-solver. Those returned here have a `value` of 0, which the caller replaces with that bound.
+solver.
 
 The program has variables only for the usable edges (`sdp.used`), in multiples of `sdp.unit`. Its
 matrices are written in `sdp.basis`, a basis of the vectors with sum zero. L is the Laplacian of the
@@ -36,6 +36,8 @@ from planner.solvers.gossip_rates.formulation.sdp import BUDGETS, GossipSdp
 
 MIN_REFERENCE_RATE = 1e-12
 """In multiples of `sdp.unit`; a certificate needs a positive rate on every usable edge."""
+_PLACEHOLDER = 0.0
+"""The `value` of each certificate here, which the caller replaces with the recomputed bound."""
 
 
 def rates(sdp: GossipSdp) -> FloatArray:
@@ -46,12 +48,16 @@ def rates(sdp: GossipSdp) -> FloatArray:
 
 
 def plan(sdp: GossipSdp) -> RatesPlan:
-    """Return a feasible plan from the solver's rates, with call rates if workers have clocks."""
+    """Return a feasible plan from the solver's rates, with call rates if workers have clocks.
+
+    A clock limits how often a worker wakes up to call one of its neighbours.
+    """
     view = sdp.view
     if view.clock is None:
         return RatesPlan(rate=_plan_rates(sdp))
 
-    # The rate of an edge is the sum of the call rates of its two ends.
+    # The rate of an edge is the sum of the call rates of its two ends. `sdp.calls` has those of all
+    # first ends, then those of all second ends; the plan stores only the former.
     edge_of_call = np.tile(sdp.used, 2)
     directed_calls = np.maximum(sdp.calls.value, 0.0) * sdp.unit
     rate = np.asarray(np.bincount(edge_of_call, directed_calls, view.edges), dtype=np.float64)
@@ -62,7 +68,11 @@ def plan(sdp: GossipSdp) -> RatesPlan:
 
 
 def _plan_rates(sdp: GossipSdp) -> FloatArray:
-    """Return the rates, clipped and scaled to remove the solver's constraint violations."""
+    """Return the rates, clipped and scaled to remove the solver's constraint violations.
+
+    `scale_to_boundary` scales rates until the tightest budget holds with equality. Mixing weights
+    have no budgets, and it only scales them down to meet a limit on the smallest eigenvalue.
+    """
     view = sdp.view
     rate = rates(sdp)
     if view.objective == "fdla":  # These mixing weights may be negative.
@@ -78,7 +88,7 @@ def _plan_rates(sdp: GossipSdp) -> FloatArray:
 def certificate(sdp: GossipSdp) -> Proof | None:
     """Return the multipliers as the objective's kind of certificate; `None` if degenerate."""
     view = sdp.view
-    if view.objective in SYNCHRONOUS:
+    if view.objective in SYNCHRONOUS:  # These minimise the spectral radius of a mixing matrix.
         return _radius_certificate(sdp)
     if view.objective == "total_resistance":
         return _total_resistance_certificate(sdp)
@@ -99,6 +109,7 @@ def _budget_duals(sdp: GossipSdp, scale: float) -> Any:
     A certificate uses them to bound a linear function sum_e rate_e coefficient_e, so they must have
     the same scale as its coefficients. These depend on the objective.
     """
+    # `sdp.named` gives the constraints of a budget by worker; a single constraint has the index 0.
     rows = [(name, worker) for name in BUDGETS for worker in sdp.named(name)]
     dual = np.array([float(_dual(sdp, name, worker)) for name, worker in rows])
     return dual_fields(sdp.view, rows, dual * scale)
@@ -112,17 +123,20 @@ def _reference_rates(sdp: GossipSdp) -> FloatArray:
 
 
 def _total_resistance_certificate(sdp: GossipSdp) -> ReferenceCertificate:
-    """Return the certificate whose coefficients are the relative fall of tr L^+ by each rate."""
+    """Return the certificate of the objective `total_resistance`, which is n tr L^+.
+
+    The coefficient of edge e is -(d tr L^+ / d rate_e) / tr L^+.
+    """
     # The program's duals measure the absolute fall, so they are divided by the trace.
     trace = float(np.trace(np.linalg.inv(sdp.laplacian.value)))
     duals = _budget_duals(sdp, 1 / trace)
-    return ReferenceCertificate(value=0.0, reference=_reference_rates(sdp), **duals)
+    return ReferenceCertificate(value=_PLACEHOLDER, reference=_reference_rates(sdp), **duals)
 
 
 def _mixing_certificate(sdp: GossipSdp, points: FloatArray) -> EmbeddingCertificate:
     """Return the certificate whose coefficients are the edges' squared lengths among `points`."""
     # The program's objective is lambda_2 / unit, so its duals are multiplied by the unit.
-    return EmbeddingCertificate(value=0.0, points=points, **_budget_duals(sdp, sdp.unit))
+    return EmbeddingCertificate(value=_PLACEHOLDER, points=points, **_budget_duals(sdp, sdp.unit))
 
 
 def _resistance_weights(sdp: GossipSdp) -> FloatArray:
@@ -151,11 +165,11 @@ def _resistance_weights(sdp: GossipSdp) -> FloatArray:
 def _gradient_certificate(
     sdp: GossipSdp, points: FloatArray, gram_trace: float
 ) -> MessagesCertificate:
-    """Return the certificate of `gradient_rate`; `gram_trace` is the sum of the squared `points`.
+    """Return the certificate of `gradient_rate`, which maximises sqrt(lambda_2 / max R_e).
 
-    Let d_e be an edge's squared length among the points, and f_e the fall of the theta-weighted sum
-    of all resistances per unit of its rate. The program's duals suit the coefficients d_e + f_e,
-    but the certificate's coefficients are
+    `gram_trace` is the sum of the squared `points`. Let d_e be an edge's squared length among the
+    points, and f_e = -d(sum_k theta_k R_k) / d rate_e. The program's duals suit the coefficients
+    d_e + f_e, but the certificate's coefficients are
 
         d_e / gram_trace + beta^2 f_e / sum(theta).
 
@@ -167,18 +181,23 @@ def _gradient_certificate(
     # The duals are divided by the trace too. The program's objective is in multiples of the unit.
     duals = _budget_duals(sdp, sdp.unit / gram_trace)
     return MessagesCertificate(
-        value=0.0, points=points, theta=theta, reference=_reference_rates(sdp), beta=beta, **duals
+        value=_PLACEHOLDER,
+        points=points,
+        theta=theta,
+        reference=_reference_rates(sdp),
+        beta=beta,
+        **duals,
     )
 
 
 def _messages_certificate(sdp: GossipSdp, points: FloatArray) -> MessagesCertificate | None:
     """Return the certificate of `fewest_messages`, which has no budgets and so needs no duals.
 
-    An edge's *stretch* is its normalised squared length among the points. Its *sensitivity* is the
-    fall of the theta-weighted mean resistance per unit of its rate. Every beta > 0 gives a valid
-    bound, in inverse proportion to
+    The objective is (sum_e cost_e rate_e) sqrt(max R_e / lambda_2). Let stretch_e be an edge's
+    normalised squared length among the points, R the theta-weighted mean of the resistances, and
+    sensitivity_e = -dR / d rate_e. Every beta > 0 gives a lower bound, in inverse proportion to
 
-        max over the edges of (stretch / beta + beta sensitivity) / cost.
+        max_e (stretch_e / beta + beta sensitivity_e) / cost_e.
 
     `minimax_scale` finds the beta that minimises this maximum.
     """
@@ -193,7 +212,7 @@ def _messages_certificate(sdp: GossipSdp, points: FloatArray) -> MessagesCertifi
     sensitivity_per_cost = terms.sensitivity / view.cost
     beta = minimax_scale(stretch_per_cost[used], sensitivity_per_cost[used])
     return MessagesCertificate(
-        value=0.0, points=points, theta=theta, reference=reference, beta=beta
+        value=_PLACEHOLDER, points=points, theta=theta, reference=reference, beta=beta
     )
 
 
@@ -208,11 +227,12 @@ def _radius_certificate(sdp: GossipSdp) -> RadiusCertificate:
     combined = sdp.basis @ _dual(sdp, "radius_upper") @ sdp.basis.T - sum(lower)
     values, vectors = np.linalg.eigh((combined + combined.T) / 2)
 
+    # Only a Markov chain has the constraint `self_weight`: at most 1 in total at each node.
     node_dual = np.zeros(0)
     if sdp.named("self_weight"):
         node_dual = np.maximum(_dual(sdp, "self_weight"), 0.0)
     return RadiusCertificate(
-        value=0.0,
+        value=_PLACEHOLDER,
         positive=vectors[:, values > 0] * np.sqrt(values[values > 0]),
         negative=vectors[:, values < 0] * np.sqrt(-values[values < 0]),
         node_price=node_dual,

@@ -1,7 +1,8 @@
 """The symmetry-reduced flow LP of one step: its least time, a dual proof, and the traffic shares.
 
-The LP divides the demand of each pair of leaves among the spines, and minimises the time (load over
-rate) of the busiest link. Interchangeable leaves and spines are merged into classes (`orbits.py`).
+A step is a set of concurrent flows. The LP divides the demand of each pair of leaves among the
+spines, and minimises the time (load over rate) of the busiest link. Interchangeable leaves and
+spines are merged into classes.
 
 `FlowLP` offers four solvers, from cheap to exact. Each returns a `FractionalSolution`, whose time
 is the *target* that the caller then tries to reach with a real routing:
@@ -64,7 +65,7 @@ class SpineShares:
 
     classes: SymmetryClasses
     row: IntArray
-    """Row[source class, target class] of `share`."""
+    """The row of `share` for each [class of sending leaf, class of receiving leaf]."""
     find_share: Callable[[], FloatArray]
     """Computes `share` on demand, since it is large if there is little symmetry."""
 
@@ -74,14 +75,14 @@ class SpineShares:
         return self.find_share()
 
     def rows(self, items: Items) -> IntArray:
-        """Return the row of `share` that holds for each item."""
-        leaf = self.classes.leaf
-        return np.asarray(self.row[leaf[items.source], leaf[items.target]])
+        """Return the row of `share` for each item, which is traffic between two leaves."""
+        class_of_leaf = self.classes.leaf
+        return np.asarray(self.row[class_of_leaf[items.source], class_of_leaf[items.target]])
 
     def by_spine(self) -> FloatArray:
         """Return share[row, spine]: the spines of a class take equal shares."""
-        classes = self.classes
-        return np.asarray((self.share / classes.spines)[:, classes.spine])
+        class_sizes, class_of_spine = self.classes.spines, self.classes.spine
+        return np.asarray((self.share / class_sizes)[:, class_of_spine])
 
 
 @dataclass(frozen=True, eq=False)
@@ -89,12 +90,13 @@ class FractionalSolution:
     """A target time for a step, a lower-bound proof, and the traffic shares of the spines."""
 
     time: float
-    """The target, which is at least the NIC time."""
+    """The target time, which is at least the time that the hosts' NICs need."""
     proof: StepProof
     shares: SpineShares
     is_reached: bool
     """Whether `shares` finish within `time`, which is then known to be feasible."""
     backends: Mapping[str, str] = field(default_factory=dict)
+    """The versions of the solver libraries that were used."""
 
 
 class FlowLP:
@@ -110,8 +112,11 @@ class FlowLP:
         demand = leaf_demand(step.traffic, fabric.leaves)
         self.classes: SymmetryClasses = find_classes(demand, fabric.up_total, fabric.down_total)
         self.problem: LoadProblem = reduce(demand, fabric.up_total, fabric.down_total, self.classes)
+        """The reduced LP, whose leaves and spines are classes. `source`, `target` and `amount` list
+        the pairs with demand, and `up` and `down` are the link rates [leaf, spine]."""
 
         self.simple_proof = best_simple_proof(view, step)
+        """The best bound that needs no LP: from demand over capacity, or from counting flows."""
         self.lower_bound = self._closed_form_bound()
 
     def _closed_form_bound(self) -> float:
@@ -178,6 +183,7 @@ class FlowLP:
         if self.columns > MAX_COLUMNS:
             return self.approximate(run, thorough=True)
 
+        # Only a small LP is asked for a basic solution (`vertex`).
         solution = solve_load_lp(
             self.problem, run, lower_bound=self.lower_bound, vertex=not self.is_large
         )
@@ -216,8 +222,10 @@ class FlowLP:
     def _prove(self, solution: LoadSolution) -> MetricProof | None:
         """Return the metric bound that the duals of the links give, if they give one.
 
-        The duals serve as link lengths. The bound is the sum of demand times distance over the sum
-        of rate times length, and can be verified without a solver.
+        The duals serve as link lengths, by [leaf class, spine class]. With the distance of a pair
+        being the length of its shortest path, the bound can be verified without a solver:
+
+            time >= sum over pairs (demand * distance) / sum over links (rate * length).
         """
         up, down = solution.up_length, solution.down_length
         scale = max(float(up.max(initial=0.0)), float(down.max(initial=0.0)))
@@ -231,8 +239,7 @@ class FlowLP:
 
     def _shares(self, solution: LoadSolution | None) -> SpineShares:
         """Return the shares of a solution; without one, those in proportion to the link rates."""
-        # The leaves and spines of the reduced problem are classes. Each of its demands, from
-        # `source` to `target`, gets one row of shares.
+        # Each pair of leaf classes with demand gets one row of shares.
         problem = self.problem
         leaf_classes, spine_classes = problem.up.shape
         row = np.zeros((leaf_classes, leaf_classes), dtype=np.int64)
@@ -268,6 +275,9 @@ class FlowLP:
 
 
 def bound_by_flow_lp(state: FabricState) -> None:
-    """Bound a step by its LP relaxation, unless it has pins, which this LP does not model."""
+    """Bound a step by its LP relaxation, unless it has pins.
+
+    A pin fixes the spine of a flow, which this LP does not model.
+    """
     if state.view.pins is None:
         state.submit_proof(FlowLP(state.view, state.step).solve_or_approximate(state.run).proof)
