@@ -4,6 +4,8 @@ In path form, each subflow must follow consecutive arcs from its source to its t
 concatenated in `plan.arcs`, and that of subflow i is the slice from `path_start[i]` to
 `path_start[i + 1]`. In arc form, the traffic of each source is a commodity, which must satisfy flow
 conservation at every node. In violation codes, a subflow is called a part.
+
+A step is a set of concurrent flows. An arc leads from `network.tail[arc]` to `network.head[arc]`.
 """
 
 import numpy as np
@@ -55,8 +57,10 @@ def evaluate_paths(
     demand = np.where(flows.source != flows.target, flows.size, 0.0)
     violations += context.service_violations(step, served, demand, np.arange(len(flows)))
 
-    local_flows = len(flows) - len(flows.crosses)
+    local_flows = len(flows) - len(flows.crosses)  # `crosses` lists those that need a path.
     counts, per_flow = count_subflows(flow, len(flows), local_flows)
+
+    # Unless splitting is `free`, flows must stay unsplit or have equal subflows.
     if context.splitting != "free":
         unequal = unequal_flows(flow, size, len(flows))
         violations += context.split_violations(step, np.flatnonzero(per_flow > 1), unequal)
@@ -72,7 +76,7 @@ def _usable_paths(
 ) -> tuple[NDArray[np.bool_], list[Violation]]:
     """Return which subflows have a known flow, a positive size and an unbroken path."""
     flow_exists = (plan.flow >= 0) & (plan.flow < len(flows))
-    flow = np.where(flow_exists, plan.flow, 0)
+    flow = np.where(flow_exists, plan.flow, 0)  # Flow 0 is a placeholder for an unknown one.
     return _check_entries(
         (flow_exists, "unknown-flow", "plan.flow"),
         (plan.size > 0, "part-not-positive", "plan.size"),
@@ -142,7 +146,10 @@ def _flows_with_repeated_path(plan: ExplicitPathsPlan, is_usable: NDArray[np.boo
 def evaluate_arcs(
     context: EvaluationContext, plan: AggregatedArcsPlan, flows: Flows
 ) -> StepOutcome:
-    """Evaluate one step in arc form, which leaves the subflow counts unknown."""
+    """Evaluate one step in arc form, which leaves the subflow counts unknown.
+
+    Entry i of the plan sends `size[i]` of the traffic of the node `source[i]` over `arc[i]`.
+    """
     network, labels = context.network, context.labels
     source_exists = (plan.source >= 0) & (plan.source < network.nodes)
     arc_exists = (plan.arc >= 0) & (plan.arc < len(network.rate))
@@ -192,12 +199,13 @@ def conservation_violations(
     demand[origin] -= sent
     excess = inflow - outflow - demand
 
-    # The tolerance is relative to the smallest flow that ends at the vertex, or else to the
-    # smallest flow of the commodity. An origin accumulates the errors of all its targets.
+    # The tolerance at a vertex is relative to a `scale`: the smallest flow that ends there, or else
+    # the smallest flow of the commodity. `least_by` gives 0 where there is no flow.
     smallest_to_vertex = least_by(target, flows.size, vertices)
     smallest_of_commodity = np.repeat(least_by(flows.source, flows.size, nodes), nodes)
     is_target = smallest_to_vertex > 0
     scale = np.where(is_target, smallest_to_vertex, smallest_of_commodity)
+    # An origin accumulates the errors of all its targets.
     scale[origin] = sent
 
     # Add the rounding error, which grows with the number of terms in the balance of a vertex. The
@@ -226,24 +234,24 @@ def _reached(tail: IntArray, head: IntArray, start: IntArray) -> NDArray[np.bool
 
     There is one start per commodity, and no arc joins the vertices of two commodities.
     """
-    vertices = len(start) ** 2
+    vertices = len(start) ** 2  # Each node is a commodity, with its own copy of all nodes.
 
-    # Adjacency lists in CSR form: the successors of vertex v are head[first[v] : first[v + 1]].
+    # Adjacency lists in CSR form: the successors of vertex v are lists[first[v] : first[v + 1]].
     order = np.argsort(tail, kind="stable")
     first = np.searchsorted(tail[order], np.arange(vertices + 1))
-    head = head[order]
+    lists = head[order]
 
     reached = np.zeros(vertices, dtype=np.bool_)
     reached[start] = True
     frontier = start
     while len(frontier):
         # Concatenate the adjacency lists of the whole frontier, without a Python loop. Entry i of
-        # the concatenation is head[i + offset[i]]. For the lists head[2:4] and head[7:8], the
+        # the concatenation is lists[i + offset[i]]. For lists[2:4] and lists[7:8], the
         # offsets are [2, 2, 5], which gives the indices [2, 3, 7].
         degree = first[frontier + 1] - first[frontier]
         start_in_concatenation = np.cumsum(degree) - degree
         offset = np.repeat(first[frontier] - start_in_concatenation, degree)
-        successors = np.unique(head[offset + np.arange(len(offset))])
+        successors = np.unique(lists[offset + np.arange(len(offset))])
 
         frontier = successors[~reached[successors]]
         reached[frontier] = True

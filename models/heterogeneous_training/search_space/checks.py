@@ -1,6 +1,7 @@
-"""Feasibility checks of a plan's parallelism degrees under cost model 2.
+"""Feasibility checks of a plan's parallelism degrees and options.
 
-The layout of a stage, which is its degrees and options, can fail in four ways:
+The degrees are those of tensor (TP), context (CP), expert (EP) and data parallelism. The layout of
+a stage, which is its degrees and options, can fail in four ways:
 
 - `impossible`: no framework could run it, for example because a degree does not divide the model.
 - `unsupported`: the framework of the instance cannot run it.
@@ -26,7 +27,7 @@ def _broken_rule_fields(view: View, layout: Layout) -> dict[str, str]:
 
 def impossible(view: View, layout: Layout) -> Iterator[Violation]:
     """Yield the broken rules that hold in every framework; such a layout has no defined costs."""
-    in_any_framework = layout.with_recipe(framework="other")
+    in_any_framework = layout.with_recipe(framework="other")  # It adds no rules of its own.
     for text, field in _broken_rule_fields(view, in_any_framework).items():
         yield Violation(code="stages-malformed", constraint=field, where=text)
 
@@ -47,6 +48,7 @@ def misplaced(view: View, layout: Layout, place: Place) -> str | None:
     # GPUs that splits no TP, CP, EP or HSDP shard group.
     block = int(block_gpus(layout))
 
+    # The stage has one part in each of its clusters: consecutive replicas of `place.tensor` GPUs.
     for cluster, first_gpu, replicas in place.parts:
         name = view.clusters[cluster].name
         if not view.prices.can_run(cluster, layout):
@@ -64,8 +66,9 @@ def not_offered(view: View, degrees: Degrees) -> Iterator[Violation]:
     # depend on other degrees. By default, for example, expert TP is either 1 or equal to TP.
     ranges = view.ranges
     tensor = degrees.tensors[0]  # The smallest TP degree of any stage.
-    replicas = degrees.data * degrees.context
+    replicas = degrees.data * degrees.context  # CP ranks hold copies of the weights too.
 
+    # Hybrid sharding (HSDP) shards within groups of this many replicas.
     group = degrees.shard_group
     if group is None:  # FSDP then shards over all replicas.
         allows_group = degrees.sharding not in FSDP or ranges.offers_full_sharding(replicas)
@@ -76,7 +79,8 @@ def not_offered(view: View, degrees: Degrees) -> Iterator[Violation]:
         ranges.offers_expert_tensor(degrees.expert_tensor, tensor)
     )
 
-    # Either of two fields can restrict the sharding.
+    # The violation names the field that restricts the sharding: `search.sharded_optimizer` if the
+    # user gave it, and else `search.sharding`.
     sharding_field = "sharding" if view.search.sharded_optimizer is None else "sharded_optimizer"
 
     for field, value, is_offered in (
@@ -90,6 +94,7 @@ def not_offered(view: View, degrees: Degrees) -> Iterator[Violation]:
             where = f"{value} is not allowed by `search`"
             yield Violation(code="outside-search", constraint=f"search.{field}", where=where)
 
+    # The loss may be computed in chunks; `None` means that the plan does not choose their number.
     if degrees.loss_chunks not in (None, *ranges.loss_chunks):
         where = f"{degrees.loss_chunks} chunks are not offered"
         yield Violation(code="outside-search", constraint="training.loss_chunks", where=where)

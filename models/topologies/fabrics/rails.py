@@ -40,8 +40,11 @@ class RailMap:
     def relays(self, source: IntArray, target: IntArray, target_leaf: IntArray) -> IntArray:
         """Return the host of the sending server that each flow is handed to first.
 
-        That is the target itself within a domain, and otherwise the port on the target's rail if
-        the server forwards and has one. `source` and `target` are hosts, or -1 for a whole leaf.
+        Within an NVLink domain, that is the target itself. Otherwise it is the server's port on the
+        target's rail, if the server forwards and has one, and else the source.
+
+        The arguments have one entry per flow. `source` and `target` are hosts, or -1 for an end
+        that names only a leaf. Whatever is looked up for such a -1 is discarded by `np.where`.
         """
         relay = source
         if self.forward:
@@ -57,27 +60,29 @@ class RailMap:
 def compile_rails(topology: LeafSpine | Graph, hosts: HostNetwork | None = None) -> RailMap:
     """Compile a valid topology that has `rails`; a graph needs its compiled `hosts`."""
     assert topology.rails is not None
-    count = topology.rails.count
+    rail_count = topology.rails.count
     if isinstance(topology, LeafSpine):
         leaf = host_leaves(topology)
         leaves = len(topology.leaf_names())
     else:
         assert hosts is not None
         # On a graph, a host's leaf is the vertex at which its traffic starts. For a host with one
-        # cable, that is its switch.
+        # cable, that is its switch. `node` maps hosts to nodes, and `start` nodes to such vertices.
         leaf = hosts.start[hosts.node]
         leaves = hosts.network.nodes
 
     if topology.servers:
-        server, rail, leaf_rail = _listed_servers(topology, count, leaf, leaves)
+        server, rail, leaf_rail = _listed_servers(topology, rail_count, leaf, leaves)
     else:
-        server, rail = np.divmod(np.arange(len(leaf)), count)
-        leaf_rail = np.arange(leaves) % count
+        # By default, hosts are numbered server by server, and the leaves take the rails in turn.
+        server, rail = np.divmod(np.arange(len(leaf)), rail_count)
+        leaf_rail = np.arange(leaves) % rail_count
 
-    port = np.full((server.max() + 1, count + 1), -1)
+    port = np.full((server.max() + 1, rail_count + 1), -1)
     on_rail = np.flatnonzero(rail >= 0)
     port[server[on_rail], rail[on_rail]] = on_rail
 
+    # Unless the topology lists NVLink domains, each server is one.
     domain = host_domains(topology) if topology.domains else server
     return RailMap(leaf, server, domain, rail, leaf_rail, port, topology.rails.forward)
 
@@ -87,8 +92,9 @@ def _listed_servers(
 ) -> tuple[IntArray, IntArray, IntArray]:
     """Return server[host], rail[host] and rail[leaf] of a topology that lists its `servers`.
 
-    The k-th port of a complete server is on rail k, whichever leaf it is cabled to. The list of a
-    server with fewer ports does not say which are missing, so these take the rail of their leaf.
+    If a server has one port per rail, its k-th port is on rail k, whichever leaf it is cabled to.
+    If it has fewer, its list does not say which rails are missing, so each of its ports takes the
+    rail of its leaf. `leaf` is leaf[host], and `rails` and `leaves` are counts.
     """
     server = np.empty_like(leaf)
     rail = np.full(len(leaf), -1)

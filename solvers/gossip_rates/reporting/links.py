@@ -2,6 +2,9 @@
 
 `rate` has the exchange rate or averaging weight of every edge. The functions that yield rows give
 pairs of a label and a text, which the answer prints below its first sentence.
+
+A `MatchingPlan` has rounds of matchings. Any other plan has a `rate` for each edge, and may list
+edges as `dropped`. A view's mask `usable` has the edges that may get a rate.
 """
 
 from collections.abc import Iterator
@@ -23,6 +26,7 @@ def links_in_use(instance: GossipRates, rate: FloatArray) -> str:
     """Return how many links are in use: `all 14 links`, `9 of the 14 links`."""
     used = np.count_nonzero(rate)
     available = instance.view.edges
+    # In a complete overlay, any two workers may exchange over a route of several links.
     noun = "route" if instance.overlay == "complete" else "link"
     links = counted(available, noun)
     if used < available:
@@ -54,6 +58,7 @@ def overview_rows(instance: GossipRates, rate: FloatArray) -> Iterator[tuple[str
     if not len(used):
         return
 
+    # Synchronous averaging has weights in place of rates.
     noun = "weights" if instance.objective in SYNCHRONOUS else "rates"
     if _rounded(rate[used].min()) == _rounded(rate[used].max()):
         yield noun, "the same on every link in use"
@@ -65,6 +70,7 @@ def overview_rows(instance: GossipRates, rate: FloatArray) -> Iterator[tuple[str
 def dropped_rows(instance: GossipRates, plan: GossipPlan) -> Iterator[tuple[str, str]]:
     """Yield which links a `gradient_rate` plan drops, and which are bridges only because of that.
 
+    That objective falls as the largest effective resistance of any link in the network grows.
     Unlike a link with a rate of 0, a dropped link leaves the network, so that its effective
     resistance no longer limits the objective.
     """
@@ -90,6 +96,7 @@ def dropped_rows(instance: GossipRates, plan: GossipPlan) -> Iterator[tuple[str,
 
 def unused_rows(view: NetworkView, plan: GossipPlan) -> Iterator[tuple[str, str]]:
     """Yield the links without exchanges whose effective resistance still limits the objective."""
+    # Only the objectives of gossip with momentum depend on the largest resistance.
     if isinstance(plan, MatchingPlan) or view.objective not in ACCELERATED:
         return
     kept = subgraph(view, plan.dropped).usable
@@ -100,7 +107,8 @@ def unused_rows(view: NetworkView, plan: GossipPlan) -> Iterator[tuple[str, str]
 def _bridges(view: NetworkView, kept: BoolArray) -> BoolArray:
     """Return a mask of the kept edges whose removal would disconnect the network.
 
-    At unit rates, a bridge has an effective resistance of 1, and any other edge at most 1 - 1 / n.
+    At unit rates, a bridge has an effective resistance of 1, and any other edge at most 1 - 1 / n
+    on n nodes. The test uses the midpoint of the two.
     """
     resistance = np.zeros(view.edges)
     resistance[kept] = resistances(view.nodes, view.ends[kept], np.ones(kept.sum()))

@@ -7,10 +7,11 @@ load, and is negative if the link is overloaded. Each round has two steps:
    most overload, until the link is within its capacity.
 2. Reinsert them largest first, splitting only those that fit on no single path.
 
-A subflow that fits nowhere overflows: it takes the path that ends up least overloaded. Later
+A subflow that fits nowhere is a *misfit*: it takes the path that ends up least overloaded. Later
 rounds evict its flow last, so that it displaces other flows.
 
-A path has one link in each tier, which is one direction of one layer of links.
+`Routed` lists the flow, route and size of each subflow. A route is the number of one of a flow's
+paths. A path has one link in each tier, which is one direction of one layer of links.
 """
 
 import numpy as np
@@ -25,7 +26,7 @@ from planner.solvers.flow_splitting.common.heuristics.construction import FIT_FA
 PATIENCE = 8
 """Rounds without progress after which the repair ends."""
 PROGRESS_FACTOR = 0.9
-"""A round makes progress if it lowers the total overload by this factor."""
+"""A round makes progress if its total overload is below this multiple of the best so far."""
 SPLIT_BONUS = 1e-3
 """Relative preference for evicting a subflow of a flow that is split already."""
 SIZE_PENALTY = 1e-6
@@ -56,9 +57,10 @@ def repair_overloads(
         if the run stops before all subflows have working paths.
     """
     capacity = routes.rate * time
-    min_residual = (1 - FIT_FACTOR) * capacity  # Just below zero, to allow for rounding error.
+    # `FIT_FACTOR` is just above 1, so a residual may fall below zero by a rounding error.
+    min_residual = (1 - FIT_FACTOR) * capacity
     rng = run.rng("pour")
-    overflows = np.zeros(len(routes.flows))  # How often each flow has fitted nowhere.
+    misfits = np.zeros(len(routes.flows))  # How often each flow has fitted nowhere.
 
     best = None
     best_overload = np.inf
@@ -82,14 +84,14 @@ def repair_overloads(
             if not len(overloaded):
                 break
 
-        is_evicted = is_on_failed_path  # `_evict` adds the subflows from overloaded links.
-        _evict(
-            routes, subflows, is_evicted, overloaded, residual, min_residual, overflows, rng, run
-        )
+        # Step 1. `_evict` adds the subflows from overloaded links to the mask, in place.
+        is_evicted = is_on_failed_path
+        _evict(routes, subflows, is_evicted, overloaded, residual, min_residual, misfits, rng, run)
 
+        # Step 2. The evicted subflows of a flow are reinserted as one.
         evicted = _one_subflow_per_flow(subflows.take(np.flatnonzero(is_evicted)))
         largest_first = evicted.take(np.argsort(-evicted.size, kind="stable"))
-        reinserted = _reinsert(routes, largest_first, residual, overflows, run)
+        reinserted = _reinsert(routes, largest_first, residual, misfits, run)
         if run.stopping() is not None:
             break
         subflows = merge_subflows(subflows.take(np.flatnonzero(~is_evicted)), reinserted)
@@ -113,7 +115,7 @@ def _evict(
     overloaded: IntArray,
     residual: FloatArray,
     min_residual: FloatArray,
-    overflows: FloatArray,
+    misfits: FloatArray,
     rng: np.random.Generator,
     run: Run,
 ) -> None:
@@ -136,9 +138,10 @@ def _evict(
             if not len(on_link):
                 break
 
-            # The relief of a subflow is the overload that its eviction removes from all its links.
             flow = subflows.flow[on_link]
             size = subflows.size[on_link]
+            # The relief of a subflow is the overload that its eviction removes from all its links:
+            # min(overload, size) in each tier, summed over the tiers.
             relief = np.clip(-residual[links[:, on_link]], 0.0, size).sum(axis=0)
 
             # Ties go to flows that are split already, then to small subflows, and then by chance.
@@ -146,16 +149,16 @@ def _evict(
             relief *= 1 + bonus + NOISE * rng.random(len(on_link))
             merit = relief - SIZE_PENALTY * size
 
-            # Among the flows with the fewest overflows, evict the subflow with the highest merit.
-            subflow = on_link[np.lexsort((-merit, overflows[flow]))[0]]
+            # Among the flows with the fewest misfits, evict the subflow with the highest merit.
+            subflow = on_link[np.lexsort((-merit, misfits[flow]))[0]]
             is_evicted[subflow] = True
             residual[links[:, subflow]] += subflows.size[subflow]
 
 
 def _reinsert(
-    routes: Routes, evicted: Routed, residual: FloatArray, overflows: FloatArray, run: Run
+    routes: Routes, evicted: Routed, residual: FloatArray, misfits: FloatArray, run: Run
 ) -> Routed:
-    """Return new subflows for the evicted traffic; update residual[link] and overflows[flow].
+    """Return new subflows for the evicted traffic; update residual[link] and misfits[flow].
 
     The *width* of a path is the smallest residual of its links. There are two passes:
 
@@ -176,7 +179,8 @@ def _reinsert(
 
             flow = evicted.flow[subflow]
             remaining = float(evicted.size[subflow])
-            links = routes.every(np.array([flow]))[:, 0]  # By [tier of the fabric, route].
+            # The links of all routes of this flow, by [tier of the fabric, route].
+            links = routes.every(np.array([flow]))[:, 0]
             tolerance = _SIZE_TOLERANCE * routes.flows.size[flow]
             while remaining:
                 width = residual[links].min(axis=0)
@@ -187,9 +191,9 @@ def _reinsert(
                     break
 
                 size = remaining
-                if width[widest] <= tolerance:  # All paths are full, so the subflow overflows.
+                if width[widest] <= tolerance:  # All paths are full, so the subflow is a misfit.
                     route = _least_overloaded_route(routes, links, residual, remaining)
-                    overflows[flow] += 1
+                    misfits[flow] += 1
                 elif not may_split:  # Pass 1: the subflow fits unsplit.
                     route = widest
                 elif fits[widest]:  # Pass 2: the remainder fits.
