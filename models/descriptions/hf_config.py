@@ -6,7 +6,8 @@ the parts and the defaults of each `model_type`; they are the `config.traits`. W
 cannot hold becomes a note to the user, or an error if it changes the parameter count.
 
 `config.optional` and `config.required` return the integer under the first of their keys that is
-present. `config.inner` is the section of the language model, and `config.outer` the whole file.
+present, and reject one below `least`. `config.outer` is the whole file, `config.inner` the section
+of the language model, and `config.values` that section with the defaults of its type.
 
 Only model types whose parameter count was compared with `transformers` are read: the same keys
 would silently give BERT 39 % too many parameters.
@@ -38,6 +39,7 @@ _MISSPELLING_SIMILARITY = 0.93
 
 def is_hf_config(data: object) -> bool:
     """Return whether parsed data is a Hugging Face configuration and not a model description."""
+    # The planner's own descriptions are marked by the key `kind`.
     keys = ("model_type", "architectures", "text_config", "num_hidden_layers")
     return isinstance(data, Mapping) and "kind" not in data and any(key in data for key in keys)
 
@@ -60,6 +62,7 @@ def _note_suspicious_keys(config: Config, fields: Fields) -> None:
     unused_keys = config.inner.keys() - config.values.asked
     for key in sorted(unused_keys):
         shown = key[:100]
+        # This abbreviation is too far from the real key to be found by similarity.
         spelt_out = shown.replace("kv_head", "key_value_head")
         similar = difflib.get_close_matches(
             spelt_out, absent_keys, n=1, cutoff=_MISSPELLING_SIMILARITY
@@ -100,6 +103,7 @@ def _dense(config: Config) -> Fields:
     if config.flag("add_cross_attention") or config.flag("is_encoder_decoder"):
         raise uncountable("the model has cross-attention")
 
+    # A hybrid model may list the type of each layer, which then gives their number.
     blocks = config.listed("layers_block_type", str)
     layers = len(blocks) if blocks else config.required("num_hidden_layers", "n_layer")
     if layers > MAX_LAYERS:
@@ -117,10 +121,11 @@ def _dense(config: Config) -> Fields:
         "head_size": head_size or hidden // heads or None,
         "feed_forward": feed_forward,
         "vocabulary": config.required("vocab_size"),
-        "gated": not config.traits.get("plain"),
+        "gated": not config.traits.get("plain"),  # A plain feed-forward block has two matrices.
         "tied": config.flag("tie_word_embeddings"),
         "biases": config.traits.get("biases"),
         "fused_projections": config.traits.get("fused_projections"),
+        # The type is kept only if it cannot be recognised by the shape and the settings.
         "model_type": config.type if config.type in NAMED_TYPES else None,
     }
 
@@ -129,7 +134,7 @@ def _feed_forward_width(config: Config, hidden: int) -> int | None:
     """Return the inner width of a dense feed-forward block; `None` for a type without one."""
     if config.type == "gpt2":
         return config.optional("n_inner", least=1) or 4 * hidden
-    if config.type == "qwen3_5_moe":
+    if config.type == "qwen3_5_moe":  # All its feed-forward blocks consist of experts.
         return None
     return config.optional("intermediate_size_mlp", least=1) or config.required("intermediate_size")
 

@@ -1,11 +1,8 @@
-"""The RCPSP of the method `operations`, in which single operations have free times, for CP-SAT.
+"""CP-SAT model that schedules each generation and swap of a protocol separately (an RCPSP).
 
 A demand generates one entangled pair on each link of its route, and swaps at each inner node. Each
 of the pair's two qubits (halves) waits at its node until it is swapped or delivered, and decoheres
-meanwhile. A *herald* is the signal that a link has generated its pair, which may come at any time
-during the generation. With `herald_wait`, the pair decoheres from then on, and otherwise only from
-the end of the generation. The protocol repeats strictly periodically, with one lane (no parallel
-copies).
+meanwhile. The protocol repeats strictly periodically, with one lane (no parallel copies).
 
 Fidelity F is tracked by the Werner parameter w = (4 F - 1) / 3. Swaps multiply it, so the loss
 -ln w is a sum over links, waits and swaps, and its limit is a linear constraint.
@@ -28,8 +25,10 @@ Objective
 Constraints
     1. precedences   sum_o y_rlo = u_r; a pair is generated before it is swapped or delivered
     2. reservations  each half holds a communication qubit, and a storage qubit if it is stored
-    3. fidelity      -sum y_rlo ln w_o + sum wait / depolarising time + swap noise <= -ln w_j
-    4. success       the product of the success probabilities delivers the rate on one lane
+    3. fidelity      -sum y_rlo ln w_o + sum_h t_h / T_h + n_r e <= -ln w_j, where half h waits t_h
+                     in a qubit of depolarising time T_h, and each of the n_r swaps loses e
+    4. success       s^n_r prod p_o >= P_j over the chosen settings, where a swap succeeds with
+                     probability s, and P_j is the probability that the demand's rate needs
     5. capacity      the reservations of pool q never hold more than C_q qubits
     6. one route     sum_r u_r <= 1, with equality for a mandatory demand
 
@@ -126,7 +125,7 @@ class OperationModel:
     def _new_half(self, node: int, used: Any) -> Half:
         stored = self.model.new_bool_var("")
         self.model.add_implication(stored, used)
-        if not self.view.network.storage[node]:
+        if not self.view.network.storage[node]:  # The node has no storage qubits.
             self.model.add(stored == 0)
         return Half(node, stored)
 
@@ -135,6 +134,7 @@ class OperationModel:
 
     def _add_precedences(self, route: RouteVariables) -> list[Any]:
         """(1) Add a route's precedences and reservations, and return the terms of its loss."""
+        # The duration of a swap allows for the message delays of the route's links.
         swap_slots = self.view.network.physics_on(route.links).swap_slots
         for swap in route.swap:
             self.model.add(swap + swap_slots <= route.end).only_enforce_if(route.used)
@@ -146,6 +146,7 @@ class OperationModel:
 
             # Link i joins the nodes at the positions i and i + 1 of the route.
             for position, half in enumerate(route.halves[index], start=index):
+                # A half is `consumed` when its swap starts, and its qubit `released` when it ends.
                 is_end_node = position in (0, len(route.links))
                 if is_end_node:
                     consumed = released = route.end
@@ -164,7 +165,7 @@ class OperationModel:
         losses = []
         for setting, literal in zip(settings, literals, strict=True):
             werner = (4 * setting.fidelity - 1) / 3
-            if werner <= 0:
+            if werner <= 0:  # The pair is no better than noise, and has no finite loss.
                 self.model.add(literal == 0)
             else:
                 loss = self._herald_loss(setting) - math.log(werner)
@@ -172,7 +173,14 @@ class OperationModel:
         return losses
 
     def _herald_loss(self, setting: LinkSetting) -> float:
-        """Return the loss from a herald to the end of its generation, in the worse memory."""
+        """Return the loss from a herald to the end of its generation, in the worse memory.
+
+        A *herald* is the signal that a link has generated its pair, which may come at any time
+        during the generation. With `herald_wait`, the pair decoheres from then on, and otherwise
+        only from the end of the generation. `storage_time` and `communication_time` are the
+        depolarising times of the two kinds of qubit, and `slot` is the length of a slot, all in
+        seconds.
+        """
         physics = self.view.network.physics
         if not physics.herald_wait:
             return 0.0
@@ -205,6 +213,7 @@ class OperationModel:
         if self.max_wait is not None:
             model.add(wait <= self.max_wait)
 
+        # The loss per slot of waiting, in each kind of qubit.
         storage_decay = math.ceil(physics.slot / physics.storage_time * LOG_SCALE)
         communication_decay = math.ceil(physics.slot / physics.communication_time * LOG_SCALE)
         loss = model.new_int_var(0, max(storage_decay, communication_decay) * period, "")
@@ -231,17 +240,22 @@ class OperationModel:
         )
         model.add(communication_end == begin + communication_slots).only_enforce_if(route.used)
 
-        # Its storage qubit is reserved from the start, since the herald may come at any time.
+        # Its storage qubit is reserved from the start, since the pair may arrive at any time.
         storage_end = model.new_int_var(0, period, "")
         model.add(storage_end == begin + lifetime).only_enforce_if(route.used)
 
+        communication_pool, storage_pool = 2 * half.node, 2 * half.node + 1
         for repetition in range(self.view.hyperperiod // period):
             shift = repetition * period
             start = begin + shift
             self._add_interval(
-                2 * half.node, start, communication_slots, communication_end + shift, route.used
+                communication_pool,
+                start,
+                communication_slots,
+                communication_end + shift,
+                route.used,
             )
-            self._add_interval(2 * half.node + 1, start, lifetime, storage_end + shift, half.stored)
+            self._add_interval(storage_pool, start, lifetime, storage_end + shift, half.stored)
 
     def _add_interval(self, pool: int, begin: Any, size: Any, end: Any, literal: Any) -> None:
         interval = self.model.new_optional_interval_var(begin, size, end, literal, "")
@@ -320,6 +334,7 @@ def set_objective(builder: OperationModel) -> float:
         "demands": [1.0] * len(view.demands),
         "weight": [demand.weight for demand in view.demands],
     }[view.instance.objective]
+    # `as_decimal` gives the exact decimal value, so that binary rounding cannot raise a ceiling.
     scale = integer_scale(coefficients)
     model.maximize(
         sum(

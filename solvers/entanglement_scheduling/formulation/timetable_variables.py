@@ -1,8 +1,9 @@
-"""The variables of the RCPSP in `timetable`: their domains, decoding and warm start.
+"""The CP-SAT variables of a periodic timetable: their domains, decoding and warm start.
 
 A job is a demand that, if admitted, runs one of its modes (protocols) once in each window of one
 period. It has a literal for each mode, and an integer start slot for each repetition within the
-hyperperiod. A strictly periodic job has only its first start, from which the others follow.
+hyperperiod, after which the timetable repeats. A strictly periodic job has only its first start,
+from which the others follow.
 
 In cyclic time (`JobSet.wraps`), a job's windows may begin at any offset, and a repetition may run
 past the end of the hyperperiod and continue at its beginning.
@@ -34,7 +35,11 @@ class IntervalModel:
     """Per job, the slot in which its first window begins: 0, or a variable in cyclic time."""
 
     def starts(self, values: FloatArray) -> Starts:
-        """Decode the schedule of a solution."""
+        """Decode the schedule of a solution, given the `values` of the variables by their index.
+
+        The result maps each admitted demand to its `alternative`, which is the index of the chosen
+        protocol among the demand's candidates, and to the start slots of all its repetitions.
+        """
         schedule: Starts = {}
         for job, admit, start in zip(self.jobs.jobs, self.admit, self.start, strict=True):
             chosen = [
@@ -46,14 +51,14 @@ class IntervalModel:
                 continue
 
             times = np.rint([values[variable.index] for variable in start]).astype(np.int64)
-            if len(times) == 1:
+            if len(times) == 1:  # The job is strictly periodic.
                 repetitions = self.jobs.hyperperiod // job.period
                 times = times[0] + np.arange(repetitions) * job.period
             schedule[job.demand] = (chosen[0].alternative, tuple(times.tolist()))
         return schedule
 
     def hint(self, starts: Starts, *, reject_absent: bool = True) -> None:
-        """Warm-start from a schedule; absent demands are hinted as rejected, or else not at all."""
+        """Warm-start from a schedule; only with `reject_absent` do absent demands get a hint."""
         for job, admit, start in zip(self.jobs.jobs, self.admit, self.start, strict=True):
             if job.demand not in starts and not reject_absent:
                 continue
@@ -61,6 +66,7 @@ class IntervalModel:
             alternative, times = starts.get(job.demand, (None, ()))
             for mode, literal in zip(job.modes, admit, strict=True):
                 self.model.add_hint(literal, mode.alternative == alternative)
+            # The lengths differ for a rejected job, and for one that has only its first start.
             for variable, time in zip(start, times, strict=False):
                 self.model.add_hint(variable, time)
 
@@ -73,16 +79,17 @@ def new_variables(jobs: JobSet, *, strict: bool) -> IntervalModel:
 
     for job in jobs.jobs:
         period = job.period
-        count = jobs.hyperperiod // period
+        start_count = jobs.hyperperiod // period
+        # `jitter` limits how far the distance between two starts may deviate from the period.
         if strict or job.jitter == 0:
-            count = 1
+            start_count = 1
 
         # Repetition k starts at most `max_delay` slots after k periods, so that it ends within its
         # window. In cyclic time, the windows may be shifted by up to period - 1 slots. A job with
         # one start variable needs no offset for that: its start may be any slot of the period.
         offset = 0
         max_delay = slack_of(job)
-        if jobs.wraps and count == 1:
+        if jobs.wraps and start_count == 1:
             max_delay = period - 1
         elif jobs.wraps:
             offset = model.new_int_var(0, period - 1, "")
@@ -90,7 +97,7 @@ def new_variables(jobs: JobSet, *, strict: bool) -> IntervalModel:
 
         cp.offset.append(offset)
         cp.start.append(
-            [model.new_int_var(k * period, k * period + max_delay, "") for k in range(count)]
+            [model.new_int_var(k * period, k * period + max_delay, "") for k in range(start_count)]
         )
     return cp
 
@@ -111,7 +118,12 @@ class Span(NamedTuple):
 
 
 def spans_of(cp: IntervalModel, pool: ScarcePool) -> list[Span]:
-    """Return the intervals in which any repetition of any mode would hold a pool."""
+    """Return the intervals in which any repetition of any mode would hold a pool.
+
+    A pool is a set of interchangeable qubits. `pool.held` maps (job index, mode index) to one
+    interval (begin, end) for each qubit that the mode holds, in slots from the start of the
+    repetition.
+    """
     jobs = cp.jobs
     spans: list[Span] = []
     for (index, mode_index), intervals in pool.held.items():

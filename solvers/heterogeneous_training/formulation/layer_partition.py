@@ -56,6 +56,7 @@ class PartitionIlp(NamedTuple):
     has_layers: list[dict[int, pulp.LpVariable]]
     """For each stage, a binary per number of layers that fits."""
     schedule: Schedule
+    """The part of the model that derives the iteration time."""
     estimate: str | None
     """Why the times and memory of the stages are not exact, if they are not."""
 
@@ -68,11 +69,15 @@ class _Choice(NamedTuple):
 
 
 def partition_ilp(pipeline: PlacedPipeline, detail: Detail) -> PartitionIlp:
-    """Return the program that divides the layers among the stages of a pipeline."""
+    """Return the program that divides the layers among the stages of a pipeline.
+
+    `detail` has the sizes up to which it is exact, such as the most `contents` to enumerate.
+    """
     problem = pulp.LpProblem("stages", pulp.LpMinimize)
-    contents, estimate = fitting_contents(pipeline, detail.contents)
+    contents, inexact_reason = fitting_contents(pipeline, detail.contents)
     choices = [_variables(problem, stage, options) for stage, options in enumerate(contents)]
     has_layers = [choice.has_layers for choice in choices]
+    # The binaries y as [stage][content], in the order in which `contents` lists them.
     binaries = [list(chain.from_iterable(choice.contents.values())) for choice in choices]
 
     for stage, choice in enumerate(choices):
@@ -80,18 +85,18 @@ def partition_ilp(pipeline: PlacedPipeline, detail: Detail) -> PartitionIlp:
         _one_choice(problem, stage, choice)
     _all_layers(problem, has_layers, pipeline.view.layers)
 
-    # If there are too many contents, every layer is priced as the mean layer, and `estimate` says
-    # so. The order of the layers then does not matter.
-    has_unequal_layers = pipeline.view.prices.kinds.any()  # Some layer is not of kind 0.
-    if has_unequal_layers and not estimate:
+    # If there are too many contents, every layer is priced as the mean layer, which makes the
+    # program inexact. The order of the layers then does not matter.
+    has_unequal_layers = pipeline.view.prices.kinds.any()  # Each layer's kind, numbered from 0.
+    if has_unequal_layers and not inexact_reason:
         _order(problem, pipeline, contents, binaries)
 
     schedule = add_schedule(problem, content_durations(pipeline, contents, binaries), detail)
-    return PartitionIlp(problem, has_layers, schedule, estimate)
+    return PartitionIlp(problem, has_layers, schedule, inexact_reason)
 
 
 def _variables(problem: pulp.LpProblem, stage: int, contents: Contents) -> _Choice:
-    """Return the binaries x and y of a stage."""
+    """Return the binaries x and y of a stage; `contents.layers` is n for each content, rising."""
     choice = _Choice(has_layers={}, contents={})
     for layers, ways in sorted(Counter(contents.layers.tolist()).items()):
         has_layers = problem.add_variable(f"has_layers({stage},{layers})", cat="Binary")
@@ -136,13 +141,14 @@ def _order(
     # The flow into each cut point at which the next chunk may start; one unit enters at point 0.
     arriving: dict[int, list[Any]] = {0: [1]}
 
-    # The model's chunks go round the stages, and `turn` numbers the chunks of one stage.
+    # The model's chunks go round the stages. Each stage has `pipeline.chunks` of them, which `turn`
+    # numbers. `contents[stage].kinds` counts the layers as [turn, content, kind].
     for chunk, (turn, stage) in enumerate(np.ndindex(pipeline.chunks, pipeline.stages)):
         # For each mix of kinds, the terms of sum r - sum y = 0: first -y for each content that
         # gives this chunk the mix, and below +r for each range of layers that has the mix.
         balance = defaultdict(list)
-        for kinds, binary in zip(contents[stage].kinds[turn], binaries[stage], strict=True):
-            balance[tuple(kinds)].append(-binary)
+        for counts, binary in zip(contents[stage].kinds[turn], binaries[stage], strict=True):
+            balance[tuple(counts)].append(-binary)
 
         # The flow into each start goes on along the ranges whose mix the chunk can have.
         leaving = defaultdict(list)

@@ -8,8 +8,9 @@ unequal layers can be counted together.
 - `covers_model` tests whether any assignment of stages to slots could hold the model's weight.
 - `round_trip_bound` bounds the time that one micro-batch then spends on all stages.
 
-Unless noted, arrays have the axes of a `Relaxation`:
-`[type of slot, cluster, variant, position, configuration]`.
+Unless noted, arrays are `[type of slot, cluster, variant, position, configuration]`. A *variant* is
+a stage's TP degree and recomputation, a *position* a run of stages that are treated alike, and a
+*configuration* a choice of parallelism degrees.
 """
 
 from collections.abc import Iterator
@@ -42,17 +43,18 @@ def usable_limits(
     """Round down the weight that a stage can hold, and mark impossible stages as `UNUSABLE`.
 
     `limits` and the result have one array for each weighting. `can_leave` says whether a pipeline
-    has the time to send out of each cluster, as `[cluster, configuration]`.
+    has the time to send out of each cluster, as `[cluster, configuration]`. `UNUSABLE` is a large
+    negative number, and `SLACK` a tolerance for rounding errors.
     """
     is_usable = None
-    for weighting, limit in zip(relaxation.weightings, limits, strict=True):
-        limit = np.minimum(limit + SLACK, weighting.model_weight)
+    for weighting, raw_limit in zip(relaxation.weightings, limits, strict=True):
+        limit = np.minimum(raw_limit + SLACK, weighting.model_weight)
         limit = np.where(weighting.is_integral, np.floor(limit), limit)
 
         # The first weighting counts layers, and decides for all which stages are possible.
         if is_usable is None:
             is_usable = limit >= relaxation.min_layers
-            has_edge_slots = len(limit) > EDGE
+            has_edge_slots = len(limit) > EDGE  # Types of slot that cannot occur are left out.
             if has_edge_slots:
                 _forbid_clusters_without_exit(is_usable, relaxation.slots, can_leave)
 
@@ -64,11 +66,14 @@ def _forbid_clusters_without_exit(
 ) -> None:
     """Clear `is_usable` for the pure stages of each cluster that a pipeline could not leave.
 
-    A cluster with edge slots cannot hold the whole pipeline. So if it has pure stages, one of them
-    is next to another cluster, and needs an edge slot that is usable.
+    A *pure* stage lies in one cluster. It needs a slot of the type `EDGE` if it is next to another
+    cluster, and of the type `INNER` otherwise. `slots` counts the slots of each type.
+
+    Only a cluster that cannot hold the whole pipeline has edge slots. So if it has pure stages, one
+    of them is next to another cluster, and needs an edge slot that is usable.
     """
     # These arrays are `[cluster, configuration]`.
-    has_usable_edge = is_usable[EDGE].any(axis=(1, 2))
+    has_usable_edge = is_usable[EDGE].any(axis=(1, 2))  # Over the variants and positions.
     needs_no_edge = slots[EDGE] == 0
     allows_pure_stages = (has_usable_edge | needs_no_edge) & can_leave
 
@@ -81,13 +86,16 @@ def covers_model(relaxation: Relaxation, limits: list[FloatArray]) -> BoolArray:
 
     `limits` is the result of `usable_limits`. The test must pass under every weighting.
     """
-    # One call bounds all weightings, as if they were further configurations.
+    # `max_profit` bounds the total profit of assigning the stages to slots, which here is the
+    # weight that they hold. `Assignment` has the fields of the relaxation that it needs. One call
+    # bounds all weightings, as if they were further configurations.
     repeated: dict[str, Any] = {
         name: np.concatenate([getattr(relaxation, name)] * len(limits), axis=-1)
         for name in Assignment._fields
     }
     max_weight = max_profit(Assignment(**repeated), np.concatenate(limits, axis=-1))
 
+    # Both sides of the comparison are `[weighting, configuration]`.
     model_weight = np.array([weighting.model_weight for weighting in relaxation.weightings])
     is_enough = max_weight.reshape(model_weight.shape) >= model_weight * (1 - SLACK)
     return np.asarray(np.all(is_enough, axis=0))
@@ -98,8 +106,12 @@ def round_trip_bound(
 ) -> FloatArray:
     """Return a lower bound on the round trip R, if no stage holds more weight than `limit`.
 
-    1. A stage that holds the weight w adds `excess` w + `fixed_load` to `layers_work`.
-    2. The w add up to the model's weight W, so adding reward x (W - sum of w) changes nothing,
+    R is the time of one micro-batch on all stages. `layers_work` is the time of all layers, each on
+    its fastest slot. `excess` is a slot's further time per unit of weight, and `fixed_load` the
+    time of a stage without layers.
+
+    1. With w the weight of a stage, R = layers_work + sum over stages of (excess w + fixed_load).
+    2. The w add up to the model's weight W, so adding reward (W - sum of w) changes nothing,
        whatever the `reward` is.
     3. Call (reward - excess) w - fixed_load the profit of a stage. Then
        R = layers_work + reward W - total profit, and `max_profit` bounds the total profit.
@@ -119,7 +131,8 @@ def _marginal_excess(
 ) -> FloatArray:
     """Return the excess of the last slot needed, if the fastest slots are filled first."""
     # The weight that a slot can hold, and its excess work per unit of weight, at their best over
-    # positions and variants. Both become `[type of slot, cluster, configuration]`.
+    # positions and variants. Both become `[type of slot, cluster, configuration]`. A stage that
+    # spans clusters has two entries for one type of slot, of which `merge_mixed` keeps the better.
     stage_capacity = np.maximum(limit.max(axis=POSITION_AXIS), 0)
     slot_capacity = (stage_capacity / relaxation.slots_per_stage).max(axis=VARIANT_AXIS)
     slot_capacity = merge_mixed(slot_capacity, np.max)
