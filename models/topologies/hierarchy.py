@@ -1,4 +1,9 @@
-"""Bandwidth hierarchies of data-parallel machines, as a user writes them."""
+"""Input records for the interconnect of a machine that runs data-parallel collectives.
+
+A machine is a `Hierarchy` of levels (such as the GPUs of a node, and then the nodes), a `Torus`, or
+a `NamedCluster` that takes one of these from the catalog. Each `cross_check` yields the validation
+errors that involve several fields.
+"""
 
 import math
 from collections.abc import Iterator
@@ -28,6 +33,7 @@ __all__ = [
     "check_devices",
 ]
 
+# For each error code: its meaning, an example and the usual fix.
 INPUT_ERRORS = {
     "level-repeated": (
         "Two levels of a machine have the same name.",
@@ -82,7 +88,8 @@ class Level(Record):
     """Whether switches reduce in the network, so that each byte of an all-reduce crosses this level
     once."""
     switches: tuple[Switch, ...] = ()
-    """The oversubscribed leaves and pods of the outermost level, for `collectives: flat_ring`."""
+    """The leaf switches and pods of the outermost level whose uplinks are oversubscribed. They
+    apply under `collectives: flat_ring`."""
 
 
 class Hierarchy(Record):
@@ -99,8 +106,8 @@ class Hierarchy(Record):
     def cross_check(self) -> Iterator[Issue]:
         """Yield errors across levels: repeated names, too many devices, curves out of order."""
         names: set[str] = set()
-        for place, level in enumerate(self.levels):
-            loc = ("topology", "levels", place)
+        for index, level in enumerate(self.levels):
+            loc = ("topology", "levels", index)
             if level.name in names:
                 message = f"two levels are called `{level.name}`"
                 fix = "Give each level a unique name."
@@ -123,7 +130,9 @@ class NamedCluster(NamedRecord):
     """Units per level, innermost first, where the job does not use the machine as shipped."""
 
     def machine(self) -> "Hierarchy | Torus":
-        """Return the figures behind the name, with `fanouts`; `KeyError` for an unknown name."""
+        """Return the catalog's machine, resized to `fanouts`; `KeyError` for an unknown name."""
+        # `edition` selects the version of the catalog. An entry has `axes` if it is a torus, and
+        # `levels` otherwise.
         entry = table("clusters", self.edition)[self.cluster]
         if "axes" in entry:
             axes = self.fanouts or tuple(entry["axes"])
@@ -140,7 +149,7 @@ class NamedCluster(NamedRecord):
         return Hierarchy.model_validate({"kind": "hierarchy", "levels": levels})
 
     def memory(self) -> float:
-        """Return the bytes of a device."""
+        """Return the bytes of memory of a device: as the entry states them, or else its GPU's."""
         entry = table("clusters", self.edition)[self.cluster]
         device = entry if "memory" in entry else look_up("gpus", entry["gpu"], self.edition)
         return parse(device["memory"], SIZE)
@@ -196,7 +205,7 @@ Machine = Annotated[Hierarchy | NamedCluster | Torus, Field(discriminator="kind"
 
 
 def check_devices(fanouts: tuple[int, ...], loc: tuple[str | int, ...]) -> Iterator[Issue]:
-    """Yield a validation error if the product of the fanouts exceeds what plans are made for."""
+    """Yield a validation error if the product of the fanouts exceeds `MOST_DEVICES`."""
     devices = math.prod(fanouts)
     if devices > MOST_DEVICES:
         message = f"the levels multiply to {devices} devices"
@@ -205,17 +214,18 @@ def check_devices(fanouts: tuple[int, ...], loc: tuple[str | int, ...]) -> Itera
 
 
 def _check_curves(curves: tuple[Curve, ...], loc: tuple[str | int, ...]) -> Iterator[Issue]:
+    """Yield an error for each curve that is unsorted, or repeats a collective and group size."""
     seen: set[tuple[str | None, int | None]] = set()
-    for place, curve in enumerate(curves):
+    for index, curve in enumerate(curves):
         sizes = [point.size for point in curve.points]
         if sizes != sorted(set(sizes)):
             message = "the sizes of the curve do not increase"
             fix = "List the points by size, each size once."
-            yield Issue(code="curve-order", loc=(*loc, place, "points"), message=message, fix=fix)
+            yield Issue(code="curve-order", loc=(*loc, index, "points"), message=message, fix=fix)
 
         key = (curve.operation, curve.group)
         if key in seen:
             message = "two curves are for the same collective and group"
             fix = "Keep one of them."
-            yield Issue(code="curve-repeated", loc=(*loc, place), message=message, fix=fix)
+            yield Issue(code="curve-repeated", loc=(*loc, index), message=message, fix=fix)
         seen.add(key)

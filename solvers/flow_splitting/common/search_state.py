@@ -2,8 +2,8 @@
 
 A step is a set of concurrent flows. The steps of a workload are routed independently, and the
 objective is the sum of their times. A stage is a function that reads the state of one step and
-submits solutions or bounds to it. A method is a sequence of stages. A step is closed once its best
-time is within the allowed gap of its bound.
+submits solutions or bounds to it. A step is closed once its best time is within the allowed gap of
+its bound. A proof is a lower bound (`proof.value`) with the data to verify it without a solver.
 
 `FabricState` and `GraphState` add the solution type of each topology.
 """
@@ -43,7 +43,8 @@ class StepState(Incumbent[SolutionT]):
     """The best solution of one step, with its strongest proof.
 
     `objective` is the time of the busiest link. `bound` is the largest of the proven time, the NIC
-    time and any solver-reported bound; nothing is gained by links that finish earlier.
+    time and any solver-reported bound; nothing is gained by links that finish earlier. `solution`
+    is `None` until one is submitted. `tolerance` is the relative rounding error, `COMBINATORIAL`.
     """
 
     def __init__(self, view: View, step: Step, proof: StepProof, run: Run) -> None:
@@ -59,6 +60,7 @@ class StepState(Incumbent[SolutionT]):
         self.solver: str | None = None
         """The solver that raised `bound` without a proof."""
         self.backends: dict[str, str] = {}
+        """The versions of the solver libraries that were used."""
         self.stopped_by: StopReason | None = None
         self.is_deterministic = True
 
@@ -97,7 +99,8 @@ class StepState(Incumbent[SolutionT]):
         return True
 
     def submit_proof(self, proof: StepProof) -> None:
-        """Keep a proof that is stronger by more than rounding error; earlier ones are simpler."""
+        """Keep a proof if it is stronger by more than rounding error."""
+        # A tie goes to the earlier proof, which is the simpler one.
         if proof.value > self.proof.value * (1 + self.tolerance):
             self.proof = proof
             self.submit_bound(proof.value)
@@ -157,6 +160,7 @@ class StagedSearch(Generic[StateT]):
         self._build_plan = build_plan
 
         self._phase = "first plan"
+        """The name of the current stage in progress reports."""
         self._reported: list[tuple[int, float]] = []
         """The number of solutions and the bound of each step at the last report."""
         self._next_report = 0.0
@@ -214,13 +218,15 @@ class StagedSearch(Generic[StateT]):
 
     def _bound(self) -> float:
         """Return the bound on the objective, including bounds that solvers report without proof."""
+        # A step occurs `repeat` times. `lower` rounds down by the error of the product and the sum.
         steps = zip(self.view.steps, self.states, strict=True)
-        return lower(math.fsum(step.repeat * state.bound for step, state in steps), 2)
+        return lower(math.fsum(step.repeat * state.bound for step, state in steps), operations=2)
 
     def answer(self, *, is_final: bool = True) -> Answer:
         """Return the best plan and its certificate.
 
-        The bound on the number of subflows is costly, and is computed only if `is_final`.
+        If `is_final`, the certificate also bounds the subflows of any plan that is as fast as this
+        one. That bound is too costly for progress reports.
         """
         states = self.states
         objective = completion_time(self.view, [state.objective for state in states])

@@ -10,7 +10,7 @@ layers. A placement [L, G, c] holds the expert in each of c slots of G GPUs. The
    `formulation/load_ilp.py`. The solver's bound is reported separately.
 
 A *move* is a replica that a GPU has to fetch, given the current placement. Moves may have a price,
-which is added to the objective, or a limit.
+which is added to the objective (`view.price` per move), or a limit.
 """
 
 import math
@@ -58,8 +58,8 @@ def solve(view: View, run: Run) -> Answer:
     initial_proof = bounds.certificate()
     placed, heuristic_answer = _solve_heuristically(view, initial_proof, bounds, run)
 
-    # Continue from the answer's plan, since only that accounts for moves. Without a plan, a layer
-    # costs infinity until a program places it.
+    # `placed` was found without regard to moves, so continue from the answer's plan if it has one.
+    # Otherwise a layer costs infinity until a program places it.
     heuristic_plan = heuristic_answer.plan
     costs = np.full(view.layers, np.inf)
     if isinstance(heuristic_plan, Placement):
@@ -97,9 +97,12 @@ def solve(view: View, run: Run) -> Answer:
 
     if not is_placed.all():
         return heuristic_answer
+
+    # `relabelled` renumbers interchangeable GPUs to save moves. `with_shares` builds the answer,
+    # and optimises how tokens are divided among replicas if the instance allows uneven shares.
     answer = with_shares(view, relabelled(view, placed), bounds.certificate(), run)
 
-    # A plan that was reported earlier is kept if it is closer to the bound.
+    # `run.better` keeps a plan that was reported earlier if its objective is closer to the bound.
     best_answer = run.better(answer, initial_proof.bound)
     if not outcomes:
         return best_answer
@@ -124,10 +127,14 @@ def _time_share(blocks_left: int) -> float:
 
 
 def _costs_by_layer(view: View, placed: IntArray, shares: FloatArray | None) -> FloatArray:
-    """Return the objective [L] of each layer, including the price of its moves."""
+    """Return the objective [L] of each layer, including the price of its moves.
+
+    `shares` is each slot's share of its expert's tokens, or `None` if the plan chooses none.
+    `view.profile` is the recorded load that is planned for.
+    """
     costs = layer_costs(view, view.profile, placed, shares)
     if view.price:
-        costs += view.price * moves(view, placed).sum(axis=1)
+        costs += view.price * moves(view, placed).sum(axis=1)  # Summed over the GPUs.
     return costs
 
 
@@ -143,13 +150,13 @@ def _solve_heuristically(
 ) -> tuple[IntArray, Answer]:
     """Run phases 1 and 2, which raise `bounds`; return a placement and an answer with `proof`.
 
-    The answer has no plan if none was found within the pins and the limits on moves. The placement
-    is then merely a placeholder.
+    The answer has no plan if none was found within the pins (experts that the user has fixed to
+    GPUs) and the limits on moves. The placement is then merely a placeholder.
     """
     try:
         initial = quick_placement(view, run)
         placed = balance.improve_placement(view, initial, balance.ITERATIONS, run)
-    except GroupAssignmentError:
+    except GroupAssignmentError:  # The expert groups could not be assigned to nodes.
         return contiguous(view), Answer(certificate=proof, notes=(NO_GROUP_ASSIGNMENT,))
     answer = finish_answer(view, placed, proof, run)
     run.report("search", answer=answer, bound=proof.bound)
@@ -190,12 +197,12 @@ class _LayerBounds:
             begun = time.monotonic()
             if self.run.stopping():
                 break
-            better_layers = placements_below(view, layer, cost)
-            if better_layers is None:
+            cheaper_placements = placements_below(view, layer, cost)
+            if cheaper_placements is None:  # The layer is too large.
                 break
 
-            if len(better_layers):
-                placed[layer] = better_layers[0]  # They are sorted by cost.
+            if len(cheaper_placements):
+                placed[layer] = cheaper_placements[0]  # They are sorted by cost.
             optimum = layer_costs(view, view.profile, placed)[layer]
             if self._exceeds_bound(layer, optimum):
                 self._record_optimum(layer, optimum, begun)
@@ -230,5 +237,6 @@ class _LayerBounds:
         """Raise a layer's bound to an optimum whose exhaustive search started at `begun`."""
         self.lower[layer] = optimum
         self.exhausted[layer] = optimum
-        # Verification repeats the search, so it needs the same time.
+        # Verification repeats the search, so the same time is reserved for it within the time
+        # limit.
         self.run.reserve += time.monotonic() - begun

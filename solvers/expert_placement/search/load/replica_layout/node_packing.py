@@ -6,6 +6,8 @@ experts. An expert in several slots has several replicas, each with a *share* of
 Each GPU, as a *rank*, sends tokens. Under `Nearest` they go to a replica on the rank's own GPU,
 else to the first one in its node, else to any one. A replica's share therefore depends on where the
 other replicas are, and `pack_by_node` first places the experts for which that matters.
+
+`rule.node` [G] is the node of each GPU, in rising order, and `rule.node_sizes` the GPUs per node.
 """
 
 import numpy as np
@@ -56,16 +58,17 @@ class _Packing:
         self.weights = weights
         self.speed = speed
         self.slots_per_gpu = replica_experts.shape[1] // gpus
+        # `by_expert` counts the replicas of each expert.
         self.unplaced = by_expert(replica_experts, weights.shape[1]).copy()
         self.replica_load = weights / self.unplaced
         self.placed = np.full((layers, gpus, self.slots_per_gpu), -1)
         self.filled = np.zeros((layers, gpus), dtype=np.int64)
 
     def place_for_equal_shares(self, rule: Nearest) -> None:
-        """Place the experts with three or more replicas, whose shares depend on the layout."""
+        """Place the experts with three or more replicas, in layouts that favour equal shares."""
         unplaced, filled, replica_load = self.unplaced, self.filled, self.replica_load
-        rows = np.arange(len(filled))
-        load = np.zeros(filled.shape)
+        rows = np.arange(len(filled))  # One row per layer.
+        load = np.zeros(filled.shape)  # [n, G]
 
         # The experts with the most replicas go first, and among them the heaviest.
         order = np.lexsort((-self.weights, -unplaced))  # [n, E]
@@ -88,7 +91,8 @@ class _Packing:
         placed, filled, speed = self.placed, self.filled, self.speed
         rows = np.arange(len(filled))
 
-        # The loads follow from the true shares. A full GPU gets an infinite load, to exclude it.
+        # The loads [n, G] use the shares that the rule really gives the replicas placed so far. A
+        # full GPU gets an infinite load, to exclude it.
         load = slot_loads(self.weights, placed, rule.shares(placed)).sum(axis=2)
         load[filled == self.slots_per_gpu] = np.inf
 
@@ -129,7 +133,8 @@ def _choose_gpus(rule: Nearest, finish_time: FloatArray, wanted: IntArray) -> Bo
     nodes = len(rule.node_sizes)
     node_size = int(rule.node_sizes.max())
 
-    # Arrange the times as [n, nodes, GPUs of the largest node].
+    # Arrange the times as [n, nodes, GPUs of the largest node], padded with infinity. GPUs on the
+    # nodes [0, 0, 1, 1, 1] have the positions [0, 1, 0, 1, 2].
     position_in_node = np.arange(len(rule.node)) - np.searchsorted(rule.node, rule.node)
     times = np.full((len(finish_time), nodes, node_size), np.inf)
     times[:, rule.node, position_in_node] = finish_time
@@ -153,8 +158,8 @@ class _NodeTimes:
     def __init__(self, times: FloatArray) -> None:
         self.times = times
         self.has_free_slot = np.isfinite(times)
-        self.gpu_place = _places(times.argsort(axis=2, kind="stable"))
-        """Each GPU's place in its node, with 0 for the earliest finish."""
+        self.gpu_standing = _standings(times.argsort(axis=2, kind="stable"))
+        """Each GPU's position when its node is sorted by time, with 0 for the earliest finish."""
 
         time_if_full = FULL_GPU_SLOWDOWN * times[self.has_free_slot].max(initial=1.0)
         self.crowding = np.where(self.has_free_slot, times, time_if_full).sum(axis=2)
@@ -168,23 +173,23 @@ class _NodeTimes:
         times = self.times
         node_size = times.shape[2]
 
-        # Rank the nodes by the latest finish of the GPUs that they would use. Ties go to the least
+        # Order the nodes by the latest finish of the GPUs that they would use. Ties go to the least
         # crowded node, which leaves free slots for both layouts in later choices.
         per_node = np.clip(_ceil_divide(wanted, nodes_used), 1, node_size)
-        would_be_used = self.gpu_place < per_node[:, None, None]
+        would_be_used = self.gpu_standing < per_node[:, None, None]
         latest_finish = np.where(would_be_used, times, 0.0).max(axis=2)  # [n, nodes]
-        node_place = _places(np.lexsort((self.crowding, latest_finish)))[:, :, None]
-        is_node_used = node_place < nodes_used[:, None, None]
+        node_standing = _standings(np.lexsort((self.crowding, latest_finish)))[:, :, None]
+        is_node_used = node_standing < nodes_used[:, None, None]
 
         # With 2 nodes, their best GPUs have the turns 0 and 1, their second best 2 and 3, etc.
-        turn = self.gpu_place * nodes_used[:, None, None] + node_place
+        turn = self.gpu_standing * nodes_used[:, None, None] + node_standing
         is_host = is_node_used & (turn < wanted[:, None, None])
         makespan = np.where(is_host, times, 0.0).max(axis=(1, 2))
         return is_host & self.has_free_slot, makespan
 
 
-def _places(order: IntArray) -> IntArray:
-    """Return each item's place in an order, along the last axis: [2, 0, 1] gives [1, 2, 0]."""
+def _standings(order: IntArray) -> IntArray:
+    """Return each item's position in an order on the last axis: [2, 0, 1] gives [1, 2, 0]."""
     return np.asarray(order.argsort(axis=-1))
 
 

@@ -1,6 +1,7 @@
-"""Detection of graphs whose edges form two classes of equivalent edges, as a rectangular torus.
+"""Detection of graphs whose edges form two classes of equivalent edges.
 
-The graph has n nodes and m edges. Three tests of growing cost compare the edges:
+On a rectangular torus, for example, each direction is a class. The graph has n nodes and m edges,
+and `ends` (m, 2) holds the nodes of each edge. Three tests of growing cost compare the edges:
 
 1. Their costs, and the degrees of their ends.
 2. Their effective resistances at unit rates.
@@ -31,7 +32,7 @@ def two_classes(view: NetworkView) -> IntArray | None:
     """Return the class, 0 or 1, of each edge, shape (m,); `None` unless there are two classes.
 
     Edges count as equivalent if their costs, end degrees and effective resistances agree. They need
-    not be truly symmetric; the certificate of `best_share` is valid either way.
+    not be truly symmetric: the bound that is later derived from the classes is valid either way.
     """
     return _two_classes(view.nodes, view.ends.astype(np.int64).tobytes(), view.cost.tobytes())
 
@@ -43,6 +44,7 @@ def _two_classes(nodes: int, ends_bytes: bytes, cost_bytes: bytes) -> IntArray |
     cost = np.frombuffer(cost_bytes)
 
     label = _label_by_degrees_and_cost(nodes, ends, cost)
+    # Give up on more than two labels, or more than one connected component.
     if label.max() > 1 or components(nodes, ends).max() > 0:
         return None
     if not _can_afford_resistances(nodes, ends, cost):
@@ -75,14 +77,19 @@ def _label_by_degrees_and_cost(nodes: int, ends: IntArray, cost: FloatArray) -> 
 
 
 def _can_afford_resistances(nodes: int, ends: IntArray, cost: FloatArray) -> bool:
-    """Return whether the resistances can be computed from sparse factors of the Laplacian."""
+    """Return whether the resistances can be computed from sparse factors of the Laplacian.
+
+    *Heavy fill* means that factorising takes much time or memory. A graph with heavy fill and very
+    many nodes is *unfactorisable*.
+    """
     if is_unfactorisable(nodes, ends):
         return False
     if not has_heavy_fill(nodes, ends):
         return True
 
-    # Heavy fill is affordable only if the graph is known to have few orbits of symmetric edges,
-    # since one edge then stands for its whole orbit.
+    # Heavy fill is affordable only if one edge can stand for a whole orbit of symmetric edges.
+    # `orbits` looks for symmetries that keep the rates 1 / cost. It gives `None` if the graph is
+    # too large or has too many orbits.
     return orbits(nodes, ends, 1 / cost) is not None
 
 
@@ -94,7 +101,9 @@ def _potentials_agree(nodes: int, ends: IntArray, cost: FloatArray, label: IntAr
     rng = np.random.default_rng(0)
     sample = np.concatenate([rng.choice(np.flatnonzero(label == k), SAMPLE) for k in (0, 1)])
 
+    # Solve L x = b_e for each sampled edge, with L the Laplacian at the rates 1 / cost, and b_e the
+    # edge's incidence vector.
     solve = laplacian_solver(nodes, ends, 1 / cost)
     potential = solve(incidence(nodes, ends[sample]).toarray())  # Shape (n, 2 * SAMPLE).
-    log_norm = np.log(np.linalg.norm(potential, axis=0)).reshape(2, SAMPLE)
+    log_norm = np.log(np.linalg.norm(potential, axis=0)).reshape(2, SAMPLE)  # [class, edge]
     return bool(np.ptp(log_norm, axis=1).max() < POTENTIAL_TOLERANCE)
