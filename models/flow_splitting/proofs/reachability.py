@@ -4,6 +4,9 @@ There are two tests. `unreachable_pairs` finds the pairs of leaves without a com
 pairs of nodes of a graph that no path connects. `_flows_without_path` finds single flows that are
 cut off although their pair is connected: by a failed core link or NIC port, or because the user has
 pinned them to a spine or path with a failed link.
+
+A view has either a leaf-spine `fabric` or a graph, `network`. Each of its steps is a set of
+concurrent flows. Their `traffic` is a list of flows, or `AllPairs`: an all-to-all among ranks.
 """
 
 import itertools
@@ -23,6 +26,7 @@ from planner.models.topologies.fabrics.arrays import ArcNetwork, Fabric, compile
 from planner.models.topologies.fabrics.graph import Graph
 from planner.models.topologies.fabrics.leaf_spine import LeafSpine
 
+# For each code: its meaning, and an example.
 REASONS = {
     "unreachable": (
         "No path connects the two ends of a flow.",
@@ -54,13 +58,14 @@ def find_unreachable(view: View) -> tuple[int, int] | None:
 
 
 def _flows_without_path(view: View, step: Step) -> list[int]:
-    """Return the flows without a path through a fat-tree or planes, or along their pin."""
+    """Return flows that a failed core link or NIC port, or their pin, leaves without a path."""
     # `has_route_lengths` holds for a fabric with core switches, planes or pins.
     if view.fabric is not None and view.has_route_lengths:
         return list(Routes(view.fabric, step.flows, keeps_pins=True).cut_off().tolist())
     if view.pins is None:
         return []
-    # Each hop of a pinned path lists its working arcs, so an empty list is a failed link.
+    # This is a graph with pins. `pins.hops` maps each pinned flow to its hops, and each hop (a, b)
+    # to its working arcs. An empty list of arcs is a failed link.
     return [flow for flow, hops in view.pins.hops.items() if not all(hops.values())]
 
 
@@ -73,7 +78,7 @@ def _pin_reasons(instance: FlowSplitting) -> Iterator[Reason]:
 
     labels = Labels(instance)
     for flow in _flows_without_path(view, view.steps[0]):  # A workload with pins has one step.
-        if flow not in pins.key:
+        if flow not in pins.key:  # It maps each pinned flow to its entry in the input's `pin`.
             continue
 
         if view.fabric is None:
@@ -104,7 +109,7 @@ def is_unreachable(view: View, step: Step, flow: int) -> bool:
 
 
 def unreachable_pairs(view: View, step: Step) -> NDArray[np.bool_]:
-    """Return whether [source, target] has traffic in the step but no path; leaves or nodes."""
+    """Return a mask [source, target] of the leaves or nodes that have traffic but no path."""
     if view.fabric is not None:
         is_connected = _share_a_spine(view.fabric)
         if is_connected.all():
@@ -116,6 +121,7 @@ def unreachable_pairs(view: View, step: Step) -> NDArray[np.bool_]:
         raise ValueError("the view has no network")
     if _is_strongly_connected(network):
         return np.zeros((network.nodes, network.nodes), dtype=bool)
+    # `leaf_demand` sums the traffic by [source, target], which on a graph are nodes.
     hop_count = distances(network, np.arange(network.nodes), np.ones(len(network.rate)))
     return (leaf_demand(step.traffic, network.nodes) > 0) & np.isinf(hop_count)
 
@@ -165,7 +171,8 @@ def _is_strongly_connected(network: ArcNetwork) -> bool:
 
 def _share_a_spine(fabric: Fabric) -> NDArray[np.bool_]:
     """Return whether [source leaf, target leaf] have a spine with both links up."""
-    # Leaves with identical links form a kind, and only the first leaf of each kind is computed.
+    # Leaves with identical links form a kind, and only the `first` leaf of each kind is computed.
+    # `of_leaf` is the kind of each leaf. `up_total` and `down_total` are rates [leaf, spine].
     sources, targets = fabric.up_kinds, fabric.down_kinds
     has_uplink = fabric.up_total[sources.first] > 0
     has_downlink = fabric.down_total[targets.first] > 0
@@ -183,9 +190,10 @@ def _first_flow_between(step: Step, source: int, target: int) -> int:
     if isinstance(traffic, AllPairs):
         sender = int(np.flatnonzero(traffic.leaf == source)[0])
         receiver = int(np.flatnonzero(traffic.leaf == target)[0])
-        # Flow numbers skip the pair of a rank with itself.
+        # Flows are numbered by sender and then receiver, without the pair of a rank with itself.
         position = receiver - 1 if receiver > sender else receiver
-        return sender * (len(traffic.host) - 1) + position
+        rank_count = len(traffic.host)
+        return sender * (rank_count - 1) + position
     return int(np.flatnonzero((traffic.source == source) & (traffic.target == target))[0])
 
 
@@ -202,7 +210,7 @@ def _leaf_reasons(
         return
 
     # A leaf without any working link gets one reason for all its pairs.
-    works = (fabric.up_total > 0) & (fabric.down_total > 0)
+    works = (fabric.up_total > 0) & (fabric.down_total > 0)  # [leaf, spine]
     is_isolated = np.logical_not(works.any(axis=1))
     is_affected = pairs.any(axis=0) | pairs.any(axis=1)
     for leaf in np.flatnonzero(is_isolated & is_affected).tolist():

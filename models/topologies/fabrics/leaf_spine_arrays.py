@@ -15,9 +15,9 @@ from planner.models.topologies.fabrics.leaf_spine import FatTree, LeafSpine
 
 
 def link_rates(topology: LeafSpine, plane: int = 0) -> FloatArray:
-    """Return rate[up or down, leaf, spine, parallel link] of one plane.
+    """Return rate[up or down, leaf, spine, lane] of one plane.
 
-    Failed parallel links are taken from the last of a bundle downwards.
+    If k of the lanes between a leaf and a spine have failed, they are the last k.
     """
     leaves = topology.leaf_names()
     spines = topology.spine_names()
@@ -36,6 +36,7 @@ def link_rates(topology: LeafSpine, plane: int = 0) -> FloatArray:
     # The number of lanes is fixed before the failures, so that these do not change the shape.
     lanes = int(link_count.max(initial=1))
     for failed in topology.failed_links:
+        # A failure without a `plane` is in all planes, and one without `links` takes all lanes.
         if failed.plane in (None, plane):
             pair = leaves.position(failed.leaf), spines.position(failed.spine)
             link_count[pair] = max(0, link_count[pair] - (failed.links or lanes))
@@ -50,6 +51,7 @@ def _regular_links(topology: LeafSpine) -> tuple[FloatArray, IntArray]:
     rate = np.zeros(spines or 1)  # Without spines, the arrays have one column of absent links.
     link_count = np.zeros((len(topology.leaf_names()), len(rate)), dtype=np.int64)
 
+    # A spine group is `count` consecutive spines with their own rate and number of lanes.
     if groups := topology.spine_groups:
         sizes = [group.count for group in groups]
         rate[:] = np.repeat([group.link_rate for group in groups], sizes)
@@ -62,7 +64,7 @@ def _regular_links(topology: LeafSpine) -> tuple[FloatArray, IntArray]:
 
 
 def host_rates(topology: LeafSpine) -> FloatArray:
-    """Return rate[host]: `nic_rate`, with the exceptions of `host_rates`."""
+    """Return rate[host]: the common `nic_rate`, unless `topology.host_rates` has the host."""
     hosts = topology.host_names()
     rate = np.full(len(hosts), topology.nic_rate or 0.0)
     for host, host_rate in topology.host_rates.items():
@@ -99,8 +101,15 @@ def port_rates(topology: LeafSpine) -> FloatArray | None:
 
 
 def host_leaves(topology: LeafSpine) -> IntArray:
-    """Return leaf[host], in the order of the host names."""
+    """Return leaf[host], in the order of the host names.
+
+    A host is one NIC. `topology.hosts` lists the hosts of each leaf; if it is `None`, each leaf has
+    `hosts_per_leaf`. With `rails`, the k-th NIC of every server is on a leaf of rail k.
+    """
     leaves = topology.leaf_names()
+
+    # Rails are irregular if the user lists the hosts of both the leaves and the servers. The order
+    # of the hosts then says nothing about their leaves, so each is looked up by name.
     if topology.has_irregular_rails:
         leaf_of = {}
         for leaf, hosts in (topology.hosts or {}).items():
@@ -123,8 +132,10 @@ def _leaves_on_rails(topology: LeafSpine, rails: int) -> IntArray:
     """
     server, rail = np.divmod(np.arange(len(topology.host_names())), rails)
     if topology.hosts is None:
+        # A leaf has one host of each server in its group.
         group = server // (topology.hosts_per_leaf or 1)
     else:
+        # `rail_groups` gives the host names as [group][rail][server].
         servers_per_group = [len(hosts_by_rail[0]) for hosts_by_rail in topology.rail_groups()]
         group = np.repeat(np.arange(len(servers_per_group)), servers_per_group)[server]
     return np.asarray(group * rails + rail)

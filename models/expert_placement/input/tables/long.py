@@ -1,8 +1,9 @@
 """Builds an array from a long CSV table, which has one line per entry.
 
 A trace has lines such as `token, layer, expert`, and loads have `step, layer, expert, count`.
-`keys` maps each of `token`, `step`, `layer` and `gpu` that the table has to the index, counted from
-0, of every line. `path` is the dotted name of the field, such as `workload.loads`.
+`content` is the parsed table. `keys` has an array for each of the columns `token`, `step`, `layer`
+and `gpu` that is present, with the index (from 0) that each line gives there. `path` names the
+input field in error messages, such as `workload.loads`.
 """
 
 import math
@@ -21,15 +22,19 @@ from planner.models.expert_placement.input.tables.columns import (
 )
 
 _MAX_ENTRIES = 2**26
-"""Maximum number of entries of an array that is built from the rows of a table."""
+"""Maximum number of entries of an array that is built from the lines of a table."""
 _MAX_EXPERTS = 4096
-"""Limit on the expert ids of a table if the number of experts is unknown, as `fields.MAX_SIZE`."""
+"""Limit on the expert ids of a table if the number of experts is unknown."""
 
 
 def read_long_trace(
     content: SidecarContent, keys: dict[str, NDArray[Any]], id_headings: list[str], path: str
 ) -> NDArray[Any]:
-    """Return the trace [tokens, layers, k], whose expert ids are in the columns `id_headings`."""
+    """Return the trace [tokens, layers, k]: the k experts that each token chose in each layer.
+
+    The expert ids are in the columns `id_headings`, which are taken in the order of the numbers in
+    their names.
+    """
     ids = [id_column(content, id_headings[index], path) for index in labels.order_of(id_headings)]
     return _join_lines(keys["token"], keys["layer"], np.column_stack(ids), path)
 
@@ -71,13 +76,19 @@ def read_long_loads(
     If the number of `experts` is given, those that the table leaves out get no tokens.
     """
     expert_column = id_column(content, expert_heading, path)
+    # Validate the ids. `least=0` rejects -1, which is padding in a trace.
     expert = ids_of(expert_column, path, experts or _MAX_EXPERTS, least=0)
+    # Reject counts such as `6.100` if the point may be a thousands separator.
     tokens = unambiguous(content, number_column(content, count_heading, path), path)
     return scatter_add([*load_axes(keys), expert], tokens, path, min_width=experts or 0)
 
 
 def load_axes(keys: dict[str, NDArray[Any]]) -> list[NDArray[Any]]:
-    """Return each row's step and layer, as far as the table has them; GPUs are added up."""
+    """Return each line's step and layer, as far as the table has them.
+
+    Without steps, each token counts as a step. A table with steps but no layers has one layer.
+    The GPU gets no axis, so the counts of all GPUs are added up.
+    """
     step = keys.get("step", keys.get("token"))
     if step is not None:
         return [step, keys.get("layer", np.zeros_like(step))]
@@ -87,7 +98,7 @@ def load_axes(keys: dict[str, NDArray[Any]]) -> list[NDArray[Any]]:
 def scatter_add(
     indices: list[NDArray[Any]], counts: NDArray[Any], path: str, min_width: int
 ) -> NDArray[Any]:
-    """Add up `counts` at their `indices`, one per axis, in an array of at least `min_width`."""
+    """Add up `counts` at their `indices`, one per axis; the last axis is at least `min_width`."""
     shape = [int(axis.max()) + 1 for axis in indices]
     array = _allocate([*shape[:-1], max(shape[-1], min_width)], 0, path)
     np.add.at(array, tuple(indices), amounts_of(counts, path))

@@ -8,7 +8,8 @@ in one of two ways:
 - Copying the shares of a fractional LP solution is sure to meet its time, but splits more pairs.
 
 `disaggregate` then divides the amounts of a pair among its flows, and `assign_lanes` chooses among
-parallel links (lanes).
+parallel links (lanes). `fabric.up` and `fabric.down` are link rates [leaf, spine, lane], and
+`up_total` and `down_total` their sums over the lanes.
 """
 
 import functools
@@ -41,7 +42,9 @@ MAX_FINAL_SHARES = 5_000_000
 
 
 class FlowRounder:
-    """Turns target times or fractional solutions into subflows, for the flows of one step.
+    """Turns target times or fractional solutions into subflows, for a set of concurrent flows.
+
+    The results (`Routed`) list the flow, route and size of each subflow.
 
     Parameters
     ----------
@@ -58,7 +61,7 @@ class FlowRounder:
         self.fabric = fabric
         self.flows = flows
         self.items = Items(*flows.crossing)
-        """The flows that leave their leaf."""
+        """The source leaf, target leaf and size of each flow that leaves its leaf."""
         # If no flow leaves its leaf, any size will do for treating the flows as equal.
         self.flow_size = flow_size if len(self.items) else 1.0
         self._is_aggregated = is_aggregated
@@ -72,12 +75,13 @@ class FlowRounder:
     def _pairs(self) -> Items:
         """The total demand of each pair of leaves, sorted by pair."""
         leaves = self.fabric.leaves
+        # `pairs` numbers the pair of leaves of each item as source * leaves + target.
         pair, pair_of_item = np.unique(self.items.pairs(leaves), return_inverse=True)
         amount = sum_by(pair_of_item, self.items.size, len(pair))
         return Items(pair // leaves, pair % leaves, amount)
 
     def by_bisection(self, time: float, run: Run) -> Routed:
-        """Return subflows that meet `time`, or nearly; unsplit if flows of one size allow it."""
+        """Return subflows that meet `time`, or nearly; flows of one size are tried unsplit."""
         fabric = self.fabric
         unsplit = None if self.flow_size is None else self.unsplit_by_bisection(time, run)
         if unsplit is not None:
@@ -116,6 +120,8 @@ class FlowRounder:
         if not _may_fit(counts, capacity):
             return None
 
+        # Each entry of `amounts` has a pair of leaves, a spine, and as its `size` a number of
+        # flows.
         amounts = route_by_bisection(counts, capacity, run, integral=True, skip_lp=skip_lp)
 
         # An aggregated flow is a whole pair, so each amount becomes one subflow of its pair.
@@ -144,6 +150,7 @@ class FlowRounder:
     def by_shares(self, fractional: FractionalSolution) -> Routed:
         """Copy the fractional shares, however many subflows that takes."""
         pairs = self._pairs
+        # Symmetric pairs have the same row in the table of shares.
         share = fractional.shares.by_spine()[fractional.shares.rows(pairs)]  # By [pair, spine].
         size = share * pairs.size[:, None]
 
@@ -158,7 +165,7 @@ class FlowRounder:
         The field `route` of the given subflows holds a spine.
         Parallel links cause further splits only if a target `time` is given.
         """
-        flow = self.flows.crosses[subflows.flow]
+        flow = self.flows.crosses[subflows.flow]  # `crosses` is the flow of each item.
         return assign_lanes(self.fabric, self.flows, flow, subflows.route, subflows.size, time=time)
 
 
@@ -169,5 +176,6 @@ def _may_fit(pairs: Items, capacity: LinkCapacity) -> bool:
         if (leaf_load > link_capacity.sum(axis=1)).any():
             return False
 
+    # The width of a pair (i, j) is the sum over the spines k of min(up[i, k], down[j, k]).
     width = path_widths(pairs.source, pairs.target, capacity.up, capacity.down)
     return bool((width >= pairs.size).all())

@@ -24,7 +24,7 @@ class LayerTimes(NamedTuple):
     forward: FloatArray
     backward: FloatArray
     window: FloatArray
-    """The backward pass without recomputation."""
+    """The backward pass without recomputation, which gradient reduction can overlap."""
     work: FloatArray
     """Both passes."""
     update: FloatArray
@@ -33,7 +33,8 @@ class LayerTimes(NamedTuple):
 
 _TIMES = slice(0, 5)
 _PARAMETERS, _ACTIVATIONS, _LOGITS, _OUTPUT = range(5, 9)
-"""The indices of the tabulated quantities. `_TIMES` selects the fields of `LayerTimes`."""
+"""The indices of the tabulated quantities. `_TIMES` selects the fields of `LayerTimes`. The others
+are a layer's number of parameters, and its bytes of kept activations, of logits and of output."""
 _QUANTITY_COUNT = _OUTPUT + 1
 
 
@@ -48,7 +49,9 @@ class LayerSums:
     """The costs of any range of layers on each kind of stage in `placements`.
 
     A stage can run only if each of its clusters, paired with its TP degree, is among `runners`.
-    The arguments `recompute` are indices into the configuration's `recomputes`.
+    The methods take arrays with one entry per stage. Its layers are those from `start` to before
+    `end`. `kind` indexes `placements.kinds`, and `recompute` the recomputation modes that the
+    configuration offers, `config.recomputes`.
 
     Attributes
     ----------
@@ -74,9 +77,12 @@ class LayerSums:
     ) -> tuple[FloatArray, FloatArray, FloatArray]:
         """Return the parameters and logits of stages, and their activations up to `lead_end`.
 
+        A stage's first chunk (virtual stage) ends at `lead_end`. It is the largest, so its
+        activations stand for those of any chunk in flight.
+
         Only the activations depend on the recomputation; they are `[recompute, stage]`.
         """
-        offset = self._offset(0, kind)
+        offset = self._offset(recompute=0, kind=kind)  # Any recomputation will do.
         parameters = self._range_sums(_PARAMETERS, offset, start, end)
         logits = self._range_sums(_LOGITS, offset, start, end)
 
@@ -93,6 +99,7 @@ class LayerSums:
         # Where the slowest cluster depends on the range, the clusters are compared after summing.
         for mixed_kind, sums in self._sums_by_cluster.items():
             is_of_kind = kind == mixed_kind
+            # Both are `[cluster, quantity, stage of this kind]`.
             until_end = sums[:, _TIMES, recompute[is_of_kind], end[is_of_kind]]
             until_start = sums[:, _TIMES, recompute[is_of_kind], start[is_of_kind]]
             times[:, is_of_kind] = (until_end - until_start).max(axis=0)
@@ -139,19 +146,19 @@ class LayerSums:
             costs = [
                 [view.layer_costs(x, tensor, config.micro_batch, mode) for x in clusters]
                 for mode in config.recomputes
-            ]
+            ]  # As `[recompute][cluster]`.
             for recompute, cluster_costs in enumerate(costs):
                 workspace = max(x.workspace for x in cluster_costs)
                 free_memory[recompute, index] = memory_limit - workspace
 
-            by_cluster = _layer_table(costs)
+            by_cluster = _layer_table(costs)  # [cluster, quantity, recompute, layer]
             worst = by_cluster.max(axis=0)
             sums[:, :, index] = _prefix_sums(worst)
 
             # The first and the last layer each include a tied embedding. A single stage has both
             # layers, so the copy is taken off the sum of all layers.
             if config.stages == 1:
-                any_costs = costs[-1][0]
+                any_costs = costs[-1][0]  # `tied` counts the parameters of that embedding.
                 sums[_PARAMETERS, :, index, view.layers] -= any_costs.tied
 
             # Summing the worst of each layer overstates a range if the worst cluster varies.
