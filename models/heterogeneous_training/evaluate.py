@@ -1,8 +1,8 @@
 """The evaluator: objective, metrics and constraint violations of a training plan.
 
 A pipeline plan is first checked for consistency. `Iteration` then simulates it, and it is checked
-against the search space, the available GPUs and their memory. Grids and layer graphs have their own
-evaluators.
+against the search space, the available GPUs and their memory. Two other kinds of instance have their
+own evaluators: `scattered` devices, which a plan arranges in a grid, and a `graph` of layers.
 
 A `Place` is the GPUs of a stage, with one part for each cluster. With interleaving, a stage's
 layers form several *chunks* (virtual stages).
@@ -77,10 +77,11 @@ def evaluate(instance: HeterogeneousTraining, plan: AnyPlan) -> Evaluation:
         *gpu_violations(iteration),
         *memory_violations(iteration),
     ]
-    if not math.isfinite(iteration.time):
+    if not math.isfinite(iteration.time):  # Some GPUs that must communicate cannot.
         return _without_time(instance, [*violations, *fabric_violations(iteration)])
 
-    # The bounds hold only for the plans that the searches consider.
+    # A lower bound holds only for the plans that the searches consider, so the evaluation names the
+    # plan's `scope`. `SCOPE` is that of the searches.
     is_contiguous = is_contiguous_placement(instance.view, iteration.places)
     is_searched = is_contiguous and not _has_empty_chunk(plan)
 
@@ -102,7 +103,11 @@ def _without_time(instance: HeterogeneousTraining, violations: list[Violation]) 
 
 
 def _has_empty_chunk(plan: PipelinePlan) -> bool:
-    """Return whether a chunk holds nothing at all; no search makes such a plan."""
+    """Return whether a chunk holds nothing at all; no search makes such a plan.
+
+    Each stage has `interleave` chunks. The first and the last stage are exempt, since the embedding
+    or the loss can fill a chunk without a layer.
+    """
     return any(stage.layers < plan.interleave for stage in plan.stages[1:-1])
 
 
@@ -115,6 +120,7 @@ def _metrics(iteration: Iteration) -> dict[str, Metric]:
     view = iteration.view
     plan = iteration.plan
     stages = iteration.stages
+    # `work` is a stage's time per micro-batch, of which it spends `collectives` on communication.
     busiest = max(stages, key=lambda stage: stage.work)
     gpu_counts = [
         (part.replicas * place.tensor, view.clusters[part.cluster].gpu)
@@ -142,10 +148,12 @@ def _metrics(iteration: Iteration) -> dict[str, Metric]:
         "update_time": max(stage.update for stage in stages),
     }
 
-    # These say how measured runs have changed the prediction.
+    # `evidence` has the measured runs by which the predicted time was multiplied by `ratio`: runs
+    # of this very plan (`is_measured`), or else of other plans.
     if iteration.evidence:
         metrics["time_source"] = "measured" if iteration.is_measured else "scaled"
         metrics["time_ratio"] = iteration.ratio
+    # If runs have also changed the speeds of the pools, the ratio covers both effects.
     if view.corrections.speeds:
         metrics["pool_speeds"] = view.corrections.pool_speeds()
         metrics["time_ratio"] = iteration.time / Iteration(view.uncorrected, iteration.plan).time
@@ -158,9 +166,10 @@ def _metrics(iteration: Iteration) -> dict[str, Metric]:
         metrics["bubble_time"] = passes[0].start + (end - passes[-1].end)
         metrics["tail_time"] = iteration.time - end
 
+    # Tokens and FLOPs are known only if the instance describes a `model`.
     if view.model and samples_per_second:
-        peak = sum(count * (gpu.peak or 0) for count, gpu in gpu_counts)
+        peak_flops = sum(count * (gpu.peak or 0) for count, gpu in gpu_counts)
         metrics["tokens_per_second"] = samples_per_second * view.sample_tokens
-        metrics |= plan_metrics(iteration, samples_per_second, peak)
+        metrics |= plan_metrics(iteration, samples_per_second, peak_flops)
         metrics |= run_metrics(iteration, metrics)
     return metrics

@@ -6,6 +6,9 @@ Every objective is a sum over the admitted demands. Each demand adds
 - its rate times its protocol's success probability under `goodput`,
 - 1 under `demands`, and its weight under `weight`,
 - the slots that its protocol takes under `latency`, the only objective that is minimised.
+
+A `Timetable` has one row per admitted demand, whose index is in `timetable.demand`. Row i repeats
+its protocol `count[i]` times; `start` and `end` have the slots of all repetitions, row by row.
 """
 
 import math
@@ -28,7 +31,8 @@ def objective_of(
 ) -> Objective:
     """Return the objective of a timetable; its value is `None` if unknown or without a timetable.
 
-    The goodput of rigid tasks is unknown, since the input gives only their qubit usage.
+    A *rigid* workload lists tasks with a fixed use of qubits, in place of demands. It gives no
+    success probabilities, so its goodput is unknown.
     """
     name = view.instance.objective
     is_unknown = name == "goodput" and view.is_rigid
@@ -58,6 +62,8 @@ def objective_value(view: View, timetable: Timetable, qualities: tuple[Quality, 
     if name == "weight":
         return math.fsum(view.demands[demand].weight for demand in timetable.demand.tolist())
 
+    # A demand is credited its own rate. If rates count attempts and not delivered pairs, that is
+    # capped at the rate which the timetable schedules.
     rates = credited_rates(view, timetable).tolist()
     if name == "goodput":
         admitted = zip(rates, qualities, strict=True)
@@ -66,7 +72,7 @@ def objective_value(view: View, timetable: Timetable, qualities: tuple[Quality, 
 
 
 def _total_latency(timetable: Timetable) -> float:
-    """Add up the slots of each demand's longest repetition; without pauses all are equally long."""
+    """Add up the slots of each demand's longest repetition."""
     if not len(timetable.count):
         return 0.0
 
@@ -77,7 +83,11 @@ def _total_latency(timetable: Timetable) -> float:
 
 
 def alternative_values(view: View) -> tuple[FloatArray, ...]:
-    """Return each demand's objective coefficients, one per alternative (candidate protocol)."""
+    """Return each demand's objective coefficients, one per alternative (candidate protocol).
+
+    `view.shapes` and `view.candidates` are both [demand][alternative]. A shape has the protocol's
+    `length` in slots, and a candidate its `quality`.
+    """
     name = view.instance.objective
     if name == "latency":
         return tuple(

@@ -2,8 +2,8 @@
 
 An admitted demand runs one of its alternatives (candidate protocols) once in each of its windows,
 which are consecutive intervals of one period. The shape of an alternative says when it holds qubits
-of which pool. A set of demands conflicts if every choice of alternatives and starts overloads a
-pool.
+of which pool (set of interchangeable qubits). A set of demands conflicts if every choice of
+alternatives and starts overloads a pool.
 
 With harmonic periods (each divides the next) and non-cyclic time, windows nest: a window of 8 slots
 consists of two windows of 4, and no run with a period of 4 or less crosses from one to the other.
@@ -40,13 +40,16 @@ class ConflictSetOracle:
         self.steps = steps
         self.spent = 0
         self.pairs = ConflictOracle(view)
+        """The test for two demands."""
         self._cache: dict[tuple[int, ...], bool] = {}
 
     def conflict(self, members: Sequence[int]) -> bool:
         """Return whether it is proved that no schedule admits all the demands in `members`.
 
-        The answer is `False` in cyclic time, for non-harmonic periods and at the step limit, unless
-        two of the demands conflict. The search relaxes jitter limits.
+        Unless two of the demands conflict, the answer is `False` for non-harmonic periods, at the
+        step limit, and in cyclic time (`view.wraps`), where windows may begin at any offset.
+
+        The search ignores limits on the jitter between starts, which can only make a set fit.
         """
         key = tuple(sorted(set(members)))
         if key not in self._cache:
@@ -66,16 +69,17 @@ class ConflictSetOracle:
         if view.wraps or not is_harmonic or combinations > MAX_COMBINATIONS:
             return False
 
-        steps = 0
+        steps_used = 0
         for choice in itertools.product(*alternatives):
-            shapes = [view.shapes[j][a] for j, a in zip(members, choice, strict=True)]
-            search = _NestedWindowSearch(view, members, shapes, periods, self.steps - steps)
+            chosen = zip(members, choice, strict=True)
+            shapes = [view.shapes[demand][alternative] for demand, alternative in chosen]
+            search = _NestedWindowSearch(view, members, shapes, periods, self.steps - steps_used)
             try:
                 may_fit = search.fits()
             except SpentError:  # The step limit was reached, so nothing is proved.
                 may_fit = True
 
-            steps += search.steps
+            steps_used += search.steps
             self.spent += search.steps
             if may_fit:
                 return False
@@ -101,9 +105,10 @@ class _NestedWindowSearch:
         self.steps = 0
         self.max_steps = max_steps
         self.cache: dict[tuple[int, bytes], bool] = {}
+        """The results of `fits_window`, by level and usage."""
 
         used_pools = np.unique(np.concatenate([shape.pool for shape in shapes]))
-        self.capacity = view.capacity[used_pools, None]
+        self.capacity = view.capacity[used_pools, None]  # Qubits, (pools, 1).
         self.profiles: list[list[IntArray]] = [[] for _ in periods]
         """Per level, the qubits that each of its demands holds, (pools, slots of its shape)."""
         for demand, shape in zip(members, shapes, strict=True):

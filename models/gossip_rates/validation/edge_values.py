@@ -1,8 +1,7 @@
 """Input validation of the bandwidths, costs and rates of a gossip graph's edges.
 
-The graph must be well formed, since some checks compile it to arrays. Of parallel edges between the
-same two nodes, that keeps only one. Each check yields an `Issue` per error. `issues.py` calls them,
-and documents the error codes.
+An edge's *rate* is how often its two nodes exchange a message. Each check yields an `Issue` per
+error. The graph must be well formed already, since some checks compile it to arrays.
 """
 
 from collections.abc import Iterator, Mapping
@@ -28,6 +27,7 @@ def check_bandwidths(instance: Fields) -> Iterator[Issue]:
     if instance.message_size is None or topology.bandwidth is not None:
         return
 
+    # There is no common bandwidth, and only listed edges can have their own.
     if not isinstance(topology, EdgeList) or not topology.edges:
         message = "these edges have no bandwidth, and `message_size` needs it"
         fix = "Give `topology.bandwidth`, or leave `message_size` out."
@@ -54,6 +54,8 @@ def check_magnitudes(instance: Fields) -> Iterator[Issue]:
         fix = "Lower `min_rate`, raise `max_rate`, or allow several exchanges at a time."
         yield Issue(code="rates-crossed", loc=("topology", "edges"), message=message, fix=fix)
 
+    # `duration` is the time of one exchange, and `clock` each node's wake-ups per unit of time. A
+    # `max_rate` of 0 forbids an edge and `NO_LIMIT` stands for infinity, so neither is compared.
     columns = {
         "cost": view.cost,
         "duration": view.duration,
@@ -70,12 +72,17 @@ def check_magnitudes(instance: Fields) -> Iterator[Issue]:
 
 
 def check_parallel(instance: Fields) -> Iterator[Issue]:
-    """Yield minimum rates that merging parallel edges would discard."""
+    """Yield minimum rates that merging parallel edges would discard.
+
+    Of several edges between the same two nodes, the compiled graph keeps only one.
+    """
     topology = instance.topology
     if not isinstance(topology, EdgeList) or all(edge.min_rate == 0 for edge in topology.edges):
         return
 
-    ends, columns = edge_columns(instance)
+    ends, columns = edge_columns(instance)  # Nodes [edge, 2], and an array for each field.
+    # `kept` indexes the edges that remain. The cheapest is preferred, except that selected edges
+    # run at their maximum rate, so `edge_selection` prefers the highest such rate.
     kept = merge_parallel(ends, columns, by_rate=instance.objective == "edge_selection")
     for edge, other in _lost_min_rates(ends, columns, kept)[:MAX_LISTED]:
         a, b = topology.edges[edge].a, topology.edges[edge].b

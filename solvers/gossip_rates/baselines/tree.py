@@ -5,6 +5,9 @@ are ranked by their "messages" at equal rates: the communication cost of acceler
 gradient step. The rates are then optimised on the best tree, and all other edges are dropped.
 
 A tree also allows exact averaging by a reduce and a broadcast, so a note compares the two.
+
+A view has the two nodes of each edge in `ends`, and marks the edges that may get a rate as
+`usable`. lambda_2 is the second smallest eigenvalue of the Laplacian of the rates.
 """
 
 import math
@@ -58,6 +61,8 @@ def solve(instance: GossipRates, run: Run) -> Answer:
     rate[tree_edges] = _best_rates(instance, tree_edges, run)
     dropped = np.setdiff1d(np.arange(view.edges), tree_edges)
     plan = RatesPlan(rate=rate, dropped=dropped)
+
+    # The certificate is a bound on lambda_2 of the whole graph, so it does not depend on the tree.
     return Answer(
         plan=plan,
         certificate=mixing_certificate(instance, run),
@@ -83,11 +88,11 @@ def _shortest_path_tree(view: NetworkView, root: int) -> IntArray:
     shape = (view.nodes, view.nodes)
     graph = sparse.csr_array((view.cost[used], (i, j)), shape=shape)
     _, parent = csgraph.dijkstra(graph, directed=False, indices=root, return_predecessors=True)
-    child = np.flatnonzero(parent >= 0)
+    child = np.flatnonzero(parent >= 0)  # The root has a negative parent.
     pairs = np.sort(np.stack([parent[child], child], axis=1), axis=1)
 
-    # The edges of a view are sorted by their ends, so binary search finds the edge of each pair
-    # once the pairs are encoded as numbers.
+    # Encode the pair (i, j) with i < j as i * nodes + j. The edges of a view are sorted by this
+    # number, so binary search finds the edge of each pair.
     encoding = np.array([view.nodes, 1])
     edges: IntArray = np.sort(np.searchsorted(view.ends @ encoding, pairs @ encoding))
     return edges
@@ -99,7 +104,7 @@ def _uniform_messages(view: NetworkView, tree_edges: IntArray) -> float:
     # The messages depend on the resistances, which are only computed here if that is cheap.
     # Without them, a tree ranks last.
     spectral = spectral_values(
-        tree, np.ones(tree.edges), np.full(tree.edges, True), needs_resistances=False
+        tree, rate=np.ones(tree.edges), kept=np.full(tree.edges, True), needs_resistances=False
     )
     return math.inf if spectral.messages is None else spectral.messages
 
@@ -109,6 +114,7 @@ def _best_rates(instance: GossipRates, tree_edges: IntArray, run: Run) -> FloatA
     tree = _subgraph(instance.view, tree_edges)
     tree_instance = with_view(instance, tree)
 
+    # A method's `refuses` gives `None` if it applies. `newton` is the interior-point method.
     plan = None
     if closed_forms.refuses(tree_instance) is None:
         plan = closed_forms.solve(tree_instance, run).plan
@@ -123,7 +129,8 @@ def _best_rates(instance: GossipRates, tree_edges: IntArray, run: Run) -> FloatA
 def _blend(instance: GossipRates, run: Run) -> FloatArray:
     """Return the blend of equal and fastest-mixing rates that needs the fewest messages.
 
-    For other objectives, or without a closed form for fastest mixing, the rates stay equal.
+    Fastest-mixing rates maximise lambda_2. The result sums to 1. It has equal rates unless the
+    objective is `fewest_messages` and the fastest-mixing rates have a closed form.
     """
     view = instance.view
     uniform = np.full(view.edges, 1 / view.edges)
@@ -163,12 +170,13 @@ def _all_reduce_note(view: NetworkView, rate: FloatArray) -> str:
     """Say what exact averaging along a tree costs, and whether gossip costs more."""
     spectral = spectral_values(view, rate, rate > 0, needs_resistances=False)
     exact = 2 * (view.nodes - 1)
-    if spectral.connectivity <= 0:
+    lambda_2 = spectral.connectivity
+    if lambda_2 <= 0:  # The rates leave the tree disconnected, so gossip does not converge.
         return f"A reduce and a broadcast along the tree take {exact:,} one-way messages."
 
     # The squared error falls at least as exp(-lambda_2 t / 2), and so by a factor of 1e6 within
     # the time ln(1e6) / (lambda_2 / 2). An exchange is two messages.
-    gossip = 2 * float(rate.sum()) * math.log(1e6) / (spectral.connectivity / 2)
+    gossip = 2 * float(rate.sum()) * math.log(1e6) / (lambda_2 / 2)
     better = "fewer" if exact < gossip else "more"
     advice = "; gossip is the wrong tool unless workers must not wait" if exact < gossip else ""
     return (

@@ -47,12 +47,13 @@ def _undominated(labels: list[Label]) -> list[Label]:
 
 
 class CutProgram:
-    """The dynamic program over cuts; `stages` caches the stage costs across cutoffs."""
+    """The dynamic program over cuts; `stages` caches the costs of stages across cutoffs."""
 
     def __init__(self, graph: LayerGraph, run: Run) -> None:
         self.graph = graph
         self.run = run
         self.all_cuts = graph.cuts()
+        # The tensor degrees on offer; `graph.variants` is keyed by layer name and tensor degree.
         self.tensors = sorted({tensor for _, tensor in graph.variants})
         self.stages = StageVariants(graph, run)
 
@@ -60,7 +61,7 @@ class CutProgram:
             layer.name: min(variant.time * variant.tensor for variant in layer.variants)
             for layer in graph.layers
         }
-        """The *work* of each layer, in topological order: its least device seconds."""
+        """The *work* of each layer, in topological order: the least time x devices of a variant."""
 
     def searches(self) -> Iterator[tuple[Cuts, bool]]:
         """Yield the cuts of each search and whether it is quick; only the last one is exact.
@@ -69,6 +70,7 @@ class CutProgram:
         """
         names = list(self.work)
         for blocks in _COARSE_BLOCKS:
+            # Each block needs a layer, and the search should have at most about half the cuts.
             if blocks <= len(names) and 2 * blocks <= len(self.all_cuts):
                 ends = (len(names) * block // blocks for block in range(blocks + 1))
                 yield [frozenset(names[:end]) for end in ends], True
@@ -82,6 +84,7 @@ class CutProgram:
         Stages begin and end at `cuts`, which run from the empty set to all layers. Each cut keeps
         all its undominated labels, or else only three, which may miss a plan.
         """
+        # The partial plans for the layers after each cut; after the last, there is the empty plan.
         labels = {cuts[-1]: [Label(0, 0, 0.0, ())]}
         for start in cuts[-2::-1]:
             # To stay below the cutoff, the layers before this cut need at least work / cutoff
@@ -92,7 +95,7 @@ class CutProgram:
             candidates: list[Label] = []
             for end, suffixes in labels.items():
                 if suffixes and start < end:  # A proper subset.
-                    self.run.check()
+                    self.run.check()  # Raises if the search must stop.
                     names = tuple(name for name in self.work if name in end and name not in start)
                     candidates += self._prepend_stage(names, suffixes, max_devices, cutoff)
 
@@ -116,17 +119,21 @@ class CutProgram:
             return
 
         for tensor in self.tensors:
+            # With more micro-batches in flight per replica, the stage cannot fit into memory.
             max_in_flight = self.stages.max_in_flight(names, tensor)
             if max_in_flight < 1:
                 continue
 
-            # Replicas divide the time, so fewer than min_seconds / cutoff are too slow.
+            # `min_seconds` is the stage's time with its fastest variants. Replicas divide it, so
+            # fewer than min_seconds / cutoff are too slow. `graph.datas` has the allowed data
+            # degrees, rising.
             min_seconds, _ = self.stages.stage_variants(names, tensor)
             data_degrees = self.graph.datas[bisect_left(self.graph.datas, min_seconds / cutoff) :]
             for suffix in suffixes:
                 for data in data_degrees:
                     devices = suffix.devices + data * tensor
                     replicas = suffix.replicas + data
+                    # There may be no more replicas than an optimizer step has micro-batches.
                     if devices > max_devices or replicas > self.graph.micro_batches:
                         break
 
