@@ -54,13 +54,15 @@ def solve_from(
     if plan is None or formulation.agreement is None:
         return solve(model, run, report), []
 
+    # Step 1. `run.part` gives it a share of the remaining time.
     agreement = formulation.agreement(plan)
     nearest = solve(_agreement_model(model, agreement, is_cp=is_cp), run.part(_AGREEMENT_SHARE))
     if nearest.values is None:
         # Step 1 has a subset of the model's rows, so its infeasibility holds for the model too.
+        # Its bound is on the agreement, and is dropped.
         return replace(nearest, bound=None), []
 
-    # With the deciding variables fixed, presolve finds the others, such as the peak loads.
+    # Step 2. With the deciding variables fixed, presolve finds the others.
     completion_began = run.elapsed()
     start = solve(_fixed_model(model, agreement, nearest.values, is_cp=is_cp), run)
     if start.has_solution and not is_cp:
@@ -68,7 +70,8 @@ def solve_from(
         # the model's variables. The two share their variables, so the values are read from those.
         start = replace(start, values=values_of(model.variables()))
 
-    # Without time for step 3, the start is the result. Its bound holds only for the fixed values.
+    # Step 3. Without time for it, the start is the result. The bound of step 2 is dropped, since it
+    # holds only for the fixed values.
     best = replace(start, status=Status.UNKNOWN, bound=None, stopped_by=run.stopping() or "time")
     setup_seconds = _SETUP_FACTOR * (run.elapsed() - completion_began)
     has_time_for_setup = not run.part().lacks(setup_seconds)
@@ -88,7 +91,11 @@ def solve_from(
 
 
 def _agreement_model(model: Any, agreement: Agreement, *, is_cp: bool) -> Any:
-    """Return a copy that maximises the agreement, without the rows that only compute the cost."""
+    """Return a copy of the model that maximises the agreement, without its cost rows.
+
+    `agreement.weights` pairs each deciding variable with its coefficient. `agreement.cost_rows`
+    names the rows that only compute the model's own objective, and so exclude no plan.
+    """
     terms = [weight * variable for variable, weight in agreement.weights if weight]
     if is_cp:
         copy = model.clone()
@@ -110,6 +117,7 @@ def _fixed_model(model: Any, agreement: Agreement, values: FloatArray, *, is_cp:
     """Return a copy in which the agreement's variables are fixed at their solution of step 1."""
     copy = model.clone() if is_cp else model.copy()
     for variable, _ in agreement.weights:
+        # PuLP keeps the last solution in the variables themselves.
         value = values[variable.index] if is_cp else variable.varValue
         copy.add(variable == round(value))
     return copy
@@ -118,5 +126,6 @@ def _fixed_model(model: Any, agreement: Agreement, values: FloatArray, *, is_cp:
 def _objective_sign(model: Any, *, is_cp: bool) -> float:
     """Return 1 for a minimisation and -1 for a maximisation."""
     if is_cp:
+        # CP-SAT stores a maximisation as a minimisation with a negative scaling factor.
         return math.copysign(1, model.proto.objective.scaling_factor)
     return sense_of(model)

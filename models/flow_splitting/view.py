@@ -1,6 +1,6 @@
 """Compiles a topology and a workload into the arrays that evaluators, bounds and solvers use.
 
-`compile_view` works in three stages, whose modules are in `network/`:
+`compile_view` works in three stages:
 
 1. The workload becomes a tuple of distinct steps: sets of concurrent flows, each with its repeats.
 2. On a graph with hosts, each flow is mapped to the vertices at which it enters and leaves.
@@ -50,7 +50,7 @@ class View:
     unit: str
     """Unit of the objective: `s`, or `1` for normalised instances and rates on graphs."""
     limits: Limits | None = None
-    """Subflow budgets; `None` if no plan could exceed one."""
+    """Limits on the number of subflows; `None` if none is set, or if no flow is split."""
     hosts: HostNetwork | None = None
     """On a graph with hosts, the mapping of its hosts and nodes to `network`."""
     is_steady: bool = False
@@ -59,7 +59,8 @@ class View:
     """The form of plan that a subproblem on a graph must return. `paths` can be joined with those
     of other steps. With `amounts` only the arc loads are used, so the subflows need not be few."""
     per_target: bool = False
-    """Whether a switch has one next hop per target; `splitting` is then `whole`."""
+    """Whether a switch has one next hop per target NIC. `splitting` is then `whole`, except with
+    `may_hash`."""
     may_hash: bool = False
     """Whether, with `per_target`, a plan may leave some targets to ECMP instead of fixing their
     next hop. ECMP spreads a flow's queue pairs over several paths, so `splitting` is then `free`:
@@ -70,7 +71,9 @@ class View:
 
     @property
     def objective(self) -> Literal["completion_time", "max_utilisation"]:
-        """Name of the first objective."""
+        """Name of the primary objective."""
+        # Traffic has sizes on a fabric, and on a graph with hosts unless it is steady. Any other
+        # graph carries rates, which have no completion time.
         is_timed = self.network is None or (self.hosts is not None and not self.is_steady)
         return "completion_time" if is_timed else "max_utilisation"
 
@@ -141,8 +144,10 @@ def compile_view(
         network = hosts.network
 
         # The fluid simulation and restrictions on splitting need the paths of every single flow.
-        is_listed = workload.fluid or workload.splitting != "free"
-        steps = tuple(map_to_host_graph(step, hosts, is_listed=is_listed) for step in steps)
+        needs_single_flows = workload.fluid or workload.splitting != "free"
+        steps = tuple(
+            map_to_host_graph(step, hosts, is_listed=needs_single_flows) for step in steps
+        )
     elif isinstance(topology, Graph):
         network = compile_network(topology)
 
@@ -150,12 +155,14 @@ def compile_view(
     # With `rails.forward`, a server also hands each outgoing flow to its NIC on the target's rail.
     if topology.rails:
         rails = compile_rails(topology, hosts)
+        # A collective with one ring or tree per NIC keeps each on its own NIC.
         if workload.collective and runs_per_nic(workload.collective):
-            rails = replace(rails, forward=False)  # Each ring or tree has its own NIC.
+            rails = replace(rails, forward=False)
         steps = tuple(map_to_rails(step, rails, scale_up_rate(topology)) for step in steps)
     elif topology.domains or any(collective.per_nic for collective in workload.collectives):
         # Without rails, servers are taken into account only if the topology has NVLink domains,
-        # each of which counts as one server, or if a collective has NCCL's traffic (`per_nic`).
+        # each of which counts as one server, or if a collective has `per_nic`. That option models
+        # NCCL, which keeps traffic within a server off the network.
         server = host_domains(topology)
         steps = tuple(
             separate_intra_server(step, server, scale_up_rate(topology)) for step in steps

@@ -1,9 +1,9 @@
 """The headline of an expert placement: the decision, its gain, and the rows below them.
 
-`balance.py` or `traffic.py` compares the plan with its baselines, depending on the objective. This
-module adds what all objectives share: (label, text) rows on replicas and on the weights to copy, a
-warning if the experts do not fit in memory, and the export formats to offer. A text that is wrapped
-in `Aside` is left out of short answers.
+The plan is first compared with its baselines, by load balance or by traffic as the objective says.
+This module adds what all objectives share: (label, text) rows on replicas and on the weights to
+copy, a warning if the experts do not fit in memory, and the export formats to offer. A text that is
+wrapped in `Aside` is left out of short answers.
 """
 
 from collections.abc import Iterator
@@ -31,7 +31,8 @@ _SYNTHETIC = "The loads are synthetic; replace them with `workload.loads.file`."
 def headline(instance: ExpertPlacement, plan: Placement, outcome: Outcome) -> Headline:
     """Return the parts of the answer for a feasible plan."""
     view = instance.view
-    if instance.balances:
+    minimises_peak_load = instance.balances
+    if minimises_peak_load:
         parts = balance_headline(view, plan, outcome)
     else:
         parts = traffic_headline(view, plan, outcome)
@@ -54,11 +55,13 @@ def headline(instance: ExpertPlacement, plan: Placement, outcome: Outcome) -> He
     if instance.workload.is_synthetic:
         parts = replace(parts, remark=f"{parts.remark} {_SYNTHETIC}".strip())
 
-    # Offer the exports for the runtime that the plan assumes. `context_coherent` is ExFlow's, whose
-    # format has each expert only once, which holds unless spare slots are filled with replicas.
-    if instance.runtime_model == "context_coherent" and not view.fills_slots:
+    # Offer the exports for the runtime that the plan assumes. `context_coherent` is the runtime of
+    # ExFlow, whose format holds each expert only once.
+    may_have_replicas = view.fills_slots
+    if instance.runtime_model == "context_coherent" and not may_have_replicas:
         return replace(parts, exports=["exflow"])
-    refusal = sglang_refusal(view)
+
+    refusal = sglang_refusal(view)  # Why SGLang could not run the plan, if there is a reason.
     if refusal:
         details.append(("engines", refusal))
     return replace(parts, details=details, exports=["sglang", "eplb"])
@@ -84,11 +87,12 @@ def _overview_rows(view: View, plan: Placement, outcome: Outcome) -> Iterator[tu
         text = f"Expert {expert} of MoE layer {layer} has the most replicas: {replicas.max()}."
         yield "", Aside(text)
 
-    # With the all-to-all library DeepEP, SGLang sends each token to the nearest replica. Point
-    # this out if it would worsen the balance, unless the model is known not to run that way.
+    # With the all-to-all library DeepEP, SGLang sends each token to the nearest replica. That does
+    # not apply to a known model family if SGLang cannot load its replicas or use DeepEP.
     family = family_of(view.model.name)
     if family and not (family.sglang == "replicas" and family.has_deepep):
         return
+    # Point it out if the nearest replicas give a worse balance than the plan states.
     if metrics.get("peak_to_average_sglang", 0) > metrics["peak_to_average"] + TIE:
         yield "with DeepEP", "SGLang uses the nearest replica; `--set split=nearest` plans for that"
 
@@ -104,6 +108,7 @@ def _migration_rows(view: View, outcome: Outcome) -> Iterator[tuple[str, str]]:
             text += f", a pause of {readable(pause, DURATION)}"
         yield "to copy", text
 
+    # `view.price` is what each move adds to the objective.
     if view.price and metrics["moves"]:
         total_price = view.price * metrics["moves"]
         yield "price", Aside(f"The moves add {total_price:,.6g} to the objective.")

@@ -23,14 +23,16 @@ class ScheduledTask:
     """An operation with its start time and qubits."""
 
     task: Task
+    """Its pair joins the nodes `begin` and `end` of the chain. `inputs` indexes the tasks whose
+    pairs it uses. A generation has the kind `link`, and no inputs."""
     start: int
     duration: int
     qubits: tuple["Qubit", ...]
     """The qubits that it occupies while it runs."""
     stored: tuple[bool, bool] = (True, True)
-    """Of a link: whether the halves at its first and second node move to storage."""
-    swapped_inputs: bool = False
-    """Of a distillation: whether the better pair stays in the qubits of the second input."""
+    """Of a generation: whether the halves at its first and second node move to storage."""
+    keeps_second: bool = False
+    """Of a distillation: whether the second input survives, and the first is measured."""
 
     @property
     def finish(self) -> int:
@@ -83,7 +85,7 @@ def latency(placed: list[ScheduledTask]) -> int:
 
 
 def protocol_of(chain: Chain, placed: list[ScheduledTask]) -> Protocol:
-    """Return mapped operations as a protocol of the chain's own network."""
+    """Return the scheduled operations as a protocol, the form in which a plan stores them."""
     builder = ProtocolBuilder(chain)
     for item in placed:
         task = item.task
@@ -93,7 +95,7 @@ def protocol_of(chain: Chain, placed: list[ScheduledTask]) -> Protocol:
             case "swap":
                 builder.swap(task.inputs[0], task.inputs[1], item.start)
             case "distil":
-                surviving, measured = task.inputs[::-1] if item.swapped_inputs else task.inputs
+                surviving, measured = task.inputs[::-1] if item.keeps_second else task.inputs
                 builder.distil(surviving, measured, item.start, task.scheme)
     return builder.protocol
 
@@ -105,7 +107,8 @@ class _ListScheduler:
         self.chain = chain
         self.tasks = tasks
 
-        # The qubits of each node. A tree never uses more of one kind than it has generations.
+        # The qubits of each node; the chain has their numbers. A tree never uses more of one kind
+        # than it has generations.
         generations = sum(task.kind == "link" for task in tasks)
         self.communication = [
             [Qubit(is_storage=False) for _ in range(min(count, generations))]
@@ -144,8 +147,8 @@ class _ListScheduler:
                 order.append(index)
                 continue
 
-            # The input with the longer critical path is pushed last, so it is popped first. The
-            # tasks' unique names break ties.
+            # The input with the longer critical path (`path_time`) is pushed last, so it is popped
+            # first. The tasks' unique names break ties.
             stack.append((index, True))
             inputs = [(self.tasks[i].path_time, self.tasks[i].name, i) for i in task.inputs]
             stack += [(i, False) for _, _, i in sorted(inputs)]
@@ -154,6 +157,8 @@ class _ListScheduler:
     def place_link(self, index: int) -> None:
         """Schedule a generation on the two communication qubits that allow the earliest start."""
         task = self.tasks[index]
+        # `settings` is [link][setting], and link i begins at node i. A setting is an operating
+        # point of the link, which fixes the slots of a generation.
         duration = self.chain.settings[task.begin][task.setting].slots
 
         start = 0
@@ -211,6 +216,7 @@ class _ListScheduler:
         """Schedule a swap, which measures the two inner halves and so frees their qubits."""
         task = self.tasks[index]
         left_input, right_input = task.inputs
+        # The inputs may come in either order; the left one begins where the swap's pair begins.
         if self.tasks[left_input].begin != task.begin:
             left_input, right_input = right_input, left_input
         left_outer, left_inner = self.pair(left_input)
@@ -231,10 +237,10 @@ class _ListScheduler:
         duration = self.chain.physics.distil_slots
 
         # The pair with more halves in storage survives, which frees communication qubits.
-        swapped = sum(q.is_storage for q in second) > sum(q.is_storage for q in first)
-        surviving, measured = (second, first) if swapped else (first, second)
+        keeps_second = sum(q.is_storage for q in second) > sum(q.is_storage for q in first)
+        surviving, measured = (second, first) if keeps_second else (first, second)
 
-        self.occupy(index, ScheduledTask(task, start, duration, qubits, swapped_inputs=swapped))
+        self.occupy(index, ScheduledTask(task, start, duration, qubits, keeps_second=keeps_second))
         for qubit in measured:
             qubit.holds_pair = False
         self.ends[index] = surviving
@@ -275,7 +281,7 @@ def _delay_generations(placed: list[ScheduledTask]) -> None:
         if next_starts:
             item.start = max(item.start, min(next_starts) - item.duration)
 
-    # Let the schedule begin in slot 0, and start each gate as soon as its qubits are ready.
+    # Let the schedule begin in slot 0, and start swaps and distillations as early as possible.
     earliest = min(item.start for item in placed)
     for item in sorted(placed, key=lambda item: item.start):
         item.start -= earliest

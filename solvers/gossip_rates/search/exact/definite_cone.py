@@ -9,11 +9,7 @@ It must be positive definite on the vectors with sum zero, which bounds the non-
 L. S and its multiplier X both map the all-ones vector to zero, so a multiple of 11^T is added
 before either is factorised, and S^-1 stands for the pseudo-inverse.
 
-The search direction is HKM (Helmberg, Rendl, Vanderbei and Wolkowicz 1996). With mu the barrier
-parameter, dX is the symmetric part of mu S^-1 - X - X dS S^-1. Each rate enters S with rank one,
-so the matrix of the Newton system (the Schur complement) is the entrywise product
-(B^T X B) o (B^T S^-1 B), where B is the incidence matrix with one column b_e per edge.
-<A, C> is the inner product tr(A^T C).
+<A, C> is the inner product tr(A^T C), and B the incidence matrix, with one column b_e per edge.
 """
 
 import numpy as np
@@ -37,6 +33,10 @@ class LaplacianLmi(Cone):
 
     The attributes `slack`, `dual`, `dslack`, `ddual` and `inverse` hold S, X, dS, dX and S^-1, each
     of shape (n, n).
+
+    The search direction is HKM (Helmberg, Rendl, Vanderbei and Wolkowicz 1996). With mu the barrier
+    parameter, dX is the symmetric part of mu S^-1 - X - X dS S^-1. Each iteration computes a
+    predictor direction, and then one from whose dX the `corrector` is subtracted too.
 
     Parameters
     ----------
@@ -65,7 +65,7 @@ class LaplacianLmi(Cone):
         self.slope = slope
         self.sign = sign
         self.constant = constant
-        self.size = nodes - 1
+        self.size = nodes - 1  # The rank of S, and so the degree of the barrier.
 
     def set_point(self, z: FloatArray) -> bool:
         """Compute and factorise S at z; return whether it is positive definite."""
@@ -90,7 +90,11 @@ class LaplacianLmi(Cone):
         return float((self.dual * self.slack).sum())
 
     def add_hessian(self, hessian: FloatArray) -> None:
-        """Add <dS/dz_k X, S^-1 dS/dz_l> for all pairs of variables k and l."""
+        """Add <dS/dz_k X, S^-1 dS/dz_l> for all pairs of variables k and l.
+
+        `hessian` is the matrix of the Newton system (the Schur complement). Each rate enters S with
+        rank one, so the block of the rates is the entrywise product (B^T X B) o (B^T S^-1 B).
+        """
         self._invert()
         m = len(self.ends)
         i, j = self.ends.T
@@ -116,7 +120,7 @@ class LaplacianLmi(Cone):
         hessian[m:, m:] += np.outer(self.slope, self.slope) * np.vdot(self.dual, self.inverse)
 
     def rhs(self, mu: float) -> FloatArray:
-        """Return the term of the right-hand side: the adjoint of mu S^-1 - corrector."""
+        """Return the term of the right-hand side: <dS/dz_k, mu S^-1 - corrector>."""
         matrix = mu * self.inverse
         if self.corrector is not None:
             matrix = matrix - self.corrector
@@ -138,6 +142,8 @@ class LaplacianLmi(Cone):
             self.ddual -= self.corrector
 
         primal_step = _step_to_boundary(self.cholesky, self.dslack)
+
+        # X is lifted in the same way as S in `set_point`.
         dual_lift = max(float(np.trace(self.dual)), 1e-300) / self.nodes
         try:
             dual_cholesky: FloatArray = np.linalg.cholesky(self.dual + dual_lift * (1 / self.nodes))
@@ -146,7 +152,7 @@ class LaplacianLmi(Cone):
         return primal_step, _step_to_boundary(dual_cholesky, self.ddual)
 
     def gap_after(self, primal: float, dual: float) -> float:
-        """Return <X + dual dX, S + primal dS>."""
+        """Return <X + dual dX, S + primal dS>, for the step lengths `primal` and `dual`."""
         return float(((self.dual + dual * self.ddual) * (self.slack + primal * self.dslack)).sum())
 
     def set_corrector(self, *, on: bool) -> None:
@@ -158,16 +164,18 @@ class LaplacianLmi(Cone):
 
     def take_step(self, primal: float, dual: float) -> None:
         """Move X by the dual step, and restore its symmetry and zero row sums after rounding."""
-        del primal
+        del primal  # S is recomputed from z by `set_point`.
         matrix = self.dual + dual * self.ddual
         matrix = (matrix + matrix.T) / 2
+
+        # Subtracting the row and column means gives P matrix P.
         mean = matrix.mean(axis=0)
         self.dual = matrix - mean - mean[:, None] + mean.mean()
 
     def _matrix(self, z: FloatArray, constant: float) -> FloatArray:
         """Return S at a point z, or dS for a direction z and a `constant` of zero."""
         m = len(self.ends)
-        level = constant + float(self.slope @ z[m:])
+        level = constant + float(self.slope @ z[m:])  # The multiple of P = I - 11^T / n.
         matrix = self.sign * dense_laplacian(self.nodes, self.ends, z[:m])
         matrix[np.diag_indices_from(matrix)] += level
         return matrix - level / self.nodes
