@@ -4,6 +4,9 @@ Each function is an independent check, which yields its warnings. The *profile* 
 routing that is planned on, and a *step* is one batch or time window of it. The *contiguous*
 placement has the experts in index order. An expert *group* is a block of consecutive experts; in
 group-limited routing, a token chooses its experts from only a few groups.
+
+A GPU has `view.slots` *slots* per layer, each of which holds one expert. An expert in several slots
+has *replicas*. A *traffic* objective minimises communication, and not the peak load of a GPU.
 """
 
 from collections.abc import Iterator, Mapping
@@ -36,7 +39,9 @@ def exceeded_memory(view: View, metrics: Mapping[str, Metric]) -> Iterator[PlanW
         return
 
     field = "model.bytes_per_weight"
-    uncounted = "the KV cache" if other_weights(view, view.gpus) else "attention and the KV cache"
+    # The weights outside the experts, such as attention, are counted only for a known model.
+    counts_other_weights = bool(other_weights(view, view.gpus))
+    uncounted = "the KV cache" if counts_other_weights else "attention and the KV cache"
     message = (
         f"A GPU lacks {readable(missing, SIZE)} at `{field}: {view.model.bytes_per_weight:g}`, "
         f"without counting {uncounted}."
@@ -70,6 +75,7 @@ def unbalanced_steps(view: View, metrics: Mapping[str, Metric]) -> Iterator[Plan
     if view.fields.objective != "load":
         return
 
+    # Both are ratios of the peak load to the mean load: within single steps, and of their total.
     per_step = metrics.get("step_balance")
     total = metrics["peak_to_average_weighted"]
     if (
@@ -87,6 +93,7 @@ def unbalanced_steps(view: View, metrics: Mapping[str, Metric]) -> Iterator[Plan
 
 def overfitted_plan(view: View, metrics: Mapping[str, Metric]) -> Iterator[PlanWarning]:
     """Warn if the plan beats the contiguous placement on the profile but not on held-out tokens."""
+    # The plan's cost over that of the contiguous placement; the second needs held-out tokens.
     profile_ratio = metrics["profile_to_contiguous"]
     held_out_ratio = metrics.get("evaluation_to_contiguous")
     if not isinstance(profile_ratio, float) or not isinstance(held_out_ratio, float):
@@ -109,6 +116,8 @@ def spread_groups(view: View, plan: Placement) -> Iterator[PlanWarning]:
     if not _groups_can_stay_on_nodes(view) or _groups_must_stay_on_nodes(view):
         return
 
+    # `remote_nodes` is the mean number of other nodes that a token is sent to in a layer. It takes
+    # the expert in each slot as [layer, slot]. Index order keeps every group on one node.
     in_order = np.tile(np.arange(view.experts), (view.layers, 1))
     planned = remote_nodes(view, plan.experts)
     grouped = remote_nodes(view, in_order)
@@ -137,18 +146,23 @@ def _groups_can_stay_on_nodes(view: View) -> bool:
 
 
 def activated_replicas(view: View, plan: Placement) -> Iterator[PlanWarning]:
-    """Warn if more experts are active than the objective says, once each token picks a replica."""
+    """Warn if more experts are active than the objective says, once each token picks a replica.
+
+    The objective `activated_experts` counts the experts of the busiest GPU that get any token in a
+    step. It assumes that one replica takes all of an expert's tokens in that step.
+    """
     if view.fields.objective != "activated_experts" or not view.has_replicas:
         return
 
     # With one token per expert, the load of a slot is its share of the expert's tokens.
-    placed = plan.by_gpu(view)
+    placed = plan.by_gpu(view)  # The expert in each [layer, GPU, slot].
     shares = slot_loads(np.ones_like(view.profile.loads), placed, plan.shares)
 
     # A replica is active in a step unless all tokens of its expert pick other replicas.
     expected = 0.0
-    for layer, slots in enumerate(placed):
-        tokens = view.profile.by_step(layer)[:, slots]  # [steps, GPUs, slots]
+    for layer, expert_in_slot in enumerate(placed):
+        # `by_step` is [step, expert], so this is [step, GPU, slot].
+        tokens = view.profile.by_step(layer)[:, expert_in_slot]
         chance_active = 1 - (1 - shares[layer]) ** tokens
         active_per_gpu = chance_active.mean(axis=0).sum(axis=1)
         expected += (active_per_gpu / view.speed).max()

@@ -6,7 +6,8 @@ shortest routes in order of arrival, which is what a user gets without planning.
 
 The comparisons extend `parts`, the `Headline` from which the answer's text is assembled, by
 baselines for its table and by remarks. `outcome.baselines` has the other mode's objective value if
-that mode was solved too. `outcome.bound_scope` is set if the bound holds only for some plans.
+that mode was solved too, and `outcome.value` is that of the plan. All objectives here are
+maximised. `COMBINATORIAL` is a relative tolerance for rounding errors.
 """
 
 from dataclasses import replace
@@ -38,7 +39,8 @@ def with_reservations(view: View, parts: Headline, outcome: Outcome, other_mode:
     plain = plain_plan(_view_for_reservations(view), demands)
     parts = _with_plain(view, parts, outcome, plain)
 
-    # If reservations were not solved as well, a greedy plan estimates their value.
+    # If reservations were not solved as well, estimate their value greedily: `best_answer` extends
+    # the empty plan and the plain one by first fit, and takes the better.
     other_value = outcome.baselines.get(other_mode)
     if other_value is None and other_mode == "reservations":
         for demand in demands:
@@ -74,14 +76,15 @@ def _with_plain(view: View, parts: Headline, outcome: Outcome, plain: Reservatio
         return with_remark(parts, remark)
 
     note = "shortest routes, first come first served"
-    if view.network.even:  # It exists if a qubit budget leaves qubits to allocate.
+    # If a budget leaves spare qubits to allocate, `even` is the network with an even allocation.
+    if view.network.even:
         note = f"{note}, on an even allocation"
     baseline = Baseline(
         name="plain reservations",
         note=note,
         method="plain_reservations",
         value=value_of(view, plain),
-        second=len(plain.demand),
+        second=len(plain.demand),  # The second figure of its row: the demands served.
     )
 
     # A baseline that serves nothing is listed only after another one.
@@ -93,12 +96,14 @@ def _with_plain(view: View, parts: Headline, outcome: Outcome, plain: Reservatio
             return with_remark(parts, f"Plain reservations serve none: {cause}.")
         return parts
 
+    # A large instance lacks the baseline of an earliest-deadline-first (EDF) timetable. That is
+    # usually far better than plain reservations, so a gain over these alone would mislead.
     if parts.is_too_large:
-        # Without EDF, which is usually far better, a gain over this baseline would mislead.
         reached = _amount(outcome, value_of(view, plain))
         return with_remark(parts, f"Plain reservations reach {reached}.")
 
-    # Of the earlier baselines, only EDF has a `plan`. An even allocation is dropped.
+    # An earlier baseline is either EDF, which has a function `plan` to compute it, or a timetable
+    # on an even allocation of qubits, which has only a value. Only EDF is kept.
     edf_baselines = [other for other in parts.baselines if other.plan]
     return replace(parts, baselines=[baseline, *edf_baselines])
 
@@ -129,6 +134,8 @@ def timetable_remark(view: View, outcome: Outcome) -> str:
     if tried := outcome.baselines.get("timetable"):
         best = f"The best timetable (time slots) that was found reaches {_amount(outcome, tried)}"
         remark = f"{best}; none can exceed what was requested, {requested}."
+
+    # `bound_scope` is set if the bound holds only for some plans.
     return f"The bound covers only reservations. {remark}" if outcome.bound_scope else remark
 
 
@@ -145,8 +152,8 @@ def _amount(outcome: Outcome, value: float) -> str:
 def _view_for_reservations(view: View) -> View:
     """Return the view in which to plan plain reservations.
 
-    In schema version 1, a swap lasts one slot by default. Reservations have no slots, so they get
-    the default swap time of the hardware instead.
+    Files of schema version 1 keep their old default, under which a swap lasts one slot of the
+    timetable. Reservations have no slots, so they get the current default, `SWAP_TIME`, instead.
     """
     instance = view.instance
     # The swap time is kept if the user gave it, or if the solve itself may plan reservations.

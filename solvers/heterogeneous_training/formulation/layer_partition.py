@@ -56,7 +56,7 @@ class PartitionIlp(NamedTuple):
     has_layers: list[dict[int, pulp.LpVariable]]
     """For each stage, a binary per number of layers that fits."""
     schedule: Schedule
-    """The part of the model that derives the iteration time."""
+    """The objective: the variable of the iteration time, with its unit."""
     estimate: str | None
     """Why the times and memory of the stages are not exact, if they are not."""
 
