@@ -55,7 +55,7 @@ class PoolNic(Nic):
 
     @property
     def large_efficiency(self) -> float:
-        """The efficiency of large transfers; with curves, the lowest of their last points."""
+        """The efficiency of large transfers; with curves, the lowest at their largest sizes."""
         if isinstance(self.efficiency, float):
             return self.efficiency
         largest = (max(curve.points, key=lambda point: point.size) for curve in self.efficiency)

@@ -1,8 +1,8 @@
 """The evaluator: objective, metrics and constraint violations of a training plan.
 
 A pipeline plan is first checked for consistency. `Iteration` then simulates it, and it is checked
-against the search space, the available GPUs and their memory. Two other kinds of instance have their
-own evaluators: `scattered` devices, which a plan arranges in a grid, and a `graph` of layers.
+against the search space, the available GPUs and their memory. Two other kinds of instance have
+their own evaluators: `scattered` devices, which a plan puts in a grid, and a `graph` of layers.
 
 A `Place` is the GPUs of a stage, with one part for each cluster. With interleaving, a stage's
 layers form several *chunks* (virtual stages).
@@ -148,8 +148,8 @@ def _metrics(iteration: Iteration) -> dict[str, Metric]:
         "update_time": max(stage.update for stage in stages),
     }
 
-    # `evidence` has the measured runs by which the predicted time was multiplied by `ratio`: runs
-    # of this very plan (`is_measured`), or else of other plans.
+    # `evidence` has the measured runs that gave `ratio`, the factor on the predicted time. With
+    # `is_measured`, they are current runs of this very plan.
     if iteration.evidence:
         metrics["time_source"] = "measured" if iteration.is_measured else "scaled"
         metrics["time_ratio"] = iteration.ratio

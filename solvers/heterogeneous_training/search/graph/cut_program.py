@@ -95,7 +95,7 @@ class CutProgram:
             candidates: list[Label] = []
             for end, suffixes in labels.items():
                 if suffixes and start < end:  # A proper subset.
-                    self.run.check()  # Raises if the search must stop.
+                    self.run.check()
                     names = tuple(name for name in self.work if name in end and name not in start)
                     candidates += self._prepend_stage(names, suffixes, max_devices, cutoff)
 
