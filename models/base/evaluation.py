@@ -104,8 +104,8 @@ class CheckedBound(Record):
     bounds: Mapping[str, float]
     """Proven bound by objective name, rounded outward: no plan is better."""
     holds_at: float | None = None
-    """The bounds on later objectives hold for plans whose first objective is no worse than this;
-    `None` if they hold for every plan that is best in the first."""
+    """The value of the first objective that the bounds on later objectives assume. They hold for
+    plans that are no worse than it; if it is `None`, for all plans that are best in the first."""
     scope: str | None = None
     """Class of plans for which the bounds are valid; `None` for all plans."""
     source: BoundSource = "certificate"

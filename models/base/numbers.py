@@ -53,13 +53,14 @@ _TO_ASCII = str.maketrans(
 
 _NUMBER_AND_SUFFIX = re.compile(r"(.*?)(\s*(?:%|percent|[a-z]{1,8}))", re.IGNORECASE | re.DOTALL)
 _SHARES = {"%": -2, "percent": -2}
+"""The suffixes of a share of one, each with the power of ten that it stands for."""
 _COUNTS = {
     **dict.fromkeys(("k", "thousand"), 3),
     **dict.fromkeys(("m", "mn", "million"), 6),
     **dict.fromkeys(("b", "bn", "g", "billion"), 9),
     **dict.fromkeys(("t", "tn", "trillion"), 12),
 }
-"""The power of ten that each suffix stands for, as in `_SHARES`."""
+"""The suffixes of a count, each with the power of ten that it stands for."""
 _MAX_NUMBER_LENGTH = 400
 """Characters above which a text is not converted; the largest float has 309 digits."""
 
@@ -208,6 +209,7 @@ class Written:
         self, schema: core_schema.CoreSchema, handler: GetJsonSchemaHandler
     ) -> dict[str, Any]:
         inner = handler(schema)
+        # A number with a suffix is a string in JSON.
         return {**inner, "type": ["number", "string"]} if self._words else inner
 
 

@@ -9,8 +9,8 @@ Sharding follows ZeRO (Rajbhandari et al. 2020, arXiv 1910.02054) and FSDP (Zhao
 2304.11277). ZeRO stage 1 divides the optimizer state, stage 2 also the gradients, and stage 3 also
 the weights.
 
-Values may be arrays, with one entry per layout. `only_if(condition, value)` is `value` where the
-condition holds, and otherwise 0.
+A `Layout` has the parallelism degrees, and its `recipe` the precision, optimizer and framework.
+`Values` are numbers, or arrays with one entry per layout.
 """
 
 from typing import NamedTuple
@@ -37,11 +37,19 @@ class _ParameterBytes(NamedTuple):
 
 
 def sharded_memory(layout: Layout, weights: Weights, shards: Values, unit: Unit) -> Memory:
-    """Return the bytes that one GPU holds of some trained and frozen weights."""
+    """Return the bytes that one GPU holds of some trained and frozen weights.
+
+    `weights.trained` is a number of parameters, whereas `weights.frozen` is in bytes.
+    """
     per_parameter = bytes_per_parameter(layout, shards, unit)
+
+    # `uses_fsdp` means that weights are stored in shards, but at stage 0 there is only one shard.
     frozen_shards = shards if layout.uses_fsdp and layout.zero_stage > 0 else 1
-    # Frozen weights stay gathered between the passes exactly if trained ones do.
-    gathered_frozen = only_if(per_parameter.buffers > 0, weights.frozen)
+
+    # Buffers hold the weights that stay gathered between the passes. Frozen weights stay exactly
+    # if trained ones do; otherwise `only_if` gives 0.
+    keeps_gathered_weights = per_parameter.buffers > 0
+    gathered_frozen = only_if(keeps_gathered_weights, weights.frozen)
     return Memory(
         weights=weights.trained * per_parameter.weights + weights.frozen / frozen_shards,
         gradients=weights.trained * per_parameter.gradients,
@@ -67,7 +75,8 @@ def bytes_per_parameter(layout: Layout, shards: Values, unit: Unit = "layer") ->
 def outer_shards(layout: Layout) -> Values:
     """Return among how many shard groups the optimizer state of a shard is divided further.
 
-    Only hybrid sharding has several shard groups, each with a copy of every shard.
+    Hybrid sharding divides the `replicas` GPUs into groups of `shards`, each with a copy of every
+    shard. With outer sharding, these groups also divide the optimizer state among themselves.
     """
     return layout.replicas // layout.shards if layout.has_outer_sharding else 1
 
@@ -78,7 +87,8 @@ def _unsharded_bytes(layout: Layout, unit: Unit) -> _ParameterBytes:
     weight, gradient, _ = layout.byte_widths
     optimizer = _optimizer_bytes(layout, unit)
 
-    # For autocast, peft widens the LoRA adapters to 32 bits, but not the embedding or output layer.
+    # Under autocast, trained weights have 32 bits. With LoRA (`adapter`), the library peft widens
+    # only the adapters, so the embedding and the output layer keep 2 bytes (`COMPUTED_BYTES`).
     stays_in_16_bits = unit != "layer" and recipe.adapter and layout.uses_autocast
     if not stays_in_16_bits:
         return _ParameterBytes(weight, gradient, optimizer)
@@ -95,14 +105,16 @@ def _optimizer_bytes(layout: Layout, unit: Unit) -> float:
     size = recipe.optimizer_bytes
     if unit == "layer" or recipe.optimizer == "adamw":
         return size
-    if size != recipe.implied_bytes["optimizer_bytes"]:
-        return size  # A size that the user gave applies to all parameters.
+    is_overridden_by_user = size != recipe.implied_bytes["optimizer_bytes"]
+    if is_overridden_by_user:
+        return size  # It then applies to all parameters.
 
     # Muon has one moment, but leaves the embedding and the output layer to AdamW, which has two.
     if recipe.optimizer == "muon":
         return size + recipe.moment_bytes
 
-    # The 8-bit AdamW of bitsandbytes keeps two 32-bit moments for the embedding.
+    # The remaining optimizer is 8-bit AdamW. In bitsandbytes, it keeps two moments of 4 bytes
+    # (`MASTER_BYTES`) for the embedding, tied or not.
     uses_bitsandbytes = layout.framework == "transformers" and not layout.uses_fsdp
     if uses_bitsandbytes and unit != "output":
         return 2 * MASTER_BYTES

@@ -2,8 +2,10 @@
 
 Each reader gets the `fields` of `Transformer` that were read before it, and returns further ones.
 `config.optional` and `config.required` return the integer under the first of their keys that is
-present. `uncountable` is the error for a model whose parameters the fields cannot describe.
-`config.traits` is what `hf_types.toml` says about the model type.
+present; `config.per_layer` returns a list with one word per layer, or `None` if its key is absent.
+
+`uncountable` is the error for a model whose parameters the fields cannot describe. A key that they
+only approximate goes into `config.unsupported`, which allows a plan but no launch file.
 """
 
 from planner.models.descriptions.hf_keys import Config, Fields, uncountable
@@ -24,9 +26,10 @@ def read_latent_attention(config: Config, _: Fields) -> Fields:
 def read_sparse_attention(config: Config, fields: Fields) -> Fields:
     """Return the fields of the indexer, which selects the tokens that a query sees."""
     indexer_types = config.per_layer("indexer_types", fields["layers"]) or []
-    sharing = indexer_types.count("shared")
-    if sharing:
-        config.notes.append(f"{sharing} layers share an indexer; each is counted with its own.")
+    shared_count = indexer_types.count("shared")
+    if shared_count:
+        note = f"{shared_count} layers share an indexer; each is counted with its own."
+        config.notes.append(note)
         config.unsupported.append("indexer_types")
     return {
         "index_heads": config.required("index_n_heads"),
@@ -74,12 +77,12 @@ def read_window(config: Config, fields: Fields) -> Fields:
         return {}
 
     # A window that covers every sequence matters only if its layers have another RoPE base.
+    # `traits["settings"]` has the settings that the model type implies.
     longest = config.optional("max_position_embeddings")
     if longest and window >= longest and "window_rope_base" not in config.traits["settings"]:
         return {}
 
-    # Every `period`-th layer has full attention. A period of 1 thus leaves no window. A period
-    # above `layers`, or a file with neither layer types nor a pattern, gives all layers a window.
+    # Find the `period` such that every `period`-th layer has full attention.
     kinds = config.per_layer("layer_types", layers) or _implied_layer_types(config, layers)
     if kinds is None:
         period = config.optional("sliding_window_pattern", least=1)
@@ -94,8 +97,9 @@ def read_window(config: Config, fields: Fields) -> Fields:
             config.unsupported.append("layer_types")
             return {}
     if period == 1:
-        return {}
+        return {}  # No layer is left for the window.
 
+    # All layers have the window if the file gives no period, or one that exceeds the layers.
     has_full_layers = period is not None and period <= layers
     return {
         "window": window,
@@ -117,6 +121,7 @@ def _implied_layer_types(config: Config, layers: int) -> list[str] | None:
         end = min(config.optional("max_window_layers") or 0, layers)
         windowed = list(range(0, end, 2))
     elif "max_window_layers" in config.traits.get("defaults", {}):
+        # This covers the other model types for which `transformers` has a default of that key.
         start = config.optional("max_window_layers") or 0
         windowed = list(range(start, layers))
     else:

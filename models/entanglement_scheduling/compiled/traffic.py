@@ -92,7 +92,8 @@ class Traffic:
     def __init__(self, network: Network, workload: Requests) -> None:
         from scipy.sparse import csr_array
 
-        # List the streams, each with the group of callers that gives its parameters.
+        # The workload lists groups of callers with equal parameters. `groups[r]` is the group of
+        # stream r.
         paths = _shortest_paths(network)
         self.routes: list[list[str]] = []
         groups: list[Callers] = []
@@ -115,7 +116,8 @@ class Traffic:
         self.need = np.outer(MEMORIES_BY_ROLE, self.sizes)
 
         self.duration = np.array([group.duration for group in groups])
-        self.cycle = self.duration + [group.lead for group in groups]
+        gap_to_next_reservation = [group.lead for group in groups]
+        self.cycle = self.duration + gap_to_next_reservation
         self.retry = np.array([group.retry for group in groups])
 
         # A caller divides its requests equally among its destinations. If it is never refused, it
@@ -134,7 +136,8 @@ class Traffic:
 
         # An evaluation has a table of streams by sizes, and one of routers by their number of busy
         # memories. That number goes up to the most that a router can use, plus one largest request.
-        usable_memories = np.minimum(self.ample, network.communication)
+        max_memories = network.communication  # (n,): the most that each router can be given.
+        usable_memories = np.minimum(self.ample, max_memories)
         occupancy_levels = usable_memories.max() + self.need.max()
         self.work_size = int(max(self.share.size, len(paths) * occupancy_levels))
 
@@ -229,7 +232,11 @@ def _end_nodes(network: Network) -> list[str]:
 
 
 def _pairs_by_caller(network: Network, group: Callers) -> Iterator[list[tuple[str, str]]]:
-    """Yield for each caller of a group its (source, destination) pairs, if it has any."""
+    """Yield for each caller of a group its (source, destination) pairs, if it has any.
+
+    The callers are the group's `sources` and the destinations its `targets`; both default to all
+    end nodes.
+    """
     end_nodes = _end_nodes(network)
     for source in group.sources or end_nodes:
         pairs = [(source, target) for target in group.targets or end_nodes if target != source]
