@@ -73,7 +73,7 @@ class EntanglementScheduling(Fields):
         return compile_view(self._prepared())
 
     def _named_figures(self) -> dict[str, Any]:
-        """Return the hardware with the values of its named profile, if it has one."""
+        """Return the field `hardware`, with its `profile` of device parameters as `nv_profile`."""
         profile = self.hardware.profile
         if profile is None:
             return {}
@@ -90,13 +90,16 @@ class EntanglementScheduling(Fields):
     def corrected(self) -> Self:
         """Return the instance with `limits.rates` decided, and all corrections switched on.
 
-        A correction is a change to the physical model or to the protocol search, which the stored
-        results of earlier releases lack. `former` lists them.
+        A correction is a flag for a fix to the physical model or to the protocol search. A result
+        that was stored before the fix lacks the flag, and so is still verified by its own model.
         """
         return former.with_corrections(self._with_meaning_of_rates())
 
     def _with_meaning_of_rates(self) -> Self:
-        """Return the instance with a default for `limits.rates`, and an objective that suits it."""
+        """Return the instance with a default for `limits.rates`, and an objective that suits it.
+
+        That field says what a demand's rate counts: pairs (`delivered`) or attempts (`scheduled`).
+        """
         update: dict[str, Any] = {}
         rates = self.limits.rates or self._default_meaning_of_rates()
         if rates != self.limits.rates:
@@ -113,10 +116,11 @@ class EntanglementScheduling(Fields):
             return "delivered"
         if has_fractional_periods(self):
             return "scheduled"  # This rounds the periods down, so that no rate is missed.
-        return None
+        return None  # Each rate is exactly one attempt per period, so nothing is rounded.
 
     @property
     def _has_protocols(self) -> bool:
+        """Whether the workload consists of demands, for which the planner chooses protocols."""
         return self.workload.kind in ("demands", "random")
 
     def _notes_on_names(self, given: Mapping[str, Any]) -> Iterator[str]:
@@ -143,7 +147,7 @@ class EntanglementScheduling(Fields):
         ends early when `is_over` returns true; the default, `bool()`, never does.
         """
         if self.mode == "reservations" or self.workload.kind == "requests":
-            return self  # These plans have no timetable.
+            return self  # These plans reserve qubits for each user, and have no timetable.
         if self._has_cached_view and self._has_open_timing:
             return cast("Self", self.view.instance)  # Building the view has made the choices.
 
@@ -159,7 +163,8 @@ class EntanglementScheduling(Fields):
         if self.hardware.link_success == "fitted":
             return self  # Nothing is left to choose, as in a stored result.
 
-        # No search decides whether protocols need further routes and distillation, so allow them.
+        # `widened` lets protocols take further routes and distil. No search decides here whether
+        # they need to, so it is allowed. `_with_chosen` copies the instance with the new value.
         fitted = self._with_chosen("hardware", link_success="fitted")
         return fitted._with_chosen("protocols", widened=True)
 
@@ -181,7 +186,7 @@ class EntanglementScheduling(Fields):
         return self._with_chosen("hardware", link_success="uniform")
 
     def _for_search(self, method: str) -> Self:
-        """Return an instance whose periods will be chosen for a search method, if they are open."""
+        """Return an instance that notes the search method, so that its periods will suit it."""
         has_periods = self._has_cached_view or self.limits.periods is not None
         needs_own_periods = method == "strict"  # They must suit a schedule without jitter.
         if has_periods and not needs_own_periods:
@@ -200,7 +205,7 @@ class EntanglementScheduling(Fields):
 
         defaults_to_fitted = self._is_fitted and self._has_open_timing
         if defaults_to_fitted and isinstance(plan, EntanglementPlan):
-            uniform = self._with_uniform_timing()  # For the methods `published` and `operations`.
+            uniform = self._with_uniform_timing()  # Some methods cannot fit generations.
             strict = self._for_search("strict")  # This method chooses its own slot and periods.
             yield from (uniform, strict)
 
@@ -217,7 +222,8 @@ class EntanglementScheduling(Fields):
         stored_hardware = stored.get("hardware", {})
         stored_periods = stored.get("limits", {}).get("periods", ())
 
-        # 2. The slot in which the stored periods count. A `fine_slot` leaves it to the planner.
+        # 2. The slot in which the stored periods count. The planner chooses the slot if the
+        # hardware offers a shorter alternative, `fine_slot`.
         has_open_slot = self.hardware.fine_slot and self.limits.periods is None
         if stored_periods and has_open_slot:
             slot = _stored_slot(stored_hardware)

@@ -2,7 +2,7 @@
 
 The schedule repeats after the hyperperiod of H slots, and has P pools of interchangeable qubits.
 The new demand must run its protocol once in each window; the windows are consecutive, and last one
-period each. The protocol's shape says when it holds qubits of which pool.
+period each. The protocol's shape says when, in its `length` slots, it holds qubits of which pool.
 
 `fitting_starts` first marks all slots in which the protocol could start, and `find_starts` then
 picks one in each window. If time is cyclic (`view.wraps`), the first window may open in any slot,
@@ -67,7 +67,8 @@ def fitting_starts(free: IntArray, shape: Shape) -> Mask:
     slots = free.shape[1]
     fits = np.ones(slots, dtype=bool)
     for pool, levels in levels_of(shape).items():
-        # In each of `intervals`, the protocol holds more than `level` qubits of the pool.
+        # `intervals` has the rows (begin, end), in slots from the protocol's start, during which
+        # the protocol holds more than `level` qubits of the pool.
         for level, intervals in enumerate(levels):
             is_blocked = free[pool] <= level
             if not is_blocked.any():

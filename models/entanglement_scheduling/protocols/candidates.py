@@ -5,7 +5,7 @@ one entangled pair between two nodes. The scheduler chooses among a few candidat
 `find_candidates` computes in three steps:
 
 1. On each route, run the protocol searches that `protocols.schemes` names: `published` or `pareto`.
-   They see a route as a `Chain`, so routes with equal hardware share cached results.
+   They see only the hardware along a route, its `Chain`, so equal routes share cached results.
 2. Drop the protocols that miss the fidelity, exceed the period or do not fit the qubits.
 3. Drop the dominated protocols, and keep a small, diverse subset of the rest.
 
@@ -37,7 +37,7 @@ from planner.models.entanglement_scheduling.protocols.time_limit import raise_if
 DOMINANCE_TOLERANCE = 1e-12
 """Differences in a criterion up to this are rounding errors, and count as ties."""
 MAX_DISTILLED_LINKS = 3
-"""On more links, the search for distillations is too slow for a trial or an alternative route."""
+"""Most links of an alternative route on which the slow search for distillations is run."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,7 +46,9 @@ class CandidateProtocol:
 
     protocol: Protocol
     shape: Shape
+    """Segment i holds one qubit of `pool[i]` in the slots from `begin[i]` to `end[i]`."""
     quality: Quality
+    """The probability of `success`, and the fidelity after noise and waiting (`decohered`)."""
     path: tuple[int, ...]
     """Links, in order from the source."""
     scheme: str
@@ -87,7 +89,7 @@ def find_candidates(
     if request is not None:
         feasible = with_lanes(feasible, request, period, network.capacity)
     feasible = _within_budget(feasible, network)
-    front = _undominated(feasible, 2 * len(network.names))
+    front = _undominated(feasible, pools=2 * len(network.names))
 
     # Select from the whole front at once, or from each route's part of it.
     groups = [front]
@@ -98,6 +100,7 @@ def find_candidates(
             by_path.setdefault(candidate.path, []).append(candidate)
         groups = list(by_path.values())
 
+    # `network.capacity` is the qubits of each pool. With lanes, it gives one more ranking.
     capacity = network.capacity if has_lanes else None
     selected: list[CandidateProtocol] = []
     for group in groups:
@@ -169,7 +172,10 @@ def all_candidates(
 def with_lanes(
     candidates: Sequence[CandidateProtocol], request: RateRequest, period: int, capacity: IntArray
 ) -> list[CandidateProtocol]:
-    """Replicate each candidate into the lanes that a request needs; drop those that do not fit."""
+    """Replicate each candidate into the lanes that a request needs.
+
+    A candidate is dropped if those lanes exceed `capacity`, the qubits of each pool.
+    """
     feasible = []
     for candidate in candidates:
         lane_limit = max_lanes(candidate.shape, capacity)

@@ -1,7 +1,8 @@
 """Messages for infeasibility certificates: the cause, the input field and a suggested fix.
 
 An instance is infeasible if its mandatory demands cannot all be admitted. There is one function for
-each kind of proof, which `proofs.check` verifies.
+each kind of proof, which `proofs.check` verifies. A demand repeats one of its candidate protocols
+once per period. Demands are passed by index, and `demand.field` is the path of one in the input.
 """
 
 from planner.models.base.arrays import FloatArray
@@ -46,15 +47,18 @@ def _period_hint(view: View) -> str:
 
 
 def _hints(view: View) -> str:
+    """Return the sentences on periods, and on the fields that select the candidate protocols."""
     return _period_hint(view) + candidate_hint(view)
 
 
 def unserved_reasons(view: View, certificate: UnservedCertificate) -> tuple[Reason, ...]:
     """Return the reason for a mandatory demand without a usable candidate protocol."""
     demand = view.demands[certificate.demand]
-    # The message may suggest a rate, which is rounded down. Earlier versions rounded it to nearest,
-    # and their certificates, which have no period, keep that message.
-    message = why_unserved(view, certificate.demand, round_down=certificate.period is not None)
+
+    # The message may suggest a rate, which is rounded down. A certificate without a period comes
+    # from a release that rounded to nearest, and its stored result must get the same message again.
+    is_current_format = certificate.period is not None
+    message = why_unserved(view, certificate.demand, round_down=is_current_format)
     message += _period_hint(view)
     where = view.described(certificate.demand)
     return (Reason(code="unserved", constraint=demand.field, where=where, message=message),)
@@ -63,6 +67,7 @@ def unserved_reasons(view: View, certificate: UnservedCertificate) -> tuple[Reas
 def conflict_reasons(view: View, first: int, second: int) -> tuple[Reason, ...]:
     """Return the reason where two demands exclude each other."""
     one, other = view.demands[first], view.demands[second]
+    # Jitter is the number of slots by which the time between two starts may differ from the period.
     is_strict = one.jitter == 0 and other.jitter == 0
     if is_strict:
         field = "limits.jitter"
@@ -97,10 +102,11 @@ def overload_reasons(view: View, duals: FloatArray) -> tuple[Reason, ...]:
     if not pools:
         return ()
 
-    # Name the mandatory demands that have a protocol which uses those pools.
-    table = alternatives_of(view)
-    cost = table.cost(duals)
-    users = {int(j) for j, dual_cost in zip(table.demand, cost, strict=True) if dual_cost > 0}
+    # Name the mandatory demands that have a protocol which uses those pools. `protocols` has a row
+    # per usable protocol of each demand. Its cost is its use of the pools, weighted by the duals.
+    protocols = alternatives_of(view)
+    cost = protocols.cost(duals)
+    users = {int(j) for j, dual_cost in zip(protocols.demand, cost, strict=True) if dual_cost > 0}
     shown = first_names([view.described(j) for j in sorted(users) if view.demands[j].mandatory])
     return (
         Reason(

@@ -24,7 +24,7 @@ FIDELITY_STEP = 0.05
 PERIOD_MULTIPLES = 16
 """Multiples of a period that are tried, beside its doublings."""
 WIDER_ROUTES, WIDER_CANDIDATES = 5, 50
-"""Values of `protocols.routes` and `protocols.most` in a wider search."""
+"""Routes (`protocols.routes`) and candidates (`protocols.most`) per demand in a wider search."""
 SEPARABLE_FIDELITY = 0.5
 """Werner states up to this fidelity are not entangled."""
 MIN_RATE_SHARE = 1e-6
@@ -34,8 +34,8 @@ MIN_RATE_SHARE = 1e-6
 def longer_periods(view: View, demand: DemandSpec) -> list[int]:
     """Return longer periods for a demand that keep the hyperperiod within its limit, ascending.
 
-    The candidates are the divisors of the present hyperperiod, the first multiples of the demand's
-    period, and its doublings.
+    The hyperperiod is the least common multiple of all periods. The periods tried are its divisors,
+    the first multiples of the demand's period, and the doublings of that period.
     """
     hyperperiod = view.hyperperiod
     limit = view.instance.limits.hyperperiod
@@ -95,8 +95,8 @@ def highest_fidelity(
 ) -> float | None:
     """Return the highest fidelity of `digits` decimals at which `is_served` holds, by bisection.
 
-    The fidelity lies strictly between `above` and `below`. The result is `None` if even the lowest
-    such fidelity is not served.
+    The fidelity f satisfies `above` < f < `below`. The result is `None` if even the lowest such
+    fidelity is not served.
     """
     scale: int = 10**digits
     targets = [step / scale for step in range(scale) if above < step / scale < below]
@@ -109,7 +109,11 @@ def highest_fidelity(
 
 
 def more_protocols(rules: Protocols) -> Iterator[tuple[str, Protocols]]:
-    """Yield settings of `protocols` that search further, one at a time, as text and as rules."""
+    """Yield each change to the input section `protocols` (`rules`) that widens its search.
+
+    A change comes as its text for a message, and as a copy of `rules` with that change alone.
+    """
+    # The scheme `pareto` searches the trade-offs of fidelity, latency and qubit time.
     if "pareto" not in rules.schemes:
         schemes = (*rules.schemes, "pareto")
         text = f"`protocols.schemes: [{', '.join(schemes)}]`"
