@@ -20,7 +20,11 @@ from planner.models.expert_placement.plan import Placement
 
 
 class ExpertMaps(ArrayForm):
-    """Placements whose replicas share tokens by the engine's rule, or else equally."""
+    """Converts placements to and from maps, and scores batches of maps.
+
+    A map does not say how the replicas of an expert share its tokens. They follow the rule of the
+    serving engine if the instance names one, and otherwise share equally.
+    """
 
     is_integer = True
 
@@ -31,11 +35,14 @@ class ExpertMaps(ArrayForm):
         self.limits = (-1, view.experts - 1)
 
         # The work size is the number of entries of the largest array that one plan needs.
-        # `width` is the slots of a layer, and `records[:, 0]` one layer [token, k] of the trace.
+        # `width` is the slots of a layer on all GPUs. The `profile` is the recorded routing, whose
+        # steps (batches of tokens) count separately only if the objective sums their peak loads.
         steps = view.profile.step_count if view.sums_steps else 1
+        # Only `fan_out` reads single tokens; `records[:, 0]` is their experts [token, k] in a layer.
         trace_entries = view.profile.records[:, 0].size if instance.objective == "fan_out" else 0
         table_entries = view.layers * view.gpus * view.width
-        if instance.balances:
+        is_load_objective = instance.balances
+        if is_load_objective:
             # For loads, the tables [layer, GPU, expert] take a byte per entry instead of eight.
             table_entries //= 8
         slot_entries = max(view.layers, steps) * view.width
@@ -53,6 +60,7 @@ class ExpertMaps(ArrayForm):
             value[has_all_experts] = total_costs(view, placed[has_all_experts])
 
         feasible = has_all_experts
+        # Each limit has an `amount` [plan, ...], which is positive where a plan exceeds it.
         for excess in excesses(view, placed):
             feasible = feasible & (excess.amount <= 0).reshape(len(plans), -1).all(axis=1)
         return Scores(value, feasible)
@@ -83,7 +91,7 @@ class ExpertMaps(ArrayForm):
         if hasattr(given, "detach"):
             given = given.detach().cpu().numpy()
 
-        # Drop the rows of the decoder layers that have no experts.
+        # Drop the rows of the dense layers. `decoder_layers` has the rows of those with experts.
         dense_count = len(self.view.model.dense_layers or ())
         full_shape = (self.view.layers + dense_count, self.view.width)
         if dense_count and isinstance(given, np.ndarray) and given.shape[-2:] == full_shape:

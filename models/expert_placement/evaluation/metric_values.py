@@ -76,7 +76,7 @@ def measure(
     `held_out_pair` is a view with held-out tokens and the plan to score on them, if there is one.
     """
     placed = plan.by_gpu(view)
-    load = gpu_loads(view, view.profile, placed, plan.shares)
+    load = gpu_loads(view, view.profile, placed, plan.shares)  # [L, G]
     _, ratio_to_contiguous = _against_contiguous(view, view.profile, plan)
     metrics: dict[str, Metric] = {
         "profile_to_contiguous": ratio_to_contiguous,
@@ -86,10 +86,14 @@ def measure(
         **memory_metrics(view, placed),
     }
 
-    if metrics["redundant_experts"]:
+    has_replicas = bool(metrics["redundant_experts"])
+    if has_replicas:
+        # Add the balance that results in engines which prefer a nearby replica.
         metrics |= replica_rule_metrics(view, placed)
     elif view.profile.trace is not None:
-        gpu_of = expert_gpus(placed, view.experts)
+        # A trace lists the experts of each token. For each layer, `fan_out` sums over the tokens
+        # how many distinct GPUs, or nodes, each reaches.
+        gpu_of = expert_gpus(placed, view.experts)  # [L, experts]
         tokens = len(view.profile.trace)
         metrics["gpus_per_token"] = float(fan_out(view.profile, gpu_of).mean() / tokens)
         metrics["nodes_per_token"] = float(fan_out(view.profile, view.node[gpu_of]).mean() / tokens)
@@ -99,13 +103,14 @@ def measure(
 
     if held_out_pair is not None:
         held_out_view, held_out_plan = held_out_pair
-        if held_out_view.evaluation is not None:
-            metrics |= _held_out_metrics(view, held_out_view.evaluation, held_out_plan)
+        held_out_routing = held_out_view.evaluation
+        if held_out_routing is not None:
+            metrics |= _held_out_metrics(view, held_out_routing, held_out_plan)
     return metrics
 
 
 def _has_fixed_shares(view: View) -> bool:
-    """Return whether each slot takes a known share of its expert's tokens in every step."""
+    """Return whether each slot takes a known share of its expert's tokens in every step (batch)."""
     is_load_objective = view.fields.balances
     if is_load_objective:
         return True
@@ -137,10 +142,11 @@ def _held_out_metrics(view: View, held_out: Routing, plan: Placement) -> dict[st
     }
 
     if view.fields.objective in ("load", "step_load"):
+        # `peak` [L] sums the load of each step's busiest GPU over the steps.
         peak = step_loads(view, held_out, placed, shares_of(view, placed, plan.shares))
         metrics["evaluation_step_peak_to_average"] = float(peak_to_average(view, load, peak).mean())
 
     transition_metrics = layer_to_layer_metrics(view, held_out, placed)
-    if transition_metrics:
+    if transition_metrics:  # They are empty where traffic between layers is not evaluated.
         metrics["evaluation_hops_per_token"] = transition_metrics["hops_per_token"]
     return metrics

@@ -1,5 +1,8 @@
 """Warnings that a placement's objective or time estimates may not hold in a serving engine.
 
+A placement assigns the experts of a mixture-of-experts model to GPUs. The contiguous placement has
+them in index order, and a step is one batch of tokens.
+
 `find_warnings` runs one independent check after another on the instance, the plan and its metrics.
 `WARNINGS` gives the meaning, an example and the fix of each code, for the reference manual.
 """

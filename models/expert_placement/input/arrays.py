@@ -56,11 +56,12 @@ def array_of(
 ) -> NDArray[Any]:
     """Return the array of the field at `path`; raises `InvalidFieldError`.
 
-    If the number of `experts` is given, a long table of counts may leave some of them out.
+    If the number of `experts` is given, a table with a line per layer and expert may omit some.
     """
     if isinstance(numbers, list):
         array = np.asarray(numbers)
     elif numbers.file.lower().endswith(".csv"):
+        # `content.arrays` maps names to the columns of a table, or to the arrays of a NumPy file.
         array = from_table(numbers.content, path, experts)
     else:
         array = from_archive(numbers.content.arrays, numbers.array, path)
@@ -87,7 +88,9 @@ def from_archive(
     for name in required:
         if name not in arrays:
             fix = f"Name one with `array`: {', '.join(arrays)}."
-            if path.endswith("loads") and [entry.ndim for entry in arrays.values()].count(2) > 1:
+            # Each matrix in a file of loads may be the counts [layer, expert] of a time window.
+            matrix_count = [entry.ndim for entry in arrays.values()].count(2)
+            if path.endswith("loads") and matrix_count > 1:
                 fix += " Several names, with commas and oldest first, are read as time windows."
             raise InvalidFieldError("sidecar-array", path, f"the file has no array `{name}`", fix)
 

@@ -1,7 +1,8 @@
 """The spanning tree of maximum algebraic connectivity lambda_2, by depth-first branch and bound.
 
 lambda_2 is the second smallest eigenvalue of the weighted Laplacian of a tree on n nodes. Each edge
-is weighted by its maximum rate, and edges with a minimum rate are mandatory.
+is weighted by its maximum rate. It is usable if that is positive, and mandatory if it also has a
+minimum rate.
 
 The solver and the certificate check both grow a forest edge by edge, with three pruning rules:
 
@@ -49,7 +50,8 @@ class SpanningTreeSearch:
     cutoff: float = 0.0
     """lambda_2 that a tree must exceed to be found. It rises with each better tree."""
     margin: float = 0.0
-    """Rounding margin: a tree this far below the cutoff still counts as exceeding it."""
+    """A tree this far below the cutoff still counts as exceeding it. Verification sets the margin
+    to `rounding`, so that no better tree is missed."""
     max_visits: int | None = None
     """Limit on `visited`, the number of forests that the search has visited."""
     visited: int = 0
@@ -83,7 +85,7 @@ class SpanningTreeSearch:
             self._update_best(forest)
             return
 
-        label = self._labels(forest)
+        label = self._labels(forest)  # The component of each node.
         candidates = [edge for edge in candidates if self._is_candidate(edge, label)]
         for edge in self._branching_edges(label, candidates):
             if self.stop() or self.visited == self.max_visits:
@@ -129,6 +131,7 @@ class SpanningTreeSearch:
 
         # The component has grown, which tightens the cut bounds of its edges.
         for cut_edge in subtree:
+            # Removing the edge splits the subtree into two sides, of `size_a` and `size_b` nodes.
             side = self._labels([other for other in subtree if other != cut_edge])
             size_a, size_b = (side.count(side[node]) for node in self.pairs[cut_edge])
             min_product = min(size_a * (self.nodes - size_a), size_b * (self.nodes - size_b))
@@ -194,6 +197,7 @@ def check_trees(view: NetworkView, proof: TreesCertificate) -> CheckedBound:
 
     if len(search.best):
         # The claim is false. The completed search has found the best tree, which gives a bound.
+        # `upper` adds the rounding error of that many floating-point operations.
         bound = upper(search.cutoff * (1 + MIN_IMPROVEMENT) + search.rounding, operations=4)
         where = f"value: claimed {proof.value!r}, and a tree has {search.cutoff!r}"
         violation = Violation(code="certificate-value", constraint="certificate", where=where)

@@ -1,9 +1,15 @@
 """Meaning, unit and label of every objective and metric of gossip rates.
 
-Times and rates are dimensionless unless the instance has a `message_size`, so `unit_on` gives their
-unit for an instance. `follows` names the objectives that also optimise a metric, and `limit_field`
-the input field that can limit it. MSE is the mean squared error between the workers' states and
-their mean, and A2CiD2 is a gossip algorithm with momentum.
+In gossip, workers average their states by pairwise exchanges, whose rates a plan sets. MSE is the
+mean squared error between the states and their mean. A2CiD2 is a gossip algorithm with momentum.
+
+The options of a `Measure` are:
+
+- `unit_on`: the unit for an instance. Times and rates have the unit `1` without a `message_size`.
+- `is_main`: whether the summary of a solve shows the metric.
+- `follows`: the objectives that also optimise the metric.
+- `limit_field`: the input field that can limit it.
+- `names`: the labels for a metric whose value is an index.
 """
 
 from collections.abc import Sequence

@@ -1,8 +1,10 @@
 """Input validation of gossip budgets and rate limits, which must suit the objective and each other.
 
 The graph is a generated family or an `EdgeList`, whose edges are either listed in `edges` or read
-from the data file `edge_table`. Each check yields an `Issue` per error. `issues.py` calls them, and
-documents the error codes.
+from the data file `edge_table`. `table_rates` returns that file's column `max_rate`, or `None` if
+there is none. Each check yields an `Issue` per error, whose `loc` is a path in the input.
+
+The `SYNCHRONOUS` objectives, `fdla` and `fmmc`, choose averaging weights instead of exchange rates.
 """
 
 from collections.abc import Iterator
@@ -13,9 +15,12 @@ from planner.models.gossip_rates.validation.topology import TABLE, table_issue, 
 
 
 def rate_limits(instance: Fields) -> list[tuple[str | int, ...]]:
-    """Return the locations of the rate limits of edges; a `max_rate` of 0 only forbids an edge."""
+    """Return the paths in the input at which edges have rate limits.
+
+    On a listed edge, a `max_rate` of 0 does not count, since it only forbids the edge.
+    """
     if table_rates(instance) is not None:
-        return [TABLE]
+        return [TABLE]  # The path of the whole file.
     edges = instance.topology.edges if isinstance(instance.topology, EdgeList) else ()
     return [("topology", "edges", i) for i, e in enumerate(edges) if e.min_rate or e.max_rate]
 
@@ -43,6 +48,7 @@ def check_objective(instance: Fields) -> Iterator[Issue]:
         fix = "Leave `budget` out, or add `--set budget={}`."
         yield Issue(code="budget-unused", loc=("budget",), message=message, fix=fix)
 
+    # Capacity limits are those on single workers or links, as opposed to the total cost.
     if objective == "fewest_messages" and instance.has_capacity_limits:
         message = f"{name} does not depend on the limits of workers and links"
         fix = "Remove these limits, or set `algorithm: a2cid2` or the objective `gradient_rate`."
@@ -57,7 +63,7 @@ def check_objective(instance: Fields) -> Iterator[Issue]:
 
 
 def check_selection(instance: Fields) -> Iterator[Issue]:
-    """Yield the errors of `edge_selection`, which needs `budget.edges` and a rate for each edge."""
+    """Yield the errors of the objective `edge_selection`, which chooses `budget.edges` edges."""
     topology, budget = instance.topology, instance.budget
     loc = ("budget",)
     if instance.objective != "edge_selection":
@@ -67,7 +73,7 @@ def check_selection(instance: Fields) -> Iterator[Issue]:
             yield Issue(code="budget-unused", loc=(*loc, "edges"), message=message, fix=fix)
         return
 
-    # Records are equal only if their classes are, and the budget may be of a subclass.
+    # Compare with a budget that sets only `edges`. It must be of the same class to be equal.
     has_other_limits = budget != type(budget)(edges=budget.edges)
     if has_other_limits or budget.edges is None:
         message = "`edge_selection` needs the number of edges, and no other budget"
@@ -94,7 +100,11 @@ def check_selection(instance: Fields) -> Iterator[Issue]:
 
 
 def check_clocks(instance: Fields) -> Iterator[Issue]:
-    """Yield limits that conflict with `budget.clock`, or workers' clocks if it is not set."""
+    """Yield the errors in the use of clocks.
+
+    `budget.clock` is how often per second each worker wakes up and calls one peer. A worker may
+    have its own `clock`, but only if that of the budget is set.
+    """
     topology, budget = instance.topology, instance.budget
     workers = topology.workers if isinstance(topology, EdgeList) else ()
     edges = topology.edges if isinstance(topology, EdgeList) else ()

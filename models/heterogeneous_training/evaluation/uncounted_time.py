@@ -1,7 +1,8 @@
 """Warnings on communication that the predicted time of a plan leaves out or assumes to be hidden.
 
 Each check estimates the time that would be added, and warns if it is a noticeable share of the
-iteration. The codes are documented in `warnings.WARNINGS`.
+iteration. An `Iteration` predicts the `time` of one training step of a plan, and its `view` is the
+compiled instance. The costs come either from a described `view.model`, or else from layer profiles.
 """
 
 from collections.abc import Iterator
@@ -20,12 +21,16 @@ NOTICEABLE_SLOWDOWN = 0.02
 
 
 def blocking_send_warnings(iteration: Iteration) -> Iterator[PlanWarning]:
-    """Warn if a plan of profiled layers is timed with overlapping sends, but blocking is slower."""
+    """Warn if the plan would be noticeably slower if its stages waited for each of their sends.
+
+    The check is for plans of profiled layers, whose sends are assumed to overlap with compute.
+    """
     view = iteration.view
     plan = iteration.plan
-    # With `sailor_fits`, Sailor's formula gives the time, and no schedule is simulated.
+    # With `sailor_fits`, the formula of the planner Sailor gives the time, without a schedule.
     if view.model or view.sailor_fits or view.blocks_sends(interleave=1):
         return
+    # Plain 1F1B has no extra micro-batches in flight. If any stage has some, the first does.
     is_plain_pipeline = len(plan.stages) > 1 and not plan.stages[0].extra_warmup
     if not is_plain_pipeline:
         return
@@ -48,19 +53,23 @@ def unpaired_pass_warnings(iteration: Iteration) -> Iterator[PlanWarning]:
     """
     view = iteration.view
     plan = iteration.plan
-    if not view.costs.prices_layouts or not iteration.layouts[0].overlaps_experts:
+    models_expert_parallelism = view.costs.prices_layouts
+    if not models_expert_parallelism or not iteration.layouts[0].overlaps_experts:
         return
     if len(plan.stages) == 1 and view.training.paired_passes:
         return  # The cost model already counts the unpaired passes of a single stage.
 
     # The first stage runs `depth` forward passes alone in its warm-up, and as many backward passes
-    # while it drains. The constants were fitted to runs in which at least `FITTED_PAIRED_SHARE` of
-    # the passes were paired, so they already cover the rest.
+    # while it drains. In all, it runs one of each per micro-batch and chunk (`interleave`).
     unpaired_share = iteration.depth(0) / (iteration.batches * plan.interleave)
+
+    # The cost model was fitted to runs with at least `FITTED_PAIRED_SHARE` of the passes paired, so
+    # it covers such plans. A plan that the user has measured needs no warning either.
     if 1 - unpaired_share >= FITTED_PAIRED_SHARE or iteration.is_measured:
         return
 
     # The unpaired passes gain nothing from overlap, so their share of the predicted gain is lost.
+    # The `uncorrected` view predicts without measurements and safety margins.
     job = view.uncorrected.training.model_copy(update={"overlap_experts": False})
     time_without_overlap = Iteration(view.uncorrected.with_fields(training=job), plan).time
     time_with_overlap = Iteration(view.uncorrected, plan).time
@@ -81,11 +90,14 @@ def tied_embedding_warnings(iteration: Iteration) -> Iterator[PlanWarning]:
     model = view.model
     if model is None or not model.tied:
         return
+
+    # `places` has the GPUs of each stage. With a LoRA `adapter`, the embedding has no gradient.
     needs_exchange = len(iteration.places) > 1 and not view.training.adapter
-    is_counted = iteration.exchange != 0
+    is_counted = iteration.exchange != 0  # The seconds that the prediction includes for it.
     if not needs_exchange or is_counted:
         return
 
+    # `send.busy` is the seconds per byte between the first and the last stage.
     send = view.network.send(iteration.places[0], iteration.places[-1], iteration.plan.data)
     gradient_bytes = model.vocabulary * model.hidden * view.training.gradient_bytes
     if send is None:

@@ -1,4 +1,4 @@
-"""Construction and ranking of the protocol trees that the published search compares.
+"""Construction and ranking of the protocol trees in the search of Skrzypczyk and Wehner.
 
 A tree of generations, swaps and distillations makes one entangled pair. It is built with its
 fidelity and an estimate of its rate. `with_scheduled_rate` maps the tree, which schedules it on the
@@ -7,7 +7,7 @@ qubits, and so finds its true rate of one pair per schedule length.
 A link generates raw pairs in one of its settings, each a fidelity with its rate. It can make
 `parallel` pairs at once, and each of its nodes can hold `qubits` pairs.
 
-Searches for other targets, or on chains with equal subchains, need the same trees. Trees are
+Searches for other fidelities, or on equal parts of a repeater chain, need the same trees. Trees are
 compared by identity, so the caches here build each tree once, and it is then mapped only once.
 """
 
@@ -55,7 +55,8 @@ def _mapped_on(subchain: Chain, tree: ProtocolTree) -> ProtocolTree:
     """Return a tree with the rate of its schedule on a subchain; 0 if it does not fit."""
     raise_if_stopped()
     try:
-        rate = 1.0 / (latency(map_tree(subchain, tree)) * subchain.physics.slot)
+        schedule_slots = latency(map_tree(subchain, tree))
+        rate = 1.0 / (schedule_slots * subchain.physics.slot)  # `slot` is in seconds.
     except Unmappable:
         rate = 0.0
     return replace(tree, rate=rate)
@@ -65,7 +66,12 @@ def _mapped_on(subchain: Chain, tree: ProtocolTree) -> ProtocolTree:
 def raw_link(index: int, setting: LinkSetting) -> ProtocolTree:
     """Return the tree of one generation; `index` is the number of the setting on its link."""
     return ProtocolTree(
-        "link", 1, setting.fidelity, setting.rate, 1.0 / setting.rate, setting=index
+        kind="link",
+        hops=1,
+        fidelity=setting.fidelity,
+        rate=setting.rate,
+        path_time=1.0 / setting.rate,  # The critical path, in seconds.
+        setting=index,
     )
 
 
@@ -73,14 +79,14 @@ def raw_link(index: int, setting: LinkSetting) -> ProtocolTree:
 def pumped_link(
     hardware: Physics, index: int, setting: LinkSetting, parallel: int, rounds: int
 ) -> ProtocolTree:
-    """Return the tree that distils a fresh pair with `rounds` more, one by one."""
+    """Return the tree that pumps a raw pair: distils it with `rounds` more, one by one."""
     # As in the published code, the estimate omits the first pair. It only ranks and filters trees.
     generation_time = math.ceil(rounds / parallel) / setting.rate
     rate = 1.0 / (generation_time + rounds * hardware.distil_slots * hardware.slot)
 
-    fresh = tree = raw_link(index, setting)
+    raw = tree = raw_link(index, setting)
     for _ in range(rounds):
-        tree = _distilled(hardware, tree, fresh, rate)
+        tree = _distilled(hardware, tree, raw, rate)
     return tree
 
 
@@ -88,7 +94,7 @@ def pumped_link(
 def nested_link(
     hardware: Physics, index: int, setting: LinkSetting, parallel: int, qubits: int, levels: int
 ) -> ProtocolTree:
-    """Return the tree that distils equal pairs, from fresh ones on, over `levels` levels."""
+    """Return the tree that distils equal pairs, from raw ones on, over `levels` levels."""
     tree = raw_link(index, setting)
     for _ in range(levels):
         tree = _distilled(hardware, tree, tree, setting.rate)
@@ -130,6 +136,7 @@ def _distilled(
 ) -> ProtocolTree:
     """Return the distillation of two trees, with the slower one as first input."""
     inputs = sorted(((first, 0), (second, 0)), key=lambda item: item[0].rate)
+    # BBPSSW distillation gives the weights of the four Bell states; the first is the fidelity.
     state, _ = physics.bbpssw(physics.werner(first.fidelity), physics.werner(second.fidelity))
     time = hardware.distil_slots * hardware.slot
     return ProtocolTree(

@@ -60,13 +60,17 @@ def fair_speeds(links: IntArray, capacity: FloatArray) -> FloatArray:
 
 
 def banded_speeds(links: IntArray, capacity: FloatArray, band: float) -> FloatArray:
-    """Approximate `fair_speeds`: a round saturates links within `band` of the least share."""
+    """Approximate `fair_speeds`, with links of nearly equal fair shares saturated together.
+
+    A round saturates every link whose fair share is at most `band` (>= 1) times the smallest.
+    """
     speed = np.zeros(links.shape[1])  # 0 until a subflow's speed is fixed.
     residual = capacity.copy()
     users = np.bincount(links.ravel(), minlength=len(capacity))  # Unfixed subflows on each link.
     subflows_by_link = _SubflowsByLink(links, users)
 
     while True:
+        # A link without unfixed subflows has an infinite share, so the loop ends when all have one.
         fair_share = np.where(users, residual, np.inf) / users.clip(1)
         min_share = fair_share.min()
         if not np.isfinite(min_share):
@@ -75,7 +79,7 @@ def banded_speeds(links: IntArray, capacity: FloatArray, band: float) -> FloatAr
         saturated = np.flatnonzero(fair_share <= min_share * band)
         subflows = subflows_by_link.without_speed(saturated, speed)
 
-        fixed_links = links.take(subflows, axis=1)
+        fixed_links = links.take(subflows, axis=1)  # [hop, subflow]
         speed[subflows] = fair_share[fixed_links].min(axis=0)
         np.subtract.at(residual, fixed_links.ravel(), np.tile(speed[subflows], len(links)))
         np.subtract.at(users, fixed_links.ravel(), 1)
