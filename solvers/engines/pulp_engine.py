@@ -41,6 +41,8 @@ def solve_pulp(
 
     Parameters
     ----------
+    run
+        The time limit and the stop requests that the solver must observe.
     hint
         Values to start from, by name of the variable; integer programs only.
     on_solution, on_bound
@@ -56,10 +58,11 @@ def solve_pulp(
     if backend not in BACKENDS:
         known = " or ".join(f"`{name}`" for name in BACKENDS)
         raise CapabilityError(f"PuLP problems cannot be solved by `{backend}`. Choose {known}.")
-    require("cbc")  # This checks PuLP's version, which both backends depend on.
+    # Both backends need a supported version of PuLP, whose check is registered under `cbc`.
+    require("cbc")
 
     program = to_linear(problem)
-    sign = sense_of(problem)
+    sign = sense_of(problem)  # 1 for a minimisation, and -1 for a maximisation.
     start = None if hint is None else hint_of(problem, dict(hint))
 
     if backend == "cbc":

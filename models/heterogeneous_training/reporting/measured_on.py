@@ -28,7 +28,8 @@ HIGHEST_RATIO = 100
 _CANNOT_START = ("stages-malformed", "gpus-unavailable", "fabric-missing")
 """The violations with which a plan could not even have been launched."""
 _FORMULA_SWITCHES = ("shared_nics", "shared_ring_nics")
-"""The fields of `training` that select between cost formulas, and that `MeasuredOn` records."""
+"""Flags of `training` that make the cost formulas count contention for NICs. A stored prediction
+records them, because it must be converted if the instance sets them differently."""
 
 
 def measured_on(view: View, plan: PipelinePlan) -> MeasuredOn:
@@ -37,11 +38,13 @@ def measured_on(view: View, plan: PipelinePlan) -> MeasuredOn:
     iteration = Iteration(view.uncorrected, plan)
     stages = zip(iteration.stages, iteration.places, strict=True)
     return MeasuredOn.model_construct(
+        # A system identifies a cluster's GPU type, its efficiency constants and the framework.
         systems=tuple(sorted({system_of(view, view.index[name]) for name in plan.clusters})),
         gpus=view.gpus,
         parameters=view.transformer.parameters,
-        conditions=conditions_of(iteration),
+        conditions=conditions_of(iteration),  # A digest of the precision and hardware in use.
         predicted_time=float(iteration.time),
+        # The share of its GPUs' memory that the fullest stage uses.
         predicted_memory=max(float(stage.memory) / view.capacity(place) for stage, place in stages),
         **_formula_switches(view.training),
     )
@@ -73,12 +76,13 @@ def anchored(instance: HeterogeneousTraining) -> tuple[HeterogeneousTraining, li
         if record and _has_formulas_of(unmeasured.view.training, record):
             continue
 
-        # Evaluate the plan with FlashAttention on or off, as suits its GPUs.
+        # The first variant of the instance has FlashAttention on or off, as suits the plan's GPUs.
         variant = next(unmeasured._preparations_for(run.plan))
         evaluation = evaluate(variant, run.plan)
 
         if record:
-            # The run of another model or of a larger cluster may be beyond prediction here.
+            # The record has other formulas. Converting it takes a prediction on this instance,
+            # which may not exist for a run of another model or of a larger cluster.
             if _launch_violation(evaluation) is None and evaluation.objective.value is not None:
                 converted = _converted(variant.view, run.plan, record)
                 runs[index] = run.model_copy(update={"measured_on": converted})
@@ -146,9 +150,11 @@ def _impossible_time(
     """Return why a plan cannot have had this step time, and the fix; `None` if it can."""
     if not seconds:  # The run ran out of memory.
         return None
-    ratio = seconds / cast("float", evaluation.objective.value)
+    predicted_seconds = cast("float", evaluation.objective.value)
+    ratio = seconds / predicted_seconds
 
-    # MFU is inversely proportional to the step time, and `mfu_at_peak` is the highest possible.
+    # The model FLOPs utilisation (MFU) is inversely proportional to the step time. `mfu_at_peak` is
+    # the highest that the GPUs allow.
     measured_mfu = cast("float", evaluation.metrics["mfu"]) / ratio
     share_of_peak = measured_mfu / mfu_at_peak(view)
     if share_of_peak > 1:

@@ -10,7 +10,9 @@ from typing import Any
 import numpy as np
 
 COLLECTIVES = ("forward", "backward", "gradients", "sync", "update")
+"""The collectives of a training step, each of which has its own precision."""
 BITS = (16, 16, 16, 8, 4, [16, 8], [16, 4], [8, 4])
+"""A collective's bit width, or a list of widths to choose from. Repetition makes 16 likelier."""
 
 
 def draw(rng: np.random.Generator) -> dict[str, Any]:
@@ -35,7 +37,9 @@ def draw(rng: np.random.Generator) -> dict[str, Any]:
         "precision": _precision(rng),
         "policy": {
             "mixed": mixed,
+            # Whether the backward pass may use a second, more local copy of the parameters.
             "secondary": bool(rng.random() < 0.6),
+            # The choices for keeping gathered parameters in memory until the backward pass.
             "keep": [[False], [True], [False, True]][int(rng.integers(3))],
             "frameworks": _frameworks(rng),
         },
@@ -90,6 +94,7 @@ def _model(rng: np.random.Generator, topology: dict[str, Any], *, mixed: bool) -
 
     classes = [_layer_class(rng, index) for index in range(int(rng.integers(1, 3)))]
     if mixed and topology["kind"] == "hierarchy" and rng.random() < 0.4:
+        # The last class becomes a layer of experts, which are spread over the innermost level.
         classes[-1]["expert_parallel"] = topology["levels"][0]["fanout"]
     return {"classes": classes, **widths}
 
@@ -137,7 +142,7 @@ def _training(rng: np.random.Generator, *, is_torus: bool) -> dict[str, Any]:
 
 
 def _precision(rng: np.random.Generator) -> dict[str, Any]:
-
+    """Return the bit widths and the costs of quantisation, or nothing for the defaults."""
     if rng.random() < 0.5:
         return {}
 

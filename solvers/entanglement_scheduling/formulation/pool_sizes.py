@@ -40,8 +40,11 @@ class Choice(NamedTuple):
     """The option to serve one demand with one protocol; the arrays have an entry per pool."""
 
     literal: Any
+    """The variable x_jm."""
     job: Job
+    """The demand j."""
     mode: Mode
+    """The protocol m."""
     peak: IntArray
     """Most qubits held at once."""
     reserved: IntArray
@@ -67,6 +70,8 @@ def build_model(
     """
     model = load_cp_model().CpModel()
     budget = total_budget(view)
+
+    # `view.capacity` is the most qubits that each pool can get.
     size = [
         model.new_int_var(minimum, maximum, "")
         for minimum, maximum in zip(min_sizes(view), view.capacity, strict=True)
@@ -79,7 +84,7 @@ def build_model(
     ilp = PoolModel(model, communication, choices)
     _add_benders_cuts(ilp, view, tried)
 
-    sign = -1 if jobs.minimises else 1
+    sign = -1 if jobs.minimises else 1  # Values that are latencies are minimised.
     value = sign * sum(choice.mode.value * choice.literal for choice in choices)
     if is_relaxed:
         model.maximize(value)
@@ -98,6 +103,7 @@ def _add_one_protocol(model: Any, view: View, jobs: JobSet, *, is_relaxed: bool)
         literals = [model.new_bool_var("") for _ in job.modes]
         model.add_linear_constraint(sum(literals), int(job.mandatory), 1)
         for mode, literal in zip(job.modes, literals, strict=True):
+            # The shape says when the protocol holds which qubits; `busy` sums its qubit-slots.
             shape = view.shapes[job.demand][mode.alternative]
             peak = peak_use(shape, pools)
             # Reserving the peak for the whole period makes any start times feasible.
@@ -107,7 +113,10 @@ def _add_one_protocol(model: Any, view: View, jobs: JobSet, *, is_relaxed: bool)
 
 
 def _add_capacity(model: Any, size: list[Any], choices: list[Choice], hyperperiod: int) -> None:
-    """(3) Let each pool hold every chosen peak, and the qubit-slots reserved over a hyperperiod."""
+    """(3) Let each pool hold every chosen peak, and the reserved qubits on average.
+
+    The average is taken over the hyperperiod, a multiple of all periods, to keep the data integer.
+    """
     slots: list[list[Any]] = [[] for _ in size]
     for choice in choices:
         repetitions = hyperperiod // choice.job.period
@@ -140,5 +149,5 @@ def min_sizes(view: View) -> IntArray:
 
 
 def total_budget(view: View) -> int:
-    """Return the communication qubits of all nodes together."""
+    """Return the qubit budget: the `minimum` of each node, plus the `spare` qubits to allocate."""
     return int(view.network.minimum.sum()) + view.network.spare

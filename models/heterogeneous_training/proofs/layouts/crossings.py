@@ -52,9 +52,9 @@ class Crossings(NamedTuple):
         # The slowest stage takes no less than the one that waits, which has at least one layer.
         slowest_stage = self.wait + layer_time
 
-        # One path through 1F1B consists of round trips and of micro-batches on the slowest stage.
-        # For m micro-batches on p < m stages, their counts are 2 and m - p - 1. Another path stays
-        # on the slowest stage for all m.
+        # Two chains of dependent passes bound the time of 1F1B for m micro-batches on p stages:
+        #     trip_count * round_trip + slowest_count * slowest_stage, and m * slowest_stage.
+        # For p < m, the two counts are 2 and m - p - 1.
         trip_count, slowest_count = relaxation.round_trips, relaxation.periods
         blocked_time = trip_count * round_trip + slowest_count * slowest_stage
         blocked_time = np.maximum(blocked_time, relaxation.batches * slowest_stage)
@@ -83,8 +83,9 @@ def least_crossings(
 ) -> Crossings:
     """Return the crossings that each configuration has under any placement.
 
-    `times` has the minimum time of each type of boundary, as `[cluster, configuration]`. `sent` is
-    the bytes that all replicas of a stage together send per micro-batch.
+    `best_case.clusters` has the indices of the clusters that the stages may use. `times` has the
+    minimum seconds of each type of transfer, as `[cluster, configuration]`. All replicas of a stage
+    together have `stage_gpus` GPUs, and send `sent` bytes per micro-batch.
     """
     view = best_case.view
     stages = configs.stages
@@ -99,10 +100,13 @@ def least_crossings(
     nic_boundaries = (stages - 1) // stages_per_domain
 
     # The relaxation has already charged every boundary the best time of any stage, so a boundary
-    # over NICs adds only the difference.
+    # over NICs adds only the difference. That best time is `inner` for a stage in one cluster, and
+    # `sharing` for one that spans clusters and shares its domains with a neighbour.
     charged_times = times.sharing if best_case.may_mix else times.inner
     nic_time = times.nic.min(axis=0)
     excess = nic_boundaries * (nic_time - charged_times.min(axis=0))
+
+    # `nic_busy` is the part of a transfer's time for which it occupies the NICs.
     busy = np.where(nic_boundaries > 0, times.nic_busy.min(axis=0), 0)
     wait = np.where(nic_boundaries > 0, nic_time, 0)
 
@@ -128,6 +132,7 @@ def least_crossings(
 
     # The exchange of a tied embedding needs NICs if no two stages fit into a domain. It is free in
     # the cost model between clusters without a common fabric, so all must have one.
+    # `hop` returns the network path between two clusters, or `None` if there is none.
     all_share_fabrics = all(map(view.network.hop, combinations(best_case.clusters, 2)))
     has_distant_ends = (stages > 1) & (stages_per_domain == 1) & all_share_fabrics
     exchange = np.where(has_distant_ends, times.exchange.min(axis=0), 0)
@@ -165,7 +170,7 @@ def _uplink_time(
 
 
 def _ring_shares_nics(cluster: Cluster, stage_gpus: IntArray, stages: IntArray) -> BoolArray:
-    """Return whether some node's NICs carry two full boundaries in every placement of a ring.
+    """Return whether, in every placement of a ring, some node's NICs serve two stage boundaries.
 
     That is so if a stage fills the node, or if it lies within a node that the ring must leave.
     """

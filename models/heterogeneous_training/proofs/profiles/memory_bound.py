@@ -3,8 +3,12 @@
 `MemoryBounds` is a quick test, which counts every layer as the smallest. `memory_shortfalls` uses
 the real layers, and says how many bytes are lacking. Both are valid for every placement.
 
-A *family* fixes the parallelism degrees, and leaves the number of stages open. A *runner* is a pair
-of a cluster and a TP degree on which a replica of a stage can run.
+A *family* fixes the DP degree (`data`), the micro-batch size, whether the optimizer is `sharded`,
+and the allowed recomputations; it leaves the number of stages open. A *runner* is a pair of a
+cluster and a TP degree (`tensor`) on which a replica of a stage can run.
+
+`view.layer_costs` gives one GPU's `parameters`, and its bytes of activations per micro-batch
+(`kept`) and of `logits`, as arrays by layer. Its `workspace` is the bytes that any stage needs.
 """
 
 import functools
@@ -42,8 +46,10 @@ class MemoryBounds:
         # The k-th stage from the end holds k micro-batches in flight.
         batches = view.batches(family.data, family.micro_batch)
         in_flight = np.minimum(np.arange(1, stages + 1), batches)
+
+        # `state_bytes` is the weight, gradient and optimizer state of one parameter.
         state = parameters * view.state_bytes(family.data, family.sharded)
-        layer_bytes = np.maximum(state + in_flight * activations, _TINY_BYTES)
+        layer_bytes = np.maximum(state + in_flight * activations, _TINY_BYTES)  # [option, k]
 
         # Each stage takes the runner and the recomputation (axis 0) with which it holds most.
         layers_by_option = np.floor(free_memory / layer_bytes + _LAYER_COUNT_TOLERANCE)
@@ -62,8 +68,9 @@ class MemoryBounds:
             for recompute in family.recomputes:
                 costs = view.layer_costs(cluster, tensor, family.micro_batch, recompute)
 
-                # The first and the last layer each include a tied embedding, which a stage with
-                # both holds only once. In a model without other layers, the smallest includes it.
+                # The first and the last layer both count the `tied` parameters of a shared
+                # embedding, which a stage with both holds only once. That can overstate the
+                # smallest layer only if the model has no other layers.
                 parameters = costs.parameters.min()
                 if view.layers <= 2:
                     parameters -= costs.tied
@@ -95,7 +102,8 @@ def memory_shortfalls(view: View, family: Configuration, stages: int) -> FloatAr
 
             resident = resident_sums[end] - resident_sums[start] + costs.workspace
             excess = resident - view.memory_limit(cluster, tensor)
-            excess[0, -1] -= costs.tied * state_bytes  # One stage holds a tied embedding once.
+            # A stage with all layers holds a tied embedding once, not twice.
+            excess[0, -1] -= costs.tied * state_bytes
             excess = np.where(end > start, excess, np.inf)
             options.append((excess, activation_sums[end] - activation_sums[start]))
 

@@ -60,10 +60,11 @@ class _Capacities(NamedTuple):
 
 
 def _cluster_capacities(view: View, data: int, runners: Runners, speeds: _Speeds) -> _Capacities:
+    """Return the capacities, as arrays by cluster. A replica takes `tensor` GPUs, its TP degree."""
     top_speed, replicas, total_speed, pipeline_gpus = np.zeros((4, len(view.clusters)))
     for (cluster, tensor), speed in zip(runners, speeds.relative_speeds, strict=True):
         gpus = view.clusters[cluster].gpus
-        if view.may_mix:
+        if view.may_mix:  # A stage may have replicas in several clusters.
             replica_count = gpus // tensor
             pipeline_gpus[cluster] = gpus / data
         else:  # Only whole stages count.
@@ -120,8 +121,9 @@ def _total_work_bound(speeds: _Speeds, capacities: _Capacities) -> float:
     """Return a lower bound on T / m for any number of stages.
 
     1. Give the GPUs of each cluster any weight (a dual variable).
-    2. A pipeline needs at least the weighted GPU time m `weighted_time` for its micro-batches.
-    3. No GPU is busy for longer than T, so the pipeline has at most T times its GPUs' total weight.
+    2. The m micro-batches of a pipeline need a weighted GPU time of at least m * `weighted_time`.
+    3. No GPU is busy for longer than T, so the pipeline's GPUs offer at most T * `total_weight`.
+    4. Hence T / m >= `weighted_time` / `total_weight`.
     """
     total_weight = speeds.gpu_weights @ capacities.pipeline_gpus
     return float(speeds.weighted_time / total_weight)
@@ -180,6 +182,8 @@ def work_bounds(view: View, family: Configuration) -> FloatArray:
 
 def least_work_bound(view: View) -> float:
     """Return a bound in seconds on all configurations; infinite where none has a plan."""
+    # Among families that differ only in DP and have equally many micro-batches, the first of a
+    # group has the smallest DP degree, and its bound holds for the others.
     families = (family for family, _ in family_groups(view))
     bounded = _with_bounds(view, families, tick=lambda: None)
     return min((bound for bound, _ in bounded), default=math.inf)
@@ -188,7 +192,10 @@ def least_work_bound(view: View) -> float:
 def bounded_configurations(
     view: View, tick: Callable[[], None] = lambda: None
 ) -> list[tuple[float, Configuration]]:
-    """Return every configuration that may have a plan with its bound, the lowest bound first."""
+    """Return every configuration that may have a plan with its bound, the lowest bound first.
+
+    `tick` is called once per family, and may raise an exception to stop the work.
+    """
     return sorted(_with_bounds(view, view.families(), tick))
 
 
@@ -202,6 +209,9 @@ def _with_bounds(
 
     for family in families:
         tick()
+
+        # `indivisible` tests whether the degrees fail to divide the batch or the layers. A family
+        # that fails with a single stage fails with any number.
         if view.indivisible(family.data, family.micro_batch, interleave=1, stages=1):
             continue
         runners = runners_of(view, family)
@@ -212,7 +222,7 @@ def _with_bounds(
         bounds = by_work.time_bounds(family, runners).tolist()
         may_fit = (by_memory.max_layers(family, runners, len(bounds)) >= view.layers).tolist()
 
-        for stages in view.pipelines:
+        for stages in view.pipelines:  # The allowed numbers of stages.
             if stages > len(bounds) or not may_fit[stages - 1]:
                 continue
             if not view.indivisible(family.data, family.micro_batch, family.interleave, stages):

@@ -4,7 +4,9 @@ A `Pool` is a set of identical nodes, and its `Tiers` are the links inside and b
 domains. Each tier becomes one level of the hierarchy. A *calibration* is the set of efficiency
 constants of a GPU, which turn the peak rates of its links into achieved ones.
 
-The functions write into an `Expansion`; `given` holds the fields that the user wrote.
+The functions write into an `Expansion`. Its `fields` are the derived input, its `sources` map each
+derived path to the field that a user edits to change it, and its `uses` name the inputs that had an
+effect. `given` holds the fields that the user wrote.
 """
 
 from collections.abc import Iterator, Mapping
@@ -25,8 +27,8 @@ def add_cluster(
     expansion: Expansion, cluster: Cluster, job: Job, given: Mapping[str, Any]
 ) -> Tiers:
     """Add the hardware of a cluster, and return its tiers."""
-    # Flat rings price oversubscribed switches one by one. Other algorithms cannot, so for them
-    # `tiers_of` reduces the rate of the whole network instead.
+    # The cost model of flat rings (one ring through all levels) includes oversubscribed switches.
+    # For other algorithms, `by_phase=False` reduces the rate of the whole network instead.
     prices_switches = uses_flat_rings(given)
     tiers = tiers_of(cluster, by_phase=prices_switches)
 
@@ -61,7 +63,9 @@ def _add_machine(expansion: Expansion, tiers: Tiers, job: Job, given: Mapping[st
         }
         for tier in tiers.inner
     ]
-    # If there is a second inner level, it joins the packages of GPUs with several dies.
+
+    # The inner tiers are those within a domain. There are two if a package has several dies, each
+    # of which counts as a GPU: the first joins the dies, and the second the packages.
     has_package_mesh = len(levels) > 1 and pool.gpu.link == "mesh" and tiers.inner[1].size > 1
     if has_package_mesh:
         levels[1]["efficiency"] = list(_mesh_curves(tiers, calibration.link_efficiency))
@@ -80,25 +84,28 @@ def _add_machine(expansion: Expansion, tiers: Tiers, job: Job, given: Mapping[st
 
 def _link_calibration(pool: Pool, job: Job) -> Calibration:
     """Return the calibration that gives the efficiencies of the links."""
-    default_calibration = pool.fit
-    if not job.sequence:  # No framework's step is estimated without a sequence length.
+    default_calibration = pool.fit  # It does not depend on the job's framework.
+
+    # Without a sequence length no training step is estimated, so the framework plays no part.
+    if not job.sequence:
         return default_calibration
     if job.framework:
         return framework_calibration(pool, job)
 
-    # For a GPU with few published runs (Frontier's), the latency of the ring steps is fitted
-    # together with the default calibration, so the two are kept together.
+    # The user named no framework, so the job's default one applies. The exception is a GPU with
+    # few published runs, such as the MI250X: its ring latency was fitted with `pool.fit`.
     has_few_runs = bool(validation_notes(pool.gpu))
     return default_calibration if has_few_runs else framework_calibration(pool, job)
 
 
 def _network_level(tiers: Tiers, network: Network, network_efficiency: float) -> dict[str, Any]:
     """Return the outermost level of `topology`, whose NICs connect the NVLink domains."""
-    nic = network.nic.under_nccl()
+    nic = network.nic.under_nccl()  # With the efficiency and latency of NCCL's rings.
     efficiency = nic.model_dump(mode="json")["efficiency"]
     latency = nic.one_way_latency
 
-    # Measured curves include the losses of the software, but a single number does not.
+    # The efficiency is either measured curves, which include the losses of the software, or a
+    # single number, which does not.
     is_single_number = isinstance(efficiency, float)
     if is_single_number:
         efficiency *= network_efficiency
@@ -141,7 +148,8 @@ def add_memory(expansion: Expansion, pool: Pool, job: Job) -> None:
     # The allocator reserves more than the tensors need, which may lower the limit further. A user
     # who has raised the share has chosen a smaller safety margin instead.
     has_raised_share = job.memory_share > Job().memory_share
-    if job.sequence and not has_raised_share:
+    estimates_step = bool(job.sequence)  # That takes a sequence length.
+    if estimates_step and not has_raised_share:
         allocatable = allocatable_bytes(pool.gpu.memory, framework_calibration(pool, job))
         if allocatable > 0:  # It is negative for a tiny GPU.
             limit = min(limit, allocatable)

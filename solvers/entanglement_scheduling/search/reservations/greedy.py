@@ -47,7 +47,8 @@ def plain_plan(view: View, demands: Iterable[int], share: float = 1.0) -> Reserv
                 continue
 
             route = Route(view, demand, links)
-            # If no size that the network can hold meets the demand, the result is too large to fit.
+            # Find the smallest m that gives the rate. `route.most` is the largest m that the route
+            # can hold; if none suffices, the result is one more, and fails the test below.
             size = route.fewest(share * view.rate[demand], limit=route.most)
             reservation = route.reserve(size)
             remaining = free_memories - memories_held(view, [reservation])
@@ -62,9 +63,10 @@ def first_fit(view: View, plan: ReservationPlan) -> ReservationPlan:
 
     Only candidates that have been computed already are used.
     """
+    # By demand, the list of its candidates. The `held` of each is the memories that it takes.
     candidates = view.known_reservations
     value = demand_values(view)
-    served = by_demand(plan)
+    served = by_demand(plan)  # The reservations of each admitted demand.
     in_use = memories_held(view, plan.reservations)
 
     def priority(demand: int) -> tuple[bool, bool, float]:
@@ -75,6 +77,7 @@ def first_fit(view: View, plan: ReservationPlan) -> ReservationPlan:
     for demand in sorted(servable, key=priority, reverse=True):
         used_by_others = in_use - memories_held(view, served.get(demand, ()))
         for candidate in candidates[demand]:
+            # `affords` tests whether some allocation of the qubit budget provides these memories.
             if view.network.affords(used_by_others + candidate.held):
                 served[demand] = list(candidate.reservations)
                 in_use = used_by_others + candidate.held
@@ -85,7 +88,11 @@ def first_fit(view: View, plan: ReservationPlan) -> ReservationPlan:
 
 
 def best_answer(view: View, *plans: object) -> Answer:
-    """Return the best of the reservation plans that admit all mandatory demands after first fit."""
+    """Return the best of the reservation plans that admit all mandatory demands after first fit.
+
+    Arguments that are not reservation plans are skipped. Among plans of equal value, that with the
+    most reservations wins; `plan.demand` has the demand of each reservation.
+    """
     filled = (first_fit(view, plan) for plan in plans if isinstance(plan, ReservationPlan))
     feasible = [plan for plan in filled if not any(mandatory_violations(view, plan.demand))]
     if not feasible:
@@ -109,7 +116,8 @@ def initial_solution(instance: EntanglementScheduling, run: Run) -> Answer | Non
 
     answer = best_answer(view, EMPTY, plain)
     run.report("insertion", answer=answer)
-    if len(view.known_reservations) < len(view.demands):
+    was_cut_short = len(view.known_reservations) < len(view.demands)
+    if was_cut_short:
         return replace(answer, stopped_by=run.stopping())
 
     total_value = math.fsum(demand_values(view))

@@ -1,12 +1,12 @@
 """Upper bounds on the layers that fit into the memory of a pipeline stage.
 
 The pipeline has p stages, m micro-batches, and v chunks (virtual stages) per stage. Earlier stages
-hold more chunks in flight, so the bounds depend on the stage's *position* in the pipeline. To count
-unequal layers together, each kind of layer has a *weight*, and the bounds are on the total weight.
+hold more chunks in flight, so the bounds depend on the *position*: a run of consecutive stages. To
+count unequal layers together, each kind of layer has a *weight*, and the bounds are on the total.
 
-Arrays are `[type of slot, cluster, variant, part or position, configuration]`. The first three axes
-are the stage's choices of GPUs, TP degree and recomputation. The parts are the kinds of layer, the
-embedding and the output layer.
+Arrays are `[type of slot, cluster, variant, part or position, configuration]`. A *slot* is the GPUs
+for one stage, a *variant* its TP degree and recomputation, and a *configuration* a choice of the
+parallelism degrees. The parts are the kinds of layer, the embedding and the output layer.
 """
 
 from typing import NamedTuple
@@ -41,7 +41,7 @@ class Memory(NamedTuple):
     activations: FloatArray
     """The bytes that a layer keeps for one micro-batch."""
     depth: IntArray
-    """Chunks in flight at each position; all count as the largest of the stage."""
+    """Chunks in flight, as `[position, configuration]`; each counts as the stage's largest."""
 
 
 def stage_memory(
@@ -50,6 +50,7 @@ def stage_memory(
     """Return the memory that remains for layers, given the chunks in flight at each position."""
     # A stage with d stages after it holds d + 1 chunks in plain 1F1B, and 2 d + (v - 1) p + 1 with
     # interleaving, but never more than the m v of an iteration.
+    # `min_downstream` is the smallest d among the stages of a position.
     chunks = configs.interleave
     interleaved_depth = 2 * positions.min_downstream + (chunks - 1) * configs.stages + 1
     depth = np.where(chunks == 1, positions.min_downstream + 1, interleaved_depth)
@@ -57,6 +58,8 @@ def stage_memory(
 
     # A negative amount rules out the slots on which a stage cannot run.
     free_memory = np.where(costs.is_possible, costs.free_memory, -1)[:, :, :, None]
+
+    # `end_costs` charges the embedding to the first position, and the output layer to the last.
     available = free_memory - end_costs(costs.resident, positions)
 
     # The embedding keeps activations for each micro-batch in flight, of which there are at most m.
@@ -80,10 +83,12 @@ def _capacity_of_even_chunks(memory: Memory, weights: FloatArray, chunks: IntArr
 
     A layer's activations are then held `depth` / v times.
     """
-    # Insert an axis for the position after that for the kind of layer, which is then removed.
+    # `layer_bytes` is `[..., kind of layer, position, configuration]`.
     activations = memory.activations[..., None, :]
     resident = memory.resident[..., None, :]
     layer_bytes = resident + memory.depth / chunks * activations
+
+    # `per_weight` takes the smallest ratio of bytes to weight over the kinds of layer (`PART_AXIS`).
     bytes_per_weight = per_weight(layer_bytes, weights[:, None]).squeeze(PART_AXIS)
     return np.asarray(memory.available / np.maximum(bytes_per_weight, TINY))
 
@@ -97,6 +102,7 @@ def _capacity_of_whole_layers(memory: Memory, weights: FloatArray, chunks: IntAr
     For example, take v = 2, 10 resident bytes per layer and 30 bytes of activations per round.
     Then 140 bytes hold two full rounds of 50, and a partial round of one layer: 5 layers in all.
     """
+    # Every layer counts as the smallest of weight 1. `TINY` avoids a division by zero.
     resident = np.maximum(per_weight(memory.resident, weights), TINY)
     round_activations = memory.depth * per_weight(memory.activations, weights)
     round_bytes = chunks * resident + round_activations
