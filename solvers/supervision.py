@@ -1,8 +1,8 @@
 """Enforces a run's time limit and Ctrl-C on a worker process, while waiting for its answer.
 
 At the time limit or on Ctrl-C, the worker gets a short *grace period* to answer, and is then
-killed. A second Ctrl-C kills it at once. `run.reserve` is the time that the verification of the
-answer will take afterwards.
+killed. A second Ctrl-C kills it at once. The grace period is chosen so that a run, including the
+later verification of its answer, exceeds its time limit by at most 10 % plus one second.
 """
 
 import signal
@@ -19,7 +19,6 @@ from planner.solvers.messages import Report
 POLL_SECONDS = 0.05
 """Longest wait for one message of the worker."""
 
-# The grace period keeps the overrun of a time limit within 10 % and a second.
 _INTERRUPT_GRACE = 1.0
 """Seconds of grace after Ctrl-C."""
 _BASE_GRACE = 0.3
@@ -39,8 +38,8 @@ def supervise(child: Child, run: Run, interrupts: list[float]) -> tuple[Any, Sto
     Returns
     -------
     tuple
-        The last message: an `Answer`, a `Failure` or `Gone`. With `Gone`, the second value is the
-        reason for which the worker had to stop, if there was one. Otherwise it is `None`.
+        The first message that is not a progress `Report`, such as an `Answer` or a `Failure`, and
+        `None`. If the worker ended without one, `Gone` and the reason why it had to stop, if any.
     """
     kill_at: float | None = None
     reason: StopReason | None = None
@@ -63,8 +62,8 @@ def supervise(child: Child, run: Run, interrupts: list[float]) -> tuple[Any, Sto
         # Each new reason to stop starts a grace period, and the earliest deadline counts.
         new_reason = run.stopping()
         if new_reason is not None and new_reason != reason:
-            # The worker sees the time limit itself. It reports any stop request as an interrupt,
-            # so one is sent only for a real interrupt.
+            # The worker watches the time limit itself. Asking it to stop at that limit would make
+            # it report an interrupt instead.
             if new_reason == "interrupt":
                 child.ask_to_stop()
             reason = new_reason
@@ -74,7 +73,7 @@ def supervise(child: Child, run: Run, interrupts: list[float]) -> tuple[Any, Sto
         if len(interrupts) > 1:
             child.end()
         elif kill_at is not None and time.monotonic() > kill_at:
-            child.end_after_message()
+            child.end_after_message()  # Kills it, unless it is still sending a message.
 
 
 def _grace(run: Run, reason: StopReason) -> float:
@@ -82,10 +81,11 @@ def _grace(run: Run, reason: StopReason) -> float:
     if reason == "interrupt":
         return _INTERRUPT_GRACE
 
-    # A run may exceed its limit by 10 % and a second. A short verification fits into that second,
-    # which leaves the 10 % for waiting. The time that a longer one needs must not be spent waiting.
+    # A short verification fits into the one second of allowed overrun, which leaves the 10 % for
+    # waiting. A longer verification needs that share itself.
+    verification_seconds = run.reserve
     extra = 0.0
-    if run.reserve < _SHORT_VERIFICATION:
+    if verification_seconds < _SHORT_VERIFICATION:
         extra = _GRACE_SHARE * (run.budget.time_limit or 0.0)
     return _BASE_GRACE + min(extra, _MAX_EXTRA_GRACE)
 

@@ -1,8 +1,12 @@
 """What-if searches around a training plan: only its fastest GPU type, or a nearby global batch.
 
 Each piece of advice solves a modified instance briefly, and returns a sentence that compares the
-throughputs. `seconds` is always the iteration time of the given plan. The searches raise
-`StoppedError` when their run is over. A *pool* is one of the instance's clusters.
+throughputs. `seconds` is always the iteration time of the given plan. A *pool* is one of the
+instance's clusters, and `view.alive` has the indices of those with nodes.
+
+`quick_search` spends a given number of search steps. It returns its best plan as `solution`, or
+`None` there, and that plan's iteration time as `objective`. It raises `StoppedError` when its run
+is over.
 """
 
 from planner.models.descriptions.shipped import lacks_bf16
@@ -27,7 +31,7 @@ MIN_GAIN_FROM_IDLE_GPUS = 0.02
 MIN_GAIN = 0.05
 """The same for any other batch."""
 _STEPS = 300_000
-"""Effort of the search at each batch."""
+"""Search steps for each batch that is tried."""
 
 
 def mixing_advice(
@@ -43,22 +47,24 @@ def mixing_advice(
 
     fastest = max((pool.gpu for pool in pools), key=lambda gpu: (gpu.peak or 0, gpu.memory)).name
     fast_pools = frozenset(i for i in view.alive if view.clusters[i].gpu.name == fastest)
-    # The GPUs that lack bf16 are those that cannot run FlashAttention.
+
+    # `alone` is the instance with only those pools. A GPU without bf16 cannot run FlashAttention.
     alone = on_clusters(instance, fast_pools)._with_flash_attention(not lacks_bf16(fastest))
     search = quick_search(alone, run, ALONE_STEPS)
     gpus = f"{alone.view.gpus:,} {fastest} alone"
     if search.solution is None:
         return f"No plan was found on the {gpus}."
 
-    # If the user has measured real runs (`corrections.ran`), these scale the predicted times. Which
-    # runs apply depends on the number of GPUs in the instance, which is smaller in `alone`. For a
-    # fair comparison, the new plan is therefore timed again on the full instance. The first variant
-    # from `_preparations_for` has the FlashAttention setting that suits the plan's GPUs.
+    # This is the full instance, with the FlashAttention setting that suits the new plan's GPUs.
     full_view = next(instance._preparations_for(search.solution)).view
-    if full_view.corrections.ran:
+
+    # Measured runs scale the predicted times. Which runs apply depends on the number of GPUs, which
+    # is smaller in `alone`. For a fair comparison, the new plan is timed on the full instance.
+    has_measured_runs = bool(full_view.corrections.ran)
+    if has_measured_runs:
         search.objective = Iteration(full_view, search.solution).time
 
-    # Cache the plan for the headline's baseline of the best pool alone, to spare it this search.
+    # Cache the plan, since the summary of the result also compares with these pools alone.
     full_view.best_alone[fast_pools] = search.solution, search.objective
 
     gain = search.objective / seconds - 1
@@ -133,8 +139,10 @@ def batch_advice(
 
 
 def idle_gpu_advice(instance: HeterogeneousTraining, plan: PipelinePlan) -> str | None:
-    """Return which GPUs are idle; under cost model 2, also look for a batch that uses them."""
-    if not instance.view.costs.prices_layouts:
+    """Return which GPUs are idle and, where possible, a batch that uses them."""
+    # `quick_search` is for a described `model` under the current cost model, not for profiles.
+    can_search = instance.view.costs.prices_layouts
+    if not can_search:
         return idle_words(instance, plan)
     seconds = Iteration(instance.view, plan).time
     return batch_advice(instance, plan, seconds, Run(), field="training.global_batch=")

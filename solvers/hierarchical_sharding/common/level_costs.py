@@ -1,9 +1,11 @@
 """Closed-form communication time at one level of the cluster, and the time of quantisation.
 
 At a level, a plan shards the parameters s_p ways, their secondary copy s_q ways, the gradients s_g
-ways and the optimizer state s_o ways; these degrees are the level's *chain* s. The tuples P and R
-are the products of the chains below and above that level. The *shard counts* S = P s R are the
-products over all levels.
+ways and the optimizer state s_o ways; these degrees are the level's *chain* s. The secondary copy
+is a more local one for the backward pass, as in ZeRO++; without it, s_q = s_p.
+
+For each x of p, q, g and o, P_x is the product of s_x over the levels below this one, and R_x that
+over the levels above. The *shard count* S_x = P_x s_x R_x is the product over all levels.
 
 `keep` means that gathered parameters stay in memory, so that the backward pass needs no all-gather.
 """
@@ -41,13 +43,14 @@ class StepVolumes:
     update: float
     """The all-gather of the new parameters, once per step."""
     calls: float
-    """Buckets of all layers; each pays the latency of every ring step."""
+    """The calls of one collective, one per bucket of each layer. Each pays every ring's latency."""
     microbatches: int
     keep: bool
 
 
 def step_volumes(view: View, microbatches: int, keep: bool, bits: Bits) -> StepVolumes:
     """Return the volumes that each collective sends in an optimizer step, in bytes."""
+    # `wire_share` is the bytes sent per byte of 16-bit data, including the quantisation scales.
     sent = {name: view.wire_share(bits[name]) for name in COLLECTIVES}
     weight_bytes = view.parameter_bytes * view.parameters
     gradient_bytes = view.gradient_bytes * view.parameters
@@ -87,13 +90,16 @@ def level_time(
     the lower levels divide that by P_o / P_g, which leaves V / (P_o s_g R_g).
     """
     machine = view.machine
-    fanout = view.layers[0].fanout
-    children = fanout[level]
+    fanout = view.layers[0].fanout  # The data-parallel members at each level.
+    children = fanout[level]  # n
+
+    # The closed form needs an efficiency that does not depend on the size of the message.
     efficiency = machine.efficiency[level].constant
     assert efficiency is not None
     rate = float(machine.rate[level]) * efficiency
 
     # P (`below_*`) has one entry per row of the result, and R (`above_*`) one per column.
+    # `by_state` puts the degrees of each chain into the order p, q, g, o.
     s_p, s_q, s_g, s_o = by_state(chain[None, :])[0].tolist()
     counts_below = by_state(below)  # Shape (rows, 4).
     counts_above = by_state(above)  # Shape (columns, 4).
@@ -138,6 +144,8 @@ def kernel_time(
     shards_p, shards_q, shards_g, shards_o = shard_counts.T.astype(np.float64)
     weight_bytes = view.parameter_bytes * view.parameters
     gradient_bytes = view.gradient_bytes * view.parameters
+
+    # The seconds per byte that each collective spends on quantisation.
     kernel = {
         name: getattr(view.precision.kernel, name) if bits[name] < UNQUANTISED else 0.0
         for name in COLLECTIVES

@@ -42,6 +42,9 @@ class Packing:
 
     Attributes
     ----------
+    table
+        The fixed data. `options[j]` lists the options of demand j, and `pools[j]` the pools that
+        they use. `option_use[j]` is the mean number of qubits held, as (options, those pools).
     placed
         The timetable: the option and starts of each admitted demand.
     occupancy
@@ -56,12 +59,15 @@ class Packing:
     def __init__(self, table: OptionTable) -> None:
         self.table = table
         self.placed: dict[int, Placement] = {}
-        self.occupancy = Occupancy(table.view.network, math.lcm(*table.menu))
+        all_periods = table.menu
+        self.occupancy = Occupancy(table.view.network, math.lcm(*all_periods))
 
         pool_count = len(table.pool_size)
         self.busy = np.zeros(pool_count)
         self.placed_use = np.zeros((len(table.view.demands), pool_count))
-        self._holds: dict[tuple[int, int], list[Hold]] = {}  # A cache, by demand and option.
+
+        # A cache, by demand and option, of the intervals in which one repetition holds qubits.
+        self._holds: dict[tuple[int, int], list[Hold]] = {}
 
     def restart_from(self, placed: dict[int, Placement]) -> None:
         """Continue from another timetable of these options."""
@@ -104,6 +110,8 @@ class Packing:
             if not holds:
                 holds = self._holds[j, index] = holds_of(option)
 
+            # A strict option must start exactly one period apart, to keep the demand's jitter limit.
+            # `feasible` has a bit for each possible start, and is 0 if some period has none.
             is_strict = self.table.is_strict(j, option)
             feasible = occupancy.free_starts(
                 option, holds, is_strict=is_strict, may_spend=may_spend

@@ -56,15 +56,15 @@ from planner.solvers.expert_placement.search.traffic.stages.replicas import (
     without_replicas,
 )
 
-# Shares of the remaining time, if there is a time limit.
+# Shares of the remaining time, if there is a time limit. `run.part(share)` is a run of that length.
 SEARCH_SHARE = 0.7  # For the search that precedes the bounds.
 DENOISING_SHARE = 0.5  # Of the time for that search.
 INITIAL_SOLUTION_SHARE = 0.25
 
 INITIAL_SOLUTION_SWEEPS = 6
-"""Sweeps of graduated assignment for the initial solution."""
+"""Sweeps over all layers for the initial solution."""
 MIN_EXPERTS_TO_DENOISE = 32
-"""Experts per layer from which the option `shrinkage` is on by default, if tokens are held out."""
+"""Experts per layer from which token counts are denoised by default, if tokens are held out."""
 TABU_STEPS = 4000
 """Target number of tabu steps in one sweep over all layers."""
 MAX_STALE_SWEEPS = 5
@@ -79,11 +79,12 @@ _DENOISED_NOTE = (
 def solve(view: View, run: Run) -> Answer:
     """Return a placement for `affinity`, `max_link` or `fan_out`, with a bound."""
     unreplicated = without_replicas(view)
-    allowed = padded_pins(unreplicated)
+    allowed = padded_pins(unreplicated)  # [L, experts, G], or `None` without pins.
 
     # Every search needs a start within the load cap and the pins.
     caps = None
-    if view.fields.limits.peak_to_average is not None:
+    has_load_cap = view.fields.limits.peak_to_average is not None
+    if has_load_cap:
         start_or_failure = start_within_cap(view, run)
         if isinstance(start_or_failure, Answer):
             return start_or_failure
@@ -93,6 +94,7 @@ def solve(view: View, run: Run) -> Answer:
         # With zero costs, this finds any assignment that satisfies the pins.
         gpu_of = np.array([balanced_assignment(np.zeros(pins.shape), pins) for pins in allowed])
     else:
+        # Put the experts in index order on the `width` = G c slots of a layer.
         contiguous = np.arange(unreplicated.width) // unreplicated.slots  # Such as [0, 0, 1, 1].
         gpu_of = np.tile(contiguous, (view.layers, 1))
 
@@ -104,7 +106,9 @@ def solve(view: View, run: Run) -> Answer:
 def initial_affinity_placement(view: View, run: Run) -> IntArray:
     """Return a fast placement [L, G, c] for `affinity`, which ignores the load cap and pins."""
     counts = _pad_to_slots(without_replicas(view), view.profile.transitions)
-    # Graduated assignment uses no symmetries of the GPUs, so none are computed.
+
+    # Graduated assignment sharpens `soft` [L, experts, G], each expert's probability for each GPU.
+    # It uses no symmetries of the GPUs, so none are computed.
     chain = LayerChain(counts, view.distance, Symmetry([]))
     soft = chain.graduated_assignment(
         INITIAL_SOLUTION_SWEEPS, run.rng("draft"), run.part(INITIAL_SOLUTION_SHARE)
@@ -116,17 +120,18 @@ def _solve_chain(view: View, gpu_of: IntArray, caps: list[LoadCap] | None, run: 
     """Search from `gpu_of`, compute the bound, and resume the search in the remaining time."""
     unreplicated = without_replicas(view)
     denoises = _should_denoise(view, run)
-    sdp_option = bool_option(run, "sdp")
+    sdp_option = bool_option(run, "sdp")  # Whether to compute the semidefinite bound, if given.
     notes = (_DENOISED_NOTE,) if denoises else ()
 
     def answer_with(gpu_of: IntArray) -> Answer:
-        # `relabelled` renumbers interchangeable GPUs to suit any current placement.
+        # Add the replicas, and renumber interchangeable GPUs to suit any deployed placement.
         placed = relabelled(view, full_placement(view, gpu_of))
         return replace(answer_of(view, placed), notes=notes)
 
     run.report("start", answer=answer_with(gpu_of))
     search_run = run.part(SEARCH_SHARE)
 
+    # `counts` [L - 1, experts, experts] has the tokens from each expert to each of the next layer.
     counts = view.profile.transitions
     denoising_stop = None
     if denoises:
@@ -151,7 +156,7 @@ def _solve_chain(view: View, gpu_of: IntArray, caps: list[LoadCap] | None, run: 
 
 
 def _should_denoise(view: View, run: Run) -> bool:
-    """Return the option `shrinkage`, or else its default."""
+    """Return whether to smooth the counts against overfitting, which is the option `shrinkage`."""
     requested = bool_option(run, "shrinkage")
     if requested is not None:
         return requested
@@ -175,6 +180,7 @@ def _continue_search(answer: Answer, rounds: Iterator[Answer], run: Run) -> Answ
     if run.remaining() is None:
         return answer
 
+    # A cost within the requested relative gap of the lower bound ends the search.
     target = answer.certificate.bound * (1 + max(run.budget.gap, 1e-9))
     best_cost = answer.objective or 0.0
     while best_cost > target and not run.stopping():
@@ -221,6 +227,7 @@ def _solve_fan_out(view: View, gpu_of: IntArray, caps: list[LoadCap] | None, run
             stale_sweeps = stale_sweeps + 1 if (gpu_of == before).all() else 0
 
     run.report("start", answer=current_answer(), bound=proof.bound)
+    # `effort` is the user's factor on the length of the search.
     answer = sweep(int(effort(run) * steps_per_layer))
     run.report("search", answer=answer, bound=proof.bound)
     return _continue_search(answer, further_sweeps(), run)
@@ -228,5 +235,5 @@ def _solve_fan_out(view: View, gpu_of: IntArray, caps: list[LoadCap] | None, run
 
 def _pad_to_slots(view: View, counts: FloatArray) -> FloatArray:
     """Return transition counts with a dummy expert, without tokens, for each empty slot."""
-    gpu_level, _ = levels(view)
+    gpu_level, _ = levels(view)  # The division of a layer's slots among GPUs, and among nodes.
     return gpu_level.padded(counts)

@@ -1,7 +1,8 @@
 """Iterative scaling (damped Bregman projections) for the min-max-load flow LP on two tiers.
 
 Among the routings within a time T, it seeks the one closest in relative entropy to splitting by
-link rates (Bregman 1967). Each link has a weight in (0, 1]. A round has two steps:
+link rates (Bregman 1967). A link's time is its load over its rate, and it has a weight in (0, 1].
+A round has two steps:
 
 1. Split every pair of leaves over the spines in proportion to its share by link rates, times the
    weights of the uplink and the downlink.
@@ -34,7 +35,9 @@ _MIN_RELATIVE_LOAD = 1e-6
 def share_by_rate(problem: LoadProblem) -> FloatArray:
     """Return share[pair, spine] in proportion to the narrower of the two links of each path.
 
-    A link's rate is taken relative to the total rate of its leaf.
+    Each pair sends its `amount` from the leaf `source` to the leaf `target`. `problem.up` and
+    `problem.down` are rate[leaf, spine], with 0 for no link. Here a link's rate is taken relative
+    to the total rate of its leaf.
     """
     up, down = (
         rate / np.maximum(rate.sum(axis=1, keepdims=True), np.finfo(float).tiny)
@@ -107,10 +110,11 @@ class _IterativeScaling:
         self.time = max(lower_bound, problem.degree())
         """The target T, which is a proven lower bound."""
         self.lengths = np.zeros(problem.up.shape), np.zeros(problem.up.shape)
-        """The link lengths that prove `time`."""
+        """The link lengths that prove `time`; zero until the weights have raised it."""
 
         self.best_amount = self._amount_by_rate
         self.best_time = np.inf
+        """The longest link time under `best_amount`, which is an upper bound on the optimum."""
 
     def route(self) -> tuple[FloatArray, FloatArray]:
         """Split every pair by the weights, keep the amounts if best, and return the link times."""
@@ -146,9 +150,10 @@ def bound_from_weights(
 ) -> tuple[float, tuple[FloatArray, FloatArray]]:
     """Return the bound on the time that the log-weights `up` and `down` give, and its link lengths.
 
-    With length = -log-weight / rate, no routing is faster than
+    A link e of rate r_e and weight w_e gets the length l_e = -log(w_e) / r_e. Let pair k have the
+    amount a_k, and a shortest path of length d_k. By LP duality, every routing takes a time
 
-        sum over pairs of amount * shortest distance / sum over links of rate * length.
+        T >= (sum_k a_k d_k) / (sum_e r_e l_e).
     """
     up_length, down_length = (
         np.divide(-log_weight, rate, out=np.zeros_like(log_weight), where=rate > 0)

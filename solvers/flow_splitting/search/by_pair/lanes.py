@@ -33,16 +33,22 @@ def assign_lanes(
     Parameters
     ----------
     flow, spine, size
-        One entry per subflow; no flow twice on a spine.
+        One entry per subflow: its index in `flows`, its spine and its size. No flow has two
+        subflows on one spine.
     time
-        If given, subflows may be split where a bundle would otherwise miss this time;
-        the split subflows then finish within it, or share the lanes evenly if that is impossible.
-        If not, subflows stay as they are: longest first on the least loaded lane (Graham 1969).
+        The target time. The subflows of a bundle that would miss it are split, so that they meet
+        it, or else share the lanes evenly. With `None`, only LPT (Graham 1969) is used.
+
+    Returns
+    -------
+    Routed
+        The flow, route and size of each subflow. A route number encodes a spine and both lanes.
     """
     if fabric.lanes == 1:
-        return Routed(flow, spine, size)
+        return Routed(flow, spine, size)  # Without parallel links, a route is just a spine.
 
-    # Each direction may split subflows into pieces, which inherit the other columns.
+    # Each direction may split subflows into pieces. `parent` is the subflow of each piece, from
+    # which it inherits the other columns.
     parent, up_lane, size = _assign_one_side(fabric.up, flows.source[flow], spine, size, time)
     flow, spine = flow[parent], spine[parent]
 
@@ -59,6 +65,8 @@ def _assign_one_side(
     Returns the subflow, the lane and the size of each piece. An unsplit subflow is one piece.
     """
     _, spines, lanes = rate.shape
+
+    # Number the bundles that are in use; `bundle` has that of each subflow.
     used_bundles, bundle = np.unique(leaf * spines + spine, return_inverse=True)
     lane_rate = rate.reshape(-1, lanes)[used_bundles]  # By [bundle, lane].
 
@@ -112,6 +120,7 @@ def _wrap(
     is_working = lane_rate > 0
     capacity = np.maximum(time * lane_rate.max(axis=1), bundle_load / is_working.sum(axis=1))
 
+    # The bins of McNaughton's rule are the working lanes of the bundles with a load.
     bin_bundle, bin_lane = np.nonzero(is_working & (bundle_load > 0)[:, None])
     subflow, bin_, piece_size = wrap_around(bundle, size, bin_bundle, capacity[bin_bundle])
     return subflow, bin_lane[bin_], piece_size

@@ -1,8 +1,11 @@
 """Greedy splitting of the items on the overloaded arcs of a Clos network.
 
-An item is the traffic between two switches that has so far taken one path. Paths are rows of
-`Clos.table`, which lists the arcs of every shortest path. The items that cause overloads are taken
-off their paths, and then divided over the free capacity, in any sizes or equally.
+An item is a flow, or all flows between two switches, that has so far taken one path. The items that
+cause overloads are taken off their paths, and then divided over the free capacity, in any sizes or
+equally. `items.capacity` is the load that each arc (a directed link) can carry in the target time.
+
+Paths are rows of `Clos.table`, which lists the arcs of every shortest path. An item may take the
+consecutive rows from `first_path[item]` on, which `candidates(item)` returns as arc[path, hop].
 """
 
 import numpy as np
@@ -37,6 +40,8 @@ def split_excess(
         if not subflows[item] or run.stopping() is not None:
             return None
 
+    # The plan lists subflows flow by flow. `flows.crosses` has the numbers of the flows that leave
+    # their switch, and `of_flow` has the item of each of these.
     subflow_counts = []
     paths: list[int] = []
     sizes: list[float] = []
@@ -76,6 +81,8 @@ def _split_freely(items: ClosItems, item: int, load: FloatArray) -> dict[int, fl
 
     subflows = {}
     while remaining > 0:
+        # A path's width is the least free capacity of its arcs. The capacities include a relative
+        # tolerance `SLACK` for rounding errors, which is not to be filled.
         width = (items.capacity[candidates] / (1 + SLACK) - load[candidates]).min(axis=1)
         widest = int(width.argmax())
         if width[widest] < negligible:

@@ -1,7 +1,7 @@
 """Unsplittable flows on a graph: local search, LP rounding, and a MILP on small instances.
 
 Each flow takes one path, and the objective is the highest utilisation (load over rate) of any arc.
-The stages below run on each step of the workload until it meets its lower bound:
+The stages below run on each step (a set of concurrent flows) until it meets its lower bound:
 
 1. `route_initially` builds a greedy routing.
 2. The multi-commodity flow LP gives a bound, and its solution is rounded to a second routing. Every
@@ -13,7 +13,8 @@ A graph that is a Clos network is first routed on its shortest paths only, which
 a network has many flows per pair of switches, it is called dense, and the LP comes before any moves
 of single flows.
 
-The stages keep the best routing in `state.single_paths`, and the solved LP in `state.master`.
+The `state` of a step has the best `objective` and lower `bound` that the stages have submitted. It
+keeps the best routing in `single_paths`, and the LP in `master`, which is `None` until it is built.
 """
 
 import math
@@ -63,7 +64,8 @@ def refuses(view: View) -> str | None:
     """Return why the method does not support a step, or `None`."""
     if view.network is None:
         return "it plans general graphs; use `exact` for leaf-spine fabrics"
-    if view.splitting != "whole":
+    may_split_flows = view.splitting != "whole"
+    if may_split_flows:
         return "it gives every flow one path; use `multi_commodity`, or set `splitting` to `whole`"
 
     flows = len(view.steps[0].traffic)
@@ -76,6 +78,8 @@ def solve(instance: FlowSplitting, run: Run) -> Answer:
     """Return the best single-path routing found, with its bounds."""
     if (infeasible := precheck(instance, refuses(instance))) is not None:
         return infeasible
+
+    # The last argument has the stages for the second objective, the latency.
     return solve_steps(instance.view, run, _stages_for, [minimise_latency])
 
 
@@ -162,7 +166,9 @@ def _has_wide_gap(state: GraphState) -> bool:
 
 
 def _suits_milp(state: GraphState) -> bool:
-    return len(group_flows(state.flows)) * len(state.network.rate) <= MAX_MILP_VARIABLES
+    class_count = len(group_flows(state.flows))
+    arc_count = len(state.network.rate)
+    return class_count * arc_count <= MAX_MILP_VARIABLES
 
 
 def _solve_milp(state: GraphState) -> bool:
@@ -187,7 +193,10 @@ def _solve_milp(state: GraphState) -> bool:
 
 
 def _route_clos(state: GraphState, *, by_pair: bool = False) -> SinglePathRouting | None:
-    """Return a routing on shortest paths, or `None` if the graph is no Clos network."""
+    """Return a routing on shortest paths, or `None` if the graph is no Clos network.
+
+    The routing aims at `state.bound`. With `by_pair`, all flows between two switches share a path.
+    """
     clos_routing = state.route_as_clos(state.run, by_pair=by_pair)
     if clos_routing is None:
         return None
@@ -198,7 +207,8 @@ def _route_clos(state: GraphState, *, by_pair: bool = False) -> SinglePathRoutin
 
 def _routing_of(state: GraphState, flow: IntArray, paths: Paths) -> SinglePathRouting:
     """Return the routing in which flow[i] takes path i."""
-    # On a Clos network, no flow takes a detour to avoid links that are within the bound anyway.
+    # Flows take no detour to avoid an arc of at most `harmless_utilisation`. On a Clos network,
+    # which has a `clos_routing`, that covers all arcs within the lower bound.
     harmless_utilisation = state.bound if state.clos_routing else 0.0
 
     routing = SinglePathRouting(state.network, state.flows, harmless_utilisation)
@@ -216,7 +226,7 @@ def _improve_and_submit(state: GraphState, routing: SinglePathRouting) -> None:
 
 def _recreate(state: GraphState, tries: float, seed: int, *, is_convex: bool = False) -> None:
     """Run ruin and recreate on the best routing, until `tries` attempts in a row fail."""
-    target = state.bound * (1 + COMBINATORIAL)
+    target = state.bound * (1 + COMBINATORIAL)  # The bound, with a tolerance for rounding errors.
     for routing in recreate(
         state.single_paths, target, state.run, seed=seed, tries=tries, is_convex=is_convex
     ):

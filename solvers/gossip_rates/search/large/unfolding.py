@@ -6,7 +6,7 @@ from which a bound is recomputed. Evaluating a plan and verifying a certificate 
 happen at growing intervals.
 
 The method is named after maximum variance unfolding, the dual of maximising the algebraic
-connectivity lambda_2 ("fastest mixing").
+connectivity lambda_2 ("fastest mixing"). The other objectives involve effective resistances.
 """
 
 from dataclasses import replace
@@ -63,6 +63,7 @@ def refuses(instance: GossipRates) -> str | None:
     """Return why reweighting does not apply to an instance, or `None`."""
     view = instance.view
     if view.objective in SYNCHRONOUS:
+        # These objectives choose the weights of a mixing matrix instead of rates.
         return synchronous.refuses_size(view)
     if view.objective not in RATE_OBJECTIVES:
         return "choosing edges is for `select_edges`"
@@ -100,11 +101,13 @@ def _weights(view: NetworkView, run: Run, gap: float) -> Answer:
     if deadline.stopping() is not None:
         return Answer(plan=metropolis_plan, stopped_by=deadline.ended_by, deterministic=False)
 
+    # Maximise lambda_2 with rates that sum to at most 1 at each node, and scale them to weights.
     mixing = _ReweightingRun(synchronous.as_mixing(view), deadline, gap).solve()
     assert isinstance(mixing.plan, RatesPlan)
     weights = synchronous.best_multiple(view, mixing.plan.rate)
     proof = None
     if isinstance(mixing.certificate, EmbeddingCertificate):
+        # The embedding of the nodes that bounds lambda_2 also gives a bound on the radius.
         proof = synchronous.radius_proof(view, mixing.certificate)
 
     radius = spectrum(view.nodes, view.ends, weights, dense=True).radius
@@ -136,6 +139,10 @@ class _ReweightingRun:
 
     `view`, `rate`, `calls` and `proof` cover all edges. The steps work on a `usable_view`, which
     omits the edges that the instance forbids.
+
+    If workers wake up by clocks (`view.clock`), `calls` is the part of each edge's rate that its
+    first end initiates; otherwise it is empty. `deadline.ended_by` is the reason for an early stop,
+    or `None`.
     """
 
     def __init__(self, view: NetworkView, run: Run, gap: float) -> None:
@@ -192,6 +199,7 @@ class _ReweightingRun:
         has_time_left = self.deadline.ended_by is None
         if has_time_left:
             reference = self.rate[self.view.usable]
+            # The value is a placeholder, which `_update_proof` replaces by the verified bound.
             self._update_proof(ReferenceCertificate(value=0.0, reference=reference))
 
     def _solve_messages(self, usable_view: NetworkView) -> None:
@@ -210,6 +218,7 @@ class _ReweightingRun:
     def _bound_without_inversion(self, usable_view: NetworkView) -> None:
         """Prove a first, weaker bound on sqrt(lambda_2 / R), with R the largest edge resistance.
 
+        That root is the merit which the steps maximise for `gradient_rate` and `fewest_messages`.
         The certificate of fastest mixing limits lambda_2. That suffices, since every plan has
         R >= (nodes - 1) / (sum of rates) by Foster's theorem.
         """
@@ -257,6 +266,7 @@ class _ReweightingRun:
         """Evaluate recent rates and adopt the best so far; return the seconds that this took."""
         start = self.run.elapsed()
         state.update_best()
+        # The merit is the quantity that the steps maximise. It is 0 until a plan has been evaluated.
         has_plan = state.merit > 0
         if has_plan:
             self.rate = self._on_all_edges(state.best_rate)
@@ -270,6 +280,8 @@ class _ReweightingRun:
         if self.view.objective == "total_resistance":
             return 1.0 / merit
         if self.view.objective == "fewest_messages" and self.view.total is not None:
+            # `total` is the budget of cost per unit of time, and the merit is the gradient rounds
+            # per unit of time. Their ratio is the cost per round.
             return self.view.total / merit
         return merit
 
@@ -292,7 +304,8 @@ class _ReweightingRun:
             return
 
         # The bound of a minimised objective is tighter if it is higher.
-        sign = 1 if self.view.objective in ("fewest_messages", "total_resistance") else -1
+        is_minimised = self.view.objective in ("fewest_messages", "total_resistance")
+        sign = 1 if is_minimised else -1
         if self.proof is None or sign * (bound - self.proof.value) > 0:
             self.proof = proof.model_copy(update={"value": bound})
 

@@ -25,9 +25,12 @@ def placed_plans(
     """Return up to four distinct plans: plain or striped, in either order of the clusters."""
     kinds = [kind for kind, _ in pipeline.stages]
 
+    # `pools.tier` maps each cluster that can run the model to its class of speed.
+    usable_clusters = list(pools.tier)
+
     # Clusters of one region are joined by fast links, so they are filled one after another.
     by_region = sorted(
-        pools.tier, key=lambda cluster: (pools.region[cluster], -view.clusters[cluster].gpus)
+        usable_clusters, key=lambda cluster: (pools.region[cluster], -view.clusters[cluster].gpus)
     )
 
     plans = []
@@ -66,8 +69,8 @@ def _assign_replicas(
             if cluster in pool.members and not view.cannot_run(cluster, tensor, family.micro_batch)
         ]
 
-        # A pass over the clusters takes one replica for every so many free GPUs. Plain first-fit
-        # takes all that fit, and striping makes a more sparing pass before that.
+        # A pass with the value g takes up to (free GPUs // g) replicas from each cluster. With
+        # g = `tensor` it takes all that fit. Striping first makes a pass with a larger g.
         passes = [tensor]
         if is_striped:
             unplaced = [kinds[other] for other in sequence[position:]]
@@ -92,7 +95,10 @@ def _assign_replicas(
 
 
 def _least_choice_first(kinds: list[StageKind]) -> list[int]:
-    """Order the stages: a pool before the pools that include it, then by falling TP degree."""
+    """Order the stages by how few clusters they can choose from, then by falling TP degree.
+
+    `pool.rank` is a key that sorts a pool before the pools that include its clusters.
+    """
     return sorted(
         range(len(kinds)), key=lambda stage: (*kinds[stage].pool.rank, -kinds[stage].tensor)
     )
@@ -132,7 +138,8 @@ def _aligned_hosts(
 ) -> tuple[list[list[Host]], bool]:
     """Return each stage's hosts, with GPUs numbered in this `sequence`, and whether all fit.
 
-    A TP group starts at a multiple of its size, which may leave a gap before it.
+    A host is a stage's run of consecutive GPUs in one cluster. A TP group starts at a multiple of
+    its size, which may leave a gap before it.
     """
     next_gpu = [0] * len(view.clusters)
     hosts = [list[Host]() for _ in tensors]

@@ -3,7 +3,10 @@
 There are L layers of E experts, and G GPUs with c slots per layer. The searches place every expert
 exactly once, in the view `without_replicas`: `gpu_of` [L, experts] gives the GPU of each.
 `full_placement` then fills the empty slots with *replicas*, which are further copies of experts.
-*Pins* (`view.allowed`) restrict experts to some GPUs.
+
+A placement [L, G, c] has the expert in each slot, or -1 if it is empty. `counts` [L - 1, E, E] has
+the recorded tokens from each expert to each of the next layer. `view.distance` [G, G] is the cost
+of moving a token. *Pins* (`view.allowed` [L, G, E], or `None`) restrict experts to some GPUs.
 """
 
 from dataclasses import replace
@@ -60,13 +63,15 @@ def _add_replicas(view: View, placed: IntArray) -> None:
 
         # Follow the tokens to the replicas that serve them, which gives the next layer's demand.
         if layer < len(counts):
-            _, served = dispatch(view, demand, slots)
-            demand = token_locations(view, slots, served) @ counts[layer]
+            _, served = dispatch(view, demand, slots)  # [G, E]: tokens that each GPU serves.
+            # [G, E]: the fraction of each expert's tokens that is now on each GPU.
+            locations = token_locations(view, slots, served)
+            demand = locations @ counts[layer]
 
 
 def _fill_empty_slots(view: View, layer: int, slots: IntArray, saving: FloatArray) -> None:
     """Fill each GPU's empty `slots` [G, c] with the allowed experts of highest `saving` [G, E]."""
-    is_already_held = holdings(slots, view.experts)
+    is_already_held = holdings(slots, view.experts)  # [G, E]
     saving[is_already_held] = -np.inf
 
     for gpu, ranking in enumerate(np.argsort(-saving, axis=1)):
