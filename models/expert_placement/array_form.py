@@ -38,7 +38,7 @@ class ExpertMaps(ArrayForm):
         # `width` is the slots of a layer on all GPUs. The `profile` is the recorded routing, whose
         # steps (batches of tokens) count separately only if the objective sums their peak loads.
         steps = view.profile.step_count if view.sums_steps else 1
-        # Only `fan_out` reads single tokens; `records[:, 0]` is their experts [token, k] in a layer.
+        # Only `fan_out` reads single tokens; `records[:, 0]` has one layer's experts [token, k].
         trace_entries = view.profile.records[:, 0].size if instance.objective == "fan_out" else 0
         table_entries = view.layers * view.gpus * view.width
         is_load_objective = instance.balances

@@ -110,7 +110,7 @@ class Packing:
             if not holds:
                 holds = self._holds[j, index] = holds_of(option)
 
-            # A strict option must start exactly one period apart, to keep the demand's jitter limit.
+            # A strict option must start exactly one period apart, to keep the jitter limit.
             # `feasible` has a bit for each possible start, and is 0 if some period has none.
             is_strict = self.table.is_strict(j, option)
             feasible = occupancy.free_starts(

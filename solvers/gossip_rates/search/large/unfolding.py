@@ -266,7 +266,7 @@ class _ReweightingRun:
         """Evaluate recent rates and adopt the best so far; return the seconds that this took."""
         start = self.run.elapsed()
         state.update_best()
-        # The merit is the quantity that the steps maximise. It is 0 until a plan has been evaluated.
+        # The merit is the quantity that the steps maximise. It is 0 until a plan is evaluated.
         has_plan = state.merit > 0
         if has_plan:
             self.rate = self._on_all_edges(state.best_rate)

@@ -88,7 +88,7 @@ def _capacity_of_even_chunks(memory: Memory, weights: FloatArray, chunks: IntArr
     resident = memory.resident[..., None, :]
     layer_bytes = resident + memory.depth / chunks * activations
 
-    # `per_weight` takes the smallest ratio of bytes to weight over the kinds of layer (`PART_AXIS`).
+    # `per_weight` takes the least ratio of bytes to weight over the kinds of layer (`PART_AXIS`).
     bytes_per_weight = per_weight(layer_bytes, weights[:, None]).squeeze(PART_AXIS)
     return np.asarray(memory.available / np.maximum(bytes_per_weight, TINY))
 
