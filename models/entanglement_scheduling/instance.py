@@ -73,7 +73,7 @@ class EntanglementScheduling(Fields):
         return compile_view(self._prepared())
 
     def _named_figures(self) -> dict[str, Any]:
-        """Return the field `hardware`, with its `profile` of device parameters as `nv_profile`."""
+        """Return the field `hardware`, with any named table of link settings written out."""
         profile = self.hardware.profile
         if profile is None:
             return {}

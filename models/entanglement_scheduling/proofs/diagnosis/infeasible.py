@@ -55,8 +55,8 @@ def unserved_reasons(view: View, certificate: UnservedCertificate) -> tuple[Reas
     """Return the reason for a mandatory demand without a usable candidate protocol."""
     demand = view.demands[certificate.demand]
 
-    # The message may suggest a rate, which is rounded down. A certificate without a period comes
-    # from a release that rounded to nearest, and its stored result must get the same message again.
+    # The message may suggest a rate, which is rounded down. A certificate without a period was
+    # stored by a release that rounded to nearest. Verification rebuilds its message unchanged.
     is_current_format = certificate.period is not None
     message = why_unserved(view, certificate.demand, round_down=is_current_format)
     message += _period_hint(view)

@@ -79,7 +79,7 @@ def solve(instance: FlowSplitting, run: Run) -> Answer:
     if (infeasible := precheck(instance, refuses(instance))) is not None:
         return infeasible
 
-    # The last argument has the stages for the second objective, the latency.
+    # The last argument has the stages for secondary objectives, which run even at the bound.
     return solve_steps(instance.view, run, _stages_for, [minimise_latency])
 
 
