@@ -1,7 +1,8 @@
 """The layer partitions of one pipeline as arrays, evaluated by the vectorised 1F1B recurrence.
 
 The caller gives a plan, `around`, which fixes everything but the number of layers of each stage.
-The instance must use cost model 2, which predicts the costs of a transformer `model`.
+An array `layers[stage]` then describes a plan, and `score` evaluates many such arrays at once.
+The instance must use `cost_model: 2`, which predicts the costs of a transformer `model`.
 """
 
 import numpy as np
@@ -44,27 +45,33 @@ class LayerPartitions(ArrayForm):
         self._around = around
         self._pipeline = pipeline
 
-        recomputes = pipeline.degrees.recomputes
+        recomputes = (
+            pipeline.degrees.recomputes
+        )  # The recomputation settings that a stage may have.
         self._recompute = np.array([[recomputes.index(stage.recompute)] for stage in around.stages])
         """The position in `recomputes` of each stage's setting, (stages, 1)."""
 
         self.axes = {"stage": range(pipeline.stages)}
-        self.limits = (1, view.layers)
+        self.limits = (1, view.layers)  # The range of an entry.
 
-        # The entries per partition in the largest temporary array, which has a table of stage costs
-        # as large as `pipeline.fixed` for each of a stage's chunks.
+        # `work_size` limits the partitions that are scored at once. It is the size, per partition,
+        # of the largest temporary array. That has one table of costs, as large as `pipeline.fixed`,
+        # for each chunk (virtual stage) of a stage.
         self.work_size = pipeline.chunks * pipeline.fixed.size
 
-        # A partition that has been run has its measured time, which the recurrence does not know.
-        # `ran` lists the repeated runs of each plan, and the first one serves to name the plan.
+        runs_by_plan = view.corrections.ran  # The user's measured runs, in one list for each plan.
         self._measured = [
-            (self.array(trial.plan), evaluate(instance, trial.plan))
-            for trial, *_ in view.corrections.ran.values()
-            if self._layout(trial.plan) == self._layout(around)
+            (self.array(first_run.plan), evaluate(instance, first_run.plan))
+            for first_run, *_ in runs_by_plan.values()
+            if self._layout(first_run.plan) == self._layout(around)
         ]
+        """The partitions that the user has run. Their measured times replace simulated ones."""
 
     def score(self, plans: IntArray) -> Scores:
-        """Simulate layers[plan, stage]; a partition that is incomplete or too thin has no time."""
+        """Return the iteration time of each partition `plans[plan, stage]`, and whether it fits.
+
+        The time is NaN if the layers do not add up, or if a stage has too few for its chunks.
+        """
         view = self._view
         pipeline = self._pipeline
         has_all_layers = plans.sum(axis=1) == view.layers
@@ -75,6 +82,7 @@ class LayerPartitions(ArrayForm):
         if is_valid.any():
             costs = pipeline.stage_costs(plans[is_valid], self._recompute)
             value[is_valid] = pipeline.simulate(costs)
+            # `overflow[stage, plan]` is the memory above the limit, as a share of that limit.
             feasible[is_valid] = (costs.overflow <= 0).all(axis=0)
 
         for layers, evaluation in self._measured:
@@ -96,7 +104,10 @@ class LayerPartitions(ArrayForm):
         return np.array([stage.layers for stage in plan.stages])
 
     def _layout(self, plan: PipelinePlan) -> object:
-        """Return all of a plan but its layers, with defaults; `None` if a cluster is unknown."""
+        """Return a key that is equal for plans which differ only in their layers.
+
+        It is `None` if the plan names a cluster that the instance lacks.
+        """
         hosts = (host for stage in plan.stages for host in stage.hosts)
         if any(host.cluster not in self._view.index for host in hosts):
             return None

@@ -8,8 +8,9 @@ on the iteration time select it:
 - The *period bound* comes from a test of whether the stages could process all layers within a given
   time. `table.prune` applies the test, and `table.bisect` finds the least time that passes it.
 
-Each public function is one stage of the search, and reads and updates the `LayoutSearch`. That
-holds the best plan so far as `solution`, and its time as `objective`.
+Each public function is one phase of the search, and updates the `LayoutSearch`. Its `objective` is
+the time to beat: that of the best plan (`solution`), or one set by the caller, or else infinite.
+Long computations call `search.tick`, which raises an exception once the search must stop.
 """
 
 import math
@@ -31,8 +32,7 @@ def certify_work_bound(search: LayoutSearch) -> None:
     # If stages may be spread over their cluster's nodes, the bounds must hold for such plans too.
     search.table = table.for_all_placements if search.may_spread else table
 
-    # A `PeriodCertificate` serves here too, since its verification applies the work bound first.
-    # If no family may fit into memory, it has no value, which claims that there is no plan.
+    # The certificate claims that no plan is faster than `value`, or with `None` that no plan fits.
     bounds = table.bounds[table.below(math.inf)]  # Of the families that may fit, the lowest first.
     search.certify(PeriodCertificate(value=float(bounds[0]) if len(bounds) else None))
 
@@ -62,7 +62,7 @@ def _growing_batches(search: LayoutSearch) -> Iterator[Configurations]:
     table = search.table
     families = table.below(math.inf)
     family_count = parameters.FIRST_FAMILIES
-    first_batch_size = parameters.FIRST_CONFIGURATIONS // search.cluster_count
+    first_batch_size = _size_for_clusters(search, parameters.FIRST_CONFIGURATIONS)
     while len(families):
         configs = table.configurations(families[:family_count])
         yield from configs.doubling_batches(first_batch_size)
@@ -71,25 +71,33 @@ def _growing_batches(search: LayoutSearch) -> Iterator[Configurations]:
         family_count *= parameters.FAMILY_GROWTH
 
 
+def _size_for_clusters(search: LayoutSearch, size_on_one_cluster: int) -> int:
+    """Return the size of a list of configurations, which shrinks with the number of clusters."""
+    return size_on_one_cluster // search.cluster_count
+
+
 def _explore_briefly(search: LayoutSearch, batch: Configurations) -> None:
-    """Build and simulate plans for a batch: in a short probe, and for longer if that falls short.
+    """Build and simulate plans for a batch, in a short probe and then perhaps for longer.
 
     The effort, counted in steps, is limited because the configurations of a batch may all fail for
     the same reason, such as needing every GPU.
     """
     for steps in (parameters.PROBE_STEPS, parameters.FIRST_STEPS):
         search.explore(batch, steps, may_overrun=False)
-        is_close_to_bounds = np.all(search.objective < parameters.FIRST_PLAN_RATIO * batch.bound)
-        if is_close_to_bounds:
+
+        # The probe is enough if no configuration's lower bound leaves room for a much faster plan.
+        is_near_every_bound = np.all(search.objective < parameters.FIRST_PLAN_RATIO * batch.bound)
+        if is_near_every_bound:
             return
 
 
 def shortlist_configurations(search: LayoutSearch) -> None:
     """Shortlist the configurations that may beat the best plan, or the most promising of them.
 
-    `search.cutoff` is slightly above the best plan's time, and no plan above it can replace that
-    one. `search.unlisted_bound` becomes a lower bound for all configurations outside the shortlist.
+    `search.unlisted_bound` becomes a lower bound on the time of all configurations left out.
     """
+    # `cutoff` is the time to beat plus a small margin, within which a slower plan may be preferred
+    # for its placement. Configurations that cannot be faster than that are left out at once.
     table = search.table
     search.unlisted_bound = search.cutoff
     configs = table.configurations(table.below(search.cutoff))
@@ -105,13 +113,15 @@ def shortlist_configurations(search: LayoutSearch) -> None:
 def _shortlist_of(search: LayoutSearch, configs: Configurations) -> Configurations:
     """Return the configurations with the lowest period bounds, and update `unlisted_bound`.
 
-    This is a streaming selection of about the best `size`. A configuration passes if it may be
-    faster than `threshold`. Once more than `size` have passed, their bounds are computed, and the
-    threshold falls to the first bound that does not make the list.
+    This is a streaming selection of about the best `size`, one batch at a time:
+
+    1. A configuration passes if it may be faster than `threshold`, the time needed to be listed.
+    2. Once more than `size` have passed, their period bounds are computed.
+    3. The threshold falls to the lowest bound that is not among the best `size`.
     """
     table = search.table
     precision = parameters.RANKING_PRECISION
-    size = search.budget.shortlist // search.cluster_count
+    size = _size_for_clusters(search, search.budget.shortlist)
     threshold = search.cutoff
 
     ranked = Configurations.concatenate([])  # These have their period bounds.
@@ -134,7 +144,9 @@ def _shortlist_of(search: LayoutSearch, configs: Configurations) -> Configuratio
         first_excluded_bound = np.partition(ranked.bound, size)[size]
         threshold = min(threshold, first_excluded_bound * (1 + precision))
 
-        if _faster_plan_may_prune(search, threshold):
+        # While the best plan is slower than the threshold, look for a faster one, whose time may
+        # lower the threshold further. A collecting search keeps its time to beat whatever it finds.
+        if not search.is_collecting and search.objective > threshold:
             search.explore(newly_ranked, 2 * parameters.FIRST_STEPS)
             threshold = min(threshold, search.cutoff)
 
@@ -144,17 +156,9 @@ def _shortlist_of(search: LayoutSearch, configs: Configurations) -> Configuratio
     return ranked.take(ranked.bound < threshold)
 
 
-def _faster_plan_may_prune(search: LayoutSearch, threshold: float) -> bool:
-    """Return whether to look for a faster plan now, so that its time prunes the later batches."""
-    if search.is_collecting:
-        return False  # Such a search gathers all plans below a fixed time, whatever it finds.
-
-    best_plan_prunes_nothing = search.objective > threshold
-    return best_plan_prunes_nothing
-
-
 def tighten_lowest_bounds(search: LayoutSearch) -> None:
     """Recompute the lowest bounds of the shortlist with the tighter and slower test, `FINE`."""
+    # This is a share of a full shortlist, whose size is divided by the number of clusters.
     count = int(parameters.TIGHTENED_SHARE * search.budget.shortlist / search.cluster_count)
     ranked = search.shortlist.by_bound()
     lowest = ranked.take(slice(count))
@@ -166,16 +170,16 @@ def tighten_lowest_bounds(search: LayoutSearch) -> None:
 
 
 def prune_shortlist(search: LayoutSearch) -> None:
-    """Drop the configurations that cannot beat the target, and update the search's bound.
+    """Drop the configurations that cannot gain more than the optimality gap that the user permits.
 
-    `search.target` is the best plan's time less the permitted gap. A bound that reaches it ends the
-    search.
+    These cannot be faster than `search.target`, which is the time to beat less that gap.
     """
     search.shortlist = search.table.prune(
         search.shortlist, search.target, search.tick, positions=FINE
     )
 
-    # The configurations that were just dropped take at least the target.
+    # `search.bound` must hold for all plans: those on the list, those that were never listed, and
+    # those just dropped, which take at least the target.
     bound_outside_list = min(search.unlisted_bound, search.target)
     search.bound = search.shortlist.bound.min(initial=bound_outside_list)
 

@@ -67,13 +67,17 @@ def run_phases(search: LayoutSearch, scales: Sequence[float] = parameters.ROUND_
     """Run the full search; `scales` gives each round's effort as a multiple of the usual one."""
     run = search.run
 
-    # Start from the plans with measured times, and from the plan of an earlier solve.
+    # Start from the plans that the user has run and timed, and from the plan of an earlier solve.
     search.submit_measured()
     if isinstance(run.previous, PipelinePlan):
         previous = evaluate(search.instance, run.previous)
         if not previous.violations and previous.objective.value is not None:
-            search.submit(run.previous, previous.objective.value, in_scope=previous.scope == SCOPE)
+            # The exhaustion's bound covers only plans on contiguous GPUs, so these are preferred.
+            is_contiguous = previous.scope == SCOPE
+            search.submit(run.previous, previous.objective.value, in_scope=is_contiguous)
 
+    # Part of the time is left for verification. Rounds end early once the plan is within the
+    # requested gap of the bound (`is_closed`).
     search.soft_deadline = run.part(parameters.SEARCH_TIME_SHARE)
     with contextlib.suppress(StoppedError):
         search.run_stages(INITIAL_STAGES)
@@ -87,8 +91,8 @@ def run_phases(search: LayoutSearch, scales: Sequence[float] = parameters.ROUND_
 def _asks_for_effort(run: Run) -> bool:
     """Return whether the run has a time limit that the user has set."""
     # A limit may also be the planner's own default, or that of a study or a server (a safeguard).
-    is_default = run.budget.is_default_effort or run.budget.is_safeguard
-    return run.remaining() is not None and not is_default
+    is_automatic = run.budget.is_default_effort or run.budget.is_safeguard
+    return run.remaining() is not None and not is_automatic
 
 
 def _round_budget(clusters: int, scale: float) -> StepBudget:
@@ -116,7 +120,7 @@ def search_within(search: LayoutSearch, wider: LayoutSearch, is_allowed: BoolArr
     if search.objective <= wider.unlisted_bound:
         # The configurations outside the wider shortlist all take at least `unlisted_bound`. None
         # of them can beat this search's best time, so that list is reused.
-        search.table = wider.table
+        search.table = wider.table  # All configurations, with their lower bounds.
         search.shortlist = wider.shortlist.take(is_allowed)
         search.unlisted_bound = wider.unlisted_bound
     else:
@@ -135,18 +139,19 @@ def quick_search(
     Raises `StoppedError` when the run is over.
     """
     search = LayoutSearch(instance, run.part(), cutoff)
-    search.tick()
+    search.tick()  # This raises `StoppedError` if the run is over already.
     search.run_stages((*INITIAL_STAGES, LayoutSearch.submit_measured))
 
-    if steps and search.has_cutoff:
+    has_time_to_beat = search.has_cutoff  # That of a first plan, or a finite `cutoff`.
+    if steps and has_time_to_beat:
         budget = StepBudget(exploration=steps, shortlist=parameters.QUICK_SHORTLIST_SIZE)
         search.run_stages((*HEURISTIC_STAGES, try_spread_stages), budget)
-        search.table.release_costs()
+        search.table.release_costs()  # Free the memory of the cached costs.
 
     if search.solution:
         # A plan that the user has run is the safer choice, so it replaces an untried one that is
         # not clearly faster. Its time may then no longer be below the cutoff.
-        fastest = search.objective, search.solution
+        fastest = search.objective, search.solution  # (time, plan), like each of `search.measured`.
         search.objective, plan = search.view.corrections.preferred(fastest, search.measured)
         search.solution = plan if search.objective < cutoff else None
     return search
@@ -173,4 +178,6 @@ def times_below(instance: HeterogeneousTraining, cutoff: float) -> dict[Degrees,
     search = collecting_search(instance, Run(), cutoff)
     # Half a second of effort per cluster, for up to four clusters; these are tuning values.
     search.explore(search.shortlist, STEPS_PER_SECOND * min(search.cluster_count, 4) / 2)
+
+    # `simulated` holds the fastest simulated plan of each configuration.
     return {degrees: best.time for degrees, best in search.simulated.items() if best.time < cutoff}

@@ -1,7 +1,7 @@
 """Tuning constants of the layout search. None affects the validity of a plan or a bound.
 
 A *configuration* is a choice of parallelism degrees. The search finds a first plan, and then runs
-rounds with these steps:
+rounds with these phases:
 
 1. It ranks the configurations by lower bounds on the iteration time, and shortlists the best.
 2. It builds a *candidate* plan for each of these, by placing the pipeline stages on GPUs and
@@ -10,7 +10,7 @@ rounds with these steps:
 4. It tries to prove a bound by *exhaustion*: it enumerates the plans whose stages are on contiguous
    GPUs. Otherwise it reports the *period bound*, which comes from a relaxation and is weaker.
 
-Effort is counted in steps of about a microsecond, so that answers do not depend on the machine.
+Effort is counted in *steps* of about a microsecond, so that answers do not depend on the machine.
 Unless stated otherwise, a `_RATIO` is a multiple of the best iteration time so far, and a `_MARGIN`
 is a share of it.
 """
@@ -24,7 +24,7 @@ ROUND_SCALES = (1, 4, 16)  # Only the first round runs unless the user has set a
 ROUND_STEPS = 0.6 * STEPS_PER_SECOND
 CLUSTER_EXPONENT = 1.5
 MAX_ROUND_STEPS = 4 * STEPS_PER_SECOND
-BRIEF_EFFORT_SHARE = 0.25  # The scale of the single round in a search for a runner-up.
+BRIEF_EFFORT_SHARE = 0.25  # Replaces ROUND_SCALES in the single round that seeks a runner-up plan.
 ALONE_STEPS = 500_000  # The effort of a short search, such as that on one cluster alone.
 
 # The choice between plans that are almost equally fast.
@@ -50,10 +50,12 @@ TIGHTENED_SHARE = 0.25  # The best bounds of this share of a full list are refin
 RANKING_PRECISION = 0.015  # Relative precision of the bounds by which configurations are ranked.
 
 # Candidate plans.
-CHEAP_SIMULATION_STEPS = 2_000  # Interleaved candidates are simulated if that costs fewer steps.
+# A promising candidate with several virtual stages per GPU can stall between unequal ones, so it is
+# simulated if that costs fewer steps than this.
+CHEAP_SIMULATION_STEPS = 2_000
 URGENT_SPEEDUP = 1.02  # A candidate this much faster is simulated at once, before time runs out.
-DESCENT_RATIO = 1.1  # Slower candidates keep their initial partition, if it fits in memory.
-PROMISING_RATIO = 1.05  # Slower candidates are not improved by simulation.
+DESCENT_RATIO = 1.1  # Above this, a candidate keeps its initial partition, if it fits in memory.
+PROMISING_RATIO = 1.05  # Above this, a candidate is not improved by simulation.
 
 # The score of a layer partition is its estimated time, plus a small tie-break that counts the
 # stages that are bottlenecks.
@@ -61,9 +63,9 @@ TIE_BREAK_WEIGHT = 0.002  # The tie-break changes the score by at most this shar
 TIE_BREAK_EXPONENT = 16  # A high power, so that only stages close to the bottleneck count.
 
 # The search for a partition. Gradient synchronisation is *exposed* where no backward pass hides it.
-# One partition is built for each of SYNC_LIMITS, which cap the exposed time at these shares of its
-# maximum in the partition that only balances the loads.
-NEGLIGIBLE_SYNC = 0.003  # No cap is tried if that maximum is below this share of the largest load.
+# The first partition only balances the stages' loads; let X be its longest exposed time. For each
+# share s in SYNC_LIMITS, a further partition is built whose exposed time is capped at s X.
+NEGLIGIBLE_SYNC = 0.003  # No cap is tried if X is below this share of the largest load.
 SYNC_LIMITS = (0.85, 0.7, 0.55, 0.4, 0.25, 0.12)
 BISECTION_PROBES = 5  # The number of target times that the bisection for a partition tests.
 MIN_PROBE_SHARE = 0.8  # No target is below this share of the lowest feasible time so far.
@@ -104,9 +106,10 @@ CONFIGURATION_EFFORT_SHARE = 1 / 8  # One attempt gets this share of the exhaust
 FIRST_BACKOFF = 0.01
 BACKOFF_GROWTH = 3  # The backoff is multiplied by this after each failed attempt.
 MAX_BACKOFF = 0.3  # From this backoff on, the configuration keeps its period bound.
-# A last pass enumerates all that verification will. For it, the step limit grows by this factor.
+# Before a bound is certified, a last pass enumerates every configuration that might beat it, as
+# verification will. For that pass, the step limit grows by this factor.
 CONFIRMATION_FACTOR = 1.5
-# An exhaustion that leaves a gap is reported only if it exceeds this multiple of the period bound.
+# If the exhaustion leaves a gap, its bound is reported only above this times the period bound.
 MIN_EXHAUSTION_GAIN = 1.02
 
 # Runners-up and simpler plans.

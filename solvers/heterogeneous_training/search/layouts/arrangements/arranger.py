@@ -43,15 +43,19 @@ def arrangement_of(places: Sequence[Place]) -> Arrangement:
 
 def allows_stage_count(view: View, degrees: Degrees, stages: int) -> bool:
     """Return whether a configuration can change to this number of stages, all else being equal."""
-    # The other degrees were checked either for a pipeline or for a single stage, not for both.
+    # A configuration is known to be valid either with pipelining or without it, but not both.
     switches_pipelining = (stages > 1) != (degrees.stages > 1)
-    if stages not in view.pipelines or switches_pipelining:
+    allowed_stage_counts = view.pipelines
+    if stages not in allowed_stage_counts or switches_pipelining:
         return False
-    return not view.indivisible(degrees.data, degrees.micro_batch, degrees.interleave, stages)
+
+    # This says why the degrees do not divide the batch or the layers, and is `None` if they do.
+    error = view.indivisible(degrees.data, degrees.micro_batch, degrees.interleave, stages)
+    return not error
 
 
 class Arranger:
-    """Makes and places the stages of one configuration; an arrangement may have any number.
+    """Makes and places stages with the degrees of one configuration, for any pipeline length.
 
     `fastest_first` lists the indices of the clusters that have nodes.
     """
@@ -72,7 +76,9 @@ class Arranger:
         """Whether a stage may be *spread*: its blocks go to its cluster's nodes round-robin, so
         that it can send through more NICs. Otherwise it takes consecutive GPUs."""
         self.replicas = degrees.data * degrees.context
+        """Replicas of each stage; context-parallel ranks count as replicas too."""
 
+        # A stage takes one of the TP degrees `tensors`. Recomputation ("none") affects no block.
         layouts = (degrees.layout(self.view.training, tensor, "none") for tensor in degrees.tensors)
         self._block = {layout.tensor: int(block_gpus(layout)) for layout in layouts}
         """By TP degree, the size of a *block*: the fewest consecutive GPUs that split no TP, CP,
@@ -99,7 +105,7 @@ class Arranger:
                 return None
             places.append(Place(tensor, tuple(parts)))
 
-        # A cluster is idle if its next free GPU is still GPU 0.
+        # The user may require `every_cluster`. One is idle if its next free GPU is still GPU 0.
         if self.view.search.every_cluster and not all(next_gpu[i] for i in self.clusters):
             return None
         return self._spread(places) if self.may_spread else places
@@ -122,12 +128,13 @@ class Arranger:
     def _gains_by_spreading(self, places: list[Place], place: Place, neighbour: Place) -> bool:
         """Return whether spreading gives a stage more NICs towards its neighbour's cluster."""
         network = self.view.network
+        # A stage has one part for each of its clusters, so a pure stage has just one.
         cluster = place.parts[0].cluster
         other_cluster = neighbour.parts[-1].cluster
         if cluster == other_cluster:
             return False
 
-        hop = network.hop((cluster, other_cluster))
+        hop = network.hop((cluster, other_cluster))  # Their connection, over the network `fabric`.
         if hop is None:
             return False  # The two clusters have no link.
 
