@@ -27,7 +27,11 @@ from planner.models.descriptions.fabric import Switch
 
 
 class WiredPool(NamedTuple):
-    """The switches of a pool, its number of GPUs, and the GPUs of one NVLink domain."""
+    """The switches of a pool, its number of GPUs, and the number in one NVLink domain.
+
+    The switches of a tier are listed in rank order. Each has its number of `gpus`, and the total
+    line rate of its `uplinks`. Entries with the same `name` are one switch, also across pools.
+    """
 
     switches: Sequence[Switch]
     gpus: int
@@ -42,8 +46,8 @@ class _Tier(NamedTuple):
     uplink_rates: FloatArray
     """Bytes per second of all uplinks of each switch."""
     rails: int
-    """Leaves that count as one switch, and between which an all-to-all must use the uplinks. It is
-    1 if NVLink relays the data to the right rail (PXN)."""
+    """The number of leaves that count as one switch. An all-to-all must use the uplinks to get from
+    one to another, unless NVLink relays the data to the right rail (PXN); the number is then 1."""
 
 
 def _tier(pools: Sequence[WiredPool], name: str, efficiency: float) -> _Tier:
@@ -94,7 +98,7 @@ class Uplinks:
         tier_names = {switch.tier for pool in pools for switch in pool.switches}
         self._tiers = [_tier(pools, name, efficiency) for name in tier_names]
 
-        # For each GPU, the first GPU of its domain, which stands for the domain, and its size.
+        # Both arrays are by GPU. A domain is identified by the number of its first GPU.
         rank_in_domain = np.concatenate([np.arange(pool.gpus) % pool.domain for pool in pools])
         self._domain_of = np.arange(sum(pool_sizes)) - rank_in_domain
         self._domain_size = _class_sizes(self._domain_of)
@@ -118,6 +122,7 @@ class Uplinks:
             # A transfer goes up from one switch and down to another, and shares the links of each
             # with all transfers in that direction. It waits for the busiest.
             for end_switch in (switch_of[source], switch_of[target]):
+                # A switch needs (its transfers) / (its rate); `only_if` gives 0 to the rest.
                 switch_times = np.bincount(end_switch[crosses], minlength=len(rates)) / rates
                 seconds = np.maximum(seconds, only_if(crosses, switch_times[end_switch]))
         return seconds
@@ -134,7 +139,7 @@ class Uplinks:
         return np.concatenate(seconds)
 
     def cuts(self) -> Iterator[tuple[int, float]]:
-        """Yield for each tier the most GPUs below a switch, and the B/s of all its uplinks.
+        """Yield for each tier the most GPUs below one switch, and the B/s of all switches' uplinks.
 
         A tier is skipped unless every switch has one consecutive range of whole NVLink domains.
         """
@@ -164,7 +169,10 @@ class Uplinks:
         return float(self.sends(source, target).max(initial=0)) / self._slices
 
     def _all_to_all(self, groups: IntArray) -> float:
-        """Return the time in which each GPU spreads a byte evenly over its row of `groups`."""
+        """Return the time in which each GPU spreads a byte evenly over its group.
+
+        `groups` holds GPU numbers as [group, member]. Any further axis must have the length 1.
+        """
         gpus = groups.ravel()
         members = groups.shape[1]
         group_of = np.arange(len(gpus)) // members
@@ -192,8 +200,9 @@ class Uplinks:
     def filled(self, pool: int, pattern: Pattern, members: Values, stride: Values) -> Values:
         """Return the time of a collective that runs at once in as many groups as fill a pool.
 
-        `pool` is an index. Each group has `members` GPUs whose ranks are `stride` apart; these two
-        may be arrays that broadcast.
+        `pool` is an index, and `pattern` is `ring` or `all_to_all`. Each group has `members` GPUs
+        whose ranks are `stride` apart; these two may be arrays that broadcast. An all-to-all must
+        have the stride 1.
         """
         elementwise = np.frompyfunc(self._filled_time, 4, 1)
         return np.asarray(elementwise(pool, pattern, members, stride), float)
@@ -204,6 +213,8 @@ class Uplinks:
         if key not in self._filled_times:
             gpus = np.arange(self._first_gpu[pool], self._first_gpu[pool + 1])
             used_gpus = len(gpus) - len(gpus) % (members * stride)
+            # Each group runs along axis 1. With 2 members and the stride 2, the groups are (0, 2),
+            # (1, 3), (4, 6), (5, 7) and so on.
             groups = gpus[:used_gpus].reshape(-1, members, stride)
             if pattern == "ring":
                 self._filled_times[key] = self.rings(groups)

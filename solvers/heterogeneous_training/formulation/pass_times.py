@@ -20,7 +20,11 @@ from planner.solvers.heterogeneous_training.formulation.durations import Duratio
 
 
 class DurationVariables(NamedTuple):
-    """The variable of each duration of the passes and transfers; see `Durations`."""
+    """The durations for one micro-batch, as variables.
+
+    `forward` and `backward` have one entry per chunk. `busy` and `delay` have one per boundary,
+    where boundary c lies between the chunks c and c + 1.
+    """
 
     forward: list[pulp.LpVariable]
     backward: list[pulp.LpVariable]
@@ -29,7 +33,11 @@ class DurationVariables(NamedTuple):
 
 
 class PassTimes:
-    """The times of the passes of one pipeline, in the order of its schedule."""
+    """The times of the passes of one pipeline, in the order of its schedule.
+
+    `durations` describes the schedule: its number of micro-batches (`batches`), whether transfers
+    block, and the `depths`. A stage's *depth* is its forward passes before its first backward pass.
+    """
 
     def __init__(
         self, durations: Durations, variables: DurationVariables, maximum: Callable[..., Any]
@@ -79,7 +87,8 @@ class PassTimes:
     def _kept_if_overlapping(self, max_batches: int) -> int:
         """Return all micro-batches if they fit, and otherwise the full rounds that do.
 
-        Interleaving takes micro-batches in rounds of p. The first round is always kept.
+        An interleaved schedule, with several chunks per stage, takes micro-batches in rounds of p.
+        The first round is always kept.
         """
         batches = self._durations.batches
         if batches <= max(max_batches, self._stages):
@@ -105,6 +114,7 @@ class PassTimes:
         stages = self._stages
         simulated = self._simulated_batches(batches)
         fast_forwarded = batches - simulated
+        # `exchange[stage]` is the time of the transfers between a stage and the next.
         exchange = [busy + delay for busy, delay in zip(self._busy, self._delay, strict=True)]
 
         clock: list[Any] = [0] * stages  # When each stage is next free.
@@ -114,6 +124,8 @@ class PassTimes:
                     clock[stage] = clock[stage] + fast_forwarded * self._load(stage)
 
             for stage in range(stages):
+                # The last stage starts its backward passes in turn 0, and each earlier stage one
+                # turn later than its successor.
                 later_stages = stages - 1 - stage
                 has_forward = turn < simulated
                 has_backward = 0 <= turn - later_stages < simulated
@@ -152,6 +164,8 @@ class PassTimes:
         delay = [*self._delay, 0, *self._delay[::-1], 0]
 
         chunks_per_stage = self._chunks // self._stages
+        # `order` lists the passes of all micro-batches in an order in which they can run, each by
+        # its position in `work`. `simulate_passes` applies the recurrence to them.
         order = pass_order(self._durations.depths, chunks_per_stage, batches)
         return simulate_passes(
             [work, busy, delay], order, self._stages, self._maximum, may_outlast=_may_outlast
@@ -167,7 +181,7 @@ class PassTimes:
         is_interleaved = self._chunks != stages
         if not is_interleaved and not self._durations.blocks_sends:
             # A micro-batch goes from stage `first` to stage `last` and back. A stage's forward
-            # passes are at most its *depth* ahead of its backward passes, which allows only
+            # passes are at most its depth ahead of its backward passes, which allows only
             # `in_flight` micro-batches on that way. So period >= round trip / in flight.
             depths = self._durations.depths
             for first, last in combinations(range(stages), 2):

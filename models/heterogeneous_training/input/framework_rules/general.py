@@ -1,7 +1,9 @@
 """The divisibility rules of parallel layouts that are not particular to one framework.
 
 TP, DP, CP and EP are the degrees of tensor, data, context and expert parallelism.
-The degrees may be numpy arrays, which is why conditions on them are joined by `&`.
+A `Layout` holds them as `tensor`, `data`, `context` and `expert`, and the TP degree within an
+expert as `expert_tensor`. They may be numpy arrays, so conditions on them are joined by `&`.
+In a `Transformer`, each field `*_layers` counts the layers of one type, and is 0 without any.
 """
 
 from collections.abc import Iterator
@@ -57,15 +59,16 @@ def _tensor_rules(model: Transformer, layout: Layout) -> Iterator[Rule]:
         "the value heads of linear attention": model.linear_value_heads,
     }
     for name, count in counts.items():
-        if count:
+        if count:  # It is `None` or 0 if the model lacks this part.
             text = f"TP must divide {name} ({count})"
             yield Rule(count % tensor != 0, "search.tensor", text)
 
-    groups = model.effective_key_value_heads
+    # The key-value heads are either divided among the ranks, or each is replicated on several.
+    key_value_heads = model.effective_key_value_heads
     yield Rule(
-        (groups % tensor != 0) & (tensor % groups != 0),
+        (key_value_heads % tensor != 0) & (tensor % key_value_heads != 0),
         "search.tensor",
-        f"TP must be a divisor or a multiple of the key-value heads ({groups})",
+        f"TP must be a divisor or a multiple of the key-value heads ({key_value_heads})",
     )
 
 
@@ -104,12 +107,13 @@ def _sequence_rules(sequence: int, layout: Layout) -> Iterator[Rule]:
 
 def _sharding_rules(layout: Layout) -> Iterator[Rule]:
     """Yield the rules of hybrid sharding (HSDP), in which a group of replicas shards one copy."""
+    # There are DP x CP `replicas`. Without a `shard_group`, all of them form one group.
     if layout.shard_group is None:
         return
 
     field = "search.shard_group"
     group = layout.shard_group
-    if layout.sharding not in FSDP:
+    if layout.sharding not in FSDP:  # Below ZeRO-2, the only valid group is that of all replicas.
         text = "a shard group needs `sharding` of `gradients` or `parameters`"
         yield Rule(group != layout.replicas, field, text)
         return
@@ -138,6 +142,8 @@ def kernel_rules(name: str, model: Transformer, sequence: int, layout: Layout) -
     if layout.recipe.precision == "nvfp4" and layout.framework == "torchtitan":
         multiple = _TORCHTITAN_NVFP4_ALIGNMENT
 
+    # The rows are the dense MLP, the shared experts and the routed experts, each with the degree
+    # that splits its width.
     for layers, width, degree in (
         (model.feed_forward_layers, model.effective_feed_forward, layout.tensor),
         (model.moe_layers, model.shared_feed_forward, layout.tensor),

@@ -30,7 +30,7 @@ _REPORT_INTERVAL = 256
 _RECORD_INTERVAL = 16
 """Steps between two updates of each walk's best arrangement."""
 _SMOOTHING = 0.6
-"""Weight of the mean link times in the energy."""
+"""Weight of the mean link times in the *energy*, the smoothed objective that the walks minimise."""
 _COOLING = 0.02
 """Ratio of the final to the initial temperature."""
 _COLDEST_START, _HOTTEST_START = 0.03, 0.6
@@ -63,11 +63,15 @@ class GridAnnealer:
         self.sync, self.send = pair_costs(scattered)
         """Seconds to exchange gradients, and activations, as `[region, region]`."""
         self.region_of = device_regions(scattered)
+        """The region of each device, including the spare ones."""
         self.region_names = [region.name for region in scattered.regions]
         self.stages = scattered.stages
         self.width = scattered.replicas
+        """The number of columns."""
         self.size = self.stages * self.width
+        """The number of grid positions."""
         self.moves = RandomMoves(self.stages, self.width, len(self.region_of)).cycle()
+        """Functions that change every walk at random, such as by a swap. Steps use them in turn."""
 
     def times(self, arrangements: IntArray, smoothing: float = 0.0) -> FloatArray:
         """Return the objective of each arrangement, in seconds.
@@ -77,7 +81,7 @@ class GridAnnealer:
         grid = arrangements[:, : self.size].reshape(-1, self.stages, self.width)
 
         # A device exchanges gradients with the others of its row in turn, and activations with the
-        # device in the next row. Both of these times are [walk, row, column].
+        # device in the next row. Both times are [walk, row, column]; the last row has no send.
         own_region = grid[..., None]  # [walk, row, column, 1]
         peer_region = grid[:, :, None]  # [walk, row, 1, column of the peer]
         with_whole_row = self.sync[own_region, peer_region].sum(axis=3)
@@ -86,6 +90,7 @@ class GridAnnealer:
 
         # The slowest exchange of the whole grid, plus the slowest link after each row.
         exact = sync_times.max(axis=(1, 2)) + send_times.max(axis=2).sum(axis=1)
+        # The same sum, with each maximum replaced by a mean.
         means = sync_times.sum(axis=(1, 2)) / self.size + send_times.sum(axis=(1, 2)) / self.width
         return np.asarray((1 - smoothing) * exact + smoothing * means)
 
@@ -94,7 +99,7 @@ class GridAnnealer:
         arrangement = arrangement.copy()
         grid = arrangement[: self.size].reshape(self.stages, self.width)  # A view of the copy.
         for row in range(1, self.stages):
-            link_times = self.send[np.ix_(grid[row - 1], grid[row])]
+            link_times = self.send[np.ix_(grid[row - 1], grid[row])]  # [sender, receiver]
             grid[row] = grid[row, _bottleneck_matching(link_times)]
         return arrangement
 
@@ -130,7 +135,7 @@ class GridAnnealer:
     def anneal(self, best: IntArray, rng: np.random.Generator, run: Part) -> Iterator[None]:
         """Anneal from the arrangements in `best`, and overwrite each with its walk's best so far.
 
-        It yields at intervals, so that the caller can report a plan.
+        This is one round. It yields at intervals, so that the caller can report a plan.
         """
         began = run.elapsed()
         current = best.copy()

@@ -1,5 +1,8 @@
 """The lazily built graph of the placements that consecutive stages can have in a contiguous plan.
 
+A contiguous plan visits each cluster at most once, and its stages take the next free GPUs there. It
+may also be *striped*, which means that every stage has the same mix of clusters.
+
 A *state* is one placement of a stage: its GPUs, and the clusters that the pipeline has entered.
 `PlacementGraph` numbers the states, and stores their gradient rings and the sends between them.
 The *kind* of a state is its TP degree and its set of clusters, which determine the costs of its
@@ -50,17 +53,20 @@ class Edges(NamedTuple):
 
 
 def _is_striped(state: PlacementState) -> bool:
-    """Return whether all stages have the same mix of clusters; `stripes` is then their number."""
+    """Return whether the plan is striped; `stripes` is then its number of stages, and else 0."""
     return state.stripes > 0
 
 
 class PlacementGraph:
     """The numbered states of `Placements`, shared by configurations with the same degrees.
 
-    States are added as `first` and `edges` reach them. Both raise `SpentError` beyond `MAX_PLACES`.
+    States are added as `first` and `edges` reach them. Both give up with `SpentError` beyond
+    `MAX_PLACES`. If `order` is given, only those clusters may be used, and only in that order.
 
     Attributes
     ----------
+    rules
+        Generates the states of the first stage, and the states that may follow a given one.
     states
         The state with each number.
     kinds
@@ -80,7 +86,8 @@ class PlacementGraph:
         self.view = view
         self.rules = Placements(view, config.tensors, config.data, order)
 
-        # All replicas share the link between two clusters. An interleaved pipeline uses it twice.
+        # All `data` replicas share the link between two clusters. An interleaved pipeline
+        # (`interleave` > 1) uses it twice, since it also returns from the last stage to the first.
         self._link_users = config.data * min(config.interleave, 2)
 
         self.states: list[PlacementState] = []
@@ -91,7 +98,9 @@ class PlacementGraph:
         self.sailor_times: dict[object, FloatArray] = {}
 
         self._numbers: dict[PlacementState, int | None] = {}
+        """The number of each state seen so far; `None` if its replicas share no fabric."""
         self._edge_rows: dict[int, FloatArray] = {}
+        """The edges from each source state, as `[edge, field of Edges]`."""
         self._pending: list[tuple[int, list[tuple[float, float]], list[int]]] = []
         """The rows of `kind`, `rings` and `free_gpus` for new states, to be appended together."""
 
@@ -123,11 +132,13 @@ class PlacementGraph:
 
     def send(self, source: int, target: int) -> tuple[float, float, float]:
         """Return `busy`, `latency` and `handling` of the send between two states; see `Edges`."""
-        if self.view.sailor_fits:  # Sailor's sends are not linear in their size.
+        # Sailor's sends are not linear in their size, so these zeros are only placeholders.
+        if self.view.sailor_fits:
             return 0.0, 0.0, 0.0
 
         network = self.view.network
         places = self.states[source].place, self.states[target].place
+        # The switches' uplinks may slow the send. It is `None` if the stages share no fabric.
         [send] = network.with_uplinks([network.send(*places, self._link_users)], [places])
         if send is None:
             return 0.0, math.inf, 0.0
@@ -176,7 +187,7 @@ class PlacementGraph:
     def _ring_costs(self, state: PlacementState) -> list[tuple[float, float]]:
         """Return the latency and the seconds per byte of each gradient ring, the flat one first."""
         if self.view.sailor_fits:
-            return [(0.0, 0.0)]
+            return [(0.0, 0.0)]  # A placeholder; `sailor_sync` gives the time.
 
         # The rings of all stages of a striped placement cross the same links between clusters.
         stages_sharing_links = state.stripes if _is_striped(state) else 1
@@ -190,7 +201,7 @@ class PlacementGraph:
 
         # A striped placement enters no further clusters.
         if not _is_striped(state):
-            for cluster in self.rules.unused(state.entered):
+            for cluster in self.rules.unused(state.entered):  # Those not entered so far.
                 free_gpus[cluster] = cluster_gpus[cluster]
 
         # The rest of this stage's own clusters is free.
