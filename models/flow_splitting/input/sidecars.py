@@ -3,7 +3,9 @@
 A sidecar is a data file that the instance refers to. Its content is a set of named arrays: either
 the columns `from`, `to` and a size or rate, or a square `matrix`. `read_rows` converts both forms
 into node indices and amounts in base units. In a normalised instance, amounts have no unit.
-Throughout, `loc` is the path of the field that names the file, at which errors are reported.
+
+`sidecar.content.arrays` holds the arrays by name. `sidecar.unit` is the unit that the instance
+gives beside the file name, or `None`. `loc` is the path of that field, where errors are reported.
 """
 
 import re
@@ -68,7 +70,9 @@ def read_rows(
 ) -> Rows:
     """Return the flows of a file with the columns `from`, `to` and `size`, or with a `matrix`.
 
-    `from` and `to` hold positions in `names` (the nodes of one `kind`) or the names themselves.
+    `names` lists the nodes, and `kind` is the word for them in messages, such as "host". `from` and
+    `to` hold either positions in `names` or the names themselves.
+
     The unit of the sizes stands in the cells (`1.5 GB`), in the name of their column (`Size (GB)`,
     `bytes`) or beside the file. `rates` names a column of rates, which then takes their place.
     Raises `TableError` with the codes `sidecar-array`, `sidecar-shape`, `sidecar-index`,
@@ -153,7 +157,8 @@ def _size_unit_in(name: str) -> str | None:
     if match is None:
         return None
     unit = match["after_size"] or match["alone"]
-    return None if SIZE.meaning(unit) is None else unit
+    is_known_unit = SIZE.meaning(unit) is not None
+    return unit if is_known_unit else None
 
 
 def _resolve_unit(sidecar: Sidecar, loc: Loc, name: str) -> str | None:
@@ -162,6 +167,7 @@ def _resolve_unit(sidecar: Sidecar, loc: Loc, name: str) -> str | None:
     if unit is None or sidecar.unit is None:
         return unit or sidecar.unit
 
+    # Compare the units by their `meaning`, the conversion factor, since spellings may differ.
     column_meaning = SIZE.meaning(unit) or RATE.meaning(unit)
     file_meaning = SIZE.meaning(sidecar.unit) or RATE.meaning(sidecar.unit)
     if column_meaning != file_meaning:
@@ -199,9 +205,9 @@ def _quantities(
     texts, first, text_of_row = np.unique(column.ravel(), return_index=True, return_inverse=True)
     sizes = []
     for text, row in zip(texts.tolist(), first.tolist(), strict=True):
-        is_bare = unit is not None and text[-1:].isdigit()
+        takes_given_unit = unit is not None and text[-1:].isdigit()  # It has no unit of its own.
         try:
-            sizes.append(parse(f"{text} {unit}" if is_bare else text, dimension))
+            sizes.append(parse(f"{text} {unit}" if takes_given_unit else text, dimension))
         except PydanticCustomError as error:
             context: Mapping[str, Any] = error.context or {}
             message = f"{context.get('message', error)}: {sidecar.content.entry(name, row)}"
@@ -254,7 +260,7 @@ def _check_range(sidecar: Sidecar, loc: Loc, sizes: FloatArray) -> FloatArray:
 
     cell = tuple(int(index) for index in invalid[0])
     place = f"at {cell if len(cell) > 1 else cell[0]}"
-    if sidecar.content.lines:
+    if sidecar.content.lines:  # A text file has line numbers to cite, and a binary one has none.
         place = f"in {sidecar.content.place(cell[0])}"
     message = (
         f"{len(invalid)} of the amounts in `{sidecar.file}` are negative or out of range, the "
@@ -269,7 +275,7 @@ def _positions(sidecar: Sidecar, loc: Loc, name: str, names: Naming, kind: str) 
     column = sidecar.content.arrays[name]
     if column.dtype.kind in "iu" and any(node.isdigit() for node in names):
         column = column.astype(str)  # Where nodes are named `1`, `2`, ... a number is a name.
-    positions = names.positions(column)
+    positions = names.positions(column)  # Negative for an entry that is no node.
     unknown = np.flatnonzero(positions < 0)
     if not len(unknown):
         return positions

@@ -31,9 +31,10 @@ def draw(rng: np.random.Generator) -> dict[str, Any]:
         topology = _fabric(rng)
         workload = _fabric_workload(rng, topology)
 
+    # A flow may be split in any proportions (`free`), into `equal` subflows, or not at all.
     splitting = str(rng.choice(["free", "free", "equal", "whole"]))
     if on_graph and rng.random() < 0.5:
-        topology, workload = _with_hosts(rng, topology)
+        topology, workload = _with_hosts(rng, topology)  # This replaces the workload drawn above.
 
     instance = {
         "problem": "flow_splitting",
@@ -44,7 +45,7 @@ def draw(rng: np.random.Generator) -> dict[str, Any]:
         "workload": {"splitting": splitting, **workload},
     }
 
-    # Validation rejects pins on a graph if subflows must be equal.
+    # A pin fixes the path of a flow. Validation rejects pins on a graph if subflows must be equal.
     supports_pins = not (on_graph and splitting == "equal")
     pin = _pin(rng, topology, workload) if supports_pins else {}
     if pin:
@@ -116,16 +117,17 @@ def _fabric_workload(rng: np.random.Generator, fabric: dict[str, Any]) -> dict[s
     leaves = int(fabric["leaves"])
     hosts = leaves * int(fabric.get("hosts_per_leaf", 0))
 
-    kind = rng.random()
-    if hosts and kind < 0.3:
+    # One random number selects the workload. Without hosts, the first two cases go to the third.
+    choice = rng.random()
+    if hosts and choice < 0.3:
         return {"collective": _collective(rng, hosts)}
-    if hosts and kind < 0.6:
+    if hosts and choice < 0.6:
         ends = _ends(rng, hosts, int(rng.integers(1, 7)))
         return {"flows": _messages(rng, "host", ends)}
-    if kind < 0.7:
+    if choice < 0.7:
         return {"demands": {"uniform": 1.0}}
-    if kind < 0.8:
-        amounts = rng.integers(0, 3, (leaves, leaves)).astype(float)
+    if choice < 0.8:
+        amounts = rng.integers(0, 3, (leaves, leaves)).astype(float)  # [source, target]
         amounts[0, 1] = 1.0  # The workload must not be empty.
         return {"demands": {"matrix": amounts.tolist()}}
     ends = _ends(rng, leaves, int(rng.integers(1, 7)))
@@ -133,6 +135,7 @@ def _fabric_workload(rng: np.random.Generator, fabric: dict[str, Any]) -> dict[s
 
 
 def _collective(rng: np.random.Generator, hosts: int) -> dict[str, Any]:
+    """Return a random collective among as many of the hosts as its algorithm can use."""
     operation, algorithm = COLLECTIVES[int(rng.integers(len(COLLECTIVES)))]
     ranks = hosts
     if algorithm == "halving_doubling":
@@ -196,5 +199,6 @@ def _with_hosts(
 
 
 def _graph_workload(rng: np.random.Generator, graph: dict[str, Any]) -> dict[str, Any]:
+    """Return a few transfers between nodes, written either as flows or as demands."""
     messages = _messages(rng, "node", _ends(rng, int(graph["nodes"]), int(rng.integers(1, 5))))
     return {"flows": messages} if rng.random() < 0.5 else {"demands": {"pairs": messages}}

@@ -1,11 +1,15 @@
 """The decision of a routing, and the baseline that it is compared with.
 
 `headline` writes the words of the answer, such as "Pin 128 flows to one path each", from the
-evaluator's metrics in `outcome`. A plan for which `uses_ecmp` holds leaves some flows to hashing.
+evaluator's metrics in `outcome`. There are two kinds of instance:
 
-On a fabric the baseline is its own forwarding tables, or else ECMP with a tuned number of queue
-pairs. On a graph without hosts it is ECMP or greedy routing. Baselines that are slow to compute are
-deferred to the function `Headline.refined`.
+- Single flows, whose objective is the completion time. The baseline is the fabric's forwarding
+  tables, or else ECMP with a tuned number of queue pairs per connection.
+- Aggregate demands on a graph, whose objective is the peak utilisation of a link. The baseline is
+  ECMP or greedy routing.
+
+A slow baseline is deferred: `Headline.refined` is a function that computes it later, and returns
+the headline to use instead. A plan for which `uses_ecmp` holds may leave flows to hashing.
 """
 
 from dataclasses import replace
@@ -43,11 +47,11 @@ from planner.solvers.headline import LOWER, Baseline, Headline, Outcome
 
 def headline(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> Headline:
     """Return the decision, the notes and rows of the answer, and the baseline to compare with."""
-    # `is_hashed` is false for aggregate demands on a graph, whose objective is a utilisation.
-    if not is_hashed(instance.view):
+    has_single_flows = is_hashed(instance.view)
+    if not has_single_flows:
         return _on_graph(instance, plan, outcome)
 
-    is_tuned = outcome.options.get("method") == "ecmp_tuned"
+    is_tuned = _requested_scheme(outcome) == "ecmp_tuned"
     summary = Headline(
         decision=_decision(instance, plan, outcome),
         plan_note=plan_note(instance, plan, outcome),
@@ -59,27 +63,56 @@ def headline(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> Headl
         needed_exports=["nccl-env"] if uses_ecmp(plan) else [],
     )
 
-    # `against_ecmp` starts from `summary`, since it writes its own rows for the jobs.
+    return _with_baseline(instance, plan, outcome, summary)
+
+
+def _requested_scheme(outcome: Outcome) -> object:
+    """Return the routing scheme or method that the user asked for, or `None`.
+
+    It may differ from `outcome.method`, the algorithm that made the plan. For example, the scheme
+    `ecmp_tuned` is ECMP with a tuned number of queue pairs.
+    """
+    return outcome.options.get("method")
+
+
+def _with_baseline(
+    instance: FlowSplitting, plan: FlowPlan, outcome: Outcome, summary: Headline
+) -> Headline:
+    """Add to a `summary` the baseline, if one applies, and a row for each job's completion time."""
     with_jobs = replace(summary, details=[*summary.details, *job_rows(instance, outcome)])
     if getattr(instance.topology, "spines", None) == 0:
         decision = "No flow leaves its leaf, so there are no paths to choose"
         return replace(with_jobs, decision=decision)
 
-    # The method `tables` refuses a fabric without tables, or whose tables a failure has outdated.
-    can_trace = outcome.method != "tables" and flow_count(instance) <= MAX_TRACED_FLOWS
-    if can_trace and tables.refuses(instance) is None:
+    if _can_compare_with_tables(instance, outcome):
         static = Baseline(name="the fabric's forwarding tables", short="tables", method="tables")
         compared = replace(with_jobs, baselines=[static])
-        return on_infiniband(compared, outcome) if instance.topology.protocol == "ib" else compared
+        if instance.topology.protocol == "ib":
+            return on_infiniband(compared, outcome)  # Adds that planned paths cannot be loaded.
+        return compared
 
     if outcome.method == "ecmp":  # The plan is the baseline itself.
         return with_jobs
 
     # `EXTENDED` marks a result for which the user added constraints to the formulation. ECMP would
-    # ignore them, so it is no baseline, and only exports that pin the paths are offered.
+    # ignore them, so there is no comparison with it, for the whole plan or job by job. Only exports
+    # that pin the paths are offered.
     if outcome.options.get(EXTENDED):
         return replace(summary, exports=["frr-policy", "plan-csv"])
+
+    # The deferred comparison adds its own job rows, which show ECMP's time beside the plan's.
     return replace(with_jobs, refined=lambda: against_ecmp(instance, plan, summary, outcome))
+
+
+def _can_compare_with_tables(instance: FlowSplitting, outcome: Outcome) -> bool:
+    """Return whether the fabric's own forwarding tables can serve as the baseline."""
+    is_other_routing = outcome.method != "tables"
+    return (
+        is_other_routing
+        and flow_count(instance) <= MAX_TRACED_FLOWS
+        # This fails for a fabric without tables, or whose tables a failure has outdated.
+        and tables.refuses(instance) is None
+    )
 
 
 def _decision(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> str:
@@ -103,7 +136,7 @@ def _decision(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> str:
         return f"Hash {all_flows} with {scheme}{setting}"
     if outcome.method == "tables":
         return f"Route {all_flows} by the forwarding tables"
-    if outcome.options.get("method") in SPRAYING:
+    if _requested_scheme(outcome) in SPRAYING:
         return f"Spray the packets of {all_flows} over all paths"
 
     routed = routed_flows(instance)
@@ -124,7 +157,8 @@ def _one_path(instance: FlowSplitting) -> str:
 
 def _on_graph(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> Headline:
     """Return the headline of demands on a graph, and say so if they overload a link."""
-    is_steady = instance.workload.is_steady
+    # If the demands are rates rather than sizes, the objective is a share of a link's capacity.
+    demands_are_rates = instance.workload.is_steady
     demands = counted_flows(instance)
     if outcome.method == "ecmp":
         decision = f"Route {demands} with ECMP"
@@ -141,14 +175,15 @@ def _on_graph(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> Head
     summary = Headline(
         decision=decision,
         details=details,
-        is_share=is_steady,
+        is_share=demands_are_rates,  # A share is shown as a percentage.
         comparative=LOWER,
         gain="the peak link load is {difference} than with {baseline}",
         bound_note=bound_note(instance, plan),
         overview=overview(instance, plan, outcome),
         exports=["plan-csv"],
     )
-    if is_steady and outcome.value > FULL_UTILISATION:
+    if demands_are_rates and outcome.value > FULL_UTILISATION:
+        # Name the overloaded links, with the rate that each would need.
         assert isinstance(plan, GraphPlan)
         summary = with_upgrades(instance, plan, summary, outcome.bound)
     return replace(

@@ -3,6 +3,9 @@
 Jobs share the fabric, and their transfer times come from a max-min fair simulation. This file adds
 each job's start-up time, and writes the rows (label, text) of the answer. A text that is an `Aside`
 is left out of the short answer, and shown by `planner explain`.
+
+*Tuned ECMP* hashes the flows with a well-chosen number of queue pairs per connection. A `Tuning`
+holds its times, and is `None` if they were not computed.
 """
 
 from typing import NamedTuple
@@ -25,16 +28,17 @@ class JobTimes(NamedTuple):
     name: str
     planned: float
     hashed: float | None
+    """The time under tuned ECMP."""
 
     @property
     def gain(self) -> float:
-        """The ratio of the two, above 1 if the plan is faster; 1 if they cannot be compared."""
+        """`hashed` / `planned`, above 1 if the plan is faster; 1 if they cannot be compared."""
         return self.hashed / self.planned if self.hashed and self.planned else 1.0
 
 
 def job_times(instance: FlowSplitting, outcome: Outcome, tuning: Tuning | None) -> list[JobTimes]:
     """Return the times of the jobs with their start-up; none if the plan's were not simulated."""
-    transfer_times = outcome.metrics.get("job_times")
+    transfer_times = outcome.metrics.get("job_times")  # By job, without the start-up.
     if not transfer_times:
         return []
 
@@ -58,6 +62,8 @@ def job_rows(
 
     # Gains and losses count alike: the key is 1 for equal times, and falls as they diverge.
     listed = sorted(jobs, key=lambda job: min(job.gain, 1 / job.gain))[:MAX_JOB_ROWS]
+
+    # InfiniBand has static routes instead of hashing, so the same baseline has another name there.
     baseline = "random static routes" if instance.is_infiniband else "tuned ECMP"
     rows = []
     for job in jobs:
@@ -74,7 +80,7 @@ def job_rows(
 
 def _slowdown_rows(jobs: list[JobTimes], outcome: Outcome) -> list[tuple[str, str]]:
     """Return how much the jobs slow each other."""
-    slowdowns = outcome.metrics.get("job_slowdowns")
+    slowdowns = outcome.metrics.get("job_slowdowns")  # By job: transfer time / its time alone.
     if not slowdowns or len(jobs) == 1:
         return []
 

@@ -3,6 +3,10 @@
 An *end* is a leaf of a fabric or a node of a graph. All that it sends in a step (a set of
 concurrent flows) must cross its outgoing links, so the step takes at least this load divided by
 their total rate. The same holds for what it receives, and for the paths between a pair of leaves.
+
+A view has either a leaf-spine `fabric` or a graph, `network`; the other is `None`. Times count as
+equal within the relative tolerance `COMBINATORIAL`. A `Cause` is a bottleneck's place and message,
+to which `with_degraded_links` adds the failed or slow links at its ends.
 """
 
 from collections.abc import Sequence
@@ -51,6 +55,7 @@ def _loads(instance: FlowSplitting, step: Step, direction: str) -> tuple[FloatAr
     """Return the traffic that each end sends (`out`) or receives, and the rate of its links."""
     fabric, network = instance.view.fabric, instance.view.network
     if fabric is not None:
+        # `demand` is [source leaf, target leaf]. Both arrays of link rates are [leaf, spine].
         demand = leaf_demand(step.traffic, fabric.leaves)
         if direction == "out":
             return demand.sum(axis=1), fabric.up_total.sum(axis=1)
@@ -58,6 +63,8 @@ def _loads(instance: FlowSplitting, step: Step, direction: str) -> tuple[FloatAr
 
     if network is None:
         raise ValueError("the view has no network")
+
+    # These are the flows between different nodes. Each arc leads from its `tail` to its `head`.
     source, target, size = step.between_nodes.crossing
     nodes = network.nodes
     if direction == "out":
@@ -70,13 +77,14 @@ def _times(
 ) -> FloatArray:
     """Return a lower bound on the time of each end, which is at least its load / rate."""
     times = np.divide(load, rate, out=np.zeros_like(load), where=rate > 0)
-    if instance.view.splitting != "whole":
+    can_split_flows = instance.view.splitting != "whole"
+    if can_split_flows:
         return times
 
     # Unsplittable flows may need longer: of three equal flows on two links, two must share a link.
     # `group_time` gives this bound for a group, which is the flows and the links of one end.
     ends_with_traffic = np.flatnonzero(load > 0).tolist()
-    groups = end_groups(instance.view, step.traffic, direction)
+    groups = end_groups(instance.view, step.traffic, direction)  # One for each of these ends.
     time_of_group: dict[GroupKey, float] = {}  # Equal groups recur often.
     for end, group in zip(ends_with_traffic, groups, strict=True):
         if group.key not in time_of_group:
@@ -96,7 +104,7 @@ def single_end_cause(instance: FlowSplitting, loads: DirectionLoads, end: int) -
     # The time exceeds load / rate only if unsplittable flows cannot be divided evenly.
     if loads.time[end] > load / rate * (1 + COMBINATORIAL):
         effect = f"take only {format_time(instance.view, load / rate)}"
-        if instance.workload.is_steady:
+        if instance.workload.is_steady:  # The loads are rates, so load / rate is a utilisation.
             effect = f"load them to only {format_percentage(load / rate)}"
         message += f". An even split would {effect}, but flows are not split"
 
@@ -119,11 +127,13 @@ def tied_ends_cause(instance: FlowSplitting, tied: Sequence[DirectedEnd]) -> Cau
 
 
 def pair_cause(instance: FlowSplitting, step: Step, threshold: float) -> Cause | None:
-    """Describe the slowest pair of leaves, if it is unique and needs at least `threshold`."""
+    """Describe the slowest pair of leaves, if it is unique and takes at least `threshold`."""
     fabric = instance.view.fabric
     if fabric is None:
         return None
 
+    # The arrays are [source leaf, target leaf]. The rate of a pair is the sum, over the spines, of
+    # the slower of its uplink and its downlink.
     demand = leaf_demand(step.traffic, fabric.leaves)
     pair_rate = pair_cuts(fabric)
     times = np.divide(demand, pair_rate, out=np.zeros_like(demand), where=pair_rate > 0)
