@@ -14,7 +14,8 @@ only the link's capacity row. The effect is found in two steps:
    the change in the objective per extra unit of time in those rows.
 2. This is multiplied by the derivative of the time by the limit, here -time / rate.
 
-`Limit.markers` holds the marker and the derivative, by the key of the limit's row.
+Rows come in named *families*, such as the capacity rows, within which each has a *key*, such as its
+link. A family's `Limit` gives, by key, the `slack` per unit of the limit and the `markers`.
 """
 
 from collections import defaultdict
@@ -56,6 +57,9 @@ def why_no_prices(formulation: Formulation, outcome: Outcome) -> str | None:
 def prices(formulation: Formulation, outcome: Outcome, built: Sequence[Any]) -> Iterator[Price]:
     """Yield the shadow price of each row in `formulation.constraints`, and of each added row.
 
+    `formulation.constraints` holds rows by family and then by key. `formulation.scale` converts the
+    model's objective to `formulation.unit`.
+
     `built` lists the rows that the model had before the user added any. Those among them that have
     no name and key are auxiliary, and get no price.
     """
@@ -91,7 +95,10 @@ def prices(formulation: Formulation, outcome: Outcome, built: Sequence[Any]) -> 
 
 
 def _reduced_costs(formulation: Formulation, outcome: Outcome) -> dict[str, float]:
-    """Return c - A'y for each variable of a PuLP model, by name; all zero for other libraries."""
+    """Return the reduced cost of each variable of a PuLP model, by name; zero for other libraries.
+
+    For the costs c, the constraint matrix A and the dual values y, these are c - A^T y.
+    """
     reduced_costs: dict[str, float] = defaultdict(float)
     if formulation.library != "pulp":
         return reduced_costs

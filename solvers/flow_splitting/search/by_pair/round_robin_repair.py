@@ -2,11 +2,12 @@
 
 This is the method `pouring`, for hundreds of thousands of splittable flows on two tiers. With so
 many, round-robin is nearly balanced. Only flows on overloaded links or at nearly saturated leaves
-are considered for moving or splitting. The target is the degree bound, the time of the busiest
-leaf; if repair misses it, the flow LP takes over.
+are considered for moving or splitting. The aim is the *degree bound*: the largest ratio of a leaf's
+traffic to the total rate of its links. If the repair misses it, the flow LP takes over.
 
 Only flows between different leaves need a spine. `flows.crosses` lists their numbers, and
-`flows.crossing` their source leaves, target leaves and sizes.
+`flows.crossing` their source leaves, target leaves and sizes. A `Routed` lists subflows as three
+arrays: the flow that each belongs to, its route and its size.
 """
 
 from typing import NamedTuple
@@ -62,6 +63,7 @@ class _Assignment(NamedTuple):
     movable: IntArray
     """The flows that the repair may move or split."""
     target_time: float
+    """The degree bound, with a margin for its rounding error."""
 
 
 def refuses(instance: FlowSplitting) -> str | None:
@@ -108,7 +110,7 @@ def assign_and_repair(view: View, run: Run) -> tuple[Routed, float] | None:
     # The repair sees only the movable flows, numbered from 0. The others are a fixed load.
     source, target, size = flows.crossing
     movable = assignment.movable
-    no_host = np.full(len(movable), -1)
+    no_host = np.full(len(movable), -1)  # A placeholder for the source and target hosts.
     movable_flows = Flows(source[movable], target[movable], size[movable], no_host, no_host)
     routes = Routes(view.fabric, movable_flows)
     before = Routed(np.arange(len(movable)), assignment.spine[movable], size[movable])
@@ -120,7 +122,7 @@ def assign_and_repair(view: View, run: Run) -> tuple[Routed, float] | None:
     # The repair returns `None` if the run stops before it has a result.
     after = repair_overloads(routes, before, assignment.target_time, run, fixed_load) or before
     link_time = float(routes.times(fixed_load + routes.loads(after)).max())
-    if link_time > assignment.target_time * FIT_FACTOR:
+    if link_time > assignment.target_time * FIT_FACTOR:  # The factor allows for rounding error.
         return None
     return _merge_repair(flows, assignment, after), link_time
 
@@ -154,10 +156,13 @@ def _assign_round_robin(view: View) -> _Assignment | None:
     flows = view.steps[0].flows
     source, target, size = flows.crossing
 
-    degree_bound = simple_proofs(view)[0].value  # Rounded down, the more so the more flows it sums.
+    # The proven bound of the only step is rounded down, by an amount that grows with its flows.
+    degree_bound = simple_proofs(view)[0].value
     target_time = degree_bound * (1 + _FIXED_MARGIN + _MARGIN_PER_FLOW * len(flows))
 
     spine = _round_robin_spines(fabric, flows)
+
+    # Each flow's two links, as flat indices into [leaf, spine], which is the shape of `fabric.up`.
     uplink = source * fabric.spines + spine
     downlink = target * fabric.spines + spine
     up_load = sum_by(uplink, size, fabric.up.size)
@@ -165,6 +170,7 @@ def _assign_round_robin(view: View) -> _Assignment | None:
     load = np.concatenate([np.zeros(_PLACEHOLDER_LINKS), up_load, down_load])
     rate = Routes(fabric).rate
 
+    # The traffic that each link cannot carry within the target time.
     overload = np.maximum(load - rate * target_time * FIT_FACTOR, 0.0)
     if np.ceil(overload / size.mean()).sum() > MAX_OVERFLOWING_FLOWS:
         return None

@@ -1,11 +1,14 @@
 """The initial plan on a two-tier fabric: round-robin, refined for a few tenths of a second.
 
 The plan is reported before a method starts, so that even a very short time limit leaves an answer.
-Each step of the workload first assigns its flows to the spines round-robin. A step that is slower
-than its lower bound is then refined:
+Each *step* (a set of concurrent flows) first assigns its flows to the spines round-robin. A step
+that is slower than its lower bound is *open*, and is then refined according to `splitting`:
 
-- freely splittable flows by recursive bisection of the spines, without an LP;
-- unsplittable flows by edge colouring, the longest-processing-time (LPT) rule and tabu search.
+- `free` (any proportions): by recursive bisection of the spines, without an LP.
+- `whole` (no splitting): by edge colouring, the longest-processing-time (LPT) rule and tabu search.
+
+A step's `FabricState` keeps the `best` subflows submitted, and their time as `objective`. Its
+`proof.value` is a proven lower bound on the links' time, and its `bound` also covers the NICs.
 """
 
 from dataclasses import replace
@@ -58,17 +61,18 @@ def report_initial_plan(instance: FlowSplitting, run: Run) -> Answer | None:
     """
     view = instance.view
 
-    # Round-robin ignores core switches, planes and pins (for which `has_route_lengths` is true),
-    # routes per target, and limits on subflows. The general method `routing` handles all of them.
-    if view.has_route_lengths or view.per_target or view.limits is not None:
+    # Round-robin would ignore these features, so the general method `routing` takes over.
+    has_cores_planes_or_pins = view.has_route_lengths
+    has_one_next_hop_per_target = view.per_target
+    has_subflow_limits = view.limits is not None
+    if has_cores_planes_or_pins or has_one_next_hop_per_target or has_subflow_limits:
         routing.report_initial_plan(instance, run)
         return None
     if cannot_list(instance) is not None or is_infeasible(instance):
         report_bound(instance, run)
         return None
 
-    # `state.proof.value` is the proven lower bound on the time of a step. It decides which flows
-    # are large enough to be split.
+    # Where flows may be split, the proven time of the step decides which are large enough for that.
     search = FabricState.start_search(view, run)
     for state in search.states:
         if view.splitting == "whole":
@@ -87,6 +91,7 @@ def report_initial_plan(instance: FlowSplitting, run: Run) -> Answer | None:
     answer = replace(search.answer(is_final=False), notes=(note,))
     run.report("first plan", answer=answer, bound=certificate_for(view, simple_proofs(view)).value)
 
+    # No flow is split if there are as many subflows as flows between different leaves (`crosses`).
     is_unsplit = all(len(state.best.flow) == len(state.flows.crosses) for state in search.states)
     if is_unsplit and not search.open_steps():
         return answer
@@ -105,6 +110,8 @@ def _search_briefly(state: FabricState, time_share: float) -> None:
     """Try edge colouring and LPT, then tabu search for `time_share` of its total time."""
     run = state.run
     flows = state.flows
+
+    # The total is the smaller of `TABU_SECONDS` and `TABU_TIME_SHARE` of the remaining time.
     tabu_seconds = time_share * (run.part(TABU_TIME_SHARE, TABU_SECONDS).remaining() or 0.0)
 
     # Each flow stays one piece. Edge colouring ignores failures, so flows on failed links are then
@@ -112,7 +119,7 @@ def _search_briefly(state: FabricState, time_share: float) -> None:
     coloured = colour_routes(state.routes, pieces=np.ones(len(flows), dtype=np.int64))
     state.submit_subflows(rehash_broken(state.routes, coloured, run.rng("haste")))
 
-    source, target, _ = flows.crossing
+    source, target, _ = flows.crossing  # The two leaves of each flow that needs a spine.
     if max(np.bincount(source).max(), np.bincount(target).max()) <= MAX_LPT_FLOWS_PER_LEAF:
         # In random order, consecutive flows seldom share a leaf, so many are routed at once.
         order = run.rng("haste").permutation(flows.crosses)

@@ -37,22 +37,28 @@ class EqualSplitMilp:
 
     Its columns are u, then n by option, then x by option and path. The unit of u is `lower_bound`,
     a proven bound on the utilisation, so u is at least 1.
+
+    `routing.chosen[flow]` lists the paths that a flow uses, as positions among its candidates.
     """
 
     def __init__(self, routing: EqualSplitRouting, lower_bound: float) -> None:
         self._routing = routing
         self._lower_bound = lower_bound
-        self._rate = routing.paths.network.rate
+        self._rate = routing.paths.network.rate  # By arc.
 
         self._classes: FlowClasses = group_flows(routing.flows)
+        """The `size` and the `count` of each class's flows. `flow` lists them, class by class."""
         self._first_flow = np.cumsum(self._classes.count) - self._classes.count
         """Where each class begins in `_classes.flow`."""
+
+        # Candidates are stored by pair of end nodes, and a class has the pair of its first flow.
         pair_of_class = routing.paths.pair[self._classes.flow[self._first_flow]]
         self._candidates = [routing.paths.paths[pair] for pair in pair_of_class.tolist()]
         """The candidate paths of each class."""
         self._path_count: IntArray = np.array(list(map(len, self._candidates)), dtype=np.int64)
 
-        # A class with P paths has the options k = 1, ..., P.
+        # A class with P paths has the options k = 1, ..., P. Two classes with 2 and 3 paths give
+        # the classes [0, 0, 1, 1, 1] and the k [1, 2, 1, 2, 3].
         self._option_class = np.repeat(np.arange(len(self._classes)), self._path_count)
         self._option_k = rank_by(self._option_class) + 1
 
@@ -97,7 +103,8 @@ class EqualSplitMilp:
         if outcome.bound is None:
             return None
 
-        # The solver satisfies its rows only to a tolerance.
+        # The solver satisfies its rows only to a tolerance, so the bound is rounded down (`lower`)
+        # and reduced by a small relative margin.
         return lower(outcome.bound * self._lower_bound) * (1 - COMBINATORIAL)
 
     def splits(self, values: FloatArray) -> list[PathChoice]:
@@ -163,6 +170,7 @@ class EqualSplitMilp:
             path_of_x += self._candidates[flow_class]
         paths = Paths.from_lists(path_of_x)
 
+        # There is one entry for each arc of each path, and its `owner` is the index of that path.
         arc, x = paths.arcs, paths.owner
         subflow_size = self._classes.size[self._option_class] / self._option_k
         return arc, x, subflow_size[option_of_x[x]] / self._rate[arc] / self._lower_bound

@@ -3,6 +3,10 @@
 `solve` is the baseline `greedy_paths`. `report_initial_plan` adds a short local search, and gives
 the other graph methods a plan to report before they start. Both try plain shortest paths first, as
 greedy routing is slow on large graphs. No flow is split.
+
+A *step* is a set of concurrent flows. Its `GraphState` keeps the best plan that was submitted, and
+a lower `bound` on the utilisation. A step is *closed* once its plan meets that bound, and otherwise
+*open*. A *stage* is a function that works on one such state.
 """
 
 from dataclasses import replace
@@ -33,7 +37,10 @@ REROUTING_SECONDS = 0.2
 
 @in_any_step
 def refuses(view: View) -> str | None:
-    """Return why the method does not support a step, or `None`."""
+    """Return why the method does not support a view with a single step, or `None`.
+
+    The decorator turns this into a function of an instance, which tests each of its steps.
+    """
     if view.network is None:
         return "it plans general graphs; use `lpt` for leaf-spine fabrics"
     # This form of plan has only the amounts on the arcs. It is used for an all-to-all whose flows
@@ -48,6 +55,7 @@ def refuses(view: View) -> str | None:
 
 def solve(instance: FlowSplitting, run: Run) -> Answer:
     """Return the better of shortest-path routing and greedy routing in each step."""
+    # `precheck` returns a proof of infeasibility if there is one, and otherwise raises any refusal.
     if (infeasible := precheck(instance, refuses(instance))) is not None:
         return infeasible
 
@@ -59,7 +67,7 @@ def solve(instance: FlowSplitting, run: Run) -> Answer:
 def report_initial_plan(instance: FlowSplitting, run: Run) -> Answer | None:
     """Report an initial plan of unsplit flows.
 
-    Returns the answer if it meets the bound. `None` means that the method still has to run.
+    Returns the answer if it meets the bound. `None` means that the caller still has to search.
     """
     if is_infeasible(instance) or instance.view.network is None:
         return None
@@ -68,9 +76,9 @@ def report_initial_plan(instance: FlowSplitting, run: Run) -> Answer | None:
     search.run_stages([route_quickly])
     search.report()
 
-    # On a WAN that is overloaded or has latencies (`has_path_costs`), plans of equal utilisation
-    # are ranked by their traffic above the links' rates, and then by latency. For splittable flows
-    # that takes an LP, which is left to the method itself, as is any step that misses its bound.
+    # If a network is overloaded or has latencies (`has_path_costs`), ties in utilisation are broken
+    # by the traffic above the links' rates, and then by latency. For freely splittable flows that
+    # takes an LP, which is left to the caller.
     needs_lp = instance.view.splitting == "free" and any(map(has_path_costs, search.states))
     if search.open_steps() or needs_lp:
         return None
