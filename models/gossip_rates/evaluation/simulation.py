@@ -64,9 +64,10 @@ def simulate_poisson(
 ) -> SimulatedDecay:
     """Measure the decay rate of plain gossip, to confirm the computed `decay`.
 
-    The initial states are drawn with the covariance of the slowest mode. Their mean squared error
-    thus decays as exp(-decay.rate t) from the start, and the confidence interval should contain
-    that rate. By default, `horizon` is the time in which the error falls by a factor of e.
+    A state holds the deviations of the n workers from their mean, and its error is their sum of
+    squares. The initial states are drawn with `decay.covariance` (n, n), that of the slowest mode.
+    Their mean error thus decays as exp(-decay.rate t) from the start, and the confidence interval
+    should contain that rate. By default, `horizon` is the time in which it falls by a factor of e.
     """
     rng = np.random.default_rng(np.random.SeedSequence([seed, 1]))
     end_time = 1 / decay.rate if horizon is None else horizon
@@ -96,7 +97,8 @@ def simulate_poisson(
     mean_after = float(error_after.mean())
     measured_rate = math.log(mean_before / mean_after) / end_time
 
-    # The standard error of the logarithm of a ratio of means, to first order.
+    # For the errors a after and b before, the delta method gives the standard error of
+    # ln(mean(b) / mean(a)) as std(a / mean(a) - b / mean(b)) / sqrt(replicas).
     deviation = float(np.std(error_after / mean_after - error_before / mean_before, ddof=1))
     standard_error = deviation / math.sqrt(replicas) / end_time
     return SimulatedDecay(
@@ -138,12 +140,13 @@ def simulate_blocking(
     lost_events = 0
     total_wait = 0.0
     for _ in range(events):
-        # Draw the next event of every replica.
+        # Draw the next event of every replica. All arrays below have the shape (replicas,).
         now += rng.exponential(1 / total_rate, replicas)
         edge = np.minimum(np.searchsorted(cumulative, rng.random(replicas)), len(rate) - 1)
         i, j = ends[edge].T
 
-        # The exchange begins once both workers are idle. A lost event occupies nobody.
+        # The exchange begins once both workers are idle. A lost event gets the placeholder 0 as its
+        # `finish`, so that it occupies nobody.
         both_idle = np.maximum(busy_until[replica, i], busy_until[replica, j])
         is_served = np.full(replicas, True) if waits else both_idle <= now
         begin = np.maximum(now, both_idle)

@@ -1,8 +1,8 @@
 """The baseline MATCHA (Wang et al. 2019, arXiv 1905.09435): random activation of fixed matchings.
 
 The edges are split into matchings, by an edge colouring or by the user. The "colour" of an edge is
-the number of its matching. In each round, a matching is active with its own probability. The
-communication budget C_b is the expected share of active matchings.
+the number of its matching, or -1 if it is in none. In each round, a matching is active with its own
+probability. The communication budget C_b is the expected share of active matchings.
 
 This module reads the options and builds the plan. `matcha_barrier` finds the probabilities that
 maximise the algebraic connectivity.
@@ -56,12 +56,14 @@ def solve(instance: GossipRates, run: Run) -> Answer:
     share = _budget_option(run)
     listed = run.options.get("matchings")
     colour = colours_of(view) if listed is None else _given_matchings(instance, str(listed))
-    probability = probabilities(view, colour, share, run)
+    probability = probabilities(view, colour, share, run)  # By colour.
 
     plan: RatesPlan | MatchingPlan
     if view.is_matching:
+        # The instance allows a node only one peer per round, so the matchings take turns.
         plan = matching_plan(view, colour, probability / float(probability.sum()))
     else:
+        # Edges exchange independently, at rates in proportion to their matchings' probabilities.
         rate = scale_to_limits(view, np.where(colour >= 0, probability[colour], 0.0))
         plan = RatesPlan(rate=rate, dropped=np.flatnonzero(colour < 0))
 
@@ -80,6 +82,8 @@ def solve(instance: GossipRates, run: Run) -> Answer:
 def _budget_option(run: Run) -> float:
     """Return C_b from the option `share`, or raise `InputError` if it is not in (0, 1]."""
     given = run.options.get("share", 0.5)
+
+    # Anything but a number becomes 0, so that the test of the range refuses it.
     try:
         share = 0.0 if isinstance(given, bool) else float(given)
     except (TypeError, ValueError):
@@ -112,6 +116,7 @@ def _given_matchings(instance: GossipRates, text: str) -> IntArray:
         for word in words:
             first, _, second = word.partition(",")
             a, b = names.find(first), names.find(second)
+            # An edge has its smaller node first. An unknown name gives (-1, -1), which is no edge.
             pair = (-1, -1) if a is None or b is None else (min(a, b), max(a, b))
             edge = edge_of.get(pair)
 

@@ -5,9 +5,9 @@ Each edge has its own minimum and maximum rate; an edge whose maximum rate is ze
 all others are usable. A budget limits several edges together. It is stored as a row that is divided
 by its limit, weight @ rate <= 1.
 
-A worker with a clock wakes at a given rate and calls one peer each time. The rate of an edge is
-then the sum of the call rates of its two ends, so a program has two variables per edge: the call
-rates of all first ends, followed by those of all second ends.
+If nodes have clocks, each wakes at most `view.clock[node]` times per unit of time and calls one
+peer. The rate of an edge is then the sum of the call rates of its two ends, `view.ends[edge]`. So a
+program has two *call variables* per edge: those of all first ends, then those of all second ends.
 """
 
 from collections.abc import Iterator
@@ -45,7 +45,7 @@ def limit_rows(view: NetworkView, sets: tuple[IntArray, ...] = ()) -> list[Budge
     """
     rows = [*total_rows(view), *node_rows(view), *nic_rows(view)]
 
-    if view.max_edges:
+    if view.max_edges:  # At most this many edges may be selected.
         # Linear relaxation of the number of edges: an edge counts as rate / max_rate. Edges with a
         # minimum rate are mandatory, and do not count.
         is_optional = (view.min_rate <= 0) & view.usable
@@ -53,19 +53,23 @@ def limit_rows(view: NetworkView, sets: tuple[IntArray, ...] = ()) -> list[Budge
         rows.append(BudgetRow(("count", 0), count_per_rate / view.max_edges))
 
     for index, nodes in enumerate(sets):
+        # An edge is active for the share rate x duration of the time.
         is_inside = np.isin(view.ends, nodes).all(axis=1)
         rows.append(BudgetRow(("set", index), is_inside * view.duration * 2 / (len(nodes) - 1)))
     return rows
 
 
 def total_rows(view: NetworkView) -> Iterator[BudgetRow]:
-    """Yield the limit of the total cost, if there is one."""
+    """Yield cost @ rate <= `total`, if that is set; `cost` (m,) is that of one exchange."""
     if view.total is not None:
         yield BudgetRow(("total", 0), view.cost / view.total)
 
 
 def node_rows(view: NetworkView) -> Iterator[BudgetRow]:
-    """Yield the limit of the concurrent exchanges of each node, if nodes have one."""
+    """Yield the limit of the concurrent exchanges of each node, if nodes have one.
+
+    The sum of rate x duration over a node's edges is at most its `concurrency`.
+    """
     if view.concurrency is None:
         return
     for node in range(view.nodes):
@@ -74,7 +78,10 @@ def node_rows(view: NetworkView) -> Iterator[BudgetRow]:
 
 
 def nic_rows(view: NetworkView) -> Iterator[BudgetRow]:
-    """Yield the limit of the traffic through each NIC that has a rate."""
+    """Yield the limit of the traffic through each NIC whose bandwidth is limited.
+
+    `nic_time` is, by node, the seconds for which one exchange fills its NIC; 0 means no limit.
+    """
     if view.nic_time is None:
         return
     for node in np.flatnonzero(view.nic_time).tolist():
@@ -147,7 +154,7 @@ def max_scale(view: NetworkView, rate: FloatArray, cap: float | None = None) -> 
         factors.append(view.total / float(view.cost @ rate))
 
     if view.concurrency is not None:
-        load = node_loads(view, rate)
+        load = node_loads(view, rate)  # The mean number of concurrent exchanges, by node.
         is_loaded = load > 0
         factors.append(float((view.concurrency[is_loaded] / load[is_loaded]).min()))
 
@@ -179,7 +186,7 @@ def scale_to_boundary(
 
     Only the excess over the minimum rates is scaled, so that these remain satisfied. `sets` are odd
     sets, as in `limit_rows`. The weights of a synchronous mixing matrix have no budgets; they are
-    only scaled down to meet `min_eigenvalue`.
+    only scaled down until no eigenvalue of that matrix is below `view.min_eigenvalue`.
     """
     if view.objective in SYNCHRONOUS:
         return within_eigenvalue_limit(view, rate)
@@ -225,10 +232,13 @@ def first_end_calls(view: NetworkView, edge_of_call: IntArray, calls: FloatArray
 def scale_with_calls(
     view: NetworkView, rate: FloatArray, calls: FloatArray
 ) -> tuple[FloatArray, FloatArray]:
-    """Return the rates and the first ends' calls, scaled together until a limit is tight."""
+    """Return `rate` and `calls`, scaled together until a limit is tight.
+
+    Both have the shape (m,). `calls` is the part of each edge's rate that its first end initiates.
+    """
     assert view.clock is not None, "only nodes with clocks call"
-    load = float((calls_made(view, rate, calls) / view.clock).max())
-    factor = max_scale(view, rate, cap=1 / load) if load > 0 else 1.0
+    peak_clock_use = float((calls_made(view, rate, calls) / view.clock).max())
+    factor = max_scale(view, rate, cap=1 / peak_clock_use) if peak_clock_use > 0 else 1.0
     return rate * factor, calls * factor
 
 

@@ -7,12 +7,9 @@ the columns of the table that compares the plan with its baselines. There are tw
 - Weights of synchronous averaging (the `SYNCHRONOUS` objectives), which are compared with
   Metropolis weights.
 
-The workers agree once their mean squared error has fallen to a millionth. `Outcome` holds the
-plan's objective and metrics. If the user has added constraints to the optimisation model, its
-`options` have the key `EXTENDED`, and the scope of its bound contains the words `ADDED`.
-
-A "figure" is a column of the table, named by its metric or objective. The leading figure ranks the
-plans, and a `second` one may stand beside it.
+The workers agree once their mean squared error has fallen to a millionth. `Outcome` holds the name
+of the plan's `objective`, its `value`, and the metrics. Its `options` have the key `EXTENDED` if
+the user has added constraints to the optimisation model.
 """
 
 import math
@@ -65,6 +62,7 @@ _HEADINGS = {
 
 def headline(instance: GossipRates, plan: GossipPlan, outcome: Outcome) -> Headline:
     """Return which links exchange, and how much sooner the workers then agree."""
+    # `rate` is by edge. A `MatchingPlan` instead gives each matching a `share` of the rounds.
     rate = matching_rates(instance.view, plan) if isinstance(plan, MatchingPlan) else plan.rate
     if outcome.objective in SYNCHRONOUS and isinstance(plan, RatesPlan):
         parts = _weights_headline(instance, plan, outcome)
@@ -91,7 +89,9 @@ def headline(instance: GossipRates, plan: GossipPlan, outcome: Outcome) -> Headl
 
 
 def figures(instance: GossipRates, plan: GossipPlan, outcome: Outcome) -> Figures:
-    """Return the columns of the table, led by the first listed figure that the plan has.
+    """Return the columns ("figures") of the table, each named by its metric or objective.
+
+    The first of `figures` that the plan has ranks the plans, and `second` stands beside it.
 
     Weights are ranked by the time to agree, or by the rounds if no time is known. Rates are ranked
     by that time too, but by their objective if it is a cost or if no time is known.
@@ -110,7 +110,7 @@ def figures(instance: GossipRates, plan: GossipPlan, outcome: Outcome) -> Figure
 
     summary = f"{outcome.metrics['edges_used']:,} of {counted(instance.view.edges, 'edge')}"
     headings = _HEADINGS
-    if instance.view.unit != "1/s":
+    if instance.view.unit != "1/s":  # The rates are then per abstract unit of time.
         headings = _HEADINGS | {_TIME: "time units to agree"}
 
     if time is None or objective in _COSTS:
@@ -159,8 +159,8 @@ def _rates_headline(
         comparative = LOWER
         gain = f"{{difference}} {_COSTS[outcome.objective]} than with {{baseline}}"
 
-    # Where possible, recommend exporting a schedule of greedily chosen pairs. It departs from the
-    # planned rates, which accelerated gossip needs because its constants are derived from them.
+    # Where possible, recommend exporting a schedule of greedily chosen pairs. Gossip with momentum
+    # (`ACCELERATED`) cannot use it: its constants assume the planned rates, from which it departs.
     advises_greedy = outcome.objective not in ACCELERATED and greedy_pairs.refuses(view) is None
     return Headline(
         decision=decision,
@@ -178,9 +178,10 @@ def _rates_headline(
 def _weights_headline(instance: GossipRates, plan: RatesPlan, outcome: Outcome) -> Headline:
     """Return the headline of synchronous weights, compared with Metropolis weights."""
     metrics = dict(outcome.metrics)
-    if "metropolis_rounds" not in metrics:  # A stored result may lack this metric.
+    if "metropolis_rounds" not in metrics:  # A result that was read from a file may lack it.
         metrics |= evaluate(instance, plan).metrics
-    if not metrics[_ROUNDS]:
+    workers_agree = bool(metrics[_ROUNDS])
+    if not workers_agree:
         return Headline(decision="Do not use these weights", reason="the workers never agree")
 
     # The rounds and the time that Metropolis weights need. A round has one exchange on every
@@ -193,8 +194,8 @@ def _weights_headline(instance: GossipRates, plan: RatesPlan, outcome: Outcome) 
     metropolis = Baseline(
         name="Metropolis weights",
         method="metropolis_hastings",
-        value=metrics["metropolis_radius"],
-        figure=seconds or rounds,
+        value=metrics["metropolis_radius"],  # Their convergence factor, which is the objective.
+        figure=seconds or rounds,  # The table's leading column.
         second=rounds if seconds else None,
         is_advised=instance.algorithm == "gradient_tracking",
     )
@@ -204,7 +205,7 @@ def _weights_headline(instance: GossipRates, plan: RatesPlan, outcome: Outcome) 
         factor = f"A round multiplies the error by {outcome.value:.3g} in the worst case."
         details.append(("convergence", f"{factor} The table is for a random start."))
 
-    # The baseline's figure is in rounds or seconds, so the stored result must have rounds too.
+    # The table compares rounds or their time, so the plan's own metrics must have rounds too.
     is_comparable = rounds and _ROUNDS in outcome.metrics
     links = links_in_use(instance, plan.rate)
     parts = Headline(
@@ -212,7 +213,7 @@ def _weights_headline(instance: GossipRates, plan: RatesPlan, outcome: Outcome) 
         baselines=[metropolis] if is_comparable else [],
         gain=_AGREEMENT,
         remark=_ROUND_LENGTH if seconds else "",
-        improvement="converge faster per round",
+        improvement="converge faster per round",  # The bound is worded as "No plan can ...".
         # The error falls as factor^rounds, so the speed of convergence is -log(factor).
         improvement_scale=lambda factor: -math.log(factor),
         details=details,
@@ -235,7 +236,7 @@ def _scope_note(scope: str | None) -> str:
     """Return which links the plans covered by the bound must keep, or "" for no such note.
 
     A bound that uses effective resistances holds for one set of links only, which `scope` names.
-    A scope that also names added constraints keeps its default wording.
+    A scope that also names the user's constraints, by the words `ADDED`, keeps its default wording.
     """
     if scope is None or ADDED in scope:
         return ""

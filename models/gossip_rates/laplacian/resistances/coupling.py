@@ -6,7 +6,10 @@ sum_e w_e (resistance of e) per unit of k's rate.
 
 Z is the inverse of the grounded L, which lacks its last row and column. One factorisation with the
 complex rates rate + i h w, for the tiny `COMPLEX_STEP` h, gives all resistances and couplings.
-Certificates rest on these values, so each is rounded in the safe direction.
+Certificates rest on these values, so each is rounded in the safe direction. `ROUNDING` bounds the
+rounding error of a sum or difference, relative to its operands.
+
+`ends` (m, 2) holds the nodes i and j of each edge, and `diagonal_sum` (m,) its complex Z_ii + Z_jj.
 """
 
 import contextlib
@@ -62,7 +65,7 @@ def selected_coupling(
 
     # The second is cancellation: Z_ii + Z_jj - 2 Z_ij may be far smaller than its operands, but its
     # error is this share of them.
-    nodes = len(factors.permutation) + 1
+    nodes = len(factors.permutation) + 1  # The factors lack the grounded node.
     cancellation = ROUNDING * np.sqrt(nodes)
 
     # The real part gives an interval for each resistance.
@@ -70,7 +73,8 @@ def selected_coupling(
     min_resistance = (1 - leak_error) * resistance.real - resistance_error
     max_resistance = (1 + 2 * leak_error) * resistance.real + resistance_error
 
-    # The imaginary part gives the coupling. It is affected by leaks in both weights and rates.
+    # The coupling is -Im(resistance) / h. It is raised for cancellation, and then for the leaks in
+    # the weights and in the rates.
     imaginary_error = cancellation * _imaginary_operands(factors, diagonal_sum)
     coupling = (imaginary_error - resistance.imag) / COMPLEX_STEP
     coupling = _with_weight_leaks(coupling, factors, max_resistance)
@@ -84,7 +88,8 @@ def _imaginary_operands(factors: Factors, diagonal_sum: FloatArray) -> FloatArra
     These terms are the imaginary part of Z_ii + Z_jj, and real entries of Z times imaginary parts
     of the factors.
     """
-    # The size of the imaginary parts in each column of the factors, (n - 1,).
+    # The factors are a diagonal, `pivot`, and a unit triangle, `lower`, stored in compressed
+    # columns. This is the size of the imaginary parts in each of their columns, (n - 1,).
     of_pivot = abs(factors.pivot.imag) / factors.pivot.real
     column_starts = factors.lower.indptr[:-1]
     of_lower_triangle = np.add.reduceat(abs(factors.lower.data.imag), column_starts)
