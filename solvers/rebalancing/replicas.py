@@ -52,6 +52,7 @@ def occurrences(slots: IntArray) -> IntArray:
 
 def even_shares(placed: IntArray) -> FloatArray:
     """Return [n, G, c]: one over the number of replicas of each slot's expert, for n layers."""
+    # Each layer gets its own range of bins, as in `tally`.
     bins = placed + (placed.max() + 1) * np.arange(len(placed))[:, None, None]
     return np.asarray(1 / np.bincount(bins.ravel())[bins])
 
@@ -74,7 +75,7 @@ def apportion(
     Parameters
     ----------
     forecast
-        The distribution of the experts' loads.
+        The `mean` and the `variance` [L, E] of the experts' loads.
     placed
         [L, G, c] placement to start from.
     allowed
@@ -83,7 +84,7 @@ def apportion(
         Amount by which a reassignment must lighten the heaviest replica of the two experts,
         relative to the mean load of a GPU.
     max_moves
-        Limit on the slots that change, in all layers together.
+        Limit on the *moves*, the slots that change, in all layers together.
     gpu_moves
         [L, G] limit on the slots that change on each GPU; `None` for no limit.
     small_replica
@@ -169,6 +170,7 @@ class _Apportionment:
         if gpu_moves is not None:
             self.gpu_moves_left = gpu_moves.astype(float)
 
+        # Both are [L, G, c]: the load of each slot, and that of the other slots of its GPU.
         slot_load = self.replica_load[np.arange(layer_count)[:, None, None], placed]
         other_load = slot_load.sum(axis=2, keepdims=True) - slot_load
         self.tie_break = TIE_BREAK * other_load.reshape(self.slots.shape)
@@ -220,6 +222,7 @@ class _Apportionment:
         """
         freed, has_freed = _cheapest_slot(cost, options.can_free)
 
+        # [n, G c]: whether each slot's expert may move to the GPU [n, 1] of its layer's freed slot.
         freed_gpu = freed[:, None] // self.slots_per_gpu
         expert_can_move = self.may_receive[layers[:, None], freed_gpu, self.slots[layers]]
         can_displace = options.can_host & expert_can_move
@@ -244,7 +247,8 @@ class _Apportionment:
         slots[layers, freed] = slots[layers, target]
         slots[layers, target] = taker
 
-        changed_slots = np.array([freed, target])
+        # A GPU may not receive again an expert that it has just received.
+        changed_slots = np.array([freed, target])  # [2, n], for n layers.
         changed_gpus = changed_slots // self.slots_per_gpu
         self.may_receive[layers, changed_gpus, slots[layers, changed_slots]] = False
         # A direct move lists its GPU twice, but numpy subtracts only once at a repeated index.

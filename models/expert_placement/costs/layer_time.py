@@ -9,7 +9,8 @@ estimates the mean time of each layer by sampling:
    pass waits for the slowest GPU.
 4. The busiest GPU sets the time of the all-to-all dispatch and combine (`exchange_time`).
 
-Stored results are verified with the latencies and random streams here, so these must not change.
+Verification recomputes the times in saved results, so the constants and random streams here must
+not change. Optional fields that `missing_fields` demands get a placeholder, as in `or 0`.
 """
 
 from typing import NamedTuple
@@ -23,7 +24,7 @@ from planner.models.expert_placement.input.synthetic import normal, uniform
 from planner.models.expert_placement.view import View
 
 LAUNCH_TIME = 22e-6
-"""Fixed seconds of the expert kernels; fitted with the efficiencies of `input/expand.py`."""
+"""Fixed seconds of the expert kernels; a fitted value."""
 
 # These three are fitted to DeepEP's low-latency kernels on H100.
 NODE_LATENCY = 26e-6
@@ -90,18 +91,22 @@ def layer_times(
     shared_experts = view.model.shared_experts or 0
     shared_tokens = shared_experts * pass_tokens / view.gpus
 
-    # Splitting one token per expert gives the shares [L, G, c].
-    shares = slot_loads(np.ones((view.layers, view.experts)), placed, shares)
+    # Splitting one token per expert gives each slot's share [L, G, c], even if `shares` is `None`.
+    slot_shares = slot_loads(np.ones((view.layers, view.experts)), placed, shares)
+
+    # The strings name fixed random streams. The draws are [PASSES, G, c] and [PASSES, G].
     activation_draws = uniform("active", PASSES, *placed.shape[1:])
     token_draws = normal("tokens", PASSES, view.gpus)
 
     times = LayerTimes(experts=np.zeros(view.layers), exchange=np.zeros(view.layers))
-    for layer in np.flatnonzero(routing.loads.any(axis=1)).tolist():
+    layers_with_tokens = np.flatnonzero(routing.loads.any(axis=1))  # `loads` is [L, E].
+    for layer in layers_with_tokens.tolist():
         # [PASSES, G, c]: the step's tokens for a slot's expert, and the chance that one of these
         # tokens is in the pass and goes to this slot.
         steps = sampled_steps(routing.by_step(layer), routed_per_pass)
         counts = steps[:, placed[layer]]
-        chance = np.minimum(routed_per_pass / steps.sum(axis=1)[:, None, None] * shares[layer], 1)
+        chance_in_pass = routed_per_pass / steps.sum(axis=1)[:, None, None]
+        chance = np.minimum(chance_in_pass * slot_shares[layer], 1)
 
         # [PASSES, G]: the active replicas, and the tokens by the normal approximation.
         chance_idle = (1 - chance) ** counts
@@ -117,7 +122,10 @@ def layer_times(
 
 
 def sampled_steps(steps: FloatArray, routed_per_pass: int) -> FloatArray:
-    """Return [PASSES, E]: for each pass, the token counts of the step that it is drawn from."""
+    """Return [PASSES, E]: for each pass, the token counts of the step that it is drawn from.
+
+    `steps` is [step, E]. `routed_per_pass` counts each token of a pass once per expert it goes to.
+    """
     steps = steps[steps.any(axis=1)]
 
     # Fractional loads are not counts, so they are scaled to a long window.
@@ -163,6 +171,7 @@ def exchange_time(view: View, tokens: float) -> float:
     if view.gpus == 1:
         return 0.0
 
+    # Each token's activations travel twice: in the dispatch and in the combine.
     total_bytes = 2 * tokens * (model.hidden or 0) * model.bytes_per_activation
 
     # These fractions of the bytes come from other nodes, and from other GPUs of the same node.
@@ -180,7 +189,7 @@ def exchange_time(view: View, tokens: float) -> float:
 
     # Transfers within the node and over the network run in parallel.
     link_time = total_bytes * local_share / (LINK_EFFICIENCY * (topology.gpu_bandwidth or np.inf))
-    nic_bandwidth = (topology.node_bandwidth or np.inf) * topology.nodes / topology.gpus
+    nic_bandwidth = (topology.node_bandwidth or np.inf) * topology.nodes / topology.gpus  # Per GPU.
     network_time = total_bytes * remote_share / nic_bandwidth
     latency = NODE_LATENCY if view.nodes == 1 else NETWORK_LATENCY
     return latency + max(link_time, network_time)

@@ -4,6 +4,10 @@ In each layer of a mixture-of-experts model, the GPUs' slots are filled with rep
 that the busiest GPU has the fewest tokens. A *move* is a replica that a GPU has to fetch, given the
 current placement. The code uses the symbols below, and has one function for each constraint.
 
+The three objectives differ only in the data w. `load` has the total tokens, `step_load` those of
+each recorded batch or time window (a *step*), and `activated_experts` the share of the steps in
+which an expert gets any token.
+
 Sets and data; the index of the layer is left out:
 
     e, g, t, r   experts, GPUs, steps (only `step_load` has several), and numbers of replicas
@@ -51,7 +55,9 @@ s[e, g] = sum_q b[e, q] (share that q gives to g).
     13. shares         sum_g s[e, g] = 1, and s[e, g] <= n[e, g]
     14. replica_set    sum_q b[e, q] = 1
 
-Shares, peaks and the objective are multiplied by the scale of `scaled_program`.
+Shares, peaks and the objective are multiplied by a scale, which makes them integers for CP-SAT.
+`program.scaled` applies it to a number, and `program.variable(b)` is an integer from 0 to b. In the
+shapes of arrays, L, G and E are the numbers of layers, GPUs and experts.
 """
 
 from typing import Any
@@ -85,7 +91,7 @@ def build_load_ilp(
     selects CP-SAT instead of PuLP. The constraint `served` is not added, since the others imply it.
     """
     program = ScaledProgram(view, lower_bounds[layers].max(), is_integral=is_integral)
-    steps = step_weights(view, view.profile.step_count)
+    steps = step_weights(view, view.profile.step_count)  # w as [step, layer, expert]
     experts = range(view.experts)
     replica_limit = max_replicas(view)
 
@@ -110,7 +116,7 @@ def build_load_ilp(
         layer_peaks.append(peaks)
 
     objective = sum(layer_peaks)
-    if view.counts_moves:
+    if view.counts_moves:  # Moves have a price or a limit.
         objective += program.scaled(view.price) * _move_count(program, view, layers, copies)
     program.minimise(objective)
     return program, copies
@@ -122,7 +128,7 @@ def _shares(
     """Tie an expert's replicas n [G] to its shares s [G] as `split` demands, and return s."""
     if view.fields.split == "uneven":
         return add_shares(program, n)
-    if view.planning_rule:
+    if view.planning_rule:  # The engine's replica rule; `None` if the shares are even.
         return _shares_by_rule(program, view, expert, n)
 
     counts = range(1, replica_limit + 1)
@@ -139,7 +145,7 @@ def _shares(
 
 def _shares_by_rule(program: ScaledProgram, view: View, expert: int, n: list[Any]) -> list[Any]:
     """Choose one of an expert's enumerated replica sets, and return its shares s [G]."""
-    replicas, shares = replica_sets(view, expert)
+    replicas, shares = replica_sets(view, expert)  # Both are [set q, GPU].
     b = [program.variable(1) for _ in replicas]
     add_replica_set(program, b)
 
@@ -156,8 +162,10 @@ def _shares_by_rule(program: ScaledProgram, view: View, expert: int, n: list[Any
 def _move_count(program: ScaledProgram, view: View, layers: list[int], copies: list[Copies]) -> Any:
     """Count and limit the moves from the current placement, and return M."""
     limit = view.fields.limits.moves
-    total = program.variable(len(layers) * view.width if limit is None else limit)
+    slots_per_layer = view.width
+    total = program.variable(len(layers) * slots_per_layer if limit is None else limit)
 
+    # `view.held` [L, G, E] says whether a GPU holds an expert in the current placement.
     received = []
     for n, held in zip(copies, view.held[layers], strict=True):
         for on_gpu, is_held in zip(n, held, strict=True):
@@ -170,7 +178,7 @@ def _move_count(program: ScaledProgram, view: View, layers: list[int], copies: l
 
 def add_pin(program: ScaledProgram, view: View, layer: int, n: Copies) -> None:
     """(1) A pinned expert has no replica on other GPUs."""
-    if view.allowed is None:
+    if view.allowed is None:  # This mask [L, G, E] exists only if there are pins.
         return
     for gpu, expert in np.argwhere(~view.allowed[layer]):
         program.add("pin", n[gpu][expert] == 0)
@@ -208,6 +216,7 @@ def add_peak(program: ScaledProgram, view: View, w: FloatArray, s: list[list[Any
 
 def add_lower_bound(program: ScaledProgram, peaks: Any, bound: float) -> None:
     """(6) A layer's peaks sum to at least a known bound, which tightens the relaxation."""
+    # The bound is lowered slightly, so that its rounding error cannot cut off the optimum.
     program.add("lower_bound", peaks >= program.scaled(bound * (1 - 1e-12)))
 
 
@@ -219,7 +228,7 @@ def add_slots(program: ScaledProgram, view: View, n: Copies) -> None:
 
 def add_groups(program: ScaledProgram, view: View, n: Copies) -> None:
     """(8) Each node holds equally many expert groups, and no expert of another group."""
-    if not view.groups:
+    if not view.groups:  # The number of groups is 0 unless they must stay on one node.
         return
     for node in range(view.nodes):
         h = [program.variable(1) for _ in range(view.groups)]

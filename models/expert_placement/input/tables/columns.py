@@ -1,6 +1,7 @@
 """Reads single columns of a CSV table as numbers, ids or ranks, and refuses doubtful cells.
 
-`content.arrays` holds the table's columns by heading.
+`content.arrays` holds the table's columns by heading. `content.lines` has each row's line number in
+the file, and is empty for a binary file.
 `path` is the dotted name of the field, such as `workload.loads`. It locates an error.
 """
 
@@ -30,11 +31,14 @@ def number_column(content: SidecarContent, heading: str, path: str) -> NDArray[A
 def id_column(content: SidecarContent, heading: str, path: str) -> NDArray[Any]:
     """Return a column of numbers, which may be written as labels such as `layer_3`."""
     column = content.arrays[heading]
-    if column.dtype.kind == "U":
+    is_text = column.dtype.kind == "U"
+    if is_text:
         distinct, label_of_row = np.unique(column, return_inverse=True)
         names = distinct.tolist()
         refuse_summary_row(names, path)
 
+        # `numbers_of` gives the number within each label, or `None` if they are not numbered. Any
+        # other text goes on to `number_column`, which refuses it.
         if all(name[:1].isalpha() for name in names):
             numbers = labels.numbers_of(names)
             if numbers:
@@ -43,7 +47,7 @@ def id_column(content: SidecarContent, heading: str, path: str) -> NDArray[Any]:
 
 
 def rank_column(content: SidecarContent, heading: str, path: str) -> NDArray[Any]:
-    """Return the rank of each row's id among the distinct ids of its column."""
+    """Return each row's position among the sorted distinct ids: [7, 3, 7] gives [1, 0, 1]."""
     refuse_not_finite(content, heading, path)
     _, ranks = np.unique(id_column(content, heading, path), return_inverse=True)
     return ranks
@@ -72,11 +76,13 @@ def refuse_summary_row(names: list[str], path: str) -> None:
 def unambiguous(content: SidecarContent, values: NDArray[Any], path: str) -> NDArray[Any]:
     """Return the values, unless they are token counts whose points may be thousands separators.
 
-    `6.100` beside `800` is refused. If all counts have three decimals they are accepted, because
-    the two readings then differ only in scale, and give the same plan.
+    `6.100` may mean 6.1 or 6100, so beside `800` it is refused. If all counts have that form they
+    are accepted, because the two readings then differ only in scale, and give the same plan.
     """
-    ambiguous = content.ambiguous  # A summary of the table's numbers that look like `6.100`.
-    if ambiguous is None or not path.endswith(("loads", "transitions")):
+    # This has the `count` of such numbers in the table and the `line` of the first, or is `None`.
+    ambiguous = content.ambiguous
+    holds_token_counts = path.endswith(("loads", "transitions"))
+    if ambiguous is None or not holds_token_counts:
         return values
 
     if not ambiguous.may_affect(values):  # Those numbers all stand in other columns.

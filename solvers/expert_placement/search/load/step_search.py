@@ -36,7 +36,7 @@ _QUICK_SWAPS = QUICK._replace(replaces=False)
 
 def step_forecast(view: View) -> Forecast:
     """Return the forecast of the loads that is fitted to the recorded steps."""
-    layers = [view.profile.by_step(layer) for layer in range(view.layers)]
+    layers = [view.profile.by_step(layer) for layer in range(view.layers)]  # Each is [step, E].
     return Forecast.fitted(layers, view.model.groups or 1)
 
 
@@ -62,7 +62,8 @@ def constraints(
     A move is an expert that a GPU has to fetch. `current` [L, G, E] says which experts each GPU has
     already; without it, no moves are counted. `caps` [L] limit each layer's `load`.
     """
-    # `allowed` [L, G, E] admits an expert to the nodes that hold its group in `placed`.
+    # `allowed` [L, G, E] admits an expert to the nodes that hold its group in `placed`. The mask
+    # `view.allowed` admits it to the GPUs to which the user has pinned it; `None` means no pins.
     nodes, groups = _nodes_and_groups(view)
     allowed = group_mask(placed, nodes, groups)
     return Constraints(
@@ -73,6 +74,7 @@ def constraints(
         moves_per_gpu=view.fields.limits.moves_per_gpu,
         distinct=view.fields.limits.distinct_gpus,
         max_time=caps,
+        # A serving engine may have its own rule for dividing an expert's tokens among its replicas.
         shares=view.planning_rule.shares if view.planning_rule else even_shares,
     )
 
@@ -108,7 +110,7 @@ def minimise_step_load(
     restarts
         Number of times that the search leaves its local optimum, by a descent on perturbed loads.
     depth
-        Effort of the descents in phases 3 and 4. `QUICK` skips phase 3.
+        Effort of the descents in phases 3 and 4. The low effort `QUICK` skips phase 3.
     caps
         [L] limit on each layer's `load`, if any.
     """
@@ -174,6 +176,7 @@ def _with_balanced_groups(view: View, forecast: Forecast, placed: IntArray) -> I
 
 def _best_of_each_layer(view: View, candidates: list[IntArray]) -> IntArray:
     """Return the placement that takes each layer from the candidate with its lowest `step_load`."""
+    # `costs` is [candidate, L].
     costs = [step_loads(view, view.profile, plan, shares_of(view, plan)) for plan in candidates]
     best_candidate = np.argmin(costs, axis=0)  # [L]
     return np.asarray(np.array(candidates)[best_candidate, np.arange(view.layers)])
@@ -185,8 +188,9 @@ def reduce_step_peaks(view: View, best: IntArray, greedy: IntArray, run: Run) ->
     A layer's `load` rises by at most `STEADY_SLACK`, and not beyond that of DeepSeek's heuristic
     EPLB. `greedy`, the placement before the local search, is a second start.
     """
-    # The cap [L] is EPLB's peak, clipped to between 1 and 1 + STEADY_SLACK times that of `best`.
-    weights = view.profile.weights
+    # A peak [L] is a layer's `load`. `peaks` assumes equal shares among an expert's replicas, and
+    # `split_peaks` applies the engine's own rule if there is one.
+    weights = view.profile.weights  # [L, E] load of each expert over all steps.
     eplb_peaks = peaks(weights, eplb_placement(view, weights), view.speed)
     best_peaks = split_peaks(view, weights, best)
     caps = np.clip(eplb_peaks, best_peaks, best_peaks * (1 + STEADY_SLACK))
