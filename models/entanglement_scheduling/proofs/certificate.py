@@ -2,10 +2,10 @@
 
 A demand asks for entangled pairs between two nodes. If it is admitted, it runs one of its candidate
 protocols once in each period; these periods are its windows. A pool is the communication qubits or
-the storage qubits of one node. Demands, the P pools and the n nodes are numbered as in the view.
+the storage qubits of one node. Demands, the P pools and the n nodes are given by their indices.
 
-`value` is the proven bound of the objective: an upper bound where it is maximised, and a lower
-bound of `latency`. Fields named `price` hold dual variables, and `crowds` are conflict sets.
+`value` is the proven bound. It is a lower bound for the objective `latency`, and an upper bound for
+the objectives that are maximised. Fields whose names end in `price` hold dual variables.
 """
 
 from typing import Literal
@@ -44,9 +44,9 @@ class BranchingCertificate(Certificate):
     kind: Literal["branching"] = "branching"
     value: float
     admitted: tuple[tuple[Index, ...], ...]
-    """Per leaf."""
+    """Per leaf, the demands that are fixed as admitted."""
     left_out: tuple[tuple[Index, ...], ...]
-    """Per leaf."""
+    """Per leaf, the demands that are fixed as rejected."""
     price: FloatTable
     """(leaves, P): dual variable of each pool, in objective units per fully used qubit."""
     cliques: tuple[tuple[Index, ...], ...] = ()
@@ -59,15 +59,14 @@ class BranchingCertificate(Certificate):
     """(leaves, crowds): in units of the objective."""
 
 
-# Each group of pools is scheduled on its own, and the constraint that a demand starts once in each
-# window is relaxed. Its multiplier is thus a cost to the demand and a gain to the group.
-# The module `sequences` derives the bound.
 class SequencesCertificate(Certificate):
     """Lagrange multipliers of time windows, at each leaf of a tree as in `branching`.
 
-    Any non-negative values give a bound. A demand pays each group of pools that it uses for each of
-    its windows. A group earns at most the value of its best conflict-free sequence of starts, which
-    verification computes.
+    Each group of pools is scheduled on its own, and the constraint that a demand starts once in
+    each window (period) is relaxed, with one non-negative multiplier per group and window. The
+    bound is the sum of two parts. Each demand gains its value, less the multipliers of its windows
+    in the groups that it uses. Each group gains a window's multiplier for every start in it, along
+    its best conflict-free sequence of starts, which verification computes.
     """
 
     kind: Literal["sequences"] = "sequences"
@@ -75,9 +74,9 @@ class SequencesCertificate(Certificate):
     groups: tuple[tuple[Index, ...], ...]
     """Groups of pools; protocols that use a group identically are merged within it."""
     admitted: tuple[tuple[Index, ...], ...]
-    """Per leaf."""
+    """Per leaf, the demands that are fixed as admitted."""
     left_out: tuple[tuple[Index, ...], ...]
-    """Per leaf."""
+    """Per leaf, the demands that are fixed as rejected."""
     price: FloatTable
     """(leaves, groups * windows): in units of the objective; by group, then demand, then time."""
 
@@ -127,7 +126,7 @@ class UnservedCertificate(Certificate):
     kind: Literal["unserved"] = "unserved"
     demand: Index
     period: Index | None = None
-    """Slots of that period; certificates of versions that rounded periods up omit it."""
+    """Slots of that period. Older certificates omit it, and refer to the instance's period."""
 
 
 class ConflictCertificate(Certificate):
@@ -146,13 +145,13 @@ class OverloadCertificate(Certificate):
     """(P,): not negative."""
 
 
-# The columns are the binary variables of `reservations.Knapsack`: each demand is either rejected,
-# or takes one of its candidate sets of reservations.
 class MemoryCertificate(Certificate):
     """Standing reservations: a branch-and-bound tree with dual variables of the nodes' memories.
 
-    Leaves fix columns: first the rejection of each demand, then the candidates of each demand. A
-    negative `value` proves that the mandatory demands do not fit.
+    Each demand is either rejected, or permanently holds one of its candidate sets of memories.
+    Each such choice is a binary variable, or column. The columns are numbered with the rejections
+    of all demands first, and then the candidates of each demand. A negative `value` proves that the
+    mandatory demands do not fit.
     """
 
     kind: Literal["memories"] = "memories"
@@ -180,6 +179,7 @@ CERTIFICATES = (
     MemoryCertificate,
 )
 
+# All of the above but `MemoryCertificate`, which is about reservations and is verified separately.
 EntanglementCertificate = (
     UtilisationCertificate
     | BranchingCertificate

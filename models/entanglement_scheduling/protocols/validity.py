@@ -4,7 +4,7 @@ A protocol is a timed list of operations, each of which outputs one entangled pa
 generates a pair between neighbours. A `Swap` joins two pairs that meet at a node, by measuring
 their halves there. A `Distil` measures one pair to improve another between the same nodes.
 `trace_protocol` executes the list symbolically. It returns either all defects, or a trace from
-which `quality` computes the fidelity and `occupation` the qubit usage.
+which the fidelity and the qubit usage can be computed. Times are counted in slots.
 
 An operation waits only for the halves on which it acts: two at the node of a swap, or four at the
 end nodes of a distillation. Operations on different qubits commute, since their Pauli corrections
@@ -18,6 +18,7 @@ from typing import assert_never
 from planner.models.entanglement_scheduling.compiled.network import Network
 from planner.models.entanglement_scheduling.plan import Distil, Link, Operation, Protocol, Swap
 
+# Each code of a defect, with its meaning and an example.
 VIOLATIONS = {
     "protocol-unknown-link": (
         "A protocol uses a link that does not exist.",
@@ -158,6 +159,7 @@ class _Tracer:
         self.gates = network.physics_on(op.link for op in protocol.operations if op.kind == "link")
         """The durations of swaps and distillations, allowing for message delays on these links."""
         self.steps: list[Step | None] = []
+        """One per operation so far; `None` where a defect has left its output undefined."""
         self.halves: list[Half] = []
         self.used: set[int] = set()
         """The operations whose pairs a later operation has consumed."""
@@ -197,7 +199,11 @@ class _Tracer:
                 self.add_error("protocol-wrong-ends", last, f"the last pair joins {names}")
 
     def link(self, index: int, operation: Link) -> Step | None:
-        """Trace a generation, which creates one half at each end of its link."""
+        """Trace a generation, which creates one half at each end of its link.
+
+        `network.settings[link]` lists the link's operating points, each with its fewest `slots`.
+        The operation chooses one of them, and says for either end whether its half is `stored`.
+        """
         network = self.network
         if operation.link >= len(network.settings):
             self.add_error(
@@ -237,23 +243,23 @@ class _Tracer:
         The result is `None` if either pair is unavailable or undefined.
         """
         steps = []
-        for source in operation.inputs:
-            if source >= index:
+        for producer in operation.inputs:  # The index of the operation that outputs the pair.
+            if producer >= index:
                 self.add_error(
-                    "protocol-input-order", index, f"{source} does not come before it", "inputs"
+                    "protocol-input-order", index, f"{producer} does not come before it", "inputs"
                 )
                 continue
-            if source in self.used:
+            if producer in self.used:
                 self.add_error(
                     "protocol-pair-reused",
                     index,
-                    f"the pair of {source} is gone",
+                    f"the pair of {producer} is gone",
                     "inputs",
                 )
                 continue
 
-            self.used.add(source)
-            step = self.steps[source]
+            self.used.add(producer)
+            step = self.steps[producer]
             if step is not None:
                 steps.append(step)
         return (steps[0], steps[1]) if len(steps) == 2 else None
@@ -315,7 +321,11 @@ class _Tracer:
         return Step(operation, surviving, waits)
 
     def is_bright(self, step: Step) -> bool:
-        """Return whether a step generates a single-click pair, as EPL distillation needs."""
+        """Return whether a step generates a single-click pair, as EPL distillation needs.
+
+        EPL is the extreme-photon-loss scheme. Only single-click settings have a bright-state
+        population, `bright`.
+        """
         match step.operation:
             case Link(link=link, setting=setting):
                 return self.network.settings[link][setting].bright is not None

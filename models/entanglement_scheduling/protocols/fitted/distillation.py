@@ -39,7 +39,8 @@ from planner.models.entanglement_scheduling.protocols.physics import reaches
 from planner.models.entanglement_scheduling.protocols.time_limit import raise_if_stopped
 from planner.models.entanglement_scheduling.protocols.tree import Scheme
 
-# Tuning values. Stored bounds are verified against the protocols that they give.
+# Tuning values. They determine the candidate protocols, against which the bounds in saved results
+# are verified.
 SEARCH_SLOTS = 6
 """Slots per mean wait of the slowest link, in the search. Its time is proportional to them."""
 SCREENING_SLOTS = 40
@@ -65,14 +66,17 @@ ANY_FIDELITY = 0.25
 
 
 def _longest_wait(chain: Chain) -> float:
-    """Return the mean wait of the slowest link in its fastest setting, in seconds."""
+    """Return the mean wait of the slowest link in its fastest setting, in seconds.
+
+    `chain.settings` lists for each link its operating points, which trade fidelity for rate.
+    """
     return max(min(1 / setting.rate for setting in settings) for settings in chain.settings)
 
 
 def _resampled(chain: Chain, slots_per_wait: int) -> Chain:
     """Return the chain with a new slot, of which `_longest_wait` takes `slots_per_wait`.
 
-    Each setting's least duration becomes one slot, so a generation may have any length. The new
+    Each setting's least duration, `slots`, becomes 1, so a generation may have any length. The new
     slot depends only on the links, so chains in different slots can share cached results.
     """
     old = chain.physics
@@ -142,6 +146,9 @@ def _at_length(chain: Chain, template: Protocol, waits: float) -> ChainCandidate
     # lasts `_longest_wait` / slot, and the generations are to take `waits` times as long.
     factor = waits * _longest_wait(chain) / chain.physics.slot / SEARCH_SLOTS
     protocol = _stretched(template, factor, chain)
+
+    # `assessed` adds the quality and the qubit usage, and drops a protocol that is invalid, too
+    # long, or short of qubits. "pareto" only labels its origin, and no fidelity is required yet.
     candidates = assessed(chain, [("pareto", protocol)], ANY_FIDELITY, "ideal")
     return candidates[0] if candidates else None
 
@@ -157,6 +164,7 @@ def _lengths_reaching(
             continue
 
         quality = candidate.quality
+        # A target applies either after decoherence and gate noise, or to the ideal fidelity.
         fidelity = quality.decohered if target.decoheres else quality.fidelity
         if not reaches(fidelity, target.fidelity):
             return
@@ -165,7 +173,7 @@ def _lengths_reaching(
 
 def _swap_load_per_pair(chain: Chain, target: Target) -> float:
     """Return the least load per delivered pair without distillation; infinite if out of reach."""
-    survey = survey_swaps(chain, target)
+    survey = survey_swaps(chain, target)  # Arrays over a sample of protocols that reach the target.
     return float((survey.load / survey.success).min(initial=np.inf))
 
 
@@ -184,7 +192,8 @@ def _best_templates(chain: Chain, target: Target, schemes: tuple[Scheme, ...]) -
     if load_at_target <= MIN_LOAD_FACTOR * load_without_target:
         return []
 
-    # For each screened length, score the templates by their pairs per slot of load.
+    # For each screened length, score the templates by their pairs per slot of load. `capacity` has
+    # the qubits of each pool, and a candidate's `shape` says when it holds them.
     capacity = network_of(chain).capacity
     scores_by_length: list[dict[Protocol, float]] = [{} for _ in SCREENED_WAITS]
     screened_operations = 0
@@ -237,15 +246,17 @@ def distilling_protocols(
 def survey_distillation(
     chain: Chain, target: Target, schemes: tuple[Scheme, ...], serial: bool
 ) -> Survey:
-    """Return the success, length, load and possible lanes of each of `distilling_protocols`."""
+    """Return the success, length, load and lanes of each of `distilling_protocols`.
+
+    The length and the load are in seconds. Lanes are the parallel copies that the qubits can hold.
+    """
     # In very short slots, a protocol could exceed the longest allowed period, and be dropped.
     resampled = _resampled(chain, SURVEY_SLOTS)
-    if resampled.physics.slot > chain.physics.slot:
-        chain = resampled
+    coarser_chain = resampled if resampled.physics.slot > chain.physics.slot else chain
 
-    candidates = distilling_protocols(chain, target, schemes, serial)
-    capacity = network_of(chain).capacity
-    slot = chain.physics.slot
+    candidates = distilling_protocols(coarser_chain, target, schemes, serial)
+    capacity = network_of(coarser_chain).capacity
+    slot = coarser_chain.physics.slot
     return Survey(
         success=np.array([candidate.quality.success for candidate in candidates]),
         length=np.array([candidate.shape.length * slot for candidate in candidates]),

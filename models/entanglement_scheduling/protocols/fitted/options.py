@@ -89,7 +89,8 @@ class Option(NamedTuple):
 def _routes(network: Network, demand: DemandSpec, rules: Protocols) -> Iterator[Route]:
     """Yield the routes to try, each with every allocation of qubits to try."""
     source, sink, fidelity = demand.ends_and_fidelity
-    target = Target(fidelity, rules.fidelity == "decohered")
+    must_survive_decoherence = rules.fidelity == "decohered"
+    target = Target(fidelity, must_survive_decoherence)
 
     for links, schemes in _paths_and_schemes(network, source, sink, rules):
         for allocated in _allocations(network):
@@ -104,12 +105,14 @@ def _paths_and_schemes(
 ) -> Iterator[tuple[list[int], tuple[Scheme, ...]]]:
     """Yield the links of each path to try, with the distillation schemes to try on it."""
     if not rules.widened:
-        # The solver widens the rules only if the shortest path without distillation is not enough.
+        # At first only swaps on the shortest path are tried. The solver sets `widened` if that
+        # leaves a demand rejected.
         for path in routes_of(network, source, sink, 1):
             yield list(path), ()
         return
 
-    # This is a number of shortest paths, or `auto` for the shortest one and a few detours.
+    # `count` is a number of shortest paths, or `auto` for the shortest one and a few detours.
+    # `reservation_routes` overrides `routes` where it is set.
     count = rules.reservation_routes or rules.routes
     for rank, path in enumerate(routes_of(network, source, sink, count)):
         is_detour = count == "auto" and rank > 0
@@ -170,7 +173,7 @@ def _distilling_options(
             if period < candidate.shape.length:
                 continue
             lanes = request.lanes(candidate.quality.success, period, lane_limit)
-            if lanes:
+            if lanes:  # It is `None` if the requested rate needs more than `lane_limit` lanes.
                 shape = on_nodes(candidate.shape, nodes)
                 option = Option(period, lanes, shape, route, candidate.protocol)
                 by_load.append((lanes * load, option))
@@ -187,17 +190,19 @@ def options_of(
 
     The options of one period do not depend on which other periods are asked for.
     """
+    limit = rules.most  # Options per route and period, for either kind of protocol.
     options: list[Option] = []
     for route in _routes(network, demand, rules):
-        options += _swap_options(route, demand.request, periods, rules.most)
+        options += _swap_options(route, demand.request, periods, limit)
         if route.distillation:
-            options += _distilling_options(route, demand.request, periods, rules.most)
+            options += _distilling_options(route, demand.request, periods, limit)
 
     # `spare` counts the qubits that a budget leaves to distribute; without any, all options stand.
     if not network.spare:
         return options
 
-    # The qubit budget must cover the peak use of communication qubits.
+    # The qubit budget must cover the peak use of communication qubits. `peak_use` is by pool, and
+    # `COMMUNICATION_POOLS` selects from it one entry per node.
     pools = len(network.capacity)
     return [
         option
@@ -213,16 +218,16 @@ def fitted_candidates(
 
     Quality, shape and lanes are recomputed from each option's operations, as the evaluator does.
     """
-    source, target, _ = demand.ends_and_fidelity
+    source, sink, _ = demand.ends_and_fidelity
     options = options_of(network, demand, rules, [demand.period])
     route_of = {option.protocol(network): option.route for option in options}
 
-    # Fitted protocols count as `pareto`, the entry of `protocols.schemes` that allows them.
+    # A candidate is labelled with the search that the user has enabled for it, here `pareto`.
     candidates = []
     for protocol, route in route_of.items():
-        quality = assess(network, protocol, source, target)
-        assert isinstance(quality, Quality)
-        shape = shape_of(network, protocol, source, target)
+        quality = assess(network, protocol, source, sink)
+        assert isinstance(quality, Quality)  # Only an invalid protocol gives something else.
+        shape = shape_of(network, protocol, source, sink)
         candidates.append(CandidateProtocol(protocol, shape, quality, tuple(route.links), "pareto"))
 
     candidates = with_lanes(candidates, demand.request, demand.period, network.capacity)

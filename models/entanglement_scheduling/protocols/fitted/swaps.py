@@ -30,7 +30,7 @@ from planner.models.entanglement_scheduling.protocols.fitted.layouts import (
 )
 from planner.models.entanglement_scheduling.protocols.physics import parameter
 
-# A tuning value. Stored bounds are verified against the protocols that it gives.
+# A tuning value. It affects the candidate protocols, against which saved bounds are verified.
 LOG_ODDS = np.arange(-9, 4.1, 0.25)
 """The joint success probabilities p at which `survey_swaps` samples, as ln(p / (1 - p))."""
 
@@ -88,11 +88,13 @@ def fit(chain: Chain, target: Target, success: FloatArray) -> Fit:
     swap_slots = physics.swap_slots if swaps else 0
 
     rate, fresh_werner, min_slots = _link_parameters(chain, layout.setting)
+    # The durations d (N, V, h) minimise the sum of d / weight, for the layout's weights (V, h).
     duration = shortest_durations(rate, layout.weight, min_slots, success)
     link_success = -np.expm1(-rate * duration)
 
     # A late link ends just as the swaps start. The pair of an early link waits for the generations
-    # of the neighbours that it precedes.
+    # of the neighbours that it precedes. `precedes` and `stored` are (V, h, 2), with the last axis
+    # `LEFT` or `RIGHT`. Rolling along axis 2 gives each link the duration of a neighbour.
     wait_for_left = np.where(layout.precedes[..., LEFT], np.roll(duration, 1, axis=2), 0)
     wait_for_right = np.where(layout.precedes[..., RIGHT], np.roll(duration, -1, axis=2), 0)
     wait = np.maximum(wait_for_left, wait_for_right)
@@ -100,25 +102,25 @@ def fit(chain: Chain, target: Target, success: FloatArray) -> Fit:
 
     # The Werner parameter is multiplied by exp(-noise), where a qubit that waits for the time t
     # adds t / lifetime. Both qubits of a pair decay while it waits, but only the qubits at the two
-    # ends of the chain decay during the swaps.
+    # ends of the chain decay during the swaps. Each swap's gates add `swap_noise`.
     lifetime = np.where(layout.stored, physics.storage_time, physics.communication_time)
     qubit_decay = physics.slot / lifetime  # (V, h, 2), per slot.
     pair_decay = qubit_decay.sum(axis=2)  # (V, h)
     end_decay = qubit_decay[:, 0, LEFT] + qubit_decay[:, -1, RIGHT]  # (V,)
     waiting_noise = (pair_decay * wait).sum(axis=2)  # (N, V)
     noise = waiting_noise + end_decay * swap_slots + physics.swap_noise * swaps
-    if physics.herald_wait:  # A pair decays from the moment at which it is made.
+    if physics.herald_wait:  # With this option, a pair decays from the moment at which it is made.
         noise += _generation_noise(rate, pair_decay, duration, link_success).sum(axis=2)
-    if not target.decoheres:
+    if not target.decoheres:  # The target is for the ideal fidelity, without noise.
         noise = np.zeros_like(noise)
 
     # A qubit that is not stored keeps its communication qubit busy until the swaps end.
     holding = np.where(layout.stored, 0, (wait + swap_slots)[..., None])
-    busy = duration[..., None] + holding
+    busy = duration[..., None] + holding  # (N, V, h, 2): by link and end.
     return Fit(
         start=swap_start[..., None] - wait - duration,
         duration=duration,
-        load=sum_at_nodes(busy) / np.array(chain.communication),
+        load=sum_at_nodes(busy) / np.array(chain.communication),  # Divided by each node's qubits.
         length=swap_start + swap_slots,
         success=link_success.prod(axis=2) * physics.swap_success**swaps,
         werner=fresh_werner.prod(axis=1) * np.exp(-noise),
