@@ -1,8 +1,14 @@
 """The defaults of schema version 2: delivered pairs, lossy fibre, and timing from the hardware.
 
-Each `Default` has the path of a field, and a function of the instance that gives its value. Files
-of version 1 keep the former values; they get a warning where the function `matters` is true for
-their instance, `old`. The defaults are applied in order, so each sees the values of those before.
+Each `Default` has the `path` of a field, and a function of the instance that gives its `value`. The
+defaults are applied in order, so each sees the values of those before.
+
+An input file that states version 1 does not get these defaults, so that it keeps its meaning. It
+gets a warning instead, if the function `matters` is true for its instance, `old`.
+
+Demands for entangled pairs either share qubits by a *timetable* of time slots, or each holds its
+own qubits as *reservations*. A workload's `kind` is listed `demands`, `random` demands, rigid
+`tasks`, or `requests` for memories that arrive at random.
 """
 
 from planner.models.base.defaults import Default
@@ -57,11 +63,18 @@ def _reservation_routes(instance: Fields) -> str | None:
     return "auto" if 0 < work <= MAX_ROUTING_WORK else None
 
 
+def _may_tune_times(instance: Fields) -> bool:
+    """Return whether the planner may choose the slot and the generation times.
+
+    This needs listed demands whose rates count delivered pairs. The user may have left open what
+    the rates count, so `corrected` fills that in first.
+    """
+    return instance.corrected()._is_tunable
+
+
 def _fine_slot(instance: Fields) -> float | None:
-    """Return a shorter slot for the solve to try, unless the user has set the slot."""
-    # The planner may choose the slot and the generation times (`_is_tunable`) only for listed
-    # demands whose rates count delivered pairs. `corrected` fills in what the rates count.
-    if "slot" in instance.hardware.model_fields_set or not instance.corrected()._is_tunable:
+    """Return a shorter slot for the solve to try; `None` unless the planner chooses the slot."""
+    if "slot" in instance.hardware.model_fields_set or not _may_tune_times(instance):
         return None
     return derived_slot(instance, FINE_RESOLUTION)
 
@@ -96,6 +109,7 @@ DEFAULTS = (
     ),
     Default(
         path="hardware.links",
+        # The links have measured nitrogen-vacancy (NV) settings if there is a profile of them.
         value=lambda instance: "nv" if instance.hardware.nv_profile else "single_click",
         meaning="links with fibre loss",
         matters=_never,
@@ -134,8 +148,8 @@ DEFAULTS = (
     ),
     Default(
         path="hardware.link_success",
-        # `auto` leaves the generation times to the planner; see `_fine_slot` for the condition.
-        value=lambda instance: "auto" if instance.corrected()._is_tunable else None,
+        # `auto` leaves the generation times to the planner.
+        value=lambda instance: "auto" if _may_tune_times(instance) else None,
         meaning="generations that suit the routes and memories",
         matters=_never,
     ),

@@ -23,7 +23,8 @@ Key = tuple[object, ...]
 class DominanceRule:
     """A cut: `job` is admitted only if too few of its substitutes are rejected to replace it.
 
-    Some optimal schedule satisfies all such cuts. Repetitions are counted per hyperperiod.
+    Some optimal schedule satisfies all such cuts. A job's *repetitions* are its runs in one
+    hyperperiod, the cycle after which the schedule repeats.
     """
 
     job: int
@@ -53,8 +54,9 @@ def dominance_rules(jobs: JobSet, pools: list[ScarcePool]) -> Iterator[Dominance
     """
     signatures = _signatures(jobs, pools)
 
-    # A mandatory job cannot be replaced. A substitute takes every k-th start, so its deviation from
-    # its period is a sum of k deviations, which could exceed a positive jitter limit.
+    # A mandatory job cannot be replaced. `jitter` limits how far the time between two starts may
+    # deviate from the period; `None` means no limit. A substitute takes every k-th start, so its
+    # deviation is a sum of k deviations, which could exceed a positive limit.
     eligible = {
         index
         for index, job in enumerate(jobs.jobs)
@@ -72,20 +74,20 @@ def dominance_rules(jobs: JobSet, pools: list[ScarcePool]) -> Iterator[Dominance
 def _dominance_rule(jobs: JobSet, index: int, group: list[int]) -> DominanceRule | None:
     """Return the rule for one job, or `None` if the others of its group cannot replace it."""
     job = jobs.jobs[index]
-    count = jobs.hyperperiod // job.period
+    count = jobs.hyperperiod // job.period  # Its repetitions.
 
     # Collect substitutes whose numbers of repetitions each divide the one before. Rejected ones
     # with at least `count` repetitions in all then include a subset with exactly `count`.
     substitutes = []
     smallest_count = count
     for other in sorted(group, key=lambda member: jobs.jobs[member].period):
-        rival = jobs.jobs[other]
-        rival_count = jobs.hyperperiod // rival.period
-        # Compare the values per repetition, without a division.
-        is_as_valuable = rival.modes[0].value * count >= job.modes[0].value * rival_count
-        if rival_count < count and smallest_count % rival_count == 0 and is_as_valuable:
-            substitutes.append((other, rival_count))
-            smallest_count = rival_count
+        other_job = jobs.jobs[other]
+        other_count = jobs.hyperperiod // other_job.period
+        # Compare the values per repetition, without a division. Both jobs have a single mode.
+        is_as_valuable = other_job.modes[0].value * count >= job.modes[0].value * other_count
+        if other_count < count and smallest_count % other_count == 0 and is_as_valuable:
+            substitutes.append((other, other_count))
+            smallest_count = other_count
 
     # The rejected repetitions are a multiple of `smallest_count`, and must stay below `count`. If
     # the job has 4 repetitions, and three substitutes have 2 each, then at most 2 of these 6 may be
@@ -99,6 +101,8 @@ def _dominance_rule(jobs: JobSet, index: int, group: list[int]) -> DominanceRule
 
 def _signatures(jobs: JobSet, pools: list[ScarcePool]) -> list[Key]:
     """Return, per job, its limits and its usage of the scarce pools, as a hashable key."""
+    # A pool is scarce if its capacity can be exceeded. Its `held` maps (job index, mode index) to
+    # the intervals in which that mode holds its qubits, and `pool.pool` is its number.
     usage: dict[tuple[int, int], list[object]] = {}
     for pool in pools:
         for job_mode, spans in pool.held.items():

@@ -3,7 +3,10 @@
 Demands (jobs) are offered one at a time, and an admitted one is never dropped. A job is first
 inserted into the gaps of the present schedule. If it does not fit, CP-SAT reschedules it together
 with the admitted jobs with which it competes for qubits. With all of them mandatory and no
-objective, CP-SAT finds schedules that it misses in the full model.
+objective, CP-SAT finds schedules that it misses when it also has to choose which jobs to admit.
+
+A job's `demand` is its index in the workload. `Starts` maps each admitted demand to its chosen
+protocol (its *alternative*) and the first slot of each repetition.
 """
 
 from dataclasses import replace
@@ -28,8 +31,8 @@ class AdmissionControl:
     Attributes
     ----------
     proof
-        The bound from the LP on the mean use of qubits, with its cliques. A clique is a set of
-        demands of which at most one can be admitted.
+        A bound on the objective, which is reported with each schedule. It also has `cliques`: sets
+        of demands of which at most one can be admitted.
     undecided
         The number of jobs that were rejected because their test ran out of time.
     infeasible
@@ -72,6 +75,7 @@ class AdmissionControl:
                 "long.",
             )
 
+        # CP-SAT repeats its result only on one thread, and if nothing has interrupted it.
         has_used_solver = bool(self.backends)
         is_solver_repeatable = self.run.budget.workers == 1 and reason is None
         return {
@@ -98,7 +102,7 @@ class AdmissionControl:
         cp = build_model(component, conflicts=self.proof.cliques)
         cp.model.clear_objective()
         current = self._starts_in(component)
-        cp.hint(current, reject_absent=False)
+        cp.hint(current, reject_absent=False)  # The new job has no starts yet, and gets no hint.
 
         # A test may take about twice its equal share of the remaining time.
         seconds = MAX_TEST_SECONDS
@@ -108,7 +112,7 @@ class AdmissionControl:
         outcome = solve_cpsat(cp.model, run=self.run, options={"max_time_in_seconds": seconds})
 
         self.backends |= outcome.backends
-        if outcome.status is Status.UNKNOWN:
+        if outcome.status is Status.UNKNOWN:  # The test stopped without a schedule or a proof.
             self.undecided += 1
             self.stopped_by = outcome.stopped_by
         # Mandatory jobs are tested first, so only other mandatory jobs can block one.
@@ -124,7 +128,10 @@ class AdmissionControl:
         return True
 
     def _component_of(self, job: Job) -> JobSet:
-        """Return a job's connected component among the admitted jobs, all made mandatory."""
+        """Return a job with the admitted jobs that compete with it, all made mandatory.
+
+        These are its connected component, where jobs are linked if they share scarce qubits.
+        """
         job_of = {other.demand: other for other in self.jobs.jobs}
         accepted = [job_of[demand] for demand in sorted({*self.schedule.starts, job.demand})]
         required = self.jobs.restricted_to([replace(other, mandatory=True) for other in accepted])

@@ -36,6 +36,7 @@ class Hold(NamedTuple):
 
 def holds_of(option: Option) -> list[Hold]:
     """Return the resource profile of all lanes, as disjoint intervals on each pool."""
+    # The `shape` of one lane lists segments, each of which holds one qubit of a pool for a time.
     shape = option.shape
     segments = zip(shape.pool.tolist(), shape.begin.tolist(), shape.end.tolist(), strict=True)
     change: dict[tuple[int, int], int] = defaultdict(int)
@@ -63,7 +64,8 @@ def _multiples(period: int, cycle: int) -> int:
 
 def _any_of_next(slots: int, count: int, stride: int = 1) -> int:
     """Return the slots t for which one of t, t + stride, ... (`count` in all) is in `slots`."""
-    # Each shift doubles the terms that a bit has `covered`, and the last one adds the remainder.
+    # Bit t is the OR of the first `covered` of those slots. Each shift doubles that number, and the
+    # last one raises it to `count`.
     covered = 1
     while 2 * covered < count:
         slots |= slots >> (covered * stride)
@@ -82,6 +84,7 @@ class Occupancy:
         self.cycle = cycle
         self.spare = network.spare
         self.minimum: list[int] = network.with_qubits(network.minimum).capacity.tolist()
+        """The qubits of each pool if its node gets none of the spare ones."""
         self.levels: list[list[int]] = [[] for _ in self.minimum]
         """Each pool's non-empty levels. Its list is replaced, never changed, so a shallow copy of
         `levels` is a snapshot."""
@@ -139,7 +142,7 @@ class Occupancy:
                     blocked = _any_of_next(too_full, end - begin) >> begin
                     if is_strict:  # An offset that is blocked in one period is blocked in all.
                         blocked = _any_of_next(blocked, self.cycle // period, period)
-                    remaining = starts ^ (starts & blocked)
+                    remaining = starts ^ (starts & blocked)  # The starts that are not blocked.
 
                 # The three steps of the table above.
                 has_start = ((remaining | last_slots) - first_slots) | remaining

@@ -5,8 +5,8 @@ leaf of its tree fixes some demands as admitted or rejected, and has a Lagrangia
 multipliers `relaxation` optimises. The highest bound of any leaf holds for all schedules.
 
 The relaxed constraint says that an admitted demand starts once in each of its windows, which are
-its consecutive periods. Pools of qubits are put into groups, and each group has a multiplier for
-every window, and an automaton of the sequences of starts that do not collide on its pools.
+its consecutive periods. Pools of qubits are put into groups. Each group has a multiplier for every
+window. It also has an automaton, whose paths are the starts that do not collide on its pools.
 
 Each iteration takes the weakest leaf, which has the highest bound. If the beam search has had less
 than its share of the time, it looks for a better schedule with the leaf's multipliers. Otherwise
@@ -44,7 +44,7 @@ MAX_STALLED_BRANCHINGS = 6
 TRIAL_SHARE = 0.3
 """Share of the time after which the search ends unless it has improved something."""
 SUBGRADIENT_STEPS = 60
-"""Steps per node."""
+"""Subgradient steps on the multipliers of each node of the tree."""
 ROOT_STEP_SIZE, CHILD_STEP_SIZES = 0.15, (0.02, 0.07)
 """Initial step sizes. They alternate with depth, as a child's optimum may be near or far."""
 MIN_BEAM_WIDTH, MAX_BEAM_WIDTH = 100, 3000
@@ -52,7 +52,8 @@ MIN_BEAM_WIDTH, MAX_BEAM_WIDTH = 100, 3000
 BEAM_SHARE = 0.45
 """Share of the time for the beam search."""
 BRANCHING_BIAS = 1.3
-"""A demand with the admitted fraction x scores x (bias - x), which stays positive at x = 1."""
+"""The search branches on the demand with the highest score, value * x * (bias - x), where x is its
+admitted fraction in the relaxation. A bias above 1 keeps the score positive at x = 1."""
 
 
 def lagrangian_search(
@@ -64,7 +65,7 @@ def lagrangian_search(
 ) -> SequencesCertificate | None:
     """Return a certificate that improves on `bound`, if one is found.
 
-    The view must satisfy `supports_sequence_bound`.
+    The caller must have checked with `supports_sequence_bound` that this bound applies.
 
     Parameters
     ----------
@@ -82,15 +83,16 @@ def lagrangian_search(
 
     # The search needs a group whose automaton is small enough, and a protocol of non-zero value.
     windows = WindowModel(view)
-    groups = pool_groups(windows, clock)
-    value_gcd = value_grid(windows.table.value)
+    groups = pool_groups(windows, clock)  # The automaton of each group, keyed by its pools.
+    protocol_values = windows.table.value  # What each protocol of each demand adds if it is chosen.
+    value_gcd = value_grid(protocol_values)  # `None` if all values are zero.
     if not groups or value_gcd is None:
         return None
 
     relaxation = LagrangianRelaxation(windows, list(groups.values()))
     states = UsageStates(relaxation)
     rng = clock.rng("beam")
-    if _has_jitter_limit(view):  # The beam search would ignore it.
+    if _has_jitter_limit(view):  # The beam search would ignore it, so it is switched off.
         on_schedule = None
 
     # Any improvement is at least the gcd of the values; slightly less allows for rounding.
@@ -108,17 +110,18 @@ def lagrangian_search(
         leaves.sort(key=lambda leaf: leaf.bound)
         weakest = leaves[-1]
         now = clock.elapsed()
-        goal = best_value + min_gain
+        goal = best_value + min_gain  # The least value of a better schedule.
 
         # Every objective value is a multiple of the gcd, so the bound is rounded down to such a
         # multiple. The factor allows for the certificate's margin against floating-point error.
-        tree_bound = round_down(weakest.bound * (1 + 1e-10), windows.table.value)
+        tree_bound = round_down(weakest.bound * (1 + 1e-10), protocol_values)
         if tree_bound < bound:
             bound = tree_bound
             certified_leaves = list(leaves)
             stalled = 0
             clock = run
 
+        # Stop if no better schedule exists, or if the best one is within the permitted gap.
         if bound < goal or is_closed(best_value, bound, clock.budget.gap):
             break
         if stalled >= MAX_STALLED_BRANCHINGS or len(leaves) >= MAX_LEAVES or clock.stopping():
@@ -146,7 +149,7 @@ def lagrangian_search(
 
 
 def _has_jitter_limit(view: View) -> bool:
-    """Return whether some demand with more than one repetition has a jitter limit."""
+    """Return whether a demand limits the irregularity of its starts, and has several per cycle."""
     return any(
         demand.jitter is not None and demand.period < view.hyperperiod for demand in view.demands
     )
@@ -158,7 +161,7 @@ def _certificate(
     """Return the certificate of a tree, with its bound recomputed as the verifier does."""
     automata = list(groups.values())
     multipliers = [np.where(leaf.multipliers < TINY, 0.0, leaf.multipliers) for leaf in leaves]
-    fixings = [leaf.fixings for leaf in leaves]
+    fixings = [leaf.fixings for leaf in leaves]  # Each maps a demand to whether it is admitted.
     bounds = [
         windows.bound(automata, fixed, leaf_multipliers)
         for fixed, leaf_multipliers in zip(fixings, multipliers, strict=True)
@@ -186,7 +189,7 @@ def _branch(
     # `allowed` is (protocols of all demands, slots). A demand is undecided if one of its protocols
     # can still start somewhere, and it is neither mandatory nor fixed as admitted.
     has_starts = windows.allowed(leaf.fixings).any(axis=1)
-    possible = np.unique(windows.table.demand[has_starts])
+    possible = np.unique(windows.table.demand[has_starts])  # The demands of those protocols.
     undecided = possible[~windows.required(leaf.fixings)[possible]]
     if not len(undecided):
         return []
