@@ -2,8 +2,11 @@
 
 `Recipe` says how a model is trained: precision, kernels, framework and fine-tuning options. `Job`
 adds the batch, the length of the run, and the requests of serving. An `effective_*` property gives
-a field's value with its default filled in. "Trainer" is that of Hugging Face, and a `Correction` is
-a switch that lets stored results keep the formula with which they were computed.
+a field's value with its default filled in. "Trainer" is that of Hugging Face, and TRL, Axolotl and
+LLaMA-Factory are fine-tuning tools built on it. An *export* is the launch files written for a plan.
+
+A field of the type `Correction` switches on a refinement of the cost model. It is on in every new
+solve. Results that were saved before it existed leave it unset, so that their numbers still verify.
 """
 
 from collections.abc import Callable, Mapping
@@ -43,12 +46,13 @@ Kernels = Literal["eager", "fused"]
 TRAINER_FRAMEWORKS: tuple[Framework, ...] = ("transformers", "deepspeed")
 """Hugging Face's Trainer with DDP or FSDP2, and with DeepSpeed ZeRO: data parallelism only."""
 MEGATRON_FSDP_MARGIN = 0.05
-"""The default of version 2; without it, Megatron-FSDP wins near ties against validated layouts."""
+"""The default of `megatron_fsdp_margin`. Without it, Megatron-FSDP would win near ties against
+layouts whose predictions are better validated."""
 EXPERT_LOADS = (1.5, 1.2, 1.0)
-"""The defaults for `expert_load`, in order of preference. Megatron-Bridge's recipes size the buffer
-of one layer for the first, and the stash of all layers for the second."""
+"""The values that a search tries in turn for `expert_load`, if the user gives none. The first two
+are from Megatron-Bridge's recipes: 1.5 for one layer's buffer, and 1.2 for all layers' stash."""
 DATA_OPTIONS = ("mean_sequence", "preference", "frozen_encoder")
-"""The fields that describe kinds of data which only Trainer is planned for."""
+"""The fields about the training data that can be planned only for Trainer."""
 _FINE_TUNING = (
     *DATA_OPTIONS,
     "adapter",
@@ -147,15 +151,15 @@ class Recipe(Record):
     """Modules that Megatron-LM recomputes in every layer that is not recomputed in full. If empty,
     `selective` recomputation means `core_attn`."""
     loss_chunks: Count | None = None
-    """TorchTitan: the chunks of tokens in which the loss is computed, reduced to a common divisor
-    with a rank's tokens. Chunks save memory but add collectives; by default the search chooses
+    """TorchTitan: the number of chunks in which the loss is computed. It is reduced if it does not
+    divide a rank's tokens. Chunks save memory but add collectives; by default the search chooses
     between 1 and 8."""
     outer_sharding: bool | None = None
     """Megatron-FSDP: whether the optimizer state is sharded over all replicas, also where weights
     and gradients have a smaller `shard_group`. On by default."""
     megatron_fsdp_margin: Share | None = None
     """Share that is added to the predicted time of Megatron's ZeRO-2 and ZeRO-3, which few
-    measurements support. It is 5 % in version 2."""
+    measurements support. The default is 5 %, or none in files with `schema_version: 1`."""
     as_exported: bool | None = None
     """Whether FSDP, the loss and TorchTitan's recomputation are priced as the launch files for
     Megatron-LM 0.21 and TorchTitan 0.4 run them. On by default. If false,
@@ -170,8 +174,8 @@ class Recipe(Record):
     """Megatron-FSDP: whether memory includes all gradient buckets that wait for their reduction,
     instead of one layer's."""
     paired_passes: Correction = None
-    """With `overlap_experts` and one stage, whether the first and the last pass, which have no
-    partner, hide no exchange."""
+    """With `overlap_experts` and one stage, each backward pass runs beside the next forward pass.
+    If true, the first and the last pass, which have no such partner, hide no all-to-all."""
     adapter: Adapter | None = None
     """LoRA; without it, all parameters are trained."""
     frozen_precision: Literal["bf16", "nf4", "int8"] = "bf16"
@@ -272,6 +276,7 @@ class Recipe(Record):
     def implied_bytes(self) -> dict[str, float]:
         """The three byte counts that the other fields imply, by name."""
         update_bytes = self.moment_bytes  # The format in which the optimizer computes.
+        # AdamW keeps two moments, of one byte each in its 8-bit version, and Muon keeps one.
         by_optimizer = {"adamw": 2 * update_bytes, "adamw_8bit": 2.0, "muon": update_bytes}
         moments = by_optimizer[self.optimizer]
 
@@ -290,7 +295,10 @@ class Recipe(Record):
 
     @property
     def fine_tuning_options(self) -> tuple[str, ...]:
-        """The fields with values that only cost model 2 of `heterogeneous_training` prices."""
+        """The names of the fields whose values ask for fine-tuning features or for Trainer.
+
+        Only `heterogeneous_training` with `cost_model: 2` can predict their costs.
+        """
         fields = Recipe.model_fields
         names = [name for name in _FINE_TUNING if getattr(self, name) != fields[name].default]
         if self.framework in TRAINER_FRAMEWORKS:
@@ -320,7 +328,10 @@ class Recipe(Record):
 
     @property
     def effective_loss(self) -> Loss | None:
-        """`loss`, or TRL's; `None` for the loss of another framework, which has fitted costs."""
+        """`loss`, or else TRL's default under Trainer.
+
+        `None` stands for the built-in loss of another framework, whose costs are fitted values.
+        """
         if self.loss:
             return self.loss
         return "fused" if self.uses_trainer else None

@@ -61,7 +61,7 @@ def make_linear(
     from scipy import sparse
 
     matrix = sparse.csc_array(matrix, dtype=np.float64)
-    if not matrix.has_canonical_format:
+    if not matrix.has_canonical_format:  # It has unsorted or repeated entries.
         matrix = matrix.copy()
         matrix.sum_duplicates()
 
@@ -93,8 +93,11 @@ def make_linear(
 def violation(program: Linear, values: FloatArray) -> float:
     """Return the largest violation of a row, a variable bound or integrality by `values`.
 
-    Rows are measured relative to the largest of one, their bound and their largest term; columns
-    relative to the larger of one and their bound.
+    For the matrix entries a_ij and the `values` x_j, the three kinds are measured as follows:
+
+    - Row i, which misses its bound b by d: d / max(1, |b|, max over j of |a_ij x_j|).
+    - A variable that misses its bound b by d: d / max(1, |b|).
+    - An integer variable: its distance from the nearest integer.
     """
     if not np.isfinite(values).all():
         return float("inf")
@@ -118,16 +121,16 @@ def violation(program: Linear, values: FloatArray) -> float:
 
 
 def _bound_violation(
-    value: FloatArray, low: FloatArray, high: FloatArray, size: FloatArray
+    value: FloatArray, low: FloatArray, high: FloatArray, min_scale: FloatArray
 ) -> float:
     """Return the largest relative distance by which an entry of `value` is outside its bounds."""
-    below = _relative(low - value, low, size)
-    above = _relative(value - high, high, size)
+    below = _relative(low - value, low, min_scale)
+    above = _relative(value - high, high, min_scale)
     return float(max(below.max(initial=0.0), above.max(initial=0.0)))
 
 
-def _relative(excess: FloatArray, limit: FloatArray, size: FloatArray) -> FloatArray:
-    """Return excess / max(size, |limit|) for the entries whose limit is finite."""
-    finite = np.isfinite(limit)
-    scale = np.maximum(size[finite], np.abs(limit[finite]))
+def _relative(excess: FloatArray, bound: FloatArray, min_scale: FloatArray) -> FloatArray:
+    """Return excess / max(min_scale, |bound|) for the entries whose bound is finite."""
+    finite = np.isfinite(bound)
+    scale = np.maximum(min_scale[finite], np.abs(bound[finite]))
     return excess[finite] / scale

@@ -1,5 +1,9 @@
 """Pre-launch checks of a plan: misaligned quantised shards, and useless secondary copies (hpZ).
 
+The cluster is a hierarchy of levels, such as GPUs in a node and nodes in a rack. A layer's `fanout`
+lists the children of each level. A sharding has one such vector each for `parameters`, `secondary`,
+`gradients` and `optimizer`: the shards at each level, whose product is their total number.
+
 A secondary copy is a second, more local sharding of the parameters for the backward pass. A plan
 has none if `secondary` equals `parameters`. A `Share` is some layers of one class with their
 sharding. `CAUTIONS` documents the codes, each with its meaning and an example.
@@ -57,8 +61,8 @@ def cautions(instance: HierarchicalSharding, plan: ShardingPlan) -> tuple[Cautio
 def _misaligned_shards(layer: Layers, share: Share) -> Iterator[Caution]:
     """Yield a caution for each quantised collective whose shard length is not aligned."""
     sharding = share.sharding
-    # A collective converts between two shardings. The shorter shards must be aligned, so this lists
-    # the sharding with more of them: the input of an all-gather, or the output of a reduction.
+    # For each collective, this is the vector of its shorter shards, which must be aligned. They are
+    # the input of an all-gather, or the output of a reduction.
     degrees = {
         "forward": sharding.parameters,
         "backward": sharding.secondary,
@@ -67,6 +71,7 @@ def _misaligned_shards(layer: Layers, share: Share) -> Iterator[Caution]:
         "update": sharding.optimizer,
     }
 
+    # `sent_bits` gives the bits per value of each collective that runs; 16 means unquantised.
     for name, bits in sent_bits(layer.fanout, sharding).items():
         shards = int(np.prod(degrees[name]))
         is_aligned = (layer.parameters / shards) % ALIGNMENT == 0
@@ -94,11 +99,14 @@ def _copy_on_one_level(layer: Layers, share: Share) -> Iterator[Caution]:
 
 def _dominated_copy(instance: HierarchicalSharding, plan: ShardingPlan) -> Iterator[Caution]:
     """Compare with the plan that has only one parameter copy, sharded like the secondary."""
+    # This applies only to a plan with one sharding for the whole model, and with a secondary copy.
     if not isinstance(plan, UniformPlan) or plan.sharding.secondary == plan.sharding.parameters:
         return
 
     single_copy = plan.sharding.model_copy(update={"parameters": plan.sharding.secondary})
     alternative = evaluate(instance, plan.model_copy(update={"sharding": single_copy}))
+
+    # The two objectives are the step time and the memory. `TIE` is a relative rounding tolerance.
     time, memory = (objective.value for objective in evaluate(instance, plan).objectives)
     new_time, new_memory = (objective.value for objective in alternative.objectives)
     if time is None or memory is None or new_time is None or new_memory is None:
