@@ -109,7 +109,7 @@ DEFAULTS = (
     ),
     Default(
         path="hardware.links",
-        # The links have measured nitrogen-vacancy (NV) settings if there is a profile of them.
+        # A user who gives a table of nitrogen-vacancy (NV) link settings wants those links.
         value=lambda instance: "nv" if instance.hardware.nv_profile else "single_click",
         meaning="links with fibre loss",
         matters=_never,

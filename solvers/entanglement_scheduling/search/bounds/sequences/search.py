@@ -82,10 +82,10 @@ def lagrangian_search(
     begun = clock.elapsed()
 
     # The search needs a group whose automaton is small enough, and a protocol of non-zero value.
+    # `windows.table` lists the protocols of all demands, each with its `value` to the objective.
     windows = WindowModel(view)
     groups = pool_groups(windows, clock)  # The automaton of each group, keyed by its pools.
-    protocol_values = windows.table.value  # What each protocol of each demand adds if it is chosen.
-    value_gcd = value_grid(protocol_values)  # `None` if all values are zero.
+    value_gcd = value_grid(windows.table.value)  # `None` if all values are zero.
     if not groups or value_gcd is None:
         return None
 
@@ -114,7 +114,7 @@ def lagrangian_search(
 
         # Every objective value is a multiple of the gcd, so the bound is rounded down to such a
         # multiple. The factor allows for the certificate's margin against floating-point error.
-        tree_bound = round_down(weakest.bound * (1 + 1e-10), protocol_values)
+        tree_bound = round_down(weakest.bound * (1 + 1e-10), windows.table.value)
         if tree_bound < bound:
             bound = tree_bound
             certified_leaves = list(leaves)
