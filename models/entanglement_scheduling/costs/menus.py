@@ -1,6 +1,6 @@
 """Candidate periods for each demand, and the length of the time slot in which they are counted.
 
-A demand runs its protocol once per period, in one or more parallel copies (lanes). Demands share
+A demand for entangled pairs runs its protocol once per period, to reach its rate. Demands share
 qubits best if their periods divide one another, so a search takes all periods from one menu. The
 menu of an odd base b has the periods of b 2^i and 3 b 2^i slots; for the base 5 these are 5, 10,
 15, 20, 30, 40, 60 and so on. `Menus` prepares that search in three steps:
@@ -73,7 +73,7 @@ class Menus:
 
     def __init__(self, instance: Fields, demands: Iterable[int], refinement: int = 1) -> None:
         hardware = instance.hardware
-        is_slot_free = has_free_slot(instance)
+        is_slot_free = has_free_slot(instance)  # Whether the input leaves the slot to the search.
 
         # A fixed slot is the shorter of the input's `slot` and its optional `fine_slot`.
         slot = min(hardware.slot, hardware.fine_slot or hardware.slot)
@@ -108,7 +108,10 @@ class Menus:
         return self.ranges[fast_to_slow[quartile]].longest_period
 
     def own_base(self, demand: int) -> int:
-        """Return a base whose menu comes within 1 % of a demand's safest period."""
+        """Return a base whose menu comes within 1 % of a demand's safest period.
+
+        That is a period for the protocol that exceeds the demand's rate by most.
+        """
         slots = self.ranges[demand].safest_period / self.view.slot
 
         # Round to `BASE_BITS` bits, and then divide out the remaining factors of two. For example,
@@ -122,6 +125,8 @@ class Menus:
         """Return the ways to serve a demand in its useful periods from the menu of `base`."""
         view = self.view
         useful = self.ranges[demand]
+
+        # `cycle` is the menu's longest period in slots, within the limit on a schedule's length.
         cycle = _longest_on_menu(base, view.instance.limits.hyperperiod)
         max_seconds = min(self._max_period(useful), cycle * view.slot)
         min_seconds = self._min_period(useful, max_seconds)
@@ -132,6 +137,7 @@ class Menus:
             if is_on_menu and min_seconds <= period * view.slot <= max_seconds:
                 periods.append(period)
 
+        # The periods ascend, so this keeps the longest ones and every second one of the rest.
         periods = periods[:-DENSE_PERIODS:2] + periods[-DENSE_PERIODS:]
         return options_of(view.network, view.demands[demand], view.instance.protocols, periods)
 
@@ -154,6 +160,7 @@ def _longest_on_menu(base: int, max_slots: int) -> int:
     """Return the longest period of a menu, which all others divide.
 
     It is 3 * base, doubled as often as `max_slots` allows: 60 for the base 5 and 100 slots.
+    If 3 * base is already too long, the base itself is doubled, or cut down to `max_slots`.
     """
     undoubled = 3 * base if 3 * base <= max_slots else min(base, max_slots)
     doublings = (max_slots // undoubled).bit_length() - 1
@@ -163,8 +170,8 @@ def _longest_on_menu(base: int, max_slots: int) -> int:
 def _view_at(instance: Fields, slot: float) -> View:
     """Compile an instance in slots of `slot` seconds, with placeholders for the periods.
 
-    Compilation drops a jitter limit of a period or more, so the placeholders are as long as
-    possible.
+    The placeholders are as long as possible, so that the view keeps the demands' jitter limits:
+    compilation drops any such limit that is at least as long as the demand's period.
     """
     periods = [MAX_PERIOD] * count_demands(instance)
     return compile_view(instance._with_chosen("hardware", slot=slot)._with_periods(periods))
@@ -172,7 +179,7 @@ def _view_at(instance: Fields, slot: float) -> View:
 
 def serves_alone(instance: Fields) -> bool:
     """Return whether some period of a menu serves the only demand of an instance."""
-    # Try swaps on the shortest route first, and then further routes and distillation.
+    # Try swaps on the shortest route first. `widened` then adds further routes and distillation.
     for is_widened in (False, True):
         menus = Menus(instance._with_chosen("protocols", widened=is_widened), [0])
         if not menus.ranges:

@@ -4,18 +4,10 @@ EPLB is DeepSeek's Expert Parallelism Load Balancer, which serving engines run. 
 scored on the same routing as the plan, and the headline advises EPLB if it is significantly better.
 
 A *step* is a batch or time window of the recorded routing, and its *peak* is the load of its
-busiest GPU. Where possible, placements are made from the earlier steps and compared on the last
-ones, which are *held out*.
+busiest GPU. A *move* copies an expert to a GPU, and adds `view.price` to the objective.
 
-`view` is the instance as arrays, and `test_view` is the view for the comparison. Its `profile` has
-the steps for planning, and its `evaluation` the held-out ones. There are three cases:
-
-- The plan was made without the last steps. Then `test_view` is `view`.
-- The plan was made from all steps, as it is for the objective `step_load`. A second, *trial* plan,
-  made without the last steps, is then scored in its place, and `test_view` is `view.trial`.
-- No steps are held out. Then `test_view` is `view`, and its `evaluation` is `None`.
-
-Placements are ranked by their first *figure*: a layer's time if it is known, or else the balance.
+A view is the instance as arrays. Its `profile` has the steps for planning, and its `evaluation` the
+last steps, which are *held out* for the comparison; it is `None` if there are none.
 """
 
 import math
@@ -57,6 +49,9 @@ _NO_TRIAL = "This holds for these loads only; the plan was not tested on held-ou
 
 def balance_headline(view: View, plan: Placement, outcome: Outcome) -> Headline:
     """Return the headline of a load-balancing plan, compared on held-out steps if there are any."""
+    # `test_view` is the view for the comparison, and is usually `view` itself. But the objective
+    # `step_load` plans on all steps. If a second, *trial* plan was made without the last steps, it
+    # is scored in the plan's place, and `test_view` is `view.trial`, which holds these steps out.
     test_view = scored_placement(view, plan).view
     baselines = list(_scored_baselines(view, plan, outcome))
 
@@ -68,8 +63,10 @@ def balance_headline(view: View, plan: Placement, outcome: Outcome) -> Headline:
         plan_note = ""
         remark = _NO_TRIAL if view.trial else _UNTESTED
 
-    # If the plan moves experts, its gain is quoted against the current placement.
+    # Placements are ranked by their first *figure*: a layer's time if known, or else the balance.
     deciding_figure = figure_names(outcome)[0]
+
+    # If the plan moves experts, its gain is quoted against the current placement.
     headline = Headline(
         decision=decision_of(view, outcome),
         baselines=baselines,
@@ -96,7 +93,10 @@ def balance_headline(view: View, plan: Placement, outcome: Outcome) -> Headline:
 
 
 def _bound_note(view: View, outcome: Outcome) -> str:
-    """Return a caution if the bound sums steps, for each of which it assumes a new placement."""
+    """Return a caution if no plan may be able to reach the lower bound.
+
+    If the objective sums the peaks of several steps, the bound assumes a new placement in each.
+    """
     has_gap = outcome.bound is not None and outcome.value > outcome.bound * (1 + NOTICEABLE_GAP)
     return "but may be out of reach" if view.sums_steps and has_gap else ""
 
@@ -121,6 +121,7 @@ def _objective_in_words(view: View, test_view: View, outcome: Outcome) -> str:
 
 def _scored_baselines(view: View, plan: Placement, outcome: Outcome) -> Iterator[Baseline]:
     """Yield each baseline with its figures, its violations, and whether it ties or wins."""
+    # A placement is the expert in each slot (`placed`), and that replica's share of its tokens.
     test_view, plan_placed, plan_shares = scored_placement(view, plan)
     routing = test_view.evaluation or view.profile
     is_held_out = test_view.evaluation is not None
@@ -153,7 +154,8 @@ def _scored_baselines(view: View, plan: Placement, outcome: Outcome) -> Iterator
         is_eplb = baseline.method == "eplb"
         is_advised = beats_plan and is_eplb and not violations and not view.price
 
-        # The table shows the first figure and the last. A baseline's `value` is its objective.
+        # The figures are the time of a layer, if it is known, and the balance. `value` is the
+        # baseline's objective, and `exempt` has the violations despite which it is still compared.
         figures = [score(name, test_view, placed, shares) for name in figure_names(outcome)]
         yield replace(
             baseline,
@@ -206,7 +208,8 @@ def _trial_row(view: View, test_view: View) -> Iterator[tuple[str, str]]:
 def _fewer_slots_remark(view: View, plan: Placement, outcome: Outcome) -> str:
     """Return advice to use no replicas, if even EPLB would then be faster than the plan."""
     min_slots = math.ceil(view.experts / view.gpus)
-    if min_slots >= view.slots or "layer_time" not in outcome.metrics or outcome.method == "eplb":
+    has_spare_slots = view.slots > min_slots  # Both count the slots of one GPU in one layer.
+    if not has_spare_slots or "layer_time" not in outcome.metrics or outcome.method == "eplb":
         return ""
 
     test_view, plan_placed, plan_shares = scored_placement(view, plan)

@@ -2,8 +2,10 @@
 
 A uniform plan has one sharding for all layers. The front holds the plans that no other beats in
 both memory and time, by increasing memory. Enumeration (`PlanSpace`) and the dynamic program over
-the cluster's levels (`LevelSpace`) are both exact. The dynamic program scales further, but needs a
-time that is a sum over the levels.
+the cluster's levels, such as nodes and racks (`LevelSpace`), are both exact. The dynamic program
+scales further, but needs a time that is a sum over the levels.
+
+A plan *fits* if it needs at most `view.memory` bytes per device; `None` means no limit.
 """
 
 from collections.abc import Callable
@@ -59,6 +61,7 @@ class UniformOptimum:
 
 def why_no_uniform_optimum(view: View) -> str | None:
     """Return why neither algorithm applies, or `None`."""
+    # Both algorithms need a sharding that can serve every layer (`has_uniform_plans`).
     reason = why_not_enumerable(view)
     if reason is None or not has_uniform_plans(view):
         return reason
@@ -103,6 +106,7 @@ def find_optimum(
 
 def certify(optimum: UniformOptimum) -> EnumerationCertificate:
     """Return the certificate of an optimum that fits."""
+    # `lower` rounds a value down by the worst error of `ROUNDINGS` floating-point operations.
     return EnumerationCertificate(
         value=lower(optimum.time, ROUNDINGS),
         memory=lower(optimum.memory, ROUNDINGS),

@@ -1,6 +1,6 @@
 """Divides the traffic of each pair of leaves between two groups of spines.
 
-This is one level of the recursive bisection in `bisection.py`. The decision is `taken[pair]`, the
+This is one level of a recursive bisection of the spines. The decision is `taken[pair]`, the
 amount of each pair that the first group takes; the second group takes the rest.
 
 1. Euler splits, which halve the edges at every vertex of a bipartite graph, assign entire pairs to
@@ -61,7 +61,8 @@ def divide_pairs(
     Parameters
     ----------
     pairs
-        Traffic of each pair of leaves. Each pair has a path in at least one group.
+        The `source` leaf, `target` leaf and traffic (`size`) of each pair. Each pair has a path in
+        at least one group.
     integral
         Whether sizes and capacities are integers, so that the result must be integral.
     skip_lp
@@ -73,9 +74,10 @@ def divide_pairs(
         return divide_proportionally(pairs, first.width, second.width)
 
     # Each pair starts at one of its two limits, so that it is split only if its paths force that.
-    # Euler splits choose the pairs that start at `max_taken`, such that at every leaf the first
-    # group gets about its `share` of the traffic that is free to go either way.
     min_taken, max_taken = _pair_limits(pairs.size, first.width, second.width, integral=integral)
+
+    # `take_fraction` marks by Euler splits the pairs that start at `max_taken`. At every leaf, the
+    # first group then gets about its `share` of the traffic that is free to go either way.
     first_capacity = float(first.up.sum() + first.down.sum())
     second_capacity = float(second.up.sum() + second.down.sum())
     share = first_capacity / (first_capacity + second_capacity)
@@ -84,6 +86,7 @@ def divide_pairs(
     if is_without_lp:
         return taken
 
+    # The LP limits each leaf twice: as a sender, and then, numbered after all those, as a receiver.
     leaves = len(first.up)
     sent = sum_by(pairs.source, pairs.size, leaves)
     received = sum_by(pairs.target, pairs.size, leaves)
@@ -94,8 +97,7 @@ def divide_pairs(
         integral=integral,
     )
 
-    # The LP may move each pair towards its other limit, `opposite`. It numbers the receiving leaves
-    # after the sending ones.
+    # The LP may move each pair towards its other limit, `opposite`.
     ends = np.stack([pairs.source, pairs.target + leaves])
     opposite = np.where(is_first, min_taken, max_taken)
     taken = correct_imbalance(ends, taken, opposite, limits, run)
@@ -150,9 +152,10 @@ def _take_shares(pairs: Items, share: FloatArray) -> NDArray[np.bool_]:
     numerator = np.rint(share * denominator).astype(np.int64)
     is_first = np.asarray(numerator == denominator)
 
-    # Pairs with the numerator 0 or `denominator` are decided already. Visit the other numerators
-    # that occur. The slice of their counts starts at the numerator 1, which the + 1 restores.
-    for value in np.flatnonzero(np.bincount(numerator)[1:denominator]) + 1:
+    # Pairs with the numerator 0 or `denominator` are decided already.
+    pair_counts = np.bincount(numerator)[1:denominator]  # Entry i is for the numerator i + 1.
+    undecided_numerators = np.flatnonzero(pair_counts) + 1
+    for value in undecided_numerators:
         members: IntArray = np.flatnonzero(numerator == value)
         selected = take_fraction(
             pairs.source[members], pairs.target[members], pairs.size[members], value / denominator

@@ -22,15 +22,18 @@ USABLE_SLACK = 0.5
 """Share of a leaf's slack that is free to use; the rest is reserved for deeper levels."""
 
 _MOVE_COST = 1e-3
+"""LP cost of moving a unit of traffic to the other group."""
 _RESERVE_COST = 0.1
+"""LP cost of using the reserved slack."""
 _EXCESS_COST = 10.0
-"""LP costs of moving traffic, of using the reserved slack, and of exceeding a capacity."""
+"""LP cost of exceeding a capacity."""
 
 ROUNDING = 1e-12
 """Relative error of floating-point arithmetic that is ignored."""
 _NO_EXCESS = 1e-9
+"""Relative excess over a capacity that counts as solver noise."""
 _SNAP_TOLERANCE = 1e-9
-"""Relative excess, and relative distance of a move from its limit, that are solver noise."""
+"""Relative distance of a move from its limit that counts as solver noise."""
 _OPTIONS = {"primal_feasibility_tolerance": 1e-9, "dual_feasibility_tolerance": 1e-9}
 
 
@@ -53,7 +56,10 @@ class NodeLimits:
 def node_limits(
     load: FloatArray, first: FloatArray, second: FloatArray, *, integral: bool
 ) -> NodeLimits:
-    """Return the limits, given the total load of each node and its capacity in the two groups."""
+    """Return the limits, given the total load of each node and its capacity in the two groups.
+
+    With `integral`, traffic is divided in whole units, so the limits are rounded to integers.
+    """
     capacity = first + second
     proportional = np.divide(load * first, capacity, out=np.zeros_like(load), where=capacity > 0)
 
@@ -86,12 +92,16 @@ def correct_imbalance(
     """Move each pair some way from `taken` to `opposite`, to bring all nodes within their limits.
 
     `ends` has two rows: the sending and the receiving node of each pair.
+    `taken[pair]` is at one end of the range that the first group may take, and `opposite[pair]` is
+    the other end. The result is the new `taken`.
     """
     sender, receiver = ends
     nodes = len(limits.capacity)
-    load = sum_by(sender, taken, nodes) + sum_by(receiver, taken, nodes)
+    first_load = sum_by(sender, taken, nodes) + sum_by(receiver, taken, nodes)
     tolerance = ROUNDING * limits.capacity
-    if ((load >= limits.soft_min - tolerance) & (load <= limits.soft_max + tolerance)).all():
+    if (
+        (first_load >= limits.soft_min - tolerance) & (first_load <= limits.soft_max + tolerance)
+    ).all():
         return taken
 
     # A sample of the pairs gives a smaller LP. It is enlarged while a hard limit is still exceeded.
@@ -99,7 +109,9 @@ def correct_imbalance(
     movable = np.flatnonzero(max_move)
     for per_leaf in (*CANDIDATES, len(max_move)):
         sample = _sample_pairs(sender, movable, per_leaf)
-        move, excess = _solve_transportation(ends[:, sample], max_move[sample], load, limits, run)
+        move, excess = _solve_transportation(
+            ends[:, sample], max_move[sample], first_load, limits, run
+        )
         if excess <= _NO_EXCESS or len(sample) == len(movable):
             break
 
@@ -113,6 +125,7 @@ def _solve_transportation(
 ) -> tuple[FloatArray, float]:
     """Return how far to move each pair, from 0 to the signed `max_move`, and the excess left.
 
+    Here `load[node]` is only the traffic that the first group takes before the moves.
     The LP has a variable x in [0, |max_move|] for each pair, and one row for each node:
 
         soft_min <= load + sum of sign(max_move) x over the node's pairs - above + below <= soft_max
@@ -130,11 +143,13 @@ def _solve_transportation(
     reach = np.abs(max_move)
     unit = float(reach.max(initial=0.0)) or 1.0
 
-    # The columns are the moves, then per node: reserve above, excess above, and the same below.
+    # incidence[node, pair] is the sign of the pair's move at its two nodes, and 0 elsewhere.
     incidence = csr_matrix(
         (np.tile(np.sign(max_move), 2), (ends.ravel(), np.tile(np.arange(pairs), 2))),
         shape=(nodes, pairs),
     )
+
+    # The columns are the moves, then per node: reserve above, excess above, and the same below.
     eye = identity(nodes, format="csr")
     matrix = hstack([incidence, -eye, -eye, eye, eye], format="csr")
 
