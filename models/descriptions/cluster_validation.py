@@ -34,7 +34,7 @@ def cluster_issues(cluster: "Cluster") -> Iterator[Issue]:
     for index, pool in enumerate(cluster.pools):
         yield from _pool_issues(pool, ("pools", index), seen_hosts)
     for name, fabric in cluster.fabrics.items():
-        if fabric.missing:
+        if fabric.missing:  # The fields that its kind of topology needs, but that are not given.
             missing = ", ".join(f"`{field}`" for field in fabric.missing)
             message = f"the `{fabric.kind}` has no {missing}"
             fix = "Describe its switches, or leave the fabric out if it is non-blocking."
@@ -72,6 +72,7 @@ def _pool_issues(pool: "Pool", loc: tuple[str | int, ...], seen: set[str]) -> It
         fix = "Name every node, or leave out `nodes`."
         yield Issue(code="missing-key", loc=(*loc, "hosts"), message=message, fix=fix)
 
+    # The GPUs of a domain communicate over their own links, such as NVLink, instead of NICs.
     if pool.gpus_per_domain > 1 and pool.gpu.link_bandwidth is None:
         message = "the bandwidth between the GPUs of a node is missing; NVLink is not assumed"
         fix = (
@@ -103,9 +104,11 @@ def _unknown_names(cluster: "Cluster") -> Iterator[Issue]:
 
 
 def _uncabled_hosts(cluster: "Cluster") -> Iterator[Issue]:
-    """Yield an error for each pool with nodes that are missing from a fabric's own hosts."""
+    """Yield an error for each pool with nodes that a fabric's wiring does not list."""
     for index, pool in enumerate(cluster.pools):
         for nic in pool.nics:
+            # `cabled` is the wiring of the fabric's servers, or `None` if the fabric lists none.
+            # Its `ports` are keyed by host name. NICs with the count 0 are down and need no cable.
             cabled = cluster.fabrics[nic.fabric].cabled if nic.fabric in cluster.fabrics else None
             if cabled is None or not nic.count:
                 continue
@@ -125,7 +128,7 @@ def _uncabled_hosts(cluster: "Cluster") -> Iterator[Issue]:
 
 
 def _group_issues(cluster: "Cluster") -> Iterator[Issue]:
-    """Yield the first error of each group."""
+    """Yield the first error of each scheduler group, which is a named list of hosts."""
     if not cluster.groups:
         return
 
@@ -147,7 +150,11 @@ def _group_issues(cluster: "Cluster") -> Iterator[Issue]:
 
 
 def _selection_issues(cluster: "Cluster") -> Iterator[Issue]:
-    """Yield an error if `nodes` or `hosts` is ambiguous, or selects what does not exist."""
+    """Yield an error if `nodes` or `hosts` is ambiguous, or selects what does not exist.
+
+    Three optional fields of the cluster restrict a job: `pool` to one pool, `nodes` to that many
+    nodes of a pool, and `hosts` to the named nodes.
+    """
 
     def issue(field: str, message: str, fix: str) -> Issue:
         return Issue(code="selection-invalid", loc=(field,), message=message, fix=fix)
@@ -181,6 +188,7 @@ def _selection_issues(cluster: "Cluster") -> Iterator[Issue]:
 def _missing_prices(cluster: "Cluster") -> Iterator[Issue]:
     """Yield an error for each usable pool whose table of prices lacks its GPU."""
     for index, pool in enumerate(cluster.pools):
+        # `price` is a number or a table by GPU name, and `gpu_price` the one that applies.
         is_selectable = cluster.pool in (None, pool.name)
         if is_selectable and pool.price is not None and pool.gpu_price is None:
             yield Issue(

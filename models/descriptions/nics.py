@@ -31,13 +31,16 @@ INPUT_ERRORS = {
 }
 
 LATENCY = {"ib": 2e-6, "roce": 4e-6, "tcp": 40e-6, "efa": 20e-6, "tcpx": 40e-6, "slingshot": 4e-6}
-"""Seconds one way of a NIC whose `latency` is not given. Stored results depend on these. EFA's is
-the default of the tuner in aws/aws-ofi-nccl 2daf7d3; TCPX is assumed to have TCP's, and Slingshot
-RoCE's."""
+"""The default one-way latency of each protocol, in seconds.
+
+EFA's is the default of the tuner in aws/aws-ofi-nccl 2daf7d3. TCPX is assumed to have the latency
+of TCP, and Slingshot that of RoCE. Changing a value would change the times of stored results."""
 
 CLOUD_RING_STEP = {"efa": 2e-6, "tcpx": 5e-6}
-"""Mean seconds per step of a ring, of which only one in eight leaves a node. EFA's is the value
-with which nanotron's runs on AWS were fitted; TCPX's is an eighth of its latency."""
+"""Mean seconds per step of a ring, by protocol.
+
+They are below `LATENCY` because only one step in eight leaves a node. TCPX's value is an eighth of
+its latency, and EFA's is the one with which nanotron's runs on AWS were fitted."""
 
 SLINGSHOT_RING_STEP = 134e-6
 """Seconds per step of a layer's ring on Slingshot, where RCCL scales poorly (arXiv 2504.18658).
@@ -65,12 +68,12 @@ class Nic(Preset):
     bandwidth: LinkRate
     """Bandwidth per NIC and direction."""
     efficiency: Efficiency = 0.9
-    """Fraction of `bandwidth` that transfers reach. For the layout or sharding of a `model`, the
-    default of tcp is that of NCCL's sockets: 0.55 at 25 Gbit/s and 0.4 at 100 Gbit/s."""
+    """Fraction of `bandwidth` that transfers reach. When the layout or sharding of a `model` is
+    planned, tcp defaults to what NCCL's sockets reach: 0.55 at 25 Gbit/s and 0.4 at 100 Gbit/s."""
     latency: Duration | None = None
     """One-way latency; the default is 2 us (ib), 4 us (roce, slingshot), 20 us (efa) or 40 us
-    (tcp, tcpx). Layouts and shardings pay it in every step of a ring, and so take 2 us for efa and
-    5 us for tcpx."""
+    (tcp, tcpx). When a layout or sharding is planned, it counts in every step of a ring, even
+    within a node, so the default is then only 2 us for efa and 5 us for tcpx."""
     devices: tuple[Name, ...] = ()
     """Device names on a node (`mlx5_0`, `eth0`), for the NCCL settings of ib, roce and tcp."""
 
@@ -89,7 +92,10 @@ class Nic(Preset):
 
     @model_serializer(mode="wrap")
     def _as_given(self, write: Callable[[Any], dict[str, Any]]) -> dict[str, Any]:
-        """Keep a given efficiency of TCP even if it is 0.9, which `under_nccl` would replace."""
+        """Serialise the record, keeping a given efficiency of TCP even if it equals the default.
+
+        If it were omitted, `under_nccl` would replace it once the record is read back.
+        """
         values = super()._as_given(write)
         if self.protocol == "tcp" and "efficiency" in self.model_fields_set:
             values.setdefault("efficiency", self.efficiency)
@@ -99,7 +105,7 @@ class Nic(Preset):
         """Return the NICs with the efficiency and latency of NCCL's rings, unless given."""
         if self.protocol == "tcp" and "efficiency" not in self.model_fields_set:
             # A power law through 55 % of 25 Gbit/s (nccl-tests issue 83) and 40 % of 100 Gbit/s
-            # (NCCL issue 450).
+            # (NCCL issue 450). `bandwidth` is in bytes per second. The general default is a cap.
             share = round(0.55 * (8 * self.bandwidth / 25e9) ** -0.23, 3)
             return self.model_copy(update={"efficiency": min(share, self.efficiency)})
         if self.protocol in CLOUD_RING_STEP and self.latency is None:
@@ -122,7 +128,8 @@ class Nic(Preset):
 def protocol_issues(field: str, pools: Iterable[Iterable[Nic]]) -> Iterator[Issue]:
     """Yield an error for each NIC that cannot talk to the first NIC of its fabric.
 
-    `pools` has the NICs of each pool, and `field` is the name of that list in the input.
+    A pool is a set of identical nodes. `pools` has the NICs of each, and `field` is the name of
+    the input's list of pools.
     """
     first_on_fabric: dict[str, Nic] = {}
     for pool_index, nics in enumerate(pools):

@@ -4,8 +4,11 @@ A *configuration* fixes the parallelism degrees and the number of stages; a *fam
 number open. The causes of a rejection are degrees that do not divide the batch or the model, too
 little memory, and clusters without a common fabric.
 
-`per_layer_reasons` and `layout_reasons` explain an instance that is already proved infeasible, each
-for one cost model. Every reason that they return names the input field to change.
+Two functions explain an instance that is already proved infeasible, and name the input field to
+change. `per_layer_reasons` is for costs that are given layer by layer, by measured `profiles` or by
+cost model 1. `layout_reasons` is for cost model 2, the default, which prices a whole layout.
+
+`view` is the compiled instance, and `view.alive` has the indices of the clusters with nodes.
 """
 
 import math
@@ -69,7 +72,7 @@ def verdicts(view: View) -> Iterator[Verdict]:
         max_stages = len(bounds)
         shortfalls = memory_shortfalls(view, family, max_stages).tolist()
 
-        for stages in view.pipelines:
+        for stages in view.pipelines:  # The allowed numbers of stages, ascending.
             config = family._replace(stages=stages)
             if stages > max_stages:
                 resource = "layers" if stages > view.layers else "GPUs"
@@ -90,6 +93,7 @@ def _family_rejection(view: View, family: Configuration) -> str | None:
     if reason := view.indivisible(family.data, family.micro_batch, interleave=1, stages=1):
         return reason
 
+    # A family is also rejected if no cluster can run any of its tensor-parallel degrees.
     objections = [
         view.cannot_run(cluster, tensor, family.micro_batch)
         for cluster in view.alive
@@ -125,6 +129,7 @@ def per_layer_reasons(view: View) -> tuple[Reason, ...]:
 
 def layout_reasons(view: View) -> tuple[Reason, ...]:
     """Return why there is no plan for a `model` under cost model 2."""
+    # `closest` finds the configuration that lacks the fewest bytes, or `None` if none is valid.
     nearest_to_fitting = closest(table_of(view))
     if nearest_to_fitting is None:
         return _invalid_degree_reasons(view)
@@ -135,6 +140,7 @@ def layout_reasons(view: View) -> tuple[Reason, ...]:
         return out_of_memory, *_missing_fabrics(view)
 
     # Some configuration may fit, but a measured run that failed lowers the memory limits.
+    # `common_share` is the share of memory that such runs leave usable, and infinite without any.
     has_failed_run = math.isfinite(view.corrections.common_share)
     if has_failed_run:
         message = (
@@ -151,14 +157,17 @@ def layout_reasons(view: View) -> tuple[Reason, ...]:
 
 def _invalid_degree_reasons(view: View) -> tuple[Reason, ...]:
     """Return why no configuration could run, however much memory the GPUs had."""
-    if view.gpus and not view.most_gpus:  # The clusters that a plan must use are not connected.
+    # `gpus` counts all GPUs, and `most_gpus` the most that one plan can use. The latter is 0 if a
+    # plan must use clusters that are not connected.
+    if view.gpus and not view.most_gpus:
         return tuple(_missing_fabrics(view))
 
     reasons = []
     for field, text in out_of_range(view):
         reasons.append(_broken_rule(field, text, "all configurations"))
 
-    if not reasons and len(table_of(view).bounds) == 0:  # The framework rejects every family.
+    # The table has a bound for each family that the training framework accepts.
+    if not reasons and len(table_of(view).bounds) == 0:
         for field, text, count in obstacles(view):
             reasons.append(_broken_rule(field, text, counted(count, "layout")))
 
@@ -189,6 +198,7 @@ def _broken_rule(field: str, text: str, where: str) -> Reason:
 
 def _remedies(recipe: Recipe) -> str:
     """Return a sentence on the options that would save memory, to append to another one."""
+    # The optimizer state on a GPU is large unless only an adapter is trained, or it is offloaded.
     has_large_state = recipe.adapter is None and recipe.offload == "none"
     has_adamw = has_large_state and recipe.optimizer == "adamw"
     would_help = {
@@ -209,7 +219,8 @@ def _remedies(recipe: Recipe) -> str:
 
 def _out_of_memory(view: View, shortfall: float, config: object, remedies: str = "") -> Reason:
     """Return the reason if even the closest `config` lacks `shortfall` bytes per GPU."""
-    # Without `limits.reserved`, as in stored results, the shortfall is in GB; otherwise in GiB.
+    # `MEMORY` prints GiB, and `SIZE` prints GB. Instances without the setting `limits.reserved`
+    # include older stored results, whose messages were written in GB.
     unit = SIZE if view.given.limits.reserved is None else MEMORY
     message = (
         "Every configuration runs out of memory; the closest is short by at least "
@@ -221,12 +232,12 @@ def _out_of_memory(view: View, shortfall: float, config: object, remedies: str =
 
 def _missing_fabrics(view: View) -> Iterator[Reason]:
     """Yield a reason for each cluster, and each pair of clusters, whose nodes share no fabric."""
-    if view.sailor_fits:  # Sailor's bandwidth curves replace the fabrics.
+    if view.sailor_fits:  # Bandwidth curves, imported from the planner Sailor, replace the fabrics.
         return
 
     single_clusters = [(cluster,) for cluster in view.alive if view.clusters[cluster].nodes > 1]
     for members in [*single_clusters, *combinations(view.alive, 2)]:
-        if view.network.hop(members) is None:
+        if view.network.hop(members) is None:  # No fabric joins their nodes.
             yield Reason(
                 code="no-common-fabric",
                 constraint=f"clusters[{members[-1]}].nics",

@@ -31,6 +31,8 @@ def cluster_issues(given: Fields) -> Iterator[Issue]:
         loc = "clusters", index
         yield from repeated((*loc, "nics"), (nic.fabric for nic in cluster.nics))
         yield from repeated((*loc, "hosts"), cluster.hosts)
+
+        # `switches` maps the name of a fabric to its oversubscribed switches.
         for fabric in sorted(cluster.switches.keys() - {nic.fabric for nic in cluster.nics}):
             message = f"`{cluster.name}` has no NIC on `{fabric}`"
             yield issue("missing-key", (*loc, "switches"), message, "Name a fabric of its `nics`.")
@@ -51,6 +53,7 @@ def cluster_issues(given: Fields) -> Iterator[Issue]:
                 "Name every node, or none.",
             )
 
+        # A `sailor_network` gives bandwidth curves between the nodes, in place of NICs.
         if cluster.nodes > 1 and not cluster.nics and not given.sailor_network:
             yield issue(
                 "missing-key",
@@ -59,6 +62,8 @@ def cluster_issues(given: Fields) -> Iterator[Issue]:
                 "Add their NICs, such as "
                 f"`nics: [{{fabric: ib, profile: NDR, count: {cluster.gpus_per_node}}}]`.",
             )
+
+        # The times of a `model` are predicted from the GPU's peak FLOP/s and memory bandwidth.
         if given.model is not None and not (cluster.gpu.peak and cluster.gpu.memory_bandwidth):
             yield issue(
                 "missing-key",
@@ -83,7 +88,9 @@ def unknown_cluster(given: Fields, loc: Location, name: str) -> Iterator[Issue]:
 def link_issues(given: Fields) -> Iterator[Issue]:
     """Yield the links that do not join two clusters on a common fabric, or that repeat another."""
     fabrics = {each.name: {nic.fabric for nic in each.nics} for each in given.clusters}
-    # These have an issue of their own, whose fix may also give their links a fabric.
+
+    # A cluster of several nodes without NICs is reported by `cluster_issues`. Its links are not
+    # also reported for lacking a fabric, since adding the NICs may fix that too.
     without_nics = {each.name for each in given.clusters if each.nodes > 1 and not each.nics}
 
     linked_fabrics: dict[frozenset[str], set[str]] = {}

@@ -4,7 +4,9 @@ An iterate z of the reduced program begins with the class rates, and ends with t
 Near the optimum, each iterate's rates are scaled to the budget, and its dual solution is expanded
 to a certificate (proof), whose bound is verified. The best of each are kept.
 
-lambda_2 is the algebraic connectivity, and R the largest effective resistance of an edge.
+lambda_2 is the algebraic connectivity, and R the largest effective resistance of an edge. The
+objective `fastest_mixing` maximises lambda_2, and `gradient_rate` maximises sqrt(lambda_2 / R),
+each within a budget on the total cost. `fewest_messages` minimises total cost / sqrt(lambda_2 / R).
 """
 
 import math
@@ -38,8 +40,12 @@ ACCURACY = 1e-8
 EXTRACTION_GAP = 1e-2
 """Duality gap below which iterates are evaluated."""
 STALL_GAP = 1e-6
+"""Duality gap below which the run may stop for lack of progress."""
 PATIENCE = 4
 """Steps without a better bound after which the run stops, once below `STALL_GAP`."""
+
+_UNVERIFIED = 0.0
+"""Placeholder for the `value` of a new certificate, until `with_bound` computes its bound."""
 
 
 def solve_reduced(view: NetworkView, run: Run) -> Answer:
@@ -51,6 +57,8 @@ def solve_reduced(view: NetworkView, run: Run) -> Answer:
     def on_iterate(z: FloatArray, mu: float) -> bool:
         """Update the incumbent from the iterate z at the barrier weight mu; return if done."""
         tau = float(z[-1])
+        # On the central path, each of the `barrier_degree` pairs of a slack and its multiplier
+        # adds mu to the gap.
         duality_gap = mu * model.program.barrier_degree / tau
         is_stopping = run.stopping() is not None
         if duality_gap > EXTRACTION_GAP and not is_stopping:
@@ -89,8 +97,9 @@ class _BestClassRates:
     def update(self, z: FloatArray) -> None:
         """Keep the rates and the certificate of an iterate, each if it is better."""
         view, classes = self.view, self.model.classes
-        rate = classes.per_edge(z[: classes.count])
-        rate = rate * (view.total or 1.0) / float(view.cost @ rate)
+        unscaled_rate = classes.per_edge(z[: classes.count])
+        budget = view.total or 1.0  # The limit on the total cost, if there is one.
+        rate = unscaled_rate * budget / float(view.cost @ unscaled_rate)
         objective = objective_of(view, rate)
         is_better = self.objective is None or (
             objective is not None and self.sign * (objective - self.objective) < 0
@@ -100,7 +109,8 @@ class _BestClassRates:
             self.objective = objective
 
         self.stalled_steps += 1
-        if self.model.resistance is None:
+        is_fastest_mixing = self.model.resistance is None  # Only that objective does not involve R.
+        if is_fastest_mixing:
             self._submit_proof(self._embedding_certificate())
         elif (proof := self._messages_certificate(z)) is not None:
             self._submit_proof(proof)
@@ -110,8 +120,9 @@ class _BestClassRates:
         if not isinstance(self.proof, MessagesCertificate):
             return
 
-        # Both objectives with resistances have the same optimal rates, so polishing the
-        # certificate for `fewest_messages` also serves `gradient_rate`.
+        # At a fixed total cost, `gradient_rate` is inversely proportional to `fewest_messages`, so
+        # one certificate serves both. It is polished for the latter, and `_submit_proof` then
+        # computes its bound for the instance's own objective.
         messages_view = replace(self.view, objective="fewest_messages")
         proof = with_bound(messages_view, self.proof)
         if proof is not None:
@@ -145,18 +156,23 @@ class _BestClassRates:
     def _messages_certificate(self, z: FloatArray) -> MessagesCertificate | None:
         """Return the certificate of an objective with resistances; `None` if it is degenerate.
 
-        Its parts come from the dual solution:
+        It bounds any rates w, where edge k has the cost c_k, in four steps:
 
-        1. The dual matrix of lambda_2 gives a point for each node. An edge's *stretch* is the
-           squared distance between its ends, relative to the spread of all points.
-        2. The duals of the resistances give a weight theta to each edge. An edge's *sensitivity* is
-           the fall of the weighted mean resistance per unit of its rate.
-        3. For any beta > 0, the total cost over sqrt(lambda_2 / R) is then at least
-
-               2 mean resistance / max over edges of ((stretch / beta + beta sensitivity) / cost).
+        1. The dual matrix of lambda_2 gives a point for each node. The *stretch* h_k is the squared
+           length of edge k, relative to the spread of all points. The Rayleigh quotient gives
+           lambda_2 <= sum(w h).
+        2. The duals of the resistances give each edge a weight theta. Let r be the weighted mean
+           resistance at the iterate, and the *sensitivity* s_k its fall per unit of edge k's rate.
+           That mean is convex and at most R, and its tangents give R >= r^2 / sum(w s).
+        3. For any beta > 0, the inequality of the arithmetic and geometric means then gives
+           sqrt(lambda_2 / R) <= sum(w (h / beta + beta s)) / (2 r).
+        4. Let M be the maximum over k of (h_k / beta + beta s_k) / c_k. Then
+           sum(w c) / sqrt(lambda_2 / R) >= 2 r / M.
         """
         view, classes, cone = self.view, self.model.classes, self.model.resistance
         assert cone is not None, "fewest messages limits resistances"
+
+        # The dual of a class is divided equally among its `size` edges.
         theta = classes.per_edge(cone.dual / classes.size)
         rate = classes.per_edge(z[: classes.count])
         points = gram_factor(self.model.eigenvalue.dual)[:, :MAX_RANK]
@@ -165,9 +181,11 @@ class _BestClassRates:
         if terms is None:
             return None
 
-        # The best beta minimises the maximum of step 3.
+        # The best beta minimises M.
         beta = minimax_scale(terms.stretch / view.cost, terms.sensitivity / view.cost)
-        return MessagesCertificate(value=0.0, points=points, theta=theta, reference=rate, beta=beta)
+        return MessagesCertificate(
+            value=_UNVERIFIED, points=points, theta=theta, reference=rate, beta=beta
+        )
 
     def _embedding_certificate(self) -> EmbeddingCertificate:
         """Return the certificate of lambda_2: a factor of the dual matrix, with a row per node."""
@@ -175,4 +193,4 @@ class _BestClassRates:
 
         # The dual of the budget is the largest squared length of an edge per unit of its cost.
         dual = float((squared_lengths(points, self.view.ends) / self.view.cost).max())
-        return EmbeddingCertificate(value=0.0, points=points, total_price=dual)
+        return EmbeddingCertificate(value=_UNVERIFIED, points=points, total_price=dual)
