@@ -24,7 +24,7 @@ from planner.models.gossip_rates.laplacian.fill_in import is_unfactorisable
 RATE_TOLERANCE = 1e-12
 """Relative difference up to which two rates count as equal."""
 MAX_ORBITS, MAX_EDGES = 100, 1_200_000
-"""Orbits and edges up to which solves are quicker than factors."""
+"""Orbits and edges up to which one solve per orbit is quicker than factorising the Laplacian."""
 TRIALS = 12
 """Random colourings that are compared with the first."""
 PATIENCE = 2
@@ -105,14 +105,18 @@ def _automorphisms(nodes: int, ends: IntArray, rate_class: Any) -> Iterator[_Aut
     """Yield the automorphisms that map the first discrete colouring to random other ones."""
     refinement = ColourRefinement(nodes, ends, rate_class)
     rng = np.random.default_rng(0)
+
+    # A *leaf* of the refinement's search tree is a discrete colouring, as a colour per node. It is
+    # `None` if the search fails, for example because there must be too many orbits.
     first_colours = refinement.first_leaf(MAX_ORBITS)
     if first_colours is None:
         return
 
     by_colour = np.argsort(first_colours)
-    edge_key = ends[:, 0] * nodes + ends[:, 1]
+    edge_key = ends[:, 0] * nodes + ends[:, 1]  # Each edge lists its smaller node first.
     by_key = np.argsort(edge_key)
     for _ in range(TRIALS):
+        # Two colourings can be matched only if they have the same colours.
         colours = refinement.random_leaf(rng)
         if colours is None or not np.array_equal(first_colours[by_colour], np.sort(colours)):
             continue
@@ -125,6 +129,7 @@ def _automorphisms(nodes: int, ends: IntArray, rate_class: Any) -> Iterator[_Aut
         image_ends = np.sort(node_image[ends], axis=1)
         image_key = image_ends[:, 0] * nodes + image_ends[:, 1]
         position = np.searchsorted(edge_key, image_key, sorter=by_key)
+        # A missing key may sort past the end. It is clipped here, and fails the comparison below.
         edge_image = by_key[np.minimum(position, len(edge_key) - 1)]
         keeps_edges = np.array_equal(edge_key[edge_image], image_key)
         if keeps_edges and np.array_equal(rate_class[edge_image], rate_class):

@@ -35,7 +35,8 @@ def neighbour_bound(scattered: Scattered) -> float:
     if devices < needed_devices:
         return math.inf
 
-    # The seconds of gradients and of activations, as `[device, device]`.
+    # `pair_costs` gives the seconds to exchange gradients, and activations, as `[region, region]`.
+    # Here both are expanded to `[device, device]`.
     sync, send = (matrix[np.ix_(region_of, region_of)] for matrix in pair_costs(scattered))
     sync_bound = _sync_bound(sync, scattered.replicas, needed_devices)
     boundary_bounds = _boundary_bounds(send, scattered.replicas, scattered.stages)
@@ -133,14 +134,14 @@ def _pipeline_bounds(scattered: Scattered, boundary_bounds: list[float]) -> Floa
     # A hop needs a device in the region that it enters, or two if it stays within a region.
     devices_in_target = np.array([region.devices for region in scattered.regions])
     devices_for_hop = np.where(is_same_region, 2, 1)
-    send[devices_in_target < devices_for_hop] = np.inf
+    send[devices_in_target < devices_for_hop] = np.inf  # The axes are [source, target region].
 
     shortest_walk = np.where(is_same_region, 0.0, np.inf)  # For h = 0.
     bounds = shortest_walk + sum(boundary_bounds)
     for hops in range(1, len(boundary_bounds) + 1):
         shortest_walk = _min_plus_product(shortest_walk, send)
 
-        # The bounds of the fastest boundaries apply off the walk, and the remaining ones on it.
+        # The sum is least if the walk, which may be slow anyway, takes the h slowest boundaries.
         off_walk_time = sum(boundary_bounds[:-hops])
         on_walk_time = np.maximum(shortest_walk, sum(boundary_bounds[-hops:]))
         bounds = np.minimum(bounds, on_walk_time + off_walk_time)
@@ -166,6 +167,7 @@ def _stage_bounds(scattered: Scattered, sync_bound: float) -> FloatArray:
     regions = np.arange(len(sync))
     region_of = device_regions(scattered)
 
+    # Devices are numbered region by region, so a binary search finds the first of each.
     # The minimum keeps the index valid for a region without devices, which the caller ignores.
     first_device = np.minimum(region_of.searchsorted(regions), len(region_of) - 1)
 

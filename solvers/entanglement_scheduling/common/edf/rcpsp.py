@@ -4,6 +4,9 @@ Repetition k of a task is released in slot k * period, and its deadline is the n
 repetition is placed, without preemption, in the earliest slot from its release at which its qubits
 are free. RCPSP-NP-EDF reserves a qubit only while the protocol holds it, RCPSP-NP-FPR for the full
 protocol (arXiv 2111.13124). `QubitCalendar` finds the slots, and `ReleaseQueue` gives the order.
+
+A task is one demand with its protocol, which takes `length` slots. The schedule covers the
+hyperperiod, the least common multiple of the periods. `tick` raises an exception once time is up.
 """
 
 import heapq
@@ -79,7 +82,8 @@ class ReleaseQueue:
 
     Schedules are built repetition by repetition, so there is no clock. A repetition counts as
     released once a scheduled one holds a shared qubit up to its release time or later. If the queue
-    is empty, the next releases are taken. Ties are broken by `PeriodicTask.rank`.
+    is empty, the next releases are taken. Ties go to the lower `rank`: a task's label, and then its
+    order of arrival. Throughout, `index` is a position in `tasks`.
     """
 
     def __init__(self, tasks: Sequence[PeriodicTask]) -> None:
@@ -161,19 +165,20 @@ def _serial_schedule(
     """Return the starts by demand, or `None` if a deadline is missed; task i reserves spans[i]."""
     calendar = QubitCalendar()
     releases = ReleaseQueue(tasks)
+    # `task.index` is the number of the task's demand, and not its position in `tasks`.
     starts: dict[int, list[int]] = {task.index: [] for task in tasks}
 
     while (job := releases.pop()) is not None:
         tick()
-        index, repetition = job
-        task = tasks[index]
+        position, repetition = job
+        task = tasks[position]
         release = repetition * task.period
         latest_start = release + task.period - task.length
-        start = calendar.earliest(spans[index], release, latest_start)
+        start = calendar.earliest(spans[position], release, latest_start)
         if start is None:
             return None
 
-        calendar.take(spans[index], start)
+        calendar.take(spans[position], start)
         starts[task.index].append(start)
-        releases.advance([(qubit, start + end) for qubit, _, end in spans[index]])
+        releases.advance([(qubit, start + end) for qubit, _, end in spans[position]])
     return starts

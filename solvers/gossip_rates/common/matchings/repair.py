@@ -4,6 +4,8 @@ A schedule gives each matching a share of the synchronous rounds. It is feasible
 to at most 1, and if the resulting edge rates meet the budgets and the minimum rates. Scaling a
 schedule down meets the budgets, but can violate minimum rates. A convex combination with a
 `minimum` schedule, which serves just the minimum rates, lowers the load and still satisfies them.
+
+`view` is the network of m edges as arrays. An edge is `usable` if its `max_rate` is positive.
 """
 
 from dataclasses import replace
@@ -32,6 +34,7 @@ QUICK_LEVELS = 16
 
 def quick_rounds(view: NetworkView, rate: FloatArray, run: Run) -> MatchingPlan:
     """Return a greedy schedule for edge rates of shape (m,); its total share may exceed 1."""
+    # An exchange takes `duration`, so the product is the share of time in which an edge is active.
     return peel_coarsely(view, rate * view.duration, QUICK_LEVELS, run).plan()
 
 
@@ -40,10 +43,11 @@ def first_rounds(view: NetworkView, minimum: MatchingPlan) -> MatchingPlan | Non
 
     `None` if the minimum rates leave no time, or none for an edge that the network needs.
     """
-    # The filler gives equal shares to the colours of an edge colouring. It covers only the usable
-    # edges of `remaining`, which are those whose rate may rise above its minimum. If there are
-    # none, every edge is already at its maximum rate, so `minimum` stands in and nothing is added.
+    # The usable edges of `remaining` are those whose rate may rise above its minimum.
     remaining = replace(view, max_rate=view.max_rate - view.min_rate)
+
+    # The filler gives equal shares to the colours of an edge colouring of these edges. Without any,
+    # every edge is at its maximum rate, so `minimum` is a placeholder of which nothing is added.
     filler = equal_rounds(remaining) if remaining.usable.any() else minimum
     return topped_up(view, minimum, filler)
 
@@ -51,11 +55,12 @@ def first_rounds(view: NetworkView, minimum: MatchingPlan) -> MatchingPlan | Non
 def topped_up(view: NetworkView, plan: MatchingPlan, filler: MatchingPlan) -> MatchingPlan | None:
     """Return `plan` plus the largest multiple of `filler` that fits; `None` if it is infeasible."""
     free_capacity = 1 - utilisations(view, plan)
-    filler_load = utilisations(view, filler)
-    multiple_by_limit = free_capacity / np.maximum(filler_load, ROUNDING)
-    multiple = max(0.0, float(multiple_by_limit[filler_load > 0].min()))
+    filler_utilisation = utilisations(view, filler)
+    multiple_by_limit = free_capacity / np.maximum(filler_utilisation, ROUNDING)
+    multiple = max(0.0, float(multiple_by_limit[filler_utilisation > 0].min()))
 
-    # `blended` only concatenates the matchings here, since the shares are replaced.
+    # `blended` concatenates the matchings of both schedules. Its mixing fraction, 0.0, has no
+    # effect, since the shares are replaced.
     share = np.append(plan.share, multiple * filler.share)
     combined = blended(plan, filler, 0.0).model_copy(update={"share": share})
     return combined if is_feasible(view, combined) else None
@@ -77,16 +82,16 @@ def repair_rounds(
     It is mixed with as much of the `minimum` schedule as necessary, if there is one. Any remaining
     excess is removed by scaling.
     """
-    load = utilisations(view, plan)
-    is_exceeded = load > 1 + ROUNDING
+    utilisation = utilisations(view, plan)
+    is_exceeded = utilisation > 1 + ROUNDING
     if is_exceeded.any() and minimum is not None:
         # A fraction f of the minimum schedule lowers the utilisation of a limit by f * relief, so
-        # the limit is met at f = (load - 1) / relief. It is repairable if that is at most 1, and
+        # the limit is met at f = (utilisation - 1) / relief. It is repairable if f <= 1, and
         # the largest such f repairs all of these limits at once.
-        relief = load - utilisations(view, minimum)
-        is_repairable = is_exceeded & (relief >= load - 1)
+        relief = utilisation - utilisations(view, minimum)
+        is_repairable = is_exceeded & (relief >= utilisation - 1)
         nonzero_relief = np.where(is_repairable, relief, 1.0)
-        fraction = np.where(is_repairable, (load - 1) / nonzero_relief, 0.0)
+        fraction = np.where(is_repairable, (utilisation - 1) / nonzero_relief, 0.0)
         plan = blended(plan, minimum, float(fraction.max()))
 
     peak = float(utilisations(view, plan).max())
@@ -96,14 +101,18 @@ def repair_rounds(
 
 
 def utilisations(view: NetworkView, plan: MatchingPlan) -> FloatArray:
-    """Return load / limit for the rounds, the total cost, each worker and each usable edge."""
+    """Return load / limit for the rounds, the total cost, each worker and each usable edge.
+
+    The limits are 1 for the sum of the shares, the optional budget `view.total`, a worker's number
+    of concurrent exchanges `view.concurrency`, and `view.max_rate`.
+    """
     assert view.concurrency is not None, "rounds limit every worker"
     rate = matching_rates(view, plan)
     of_total = [] if view.total is None else [float(view.cost @ rate) / view.total]
     of_workers = node_loads(view, rate) / view.concurrency
 
-    # An unlimited edge has the largest float as its `max_rate`. Even with a quarter of that, its
-    # utilisation is practically 0.
+    # An unlimited edge has the largest float as its `max_rate`. It is capped here at a quarter of
+    # that, which still gives a utilisation of practically 0.
     max_rate = np.minimum(view.max_rate, np.finfo(np.float64).max / 4)
     of_edges = rate[max_rate > 0] / max_rate[max_rate > 0]
     return np.concatenate([[plan.share.sum()], of_total, of_workers, of_edges])

@@ -1,11 +1,12 @@
 """The search for a grid of scattered devices: rounds of annealing, and an exact dynamic program.
 
 Rows of the grid are pipeline stages, and columns are data-parallel pipelines. Devices lie in
-*regions*, and an *arrangement* gives the region of each grid position.
+*regions*. An *arrangement* is a vector with the region of each grid position, row by row, followed
+by those of any unused devices. The objective is the communication time in seconds.
 
 Several arrangements, the *walks*, are annealed together. After each round, a bottleneck matching
 reconnects consecutive rows optimally, and the best walks start the next round. With few regions,
-the dynamic program of `mixes` finds the optimum instead.
+a dynamic program over *mixes*, the numbers of a stage's devices by region, finds the optimum.
 """
 
 import contextlib
@@ -42,12 +43,12 @@ def solve(instance: HeterogeneousTraining, run: Run) -> Answer:
     scattered = instance.scattered
     assert scattered is not None
     bound = neighbour_bound(scattered)
-    if math.isinf(bound):
+    if math.isinf(bound):  # There are too few devices to fill the grid.
         return Answer(certificate=WorkCertificate(value=None), infeasible=True)
 
     annealer = GridAnnealer(scattered)
     incumbent = WorkBoundIncumbent(bound, run)
-    arrangements = annealer.starts(run.rng("starts"))
+    arrangements = annealer.starts(run.rng("starts"))  # [walk, position]
     rng = run.rng("annealing")
 
     # A `part` of a run has a share of its remaining time, and records whether a limit ended it.
@@ -57,7 +58,7 @@ def solve(instance: HeterogeneousTraining, run: Run) -> Answer:
         previous_objective = incumbent.objective
         round_run = search_run.part(_TIME_SHARE)
 
-        # Round 0 does not anneal, since the starting tours or the dynamic program may suffice.
+        # Round 0 does not anneal, since the first arrangements or the dynamic program may suffice.
         if round_index > 0:
             for _ in annealer.anneal(arrangements, rng, round_run):
                 incumbent.submit(*annealer.best_plan(arrangements))
@@ -81,9 +82,12 @@ def solve(instance: HeterogeneousTraining, run: Run) -> Answer:
         if run.remaining() is None or search_run.lacks(_MIN_ROUND_SECONDS):
             break
 
+        # The fastest walks are repeated in turn, until there are `WALKS` again.
         survivors = annealer.times(arrangements).argsort()[:_SURVIVORS]
         arrangements = arrangements[np.resize(survivors, WALKS)]
 
+    # The answer's certificate proves only the neighbour `bound`. The dynamic program may have
+    # raised `incumbent.bound` above it, and `certify_bound` tries to prove that value too.
     answer = replace(incumbent.answer(), stopped_by=search_run.ended_by)
     return certify_bound(instance, answer, bound, incumbent.bound, run)
 
@@ -107,6 +111,7 @@ def _solve_exactly(
         incumbent.bound = optimum * (1 - _ROUNDING)
         if mixes is not None:
             rows = [np.repeat(np.arange(len(mix)), mix) for mix in mixes]
-            incumbent.submit(*annealer.best_plan(np.concatenate(rows)[None]))
+            single_walk = np.concatenate(rows)[None]  # [1, position]
+            incumbent.submit(*annealer.best_plan(single_walk))
         return True
     return False
