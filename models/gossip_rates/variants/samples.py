@@ -22,12 +22,14 @@ FAMILIES: tuple[tuple[str, tuple[int, ...]], ...] = (
     ("wheel", (6,)),
     ("binary_tree", (2,)),
 )
+"""The standard graphs to draw from, each with the parameters that set its size."""
 OBJECTIVES = (
     *("fewest_messages", "fewest_messages", "fastest_mixing", "fastest_mixing"),
     *("gradient_rate", "total_resistance", "fdla", "fmmc"),
 )
 """The objectives to draw from; those listed twice are twice as likely."""
 PHYSICAL = {"message_size": "45 Mbit", "budget": {"node": 1}}
+"""The further fields of a physical instance; its workers run one exchange at a time."""
 
 
 def draw(rng: np.random.Generator) -> dict[str, Any]:
@@ -40,6 +42,8 @@ def draw(rng: np.random.Generator) -> dict[str, Any]:
         "objective": objective,
     }
 
+    # Only the two objectives that are maximised within a budget get one. A physical instance needs
+    # a bandwidth on each edge, so it always takes a random graph.
     takes_budget = objective in ("fastest_mixing", "gradient_rate")
     is_physical = takes_budget and rng.random() < 0.3
     if rng.random() < 0.4 and not is_physical:
@@ -54,7 +58,7 @@ def draw(rng: np.random.Generator) -> dict[str, Any]:
         values["budget"] = _budget(rng, objective)
 
     if rng.random() < 0.15:
-        values["overlay"] = "complete"
+        values["overlay"] = "complete"  # Any two workers may exchange, routed over the edges.
     return values
 
 
@@ -81,7 +85,12 @@ def _network(rng: np.random.Generator, *, is_physical: bool) -> dict[str, Any]:
 
 
 def _budget(rng: np.random.Generator, objective: str) -> dict[str, Any]:
-    """Return a random limit on the total cost, the workers, their clocks or the links."""
+    """Return a random limit on the total cost, the workers, their clocks or the links.
+
+    `total` limits the cost per second, `node` a worker's concurrent exchanges, and `clock` its
+    calls per second. `link` allows one exchange at a time on an edge, and `matching` makes the
+    exchanges run in synchronous rounds.
+    """
     kind = rng.random()
     if kind < 0.4:
         return {"total": round(float(rng.uniform(0.5, 4)), 3)}

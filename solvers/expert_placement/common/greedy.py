@@ -61,6 +61,7 @@ def longest_first(loads: FloatArray, bins: int, speed: FloatArray | None = None)
 
     order = np.argsort(-loads, axis=1, kind="stable")
     sorted_loads = np.take_along_axis(loads, order, axis=1)
+    # Each iteration packs the next heaviest item of every row, so `item` and `load` are [n].
     for item, load in zip(order.T, sorted_loads.T, strict=True):
         finish_time = load_by_row if speed is None else (load_by_row + load[:, None]) / speed
         target = first_bin + finish_time.argmin(axis=1)
@@ -79,7 +80,7 @@ def take_by_row(values: IntArray, indices: IntArray) -> IntArray:
 
 def eplb_placement(view: View, loads: FloatArray) -> IntArray:
     """Return `eplb` for `loads` [L, E] on an instance's GPUs, ignoring speeds, pins and moves."""
-    if view.groups:
+    if view.groups:  # The number of expert groups if each must stay on one node, and otherwise 0.
         return eplb(loads, view.gpus, view.slots, view.groups, view.nodes)
     return eplb(loads, view.gpus, view.slots)
 
@@ -95,14 +96,15 @@ def eplb(loads: FloatArray, gpus: int, slots: int, groups: int = 1, nodes: int =
 
     # Pack the groups onto the nodes. From here on, each node of each layer is one row.
     group_loads = weights.reshape(layers, groups, -1).sum(axis=2)
-    node_groups = longest_first(group_loads, nodes)
-    node_experts = np.arange(experts).reshape(groups, -1)[node_groups].reshape(layers * nodes, -1)
+    node_groups = longest_first(group_loads, nodes)  # [L, nodes, groups per node]
+    group_experts = np.arange(experts).reshape(groups, -1)  # [groups, experts per group]
+    node_experts = group_experts[node_groups].reshape(layers * nodes, -1)  # [row, experts per node]
     node_weights = np.take_along_axis(weights.repeat(nodes, axis=0), node_experts, axis=1)
 
     # Replicate the experts within each node, and pack the replicas onto its GPUs.
     no_limit = gpus * slots + 1
     replica_experts, replica_loads = replicate(node_weights, gpus * slots // nodes, no_limit)
-    slot_replicas = longest_first(replica_loads, gpus // nodes)
+    slot_replicas = longest_first(replica_loads, gpus // nodes)  # [row, GPUs per node, c]
 
     # Translate each slot's replica into its expert within the node, and then within the model.
     local_experts = take_by_row(replica_experts, slot_replicas)

@@ -5,8 +5,8 @@ distils two equal pairs, then two such results, and so on; each doubling is a le
 pairs of fidelity 1/2 or less.
 
 A state is a tuple of the weights of the four Bell states, and entry 0 is its fidelity. All states
-are Werner states, so the fidelity determines them. The formulas follow arXiv 2111.13124 and its
-code.
+are Werner states, so the fidelity determines them. `physics.bbpssw` distils two states, and returns
+the new state and the probability of success. The formulas follow arXiv 2111.13124 and its code.
 """
 
 import math
@@ -42,7 +42,8 @@ def target_before(rounds: int, target: float) -> float | None:
     if rounds == 0:
         return target
 
-    # Bisection: a higher fidelity needs fewer rounds.
+    # Bisection: a higher fidelity needs fewer rounds. From `low`, pumping only approaches the
+    # target, and from `high` it needs no round.
     low, high = _pumped_from(target), target
     while abs(high - low) > TARGET_PRECISION:
         middle = (high + low) / 2
@@ -70,22 +71,24 @@ def nest_levels(fidelity: float, target: float, max_levels: int) -> int | None:
 
 
 def generation_rounds(pairs: int, parallel: int, qubits: int) -> int:
-    """Return the rounds in which `parallel` communication qubits generate `pairs` for nesting.
+    """Return how many batches of generation it takes to make `pairs` fresh pairs for nesting.
+
+    In a batch, up to `parallel` communication qubits generate one pair each.
 
     Two pairs of the same level are distilled at once, like a carry in a binary counter. After k
     generations, popcount(k) of the node's `qubits` therefore hold pairs that wait for a partner,
     and only the others can generate.
     """
-    rounds = generated = 0
+    batches = generated = 0
     while generated < pairs:
         generated += max(1, min(parallel, qubits - generated.bit_count()))
-        rounds += 1
-    return rounds
+        batches += 1
+    return batches
 
 
-# The next two functions keep the floating-point order of the published code. A protocol and its
-# mirror image, which is the same protocol from the other end of the chain, have equal fidelities
-# in exact arithmetic. The last bit of the computed fidelity therefore decides between them.
+# The next two functions keep the floating-point order of the published code, so that the same
+# protocols are chosen. A protocol ties in exact arithmetic with its mirror image, which runs from
+# the other end of the chain, so the last bit of the computed fidelity decides between them.
 
 
 def fidelity_after_swap(first: float, second: float) -> float:

@@ -77,9 +77,11 @@ class _UsageLayout:
 class UsageState:
     """The qubit usage of the running protocols from the current slot on, with cached successors.
 
-    For the bound, the pools are also watched in groups, each by a *collision automaton* that merges
-    protocols into K *kinds*. Its state is a *collision vector*, with K bits for each coming slot.
-    They say which kinds may not start in that slot.
+    The search also needs a bound on what the remaining slots can earn. It reads that from tables
+    of longest paths in *collision automata*, so a state records where each automaton is.
+
+    An automaton covers one group of pools, and merges the shapes into K *kinds*. Its state is a
+    *collision vector*, whose bit d K + b says that kind b may not start d slots from now.
     """
 
     usage: int
@@ -100,11 +102,15 @@ class UsageStates:
     """The lazily built transition graph of usage states."""
 
     def __init__(self, relaxation: LagrangianRelaxation) -> None:
+        # `windows` describes the alternatives: `table.pools` has the pools that they use, `shapes`
+        # lists their distinct shapes, and `shape[alternative]` is an index into that list.
         windows = relaxation.windows
         self._automata = [paths.automaton for paths in relaxation.paths]
 
         pools = np.unique(windows.table.pools).tolist()
-        longest_shape = windows.collide.shape[2] // 2  # That axis has the offsets -L to L.
+        # `collide` is [shape, shape, start offset], with the offsets -L to L for shapes of at most
+        # L slots.
+        longest_shape = windows.collide.shape[2] // 2
         self._layout = _UsageLayout(pools, windows.view.capacity[pools].tolist(), longest_shape)
 
         # For each distinct shape: its packed usage, and the alternatives that have it.
@@ -168,6 +174,7 @@ class UsageStates:
         indices = []
         for vector, automaton in zip(vectors, self._automata, strict=True):
             # An automaton has states only for the slots in which something may start.
+            # `states` maps the collision vectors of these slots to their numbers.
             next_vector, slots_from_now = skip_blocked_slots(vector, len(automaton.forbids))
             indices.append(slots_from_now * len(automaton.states) + automaton.states[next_vector])
         return tuple(indices)

@@ -2,13 +2,15 @@
 
 x(f, p) is the share of flow f on its path p, and T is a target time:
 
-    demand      sum over p of x(f, p) = 1                                     for each flow
-    capacity    sum of size(f) x(f, p) / (rate(e) T) over the paths on e <= 1 + delay   for each e
+    demand      sum over p of x(f, p) = 1       for each flow f
+    capacity    load(e) / (rate(e) T) <= 1 + delay      for each link e
 
-The delay is the relative excess of a link e over T. `optimise_sizes` minimises it.
+Here load(e) is the sum of size(f) x(f, p) over the paths that use e. The one variable `delay` is
+the share by which the busiest link exceeds T, and `optimise_sizes` minimises it.
 
 A list of paths has the type `Routed`. For each entry it holds a flow, the traffic on the path
-(`size`), and a *route*, which is the number of the path among those of its flow.
+(`size`), and a *route*, which is the number of the path among those of its flow. `Routes` holds the
+flows and all their candidate paths. A *subflow* is a path that carries traffic.
 """
 
 from typing import Any, NamedTuple
@@ -74,7 +76,7 @@ def optimise_sizes(routes: Routes, subflows: Routed, time: float, run: Run) -> R
     """Keep the paths of the subflows, and choose the sizes with the least delay beyond `time`."""
     program = path_program(routes, subflows, time)
     path_count = len(subflows.flow)
-    cost = np.append(np.zeros(path_count), 1.0)
+    cost = np.append(np.zeros(path_count), 1.0)  # Only the last column, the delay, has a cost.
 
     outcome = program.solve(cost, np.full(path_count + 1, np.inf), run, method="ipm")
     if outcome.values is None:
@@ -93,7 +95,7 @@ def path_program(
     delay = Entries(np.arange(len(links)), len(paths.flow), -1.0)
     fixed_utilisation = np.zeros(len(links))
     if fixed_load is not None:
-        fixed_utilisation = routes.times(fixed_load)[links] / time
+        fixed_utilisation = routes.times(fixed_load)[links] / time  # `times` is load / rate.
 
     program = SparseProgram()
     program.add(1 - fixed_utilisation, loads, delay)
@@ -143,7 +145,7 @@ def subflows_of_shares(paths: Routed, share: FloatArray, size: FloatArray) -> Ro
 
 
 def link_utilisation(routes: Routes, subflows: Routed, time: float) -> FloatArray:
-    """Return load / (rate * time) of each link. It fits up to `FIT_FACTOR`, just above 1."""
+    """Return load / (rate * time) of each link; above 1, the link misses the target `time`."""
     return routes.times(routes.loads(subflows)) / time
 
 
