@@ -3,6 +3,10 @@
 Each row is a label and a text: the model, the GPUs, the recorded routing, the batch size, the
 objective, the cost of moves (copying an expert to another GPU), and the assumptions. A text that is
 wrapped in `Aside` is left out of short answers.
+
+`view` is the instance as arrays. Its `profile` is the routing that is planned on, and `evaluation`
+the routing that is held out to test the plan, or `None`. A *step* is a batch or time window of the
+recording. An instance `balances` if its objective is a peak load, and not a measure of traffic.
 """
 
 from collections.abc import Iterator
@@ -53,7 +57,7 @@ def question(instance: ExpertPlacement) -> Iterator[tuple[str, str]]:
         yield "batch", _describe_forward_pass(instance, view)
     yield "objective", f"{_OBJECTIVES[instance.objective]} (`{instance.objective}`)"
 
-    if view.price:
+    if view.price:  # The objective's penalty for each move.
         unit = "experts" if instance.objective == "activated_experts" else "tokens"
         saving = f"each must lower the peak by {view.price:,g} {unit}"
         yield "moves", f"{saving}; `migration.price: 0` makes them free"
@@ -79,6 +83,7 @@ def _describe_system(fields: Fields, view: View) -> str:
     text = f"{counted(view.gpus, 'GPU')} on {counted(view.nodes, 'node')}"
     text += f", each with {counted(view.slots, 'slot')} per layer"
 
+    # `limits.memory` is a GPU's memory for experts alone, and `gpu_memory` is all of it.
     if fields.limits.memory:
         text += f" and {readable(fields.limits.memory, SIZE)} for experts"
     elif fields.topology.gpu_memory:
@@ -97,6 +102,7 @@ def _describe_routing(fields: Fields, view: View) -> str:
     if view.evaluation is not None:
         count += len(view.evaluation.records)
 
+    # The settings in `synthetic` are used only if there is no recording (`is_synthetic`).
     synthetic = fields.workload.synthetic
     if fields.workload.is_synthetic and synthetic:
         text = f"{count} synthetic steps, skew {synthetic.skew:g}, drift {synthetic.drift:g}"
@@ -112,7 +118,7 @@ def _assumptions(fields: Fields, view: View) -> Iterator[str]:
     """Yield a phrase for each setting that shapes the result and is easily overlooked."""
     if view.has_replicas:
         yield _SPLITS[fields.split]
-    if view.expert_bytes:
+    if view.expert_bytes:  # `None` if the sizes of the model are unknown.
         yield f"weights of {8 * view.model.bytes_per_weight:g} bits"
     if not (fields.limits.memory or fields.topology.gpu_memory):
         yield "no memory limit"
@@ -130,7 +136,8 @@ def _assumptions(fields: Fields, view: View) -> Iterator[str]:
     topology = fields.topology
     # `fan_out` counts each GPU that a token reaches as 1, except in the hierarchical runtime.
     counts_distance = fields.objective != "fan_out" or fields.runtime_model == "hierarchical"
-    if counts_distance and topology.distance is None:
+    has_cost_matrix = topology.distance is not None  # It replaces the costs per hop.
+    if counts_distance and not has_cost_matrix:
         hop_cost = f"a hop costs {topology.intra_node_cost:g}"
         if view.nodes > 1:
             hop_cost += f", or {topology.inter_node_cost:g} between nodes"
@@ -144,7 +151,7 @@ def _describe_forward_pass(fields: Fields, view: View) -> str:
         return "for a time per layer, give `workload.tokens_per_pass`"
 
     size = f"{counted(tokens, 'token')} per forward pass, over all GPUs"
-    missing_paths = missing_fields(view)
+    missing_paths = missing_fields(view)  # The dotted names of the inputs that timing lacks.
     if missing_paths:
         return f"{size}; not timed without {_inputs_to_add(missing_paths)}"
     if not fields.has_all_to_all:

@@ -2,19 +2,15 @@
 
 `Fields`, at the end, is the whole input. The costs of the layers are either predicted from the
 shape of a `Model`, or measured in `Profile`s. `Training` says how the model is trained, `Search`
-which plans may be chosen, and `Limits` how much memory they may use. The docstrings of the fields
-become the user's reference.
-
-A field of the type `Correction` switches on a correction of the cost formulas. It is on in a new
-solve, and unset in stored results that were solved without it.
+which plans may be chosen, and `Limits` how much memory they may use.
 
 A plan is a pipeline of *stages*, each with some of the layers. A stage has several data-parallel
 *replicas*, which reduce their gradients on *rings*, and it passes activations to the next stage in
 *sends*. An NVLink *domain* is a set of GPUs that NVLink joins, usually one node. *Uplinks* lead
 from a switch to the tier above it. `chain` is the default search method.
 
-Two version numbers are independent. `schema_version` selects the defaults of a file, and
-`cost_model` the formulas for time and memory. In `Search`, "version 2" means the schema.
+A stored result contains its input, and must evaluate to the same numbers later. So `schema_version`
+selects the defaults of a file, and `cost_model`, independently, the formulas for time and memory.
 """
 
 from collections.abc import Callable, Mapping
@@ -101,8 +97,8 @@ class _DenseModel(Preset):
         catalog_model = Transformer.named(values["architecture"])
         fields = set(cls.model_fields)
         if not catalog_model.settings:
-            # Stored results of catalog models without `settings` have no `positions`. Filling that
-            # field in would change the digests of their instances.
+            # A stored result identifies its input by a hash. Those of catalog models without
+            # `settings` were saved without `positions`, so filling it in would change their hashes.
             fields.discard("positions")
         return catalog_model.model_dump(include=fields)
 
@@ -197,16 +193,14 @@ class Training(RunLength, Recipe):
     global_batch: Count
     """Global batch size in samples."""
 
-    # Four corrections of the network costs. A tied embedding has a copy in the first and in the
-    # last stage, and the all-reduce of their gradients is the *embedding exchange*.
+    # Each `Correction` switches on a correction of the network costs. It is on in a new solve, and
+    # unset in stored results that were solved without it, so that these keep their times.
     embedding_exchange: Correction = None
-    """Whether a tied embedding's all-reduce between clusters is priced."""
-    # This has two effects. Sends that use the same NICs or uplinks slow each other, counting both
-    # the activations and the gradients that come back. And the embedding exchange is priced even if
-    # the first and the last stage are in the same cluster.
+    """Whether to price the all-reduce of a tied embedding's gradients between the first and the
+    last stage, if these are in different clusters."""
     shared_nics: Correction = None
-    """Whether the sends of a pipeline share NICs and uplinks with their gradients, and
-    `embedding_exchange` applies within a cluster too."""
+    """Whether sends of activations and of gradients slow each other where they use the same NICs
+    or uplinks. It also makes `embedding_exchange` apply within a cluster."""
     shared_ring_nics: Correction = None
     """Whether the gradient rings of stages on the same node share its NICs, with each other and
     with `embedding_exchange`."""
@@ -215,11 +209,10 @@ class Training(RunLength, Recipe):
     uneven_domains: Correction = None
     """Whether a group that NVLink domains cut unevenly waits for the NICs of its smallest piece."""
 
-    # With a mix of old and new GPUs, a job can either use FlashAttention on the new ones alone, or
-    # use all GPUs without it. If this is true, `solve` compares the two.
     attention_by_gpu: bool | None = None
-    """Whether `flash_attention` leaves GPUs idle that cannot run it (V100, T4); `solve` then tries
-    it on and off, and keeps the faster plan. On for such a mix unless `flash_attention` is given.
+    """For a mix of GPUs of which some cannot run FlashAttention (V100, T4): whether `solve` tries
+    both `flash_attention` with those GPUs idle, and all GPUs without it, and keeps the faster plan.
+    On for such a mix unless `flash_attention` is given.
     """
     tokens: Tokens | None = None
     """Tokens of the whole run of a `model`; gives `duration`, `gpu_hours` and `cost`."""
@@ -256,7 +249,7 @@ class Search(Record):
     and `deepspeed`, also all divisors of the global batch up to 65,536 tokens."""
     micro_batch_tokens: Count | None = None
     """With a `model`, the default `micro_batch` also has all powers of two up to so many tokens.
-    In version 2, it is 32,768 for sequences of fewer than 4,096 tokens."""
+    In schema version 2, it is 32,768 for sequences of fewer than 4,096 tokens."""
     interleave: Degrees = (1,)
     """Virtual pipeline stages (chunks) per stage; above 1 only for a `model`. More chunks shorten
     the bubble. With a `job`, the default is 1 to 16.
@@ -301,16 +294,15 @@ class Search(Record):
     Only the launch files of Megatron-LM and TorchTitan can start those."""
     spread_stages: bool | None = None
     """With a `model`, whether the stages of a cluster may be spread over all its nodes, to use
-    their NICs towards other clusters. In version 2, they may by default where such NICs are slower
-    than the cluster's own fabric."""
+    their NICs towards other clusters. In schema version 2, they may by default where such NICs are
+    slower than the cluster's own fabric."""
     every_cluster: bool = False
     """Whether every cluster that has nodes must be used."""
-    # A run's *ratio* is its measured over its predicted time. The margin is highest ratio / lowest
-    # ratio - 1, raised to at least 3 % and then capped at this field. So runs with the ratios 1.0
-    # and 1.08 give a margin of 8 %.
     untried_margin: Share = 0.12
-    """The method `chain` keeps a plan of `measurements` at this cluster size unless an untried one
-    is faster by a margin: the spread of their ratios, from 3 % up to this share."""
+    """The largest margin by which an untried plan must be faster, for the method `chain` to prefer
+    it to a plan of `measurements` at this cluster size. The margin is the spread of the runs'
+    ratios of measured to predicted time: 8 % for the ratios 1.0 and 1.08. It is raised to at least
+    3 %, and then capped at this share."""
     simplest_within: Annotated[Share, Field(le=0.25)] | None = None
     """With a `model`, the method `chain` returns the simplest plan that is at most this share
     slower than the fastest: with the fewest of TP, PP, interleaving, CP, EP and FSDP, then without
@@ -379,4 +371,5 @@ class Fields(Instance):
         job = self.training
         if job is None or not (job.attention_by_gpu and job.flash_attention):
             return []
+        # GPUs that need fp16, because they lack bf16, are also too old for FlashAttention 2.
         return [cluster for cluster in self.clusters if needs_fp16([cluster])]

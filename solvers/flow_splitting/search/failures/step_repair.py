@@ -4,7 +4,12 @@ Every subflow with a new path or size counts as one change. Repairs of increasin
 search, greedy splitting, the flow LP) are applied to the old subflows, and a MILP then improves the
 best result.
 
-`routes.routed` lists the flows that need a path, and `Routed` holds subflows as columns.
+A *step* is a set of concurrent flows, and its time is load / rate of its busiest link. `Routed`
+holds subflows as the columns `flow`, `route` and `size`. A route is one of the `routes.count`
+candidate paths of a flow, and `routes.routed` lists the flows that need a path.
+
+`view.splitting` allows subflows of any size (`free`), of equal size on distinct paths (`equal`), or
+only one per flow (`whole`). `TARGET_FACTOR` and `FIT_FACTOR` are just above 1, for rounding errors.
 """
 
 from collections.abc import Iterator
@@ -44,6 +49,8 @@ BOUND_TOLERANCE = 1e-6
 
 class StepRepair:
     """The search for subflows of one step that meet the target `time` and are close to `old`.
+
+    `new` is a solution that was planned from scratch, and already meets the target.
 
     Attributes
     ----------
@@ -88,6 +95,7 @@ class StepRepair:
         )
 
         # 1. Move only the subflows that change anyway: those on failed links or of resized flows.
+        # `rehash_broken` first gives each subflow on a failed link a random working path.
         rehashed = rehash_broken(routes, start, run.rng("replan"))
         is_affected = (rehashed.route != start.route) | ~has_old_size[start.flow]
         moved = tabu_search(
@@ -112,7 +120,8 @@ class StepRepair:
     def _split_over_all_paths(self, subflows: Routed, flows: IntArray) -> Routed:
         """Return the subflows, with the given flows split equally over all their working paths."""
         routes = self.routes
-        width = routes.rate[routes.every(flows)].min(axis=0)  # By [position in `flows`, route].
+        links = routes.every(flows)  # [link of the path, position in `flows`, route]
+        width = routes.rate[links].min(axis=0)  # The slowest link's rate; 0 if the path is down.
         position, route = np.nonzero(width)
         working_paths = np.bincount(position)
         subflow_size = routes.flows.size[flows] / working_paths
@@ -125,6 +134,7 @@ class StepRepair:
         routes = self.routes
 
         # Changed flows rank first, and then those that share a leaf, pod or host with one.
+        # Each array of `routes.ends` gives one such node for every flow, or -1 if it has none.
         changed = self._changed_flows(self.best)
         priority = np.where(np.isin(routes.routed, changed), CHANGED_PRIORITY, 0)
         for node_of_flow in routes.ends:

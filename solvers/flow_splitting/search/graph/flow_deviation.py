@@ -1,12 +1,15 @@
 """Flow deviation (Frank-Wolfe) with exponential arc lengths, for approximate minimum congestion.
 
-The highest arc utilisation is smoothed into the potential sum of exp(s u / max(u)), where u is an
-arc's load over its rate and s is the sharpness. Its gradient gives each arc a length that grows
+An arc's utilisation u is its load over its rate. With a *sharpness* s, the highest utilisation is
+smoothed into the potential sum(exp(s u / max(u))). Its gradient gives each arc a length that grows
 exponentially with its utilisation (as in Garg and Koenemann 2007).
 
 In a sweep, one group of sources after another shifts a share of its traffic to its shortest paths,
 and a line search chooses the share (Fratta, Gerla and Kleinrock 1973). The lengths also give the
 lower bound sum(demand * distance) / sum(length * rate).
+
+`demand.amount` is traffic[source, target node], and `demand.sources` has the node of each row.
+`Trees` holds a tree of paths per source. Its `flow` turns such amounts into traffic[source, arc].
 """
 
 import math
@@ -61,7 +64,8 @@ class FlowDeviation:
             has_stalled = (
                 len(gaps) >= STALL_SWEEPS and gap > gaps[-STALL_SWEEPS] * STALL**STALL_SWEEPS
             )
-            if gap <= COMBINATORIAL or has_stalled:
+            is_closed = gap <= COMBINATORIAL  # The relative tolerance of optimality.
+            if is_closed or has_stalled:
                 return
             gaps.append(gap)
 
@@ -137,7 +141,7 @@ def best_response_trees(demand: Demand, trees: Trees) -> Trees:
     Equally short paths, of which grids have many, are then used evenly.
     """
     network = demand.network
-    entering_arc = trees.into.copy()  # By [source, node].
+    entering_arc = trees.into.copy()  # [source, node]: the arc by which the tree reaches the node.
     flow = trees.flow(demand.amount)
 
     for group in source_groups(demand):

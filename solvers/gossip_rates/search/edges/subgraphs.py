@@ -63,19 +63,20 @@ class _Candidate:
     @property
     def bound_score(self) -> float:
         """The score that no plan of this candidate can exceed; infinite without a bound."""
+        # A certificate's `value` is its bound. The certificate may be `None`.
         return self.score(getattr(self.answer.certificate, "value", math.inf))
 
 
 def best_subgraph(solve: Solve, instance: GossipRates, run: Run) -> Answer:
     """Return the best answer of the method `solve`, with a bound for the edges that it keeps."""
-    slow_masks = slow_sets(instance.view)
+    slow_masks = slow_sets(instance.view)  # One mask over the edges for each set of slow links.
     if not slow_masks or prove_infeasible(instance) is not None:
         return solve(instance, run)
     candidates = [_Candidate(NO_EDGES), *(_Candidate(np.flatnonzero(mask)) for mask in slow_masks)]
     search = _Search(instance, run, candidates)
 
-    # Screen all candidates. Where it applies, `unfolding` reaches a rough gap much sooner than an
-    # interior-point method, except on tiny graphs (`is_quick`).
+    # Screen all candidates. The first-order method `unfolding` reaches a rough gap much sooner than
+    # an interior-point method, so it is used unless the graph is tiny (`is_quick`) or it refuses.
     screen = solve if is_quick(instance) or unfolding.refuses(instance) else unfolding.solve
     for candidate in candidates:
         # After the run has been stopped, screening goes on only until there is a plan to return.
@@ -117,6 +118,8 @@ class _Search:
 
     def improve(self, candidate: _Candidate, solve: Solve, gap: float, time_share: float) -> None:
         """Solve a candidate's subgraph to a gap, within a share of the time left."""
+        # The subgraph's view replaces that of the instance. The sub-run's listener receives each
+        # interim answer of the method, so that a plan is kept even if the run is stopped.
         view = subgraph(self.instance.view, candidate.dropped)
         sub_run = self.run.part(time_share)
         sub_run.budget = replace(sub_run.budget, gap=gap)
@@ -152,10 +155,12 @@ def _on_whole_network(instance: GossipRates, dropped: IntArray, answer: Answer) 
 
     proof = answer.certificate
     if isinstance(proof, MessagesCertificate):
-        # This bound holds only for plans that drop the same edges.
+        # This certificate bounds the resistances of the subgraph's edges, so it holds only for
+        # plans that drop the same edges. It is copied into the type that records them.
         proof = SubgraphCertificate(**dict(proof) | {"kind": "subgraph", "dropped": dropped})
     elif isinstance(proof, EmbeddingCertificate):
-        # An embedding bounds all plans, once its bound is recomputed on the whole network.
+        # This certificate is only a point for each node, so it serves any set of edges. It bounds
+        # all plans, once `with_bound` has recomputed its bound on the whole network.
         proof = with_bound(instance.view, proof)
 
     plan = answer.plan

@@ -2,8 +2,8 @@
 
 x(f, p) is the share of flow f on its path p, and T is a target time:
 
-    demand      sum over p of x(f, p) = 1       for each flow f
-    capacity    load(e) / (rate(e) T) <= 1 + delay      for each link e
+    demand      sum over p of x(f, p) = 1           for each flow f
+    capacity    load(e) / (rate(e) T) <= 1 + delay    for each link e
 
 Here load(e) is the sum of size(f) x(f, p) over the paths that use e. The one variable `delay` is
 the share by which the busiest link exceeds T, and `optimise_sizes` minimises it.
