@@ -19,7 +19,9 @@ from planner.models.descriptions.transformer import Transformer
 
 _KEY_AND_VALUE = ("attention.key", "attention.value", "full_attention.key", "full_attention.value")
 _ATTENTION = {"attention", "full_attention"}
+"""The blocks of softmax attention."""
 _WITH_COLLECTIVES = {*_ATTENTION, "linear_attention", "mamba", "feed_forward", "shared_experts"}
+"""The blocks whose output a tensor-parallel group reduces."""
 
 
 class Attention(NamedTuple):
@@ -70,7 +72,7 @@ class Experts(NamedTuple):
 
 
 class Widths(NamedTuple):
-    """One kind of layer. Parameters are those of its matrices."""
+    """One kind of layer. Parameter counts cover its matrices, and not its norms or biases."""
 
     hidden: int
     norms: int
@@ -85,8 +87,9 @@ class Widths(NamedTuple):
     """Parameters that every GPU of a tensor group has: router and latent down-projections."""
     attention: Attention | None
     mixer: int
-    """Elements per token between the matrices of DeltaNet or Mamba, and of a gate of attention."""
+    """Width of the activations inside a DeltaNet or Mamba block, plus that of an attention gate."""
     is_gated: bool
+    """Whether the feed-forward network has three matrices, as in SwiGLU, instead of two."""
     feed_forward: int
     """Inner width of the dense block, or of the shared experts; 0 without one."""
     experts: Experts | None
@@ -124,6 +127,7 @@ class ModelWidths(NamedTuple):
 @functools.lru_cache(maxsize=256)
 def widths_of(model: Transformer) -> ModelWidths:
     """Return the kinds of layer of a model, numbered in the order in which they first occur."""
+    # A `Tensor` is one named weight of the model, and its `layers` are those that have it.
     layers_of_matrix = [set(tensor.layers) for tensor in model.tensors() if tensor.is_matrix]
     window_layers = set(model.window_layers)
 
@@ -149,7 +153,7 @@ def _widths(model: Transformer, layers: tuple[int, ...], *, has_window: bool) ->
     matrices = [
         tensor for tensor in model.tensors() if tensor.is_matrix and layers[0] in tensor.layers
     ]
-    blocks = {tensor.kind for tensor in matrices}
+    blocks = {tensor.kind for tensor in matrices}  # A tensor's `kind` names its block.
 
     # `Tensor.cut` is the dimension that tensor parallelism divides, or `None`.
     dense = [tensor for tensor in matrices if tensor.kind != "experts"]
@@ -189,8 +193,9 @@ def _mixer_width(matrices: list[Tensor]) -> int:
     width = 0
     for tensor in matrices:
         if tensor.kind in ("linear_attention", "mamba") or tensor.name.endswith("attention.gate"):
-            # Count the side of each matrix that lies inside the block. That is the outputs, except
-            # for the block's last matrix, which is the only one that is divided by columns.
+            # Count the side of each matrix that lies inside the block: the inputs of its last
+            # matrix, and the outputs of the others. The last one is recognised as the only one that
+            # tensor parallelism divides by columns.
             outputs, inputs = tensor.shape
             width += inputs if tensor.cut == COLUMNS else outputs
     return width
@@ -200,10 +205,10 @@ def _further_norm_width(model: Transformer, attention: Attention | None) -> int:
     """Return `Widths.further_norms` of a layer."""
     settings = model.settings or ModelSettings()
     width = 0
-    if settings.norm_placement == "sandwich":
+    if settings.norm_placement == "sandwich":  # Both blocks also normalise their outputs.
         width += 2 * model.hidden
     if attention and settings.qk_norm != "none":
-        width += attention.queries + attention.keys_and_values // 2
+        width += attention.queries + attention.keys_and_values // 2  # The keys count as half.
     return width
 
 
@@ -213,7 +218,9 @@ def _attention(model: Transformer, *, has_window: bool) -> Attention:
     if not has_window:
         model = model.with_full_heads()
 
-    # Latent attention adds a rotary part to each key, and expands keys and values for every head.
+    # Latent attention (MLA) compresses queries to the width `query_rank`, and keys and values to
+    # `key_value_rank`. It expands keys and values for every head, and adds a rotary part of
+    # `rope_size` to each key. All three sizes are `None` in other models.
     key_size = model.effective_head_size + (model.rope_size or 0)
     key_value_heads = model.heads if model.key_value_rank else model.effective_key_value_heads
     query_rank = model.query_rank or 0
@@ -236,6 +243,7 @@ def _attention(model: Transformer, *, has_window: bool) -> Attention:
 
 
 def _experts(model: Transformer) -> Experts:
+    """Return the routed experts, which work on tokens of the width `effective_expert_latent`."""
     width = model.effective_expert_feed_forward
     matrices = 3 if model.gated else 2
     return Experts(

@@ -8,6 +8,10 @@ interval for the ratio of the real to the predicted time. Both rest on one of tw
 - Otherwise the *constants* (calibration) of the cost model, which are fitted to measured runs, and
   state their held-out error for dense, FSDP and MoE runs. The constants that are *shipped* with the
   planner come from tuned benchmarks, so with them the range is widened towards slower times.
+
+An `Iteration` is the simulation of a plan. Its `evidence` has the trials on which its `time` rests,
+and its `ratio` is the factor by which they have scaled the prediction. A trial's own `ratio` is its
+measured over its predicted time.
 """
 
 import math
@@ -54,6 +58,8 @@ def expected_error(iteration: Iteration) -> float | None:
     if not has_similar_trial(iteration):
         return error_of_constants(iteration)
 
+    # The typical ratio is that of this very plan if it has run, or else the median of other plans.
+    # Few trials may agree by chance, so each case has a minimum error.
     if iteration.is_measured:
         typical_ratio = iteration.ratio
         min_error = MEASURED_ERROR
@@ -61,7 +67,6 @@ def expected_error(iteration: Iteration) -> float | None:
         typical_ratio = iteration.scaling.median
         min_error = SCALED_ERROR
 
-    # `evidence` has the trials on which the time rests, each with its measured over predicted time.
     scatter = fmean(abs(math.log(trial.ratio / typical_ratio)) for trial in iteration.evidence)
     return max(scatter, min_error)
 
@@ -75,7 +80,8 @@ def error_of_constants(iteration: Iteration) -> float | None:
     errors = [getattr(view.constants[index], KINDS[kind]) for index in used_clusters(iteration)]
 
     # The shipped errors do not cover waiting for the host, or options that no fitted run had. Such
-    # a plan gets at least a blend of two assumed errors, weighted by the share that waits.
+    # a plan gets at least a blend of two assumed errors, weighted by the share that waits. That
+    # share is estimated only for Hugging Face's Trainer.
     host_share = _host_share(iteration) if view.training.uses_trainer else 0.0
     is_outside_fit = host_share or unfitted_options(view)
     if is_outside_fit and clusters_with_shipped_constants(iteration):
@@ -86,7 +92,9 @@ def error_of_constants(iteration: Iteration) -> float | None:
 def _host_share(iteration: Iteration) -> float:
     """Return the share of a step that waits for PCIe or an offloaded optimizer.
 
-    This is for Hugging Face's Trainer, whose plans have a single stage.
+    This is for Hugging Face's Trainer, whose plans have a single stage. The stage's `work` is the
+    seconds of one of the `batches` micro-batches, and includes its `collectives`. Gradient
+    synchronisation (`sync`) and the optimizer (`update`) run once per step.
     """
     view = iteration.view
     stage = iteration.stages[0]
@@ -115,8 +123,8 @@ def time_range(iteration: Iteration) -> TimeRange | None:
     # No run is faster than the line rate of its network allows.
     likely = likely.at_least(line_rate_seconds(iteration) / iteration.time)
 
-    # The predicted time has been multiplied by `iteration.ratio`, from the trials. The range must
-    # hold every run of a measured plan, and the unscaled prediction if that ratio is doubtful.
+    # The range is relative to the scaled time, hence the divisions by `iteration.ratio`. It holds
+    # every run of a measured plan, and the unscaled prediction if that ratio is doubtful.
     if iteration.is_measured:
         likely = likely.including(*(trial.ratio / iteration.ratio for trial in iteration.evidence))
     elif _rests_on_an_outlier(iteration):
@@ -140,8 +148,9 @@ def _rests_on_an_outlier(iteration: Iteration) -> bool:
     The cause, such as a slow link under tensor parallelism, may not affect this plan at all.
     """
     given = iteration.view.given
-    tried_kinds = {Kind.of(given, Degrees.of(trial.plan)) for trial in iteration.evidence}
-    if len(tried_kinds) != 1 or Kind.of(given, Degrees.of(iteration.plan)) in tried_kinds:
+    # A strategy (`Kind`) is a plan's tensor, pipeline and expert degrees, and its use of FSDP.
+    strategies = {Kind.of(given, Degrees.of(trial.plan)) for trial in iteration.evidence}
+    if len(strategies) != 1 or Kind.of(given, Degrees.of(iteration.plan)) in strategies:
         return False
 
     usual_range = _untried_range(iteration, error_of_constants(iteration) or 0.0)

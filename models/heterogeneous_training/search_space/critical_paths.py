@@ -26,8 +26,12 @@ def path_bounds(pipeline: PlacedPipeline, costs: StageCosts) -> FloatArray:
     3. The last micro-batch travels back to the first stage. The time is then `passes_end`.
     4. Some stage finishes closing.
     """
+    # `transfers` has the time of each boundary, with a 0 at both ends of the pipeline. If sends
+    # block, a stage waits for the transfers on both its sides, for `boundary_wait` per micro-batch.
     outbound = pipeline.transfers[1:, None]
     inbound_wait = pipeline.transfers[:-1, None] if pipeline.blocks_sends else 0.0
+
+    # The passes are `[turn, stage, plan]`, so their sums are `[stage, plan]`.
     forward = costs.forward.sum(axis=0)
     backward = costs.backward.sum(axis=0)
     load = forward + backward + pipeline.boundary_wait[:, None]
@@ -36,20 +40,21 @@ def path_bounds(pipeline: PlacedPipeline, costs: StageCosts) -> FloatArray:
     # stage. `inbound_wait` is subtracted because the load includes it already.
     there_and_back = costs.forward[0] + costs.backward[0] + 2 * outbound
     upstream = _sum_over_earlier_stages(there_and_back) - inbound_wait
-    passes_end = upstream + pipeline.batches * load
+    passes_end = upstream + pipeline.batches * load  # `batches` counts the micro-batches.
 
     # The idle time of step 2 depends on the schedule.
-    if pipeline.chunks == 1:
+    if pipeline.chunks == 1:  # One chunk per stage is plain 1F1B.
         downstream = there_and_back.sum(axis=0) - upstream - load
         passes_end, end_via_last_stage = _plain_ends(
             pipeline, passes_end, downstream, forward, backward
         )
     else:
         passes_end[:-1] = np.maximum(passes_end[:-1], _end_by_loss(pipeline, costs, upstream))
-        end_via_last_stage = np.zeros((1, 1))  # Such paths are not tracked.
+        end_via_last_stage = np.zeros((1, 1))  # A placeholder: only plain 1F1B has this bound.
 
     if not pipeline.blocks_sends:
-        # A boundary carries one transfer at a time, so it may be the bottleneck itself.
+        # A boundary carries one transfer at a time, so it may be the bottleneck itself. Each
+        # transfer occupies the boundary after a stage for `busy[stage]`.
         sending_time = (
             pipeline.batches * pipeline.chunks * pipeline.busy[: pipeline.stages - 1, None]
         )
@@ -85,7 +90,8 @@ def _plain_ends(
     visits the last stage. `downstream` is the time from a stage to the last one and back.
     """
     boundary_wait = pipeline.boundary_wait[:, None]
-    warmup = pipeline.depths[:, None] - 1  # The further micro-batches in flight.
+    # `depths[stage]` counts the micro-batches in flight, and `warmup` those besides the first.
+    warmup = pipeline.depths[:, None] - 1
 
     # With blocking sends, one exchange normally carries an activation and a gradient. Those of
     # the warm-up travel separately, and so wait once more.
@@ -113,13 +119,13 @@ def _end_by_loss(pipeline: PlacedPipeline, costs: StageCosts, upstream: FloatArr
     """
     batches = pipeline.batches
     chunk_work = costs.forward + costs.backward  # [turn, stage, plan]
-    loss_time = batches * chunk_work[-1, -1]
+    loss_time = batches * chunk_work[-1, -1]  # The last chunk of the last stage.
 
     work = chunk_work[:, :-1]  # Without the last stage.
     later_stages = np.arange(pipeline.stages - 1, 0, -1)[:, None]
     groups = batches // pipeline.stages
     overlapping_runs = 2 * later_stages * (groups - 1)
-    overlapped_time = overlapping_runs * work.max(axis=0)
+    overlapped_time = overlapping_runs * work.max(axis=0)  # At most, each is the longest chunk.
 
     earlier_chunks_time = batches * work[:-1].sum(axis=0)
     exposed_time = earlier_chunks_time - overlapped_time

@@ -3,6 +3,7 @@
 A rank is a mixed-radix number with one digit per level, innermost first: its GPU within the node,
 its node within the rack, and so on. A degree vector gives the number of shards s at each level.
 There, the ranks with equal `digit // s` form a shard group, and `digit % s` is a rank's shard.
+With 8 GPUs per node and s = 4, GPU 6 is thus in group 1 and holds shard 2.
 With expert parallelism, only ranks that hold the same experts share a group.
 
 N is the number of devices and L the number of levels.
@@ -25,7 +26,10 @@ _MAX_SPARSITY = 8
 
 @dataclass(frozen=True, slots=True)
 class RankCoordinates:
-    """The digits of every rank, split into a data-parallel and an expert-parallel coordinate."""
+    """The digits of every rank, split into a data-parallel and an expert-parallel coordinate.
+
+    A digit selects one of a level's *children*, such as a GPU of a node or a node of a rack.
+    """
 
     data: IntArray
     """Index among the children that hold the same experts, shape (N, L)."""
@@ -34,9 +38,11 @@ class RankCoordinates:
 
 
 def rank_coordinates(machine: MachineArrays, layer: Layers) -> RankCoordinates:
-    """Return the coordinates of all ranks for a layer class."""
+    """Return the coordinates of all ranks for a class of identical layers."""
+    # Three vectors have an entry per level: the number of children (`fanout`), the devices in one
+    # child (`unit_devices`), and the expert-parallel degree (`experts`).
     rank = np.arange(machine.devices)
-    digits = rank[:, None] // machine.unit_devices % np.array(machine.fanout)
+    digits = rank[:, None] // machine.unit_devices % np.array(machine.fanout)  # (N, L)
     experts = np.array(layer.experts)
     return RankCoordinates(data=digits // experts, expert=digits % experts)
 
@@ -45,13 +51,16 @@ def group_labels(coordinates: RankCoordinates, lower: Vector, upper: Vector) -> 
     """Return each rank's group in a collective between the degree vectors `lower` and `upper`.
 
     Members lie in the same shard group of `upper`, and hold the same shard of `lower`. With `lower`
-    all ones, these are the shard groups of `upper`.
+    all ones, these are the shard groups of `upper`. An all-gather in such a group turns the finer
+    shards of `upper` into those of `lower`.
     """
     digits_by_level = coordinates.data.T
     upper_group = [digit // degree for digit, degree in zip(digits_by_level, upper, strict=True)]
     lower_shard = [
         digit % degree for digit, degree in zip(digits_by_level, lower, strict=True) if degree > 1
     ]
+
+    # Each of these vectors becomes a column, so two ranks share a group if their rows are equal.
     return label_rows(np.array([*upper_group, *lower_shard, *coordinates.expert.T]).T)
 
 

@@ -1,10 +1,11 @@
 """A graph with hosts as a network in which no path can lead through a host.
 
 A host with one cable to a switch is folded into that switch, and its cable becomes its NIC rate,
-as on a leaf-spine fabric. Any other host becomes two nodes: one that only sends and one that only
+as on a leaf-spine fabric. Any other host is split in two: one half only sends, and the other only
 receives. Algorithms and proofs on the resulting network therefore need to know nothing of hosts.
 
-Arrays are described as value[index]: for example, node[vertex] holds the node of each vertex.
+A *node* is a host or switch of the given graph, and a *vertex* belongs to the resulting network.
+An *arc* is one direction of a cable, and leads from its `tail` to its `head`.
 """
 
 from dataclasses import dataclass
@@ -18,27 +19,27 @@ from planner.models.topologies.fabrics.graph import Graph
 
 @dataclass(frozen=True, eq=False)
 class HostNetwork:
-    """The network of a graph with hosts. A `node` is of the graph, a `vertex` of the network."""
+    """The network of a graph with hosts. Hosts are numbered as in `Graph.hosts`."""
 
     network: ArcNetwork
-    """The nodes that are not folded, in order, then the receiving halves of hosts."""
+    """Its vertices are the nodes that are not folded, in order, then the receiving halves."""
     origin: IntArray
-    """Node[vertex]."""
+    """For each vertex, the node that it stands for."""
     start: IntArray
-    """Vertex[node] at which its traffic starts."""
+    """For each node, the vertex at which its traffic starts."""
     end: IntArray
-    """Vertex[node] at which traffic to it ends."""
+    """For each node, the vertex at which traffic to it ends."""
     node: IntArray
-    """Node[host]."""
+    """For each host, its node."""
     switch: IntArray
-    """Node[host] that its first working cable leads to; its own if it has none."""
+    """For each host, the node that its first working cable leads to; its own if it has none."""
     nic: FloatArray
-    """Rate[host] per direction; infinite where its cables are arcs of the network."""
+    """For each host, its rate per direction; infinite where its cables are arcs of the network."""
 
 
 def compile_hosts(topology: Graph, *, fold: bool = True) -> HostNetwork:
-    """Return the network of a valid graph; without `fold` it has the arcs of `compile_network`."""
-    graph = compile_network(topology)
+    """Return the network of a valid graph; without `fold`, every host is split in two."""
+    graph = compile_network(topology)  # The same graph, as arrays of arcs.
     names = topology.node_names()
     node = np.array([names.find(host) for host in topology.hosts], dtype=np.int64)
     is_host = np.zeros(graph.nodes, dtype=bool)
@@ -82,7 +83,8 @@ def _first_arcs(
 ) -> tuple[IntArray, FloatArray, IntArray]:
     """Return by node the far end and the rate of its first arc, and the number of its arcs.
 
-    `near` and `far` are node[arc]: tail and head for outgoing arcs, the reverse for incoming ones.
+    `near` and `far` give the two nodes of each arc: tail and head for outgoing arcs, the reverse
+    for incoming ones. A node without arcs is its own neighbour, at the rate 0.
     """
     nodes, first = np.unique(near, return_index=True)
     neighbour = np.arange(network.nodes)
