@@ -1,6 +1,8 @@
 """GPU memory of the communication buckets and temporary copies of DeepSpeed ZeRO.
 
-The terms are those of DeepSpeed 0.20.3 with its default settings, which `tests/peers` measures.
+The terms are those of DeepSpeed 0.20.3 with its default settings. ZeRO stage 0 replicates all
+state, stage 1 shards the optimizer state, stage 2 also the gradients, and stage 3 also the weights.
+`Values` are numbers, or arrays that evaluate many configurations at once.
 """
 
 from typing import NamedTuple
@@ -66,7 +68,7 @@ def zero_buffers(
     float32_copy = FLOAT32 if gradient_bytes < FLOAT32 else 0
 
     if stage == 0:
-        # The two copies are made one after the other, so the larger one counts.
+        # The flattened copy and the 32-bit copy never coexist, so the larger one counts.
         return Buffers(update=np.maximum(flattened, float32_copy * owned))
 
     if stage == 1 and parameter_bytes < gradient_bytes:
@@ -76,7 +78,8 @@ def zero_buffers(
 
     if stage < 3:
         buckets = 2 * bucket if overlaps else bucket
-        # The rank's reduced partition is assembled beside the gradients that it is made from.
+        # The reduced gradients of the `owned` parameters are assembled in a buffer of their own,
+        # while the gradients that they are made from still exist.
         partition = gradient_bytes * owned
         return Buffers(
             backward=buckets + flattened + partition, update=partition + float32_copy * owned

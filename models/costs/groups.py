@@ -5,7 +5,9 @@ pass of one micro-batch on one GPU. Each computes the time over the links inside
 and over the NICs if the group spans several domains. Both run at once, so the slower one counts.
 
 A group's `span` is the number of consecutive GPUs over which its members lie. `setting.links`
-describes the network, and `setting.fit` holds the calibration constants.
+describes the network: a domain has `domain` GPUs, each of which sends `inside` bytes per second
+within it, and its NICs together send `outside`. `setting.fit` holds the calibration constants, and
+`setting.layout` the parallelism degrees `tensor`, `context` and `expert`.
 
 Degrees may be arrays, so a decision on them is written as `only_if(condition, value)`, which is
 `value` where the condition holds, and otherwise 0.
@@ -98,6 +100,7 @@ def _all_to_all_uplink_time(links: Links, gpus: Values, places: Values) -> Value
     The data is divided among `places` destinations, of which one is the sender's own. With 4
     places, 3 / 4 of the data is sent away, so a sent byte stands for 4 / 3 bytes of data.
     """
+    # `uplinks` takes the pattern, size and rank stride of the groups that communicate at once.
     time_per_data_byte = links.uplinks("all_to_all", gpus, _CONSECUTIVE)
     return time_per_data_byte * places / np.maximum(places - 1, 1)
 
@@ -121,6 +124,7 @@ def _ring_seconds(setting: Setting, size: Values, members: Values) -> Values:
 def tensor_seconds(setting: Setting, hidden: int) -> Values:
     """Return the seconds of one all-reduce (reduce-scatter and all-gather) of a block's output."""
     tensor = setting.layout.tensor
+    # `group_tokens` are the tokens of a micro-batch that one tensor group processes.
     output_bytes = ACTIVATION_BYTES * setting.group_tokens * hidden
     start_up = only_if(tensor > 1, setting.fit.collective_time)
     return start_up + 2 * _ring_seconds(setting, output_bytes, tensor)
@@ -142,7 +146,8 @@ def context_bytes(setting: Setting, widths: Widths) -> Values:
     if attention is None:
         return 0.0  # DeltaNet and Mamba layers hand on only a small state.
 
-    # Elements per token that reach each other rank. A ring passes on all keys and values.
+    # Elements per token that reach each other rank. A ring passes on all keys and values,
+    # of which a GPU holds one part in `key_value_split`, under tensor parallelism.
     width = attention.keys_and_values / setting.key_value_split(widths)
     if exchanges_heads(setting, widths):
         # The all-to-alls also carry queries and outputs, but a rank gets only its share of heads.
@@ -161,12 +166,14 @@ def context_seconds(setting: Setting, widths: Widths) -> Values:
 
     inside = only_if(links.domain > 1, size / _inside_rate(setting, members=2, span=span))
 
+    # The members of a context group are `tensor` ranks apart.
     uplink_time = links.uplinks("ring", layout.context, layout.tensor)
     if exchanges_heads(setting, widths):
         uplink_time = _all_to_all_uplink_time(links, span, layout.context)
     over_nics = size / _outside_rate(setting, links.domain, uplink_time) + steps * links.latency
     outside = only_if(_leaves_domain(links, span), over_nics)
 
+    # `context_time` is the calibrated overhead of each step.
     return np.maximum(inside, outside) + steps * setting.fit.context_time
 
 
@@ -183,8 +190,12 @@ def copies_sent(experts: Experts, places: Values, *, one_per_place: bool) -> Val
 
 
 def expert_bytes(setting: Setting, experts: Experts, hidden: int, places: Values) -> Values:
-    """Return the bytes that a GPU dispatches to the other `places` of its expert group."""
+    """Return the bytes that a GPU dispatches to the other `places` of its expert group.
+
+    The GPU has `setting.gpu_tokens` tokens, each of `hidden` elements.
+    """
     token_bytes = ACTIVATION_BYTES * setting.gpu_tokens * hidden
+    # The dispatcher `alltoall` sends a copy per chosen expert, and DeepEP and HybridEP merge them.
     one_per_place = setting.layout.recipe.dispatcher != "alltoall"
     return token_bytes * copies_sent(experts, places, one_per_place=one_per_place)
 
@@ -198,7 +209,7 @@ def expert_seconds(setting: Setting, experts: Experts, hidden: int) -> Values:
     all_to_all_start = only_if(layout.expert > 1, fit.collective_time / 2)
     all_to_all = _dispatch_seconds(setting, experts, hidden) + all_to_all_start
 
-    # The GPUs that divide an expert's matrices gather each other's tokens.
+    # The `expert_tensor` GPUs that divide an expert's matrices gather each other's tokens.
     token_bytes = ACTIVATION_BYTES * setting.gpu_tokens * hidden
     gathered_bytes = token_bytes * experts.per_token * layout.expert_tensor
     gather = _ring_seconds(setting, gathered_bytes, layout.expert_tensor)

@@ -7,9 +7,9 @@ it cannot solve the instance at all. A method without `fits` runs only when the 
 Most instances go to `newton`, an interior-point method for the semidefinite program (SDP). Large
 ones go to `unfolding`, which reweights the edges iteratively and may leave a gap.
 
-Of the other fields of a `Method`, `entry` names the function that solves, and `opening` one that
-reports an initial plan first. `follows` says whether `auto` runs the method after another has left
-a gap, and `wins_on` names a shipped instance on which it beats all other methods.
+Three edge counts guide the choice. `newton` takes about a second up to `QUICK_EDGES`, takes minutes
+above `SLOW_EDGES`, and accepts at most `MAX_EDGES`. The objectives in `SYNCHRONOUS` choose the
+mixing weights of synchronous averaging, and the others choose rates.
 """
 
 from collections.abc import Callable
@@ -48,7 +48,8 @@ def _fits_orbits(instance: GossipRates) -> str | None:
     """Accept large graphs that have no unusually slow links."""
     if instance.view.edges <= iterates.QUICK_EDGES:
         return None
-    # Dropping much slower links may improve `gradient_rate`, but symmetry reduction cannot do so.
+    # The objective `gradient_rate` may gain from dropping sets of much slower links, but `orbits`
+    # always keeps every link.
     if slow_sets(instance.view):
         return None
     return "symmetry leaves few rates to choose"
@@ -59,7 +60,9 @@ def _fits_unfolding(instance: GossipRates) -> str | None:
     view = instance.view
     max_newton_edges = newton.MAX_EDGES if _unfolding_leaves_wide_gap(view) else newton.SLOW_EDGES
     if view.clock is not None:
-        max_newton_edges //= 2  # With clocks, `newton` has two variables for each edge.
+        # `clock` limits the calls that each worker makes. An edge then has a rate per direction,
+        # which doubles the variables of `newton`.
+        max_newton_edges //= 2
 
     return f"a large network of {view.edges:,} edges" if view.edges > max_newton_edges else None
 
@@ -78,10 +81,11 @@ def _follows_unfolding(instance: GossipRates) -> bool:
     if view.edges <= iterates.QUICK_EDGES:
         return False
 
-    # On the largest graphs, `newton` runs `unfolding` itself, so it helps only after `orbits`.
+    # In the next two cases, `unfolding` can help after `orbits`, but not after `newton`.
+    # On the largest graphs, `newton` has already run `unfolding` itself.
     if view.edges > newton.SLOW_EDGES:
         return _may_have_run_orbits(instance)
-    # The same holds for mixing weights, where `newton` leaves too small a gap for it to close.
+    # For mixing weights, `newton` leaves too small a gap for `unfolding` to close.
     if view.objective in SYNCHRONOUS:
         return _may_have_run_orbits(instance)
     return True
@@ -99,6 +103,13 @@ def _fits_newton(instance: GossipRates) -> str:
     return f"exact, though slow for {instance.view.edges:,} edges"
 
 
+# The other fields of a `Method`:
+# - `entry` names the function that solves, and `opening` one that reports an initial plan first.
+# - `follows` says whether `auto` runs the method after another has left a gap.
+# - `wins_on` names a shipped instance on which it beats all other methods.
+# - `isolated` methods run in a worker process. So do others under a time limit, unless `is_quick`.
+# - `instead` names the method of an alias.
+# - `duplicates_auto` marks a method that answers the same question as `auto`, but is never chosen.
 METHODS = (
     Method(
         name="select_edges",

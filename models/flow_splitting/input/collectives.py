@@ -1,7 +1,8 @@
 """Communication schedules of ring, halving-doubling, direct and double-binary-tree collectives.
 
 M is the size of the full buffer of a rank, N the number of ranks. The order of halving-doubling is
-that of ASTRA-sim: neighbours first.
+that of the simulator ASTRA-sim: neighbours first. A `Collective` is the user's request, with an
+`operation` such as all-reduce, an `algorithm`, and the `size` M.
 """
 
 from dataclasses import dataclass, replace
@@ -42,7 +43,9 @@ class Phase:
 def algorithm_ranks(collective: Collective, hosts: int, ranks_per_host: float) -> int:
     """Return the N that determines the sizes and repeats of the messages.
 
-    It counts the NICs (`hosts`), except in a ring, where it counts the GPUs behind them.
+    `hosts` is the number of NICs that take part, and `ranks_per_host` the GPUs per NIC. A ring
+    passes through every GPU, so N counts these, with at least one per NIC. Other algorithms are
+    modelled with one rank per NIC.
     """
     if collective.algorithm == "ring":
         return round(hosts * max(ranks_per_host, 1))
@@ -58,6 +61,7 @@ def phases(collective: Collective, ranks: int) -> tuple[Phase, ...]:
     * direct: one step in which every rank sends M/N to every other, two for an all-reduce;
     * double binary tree: one pipelined step, with M/2 up and down every edge of both trees.
     """
+    # An all-reduce is a reduce-scatter followed by an all-gather.
     rounds = 2 if collective.operation == "all_reduce" else 1
     share = collective.size / ranks
     if collective.algorithm == "direct":
@@ -81,7 +85,7 @@ def distinct_phases(collective: Collective, ranks: int) -> tuple[Phase, ...]:
     """Return the phases to plan, in order of first appearance, with identical ones merged."""
     schedule = phases(collective, ranks)
 
-    # If the user asks for a single step, find the phase that contains it.
+    # If the user asks for a single `step`, counted from 0, find the phase that contains it.
     if collective.step is not None:
         ends = np.cumsum([phase.times for phase in schedule])
         picked = schedule[int(np.searchsorted(ends, collective.step, side="right"))]
@@ -110,7 +114,7 @@ def tree_messages(ranks: int) -> tuple[IntArray, IntArray]:
     parent = cleared | (lowest_bit << 1)
     parent = np.where(parent < ranks, parent, cleared)
 
-    first_tree = np.stack([child, parent])
+    first_tree = np.stack([child, parent])  # [child or parent, edge]
     if ranks % 2:
         second_tree = (first_tree + 1) % ranks
     else:

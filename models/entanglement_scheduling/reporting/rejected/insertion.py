@@ -63,18 +63,19 @@ class InsertionProbe:
         if slots > free.shape[1]:
             free = np.tile(free, slots // free.shape[1])
 
-        attempts = (
+        # `find_starts` gives a start in each period within the demand's jitter limit, or `None`.
+        starts_by_shape = (
             find_starts(self.view, free, shape, period, self.requested.jitter) for shape in shapes
         )
-        return any(starts is not None for starts in attempts)
+        return any(starts is not None for starts in starts_by_shape)
 
     def admits(self, variant: DemandSpec, rules: Protocols | None = None) -> bool:
         """Return whether a variant of the demand fits, optionally with other protocol settings."""
         view = self.view
         rules = rules or view.instance.protocols
-        if view.is_rigid:
+        if view.is_rigid:  # The workload consists of tasks with a fixed use of qubits.
             return self._rigid_task_fits(variant)
-        if view.is_fitted:
+        if view.is_fitted:  # The links' generation times are fitted to each period.
             return self._fits_with_fitted_protocols(variant, rules)
         if view.counts_pairs:
             return self._fits_in_chosen_period(variant, rules)
@@ -104,7 +105,7 @@ class InsertionProbe:
 
         # Prefer a period that leaves the hyperperiod as it is.
         period = cheapest_period(reference, np.array(divisors_of(view.hyperperiod)))
-        if not period:
+        if not period:  # None of these periods can serve the demand.
             period = choose_periods([reference], view.instance.limits.hyperperiod)[0]
         return self._fits_in_own_period(replace(variant, period=period), rules)
 
@@ -120,7 +121,7 @@ class InsertionProbe:
 
         # A rate of delivered pairs does not determine a period, so only the rate is returned.
         if view.counts_pairs:
-            if not self.shapes:  # `why_unserved` reports the attainable rate instead.
+            if not self.shapes:  # Even an empty schedule fails, which is diagnosed separately.
                 return None, None
             return None, highest_rate(demand, self.admits)
 
@@ -132,7 +133,7 @@ class InsertionProbe:
 
     def lower_fidelity(self) -> float | None:
         """Return the highest of the lower fidelities tried at which it would fit."""
-        if self.view.is_rigid:
+        if self.view.is_rigid:  # A rigid task has no protocol that a lower fidelity could shorten.
             return None
         for fidelity in lower_fidelities(self.requested):
             if self.admits(replace(self.requested, min_fidelity=fidelity)):
@@ -154,5 +155,6 @@ class InsertionProbe:
         """Return, as text, settings of `protocols` that each admit the demand."""
         if self.view.is_rigid:
             return ()
+        # Each entry is a description, and the rules with that one setting relaxed.
         settings = more_protocols(self.view.instance.protocols)
         return tuple(text for text, rules in settings if self.admits(self.requested, rules))
