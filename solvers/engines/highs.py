@@ -117,7 +117,8 @@ def solve_linear(
     library
         The modelling library that built the program, which the answer names.
     """
-    # Every result is a copy of this outcome, with the fields that are known by then.
+    # `blank` is an outcome without a solution. Every result is a copy with more fields filled in.
+    # `require` checks the installed version, and `run.stopping` gives a reason to stop, or `None`.
     blank = Outcome(
         status=Status.UNKNOWN,
         backend="highs",
@@ -128,12 +129,14 @@ def solve_linear(
         return blank
     if not len(program.cost):
         return _solve_empty(program, blank)
+
+    # Note which solver ran, so that the answer can name it.
     record("ILP" if program.is_mixed_integer else "LP", "highs", library)
 
     scaling = scaling_for(program)
     scaled = scaling.apply(program)
 
-    tail = LogTail("highs")
+    tail = LogTail("highs")  # Collects the end of the solver's log.
     settings = {"solver": method, "run_crossover": "on" if crossover else "off", **(options or {})}
     highs = session.open_highs(run, tail, settings)
     session.pass_program(highs, scaled)
@@ -141,14 +144,17 @@ def solve_linear(
         session.pass_hint(highs, scaling.values_in(hint))
     if basis is not None:
         session.pass_basis(highs, basis)
+    # The callbacks receive solutions and bounds in the units of the original program.
     session.listen(highs, program, scaling, scaled, on_solution, on_bound)
 
-    code = session.run_highs(highs, run, tail)
+    code = session.run_highs(highs, run, tail)  # The status, as HiGHS names it.
     blank = replace(blank, log=tail.text)
     if code is None:  # HiGHS failed while it was being stopped.
         return replace(blank, stopped_by=run.stopping() or "time")
 
     outcome = _read_outcome(code, highs, program, scaling, scaled, run=run, blank=blank)
+
+    # Only a solved LP has duals, and crossover ensures that its solution is a vertex with a basis.
     is_vertex = crossover and outcome.duals is not None
     if is_vertex:
         return replace(outcome, basis=session.read_basis(highs))
@@ -168,15 +174,19 @@ def _read_outcome(
     """Return the checked outcome of a finished solve."""
     status, stopped_by = verdict("highs", code, blank.log)
     if stopped_by == "interrupt":
-        # Our callback also interrupts HiGHS at the time limit, so the run knows the real reason.
+        # HiGHS reports an interrupt whenever it is stopped from outside, even at the run's time
+        # limit. Only the run knows the real reason.
         stopped_by = run.stopping() or stopped_by
 
     if status is Status.UNBOUNDED:
-        # HiGHS does not always tell unbounded from infeasible.
+        # HiGHS does not always tell unbounded from infeasible. The program is unbounded only if it
+        # has a solution, which a solve with a zero objective decides.
         return settle_unbounded(blank, solve_linear(without_costs(program), run=run))
     if status is Status.INFEASIBLE:
         return replace(blank, status=status)
 
+    # The claim is what HiGHS reports for the scaled program. `appraise` checks that its values are
+    # feasible, decides whether they are optimal, and converts them to the original units.
     claim = session.read_claim(highs, status, stopped_by, scaled)
     return appraise(claim, program, scaling, scaled, gap=run.budget.gap, blank=blank)
 
@@ -185,5 +195,5 @@ def _solve_empty(program: Linear, blank: Outcome) -> Outcome:
     """Solve a program without variables, in which every row has the value zero; HiGHS does not."""
     if (program.row_lower > 0).any() or (program.row_upper < 0).any():
         return replace(blank, status=Status.INFEASIBLE)
-    value = program.offset
+    value = program.offset  # The constant term of the objective.
     return replace(blank, status=Status.OPTIMAL, objective=value, bound=value, values=np.zeros(0))

@@ -3,6 +3,10 @@
 An instance has one of three forms, each with its default method: `clusters` of GPUs (`chain`),
 `scattered` devices (`grid`), or a layer `graph` (`graph`). A method's `refuses` returns why it
 cannot solve an instance, or `None` if it can. Its `entry` is imported only when the method runs.
+
+`fits` returns the reason for which `auto` chooses a method, and `wins_on` names a shipped instance
+on which it beats all others. A method runs in a worker process if it is `isolated`, or if there is
+a time limit and it is not `is_quick`.
 """
 
 from planner.models.heterogeneous_training.instance import HeterogeneousTraining
@@ -26,6 +30,7 @@ def _needs_clusters(instance: HeterogeneousTraining) -> str | None:
 
 
 def _not_for_ilp(instance: HeterogeneousTraining) -> str | None:
+    """Refuse large clusters, and networks given as bandwidth curves from the planner Sailor."""
     if instance.clusters and (instance.sailor_network or instance.view.gpus > 256):
         return "it handles up to 256 GPUs and no `sailor_network`; use `chain`"
     return _needs_clusters(instance)
@@ -38,6 +43,7 @@ def _is_quick(instance: HeterogeneousTraining) -> bool:
 
 def verification_seconds(instance: HeterogeneousTraining, answer: Answer) -> float:
     """Return about how long it takes to check an answer."""
+    # Only a certificate that is checked by enumeration has `steps`, which measure that effort.
     return getattr(answer.certificate, "steps", 0) / STEPS_PER_SECOND
 
 
@@ -46,7 +52,7 @@ def variants(instance: HeterogeneousTraining, method: str) -> dict[str, Heteroge
 
     If only some GPUs run FlashAttention, the job can use it on those alone, or use all GPUs without
     it. `attention_by_gpu` marks such a job. The result is empty for any other, and with
-    `every_cluster`, which forbids leaving the older GPUs out.
+    `every_cluster`, which forbids leaving the older GPUs out. It does not depend on `method`.
     """
     job = instance.training
     if job is None or not job.attention_by_gpu or instance.search.every_cluster:
@@ -94,7 +100,7 @@ METHODS = (
         proves="bounded",
         summary="Stage assignment: an integer program in PuLP, with the 1F1B schedule.",
         entry=f"{_PACKAGE}.search.pipeline:ilp",
-        duplicates_auto=True,
+        duplicates_auto=True,  # It answers the same question as `chain`, and is never chosen.
         isolated=True,
         refuses=_not_for_ilp,
     ),

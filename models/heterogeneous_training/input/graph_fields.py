@@ -33,7 +33,8 @@ class Variant(Record):
     memory: AnySize = 0.0
     """Fixed memory, including the weights."""
     sync: dict[Name, AnySize] = Field(default_factory=dict)
-    """Per neighbouring layer: bytes that the TP group exchanges if that layer is in another stage.
+    """For each neighbouring layer, by name: the bytes that the TP group exchanges, in addition to
+    those of `inputs`, if that layer is in another stage.
     """
 
 
@@ -43,7 +44,7 @@ class GraphLayer(Record):
     name: Name
     """Name used by other layers and by plans."""
     inputs: dict[Name, AnySize] = Field(default_factory=dict)
-    """Bytes received per micro-batch from layers listed earlier."""
+    """Bytes received per micro-batch, by name of the sender, which must be an earlier layer."""
     variants: tuple[Variant, ...] = Field(min_length=1, max_length=64)
     """Alternatives; a plan picks one."""
 
@@ -59,7 +60,7 @@ class LayerGraph(Record):
     """Bandwidth between any two devices."""
     micro_batches: Degree
     """Micro-batches per optimizer step."""
-    # Even a chain of n layers has n + 1 cuts.
+    # A graph of n layers has at least n + 1 cuts, so `MAX_CUTS` also limits the layers.
     layers: tuple[GraphLayer, ...] = Field(min_length=1, max_length=MAX_CUTS - 1)
     """The layers in topological order."""
 
@@ -70,17 +71,17 @@ class LayerGraph(Record):
 
     @property
     def room(self) -> float:
-        """Released name of `memory_limit`."""
+        """An alias of `memory_limit`, kept for code that was written for an earlier release."""
         return self.memory_limit
 
     @functools.cached_property
     def datas(self) -> list[int]:
-        """The data degrees that a stage may have, rising."""
+        """The DP degrees that a stage may have, ascending; each divides the micro-batches."""
         return [data for data in range(1, self.devices + 1) if self.micro_batches % data == 0]
 
     @functools.cached_property
     def neighbours(self) -> dict[str, dict[str, float]]:
-        """The bytes of the edges into and out of each layer."""
+        """The bytes of the edges into and out of each layer, as `[layer][neighbour]`."""
         neighbours = {}
         for layer in self.layers:
             outputs = {
@@ -93,7 +94,7 @@ class LayerGraph(Record):
 
     @functools.cached_property
     def variants(self) -> dict[tuple[str, int], dict[str, Variant]]:
-        """By layer and tensor degree, then by name."""
+        """The variants of all layers, as `[layer name, TP degree][variant name]`."""
         variants: dict[tuple[str, int], dict[str, Variant]] = {}
         for layer in self.layers:
             for tensor in dict.fromkeys(variant.tensor for variant in layer.variants):
@@ -103,13 +104,13 @@ class LayerGraph(Record):
         return variants
 
     def cuts(self) -> list[frozenset[str]]:
-        """Return the downsets of the graph, each after its subsets; stops above `MAX_CUTS`.
+        """Return the cuts of the graph, each after its subsets.
 
-        A downset contains the inputs of all its layers, so a stage boundary may follow it.
+        The enumeration stops once it exceeds `MAX_CUTS`, so a longer result may be incomplete.
         """
-        # In topological order, each layer extends every downset so far that holds its inputs.
-        downsets = [frozenset[str]()]
+        # In topological order, each layer extends every cut so far that holds its inputs.
+        cuts = [frozenset[str]()]
         for layer in self.layers:
-            if len(downsets) <= MAX_CUTS:
-                downsets += [cut | {layer.name} for cut in downsets if cut.issuperset(layer.inputs)]
-        return downsets
+            if len(cuts) <= MAX_CUTS:
+                cuts += [cut | {layer.name} for cut in cuts if cut.issuperset(layer.inputs)]
+        return cuts

@@ -49,7 +49,9 @@ ALTERNATING_SHARE = 0.7
 class AdmissionSearch:
     """A timetable that begins with greedy insertion, and that no round makes worse.
 
-    `table` has the options of the demands, and `packing` the timetable with its use of qubits.
+    `table` has the fixed data: each demand's `value` and options, and each pool's qubits
+    (`pool_size`). `packing` has the timetable. Its `busy[pool]` is the mean number of qubits in
+    use, and its `occupancy` has the use in each slot.
     """
 
     def __init__(self, view: View, options: dict[int, list[Option]]) -> None:
@@ -60,6 +62,8 @@ class AdmissionSearch:
         self.packing = Packing(self.table)
 
         self._rng = random.Random(0)
+
+        # For each demand, the cost of each option, at the congestion of admitting all demands.
         self._initial_costs = self.table.costs(
             list(self.options), self.table.use_if_all_admitted, noise=0, rng=self._rng
         )
@@ -100,7 +104,8 @@ class AdmissionSearch:
         """Return the timetable of earliest deadline first, in the present `periods`."""
         periods = self.periods()
 
-        # EDF chooses among the shapes of the options that have the demand's present period.
+        # EDF chooses among the options that have the demand's present period. It sees only their
+        # *shapes*, which say when a protocol holds which qubits, and returns the index of a shape.
         option_of_shape, modes = {}, {}
         for j, options in self.options.items():
             usable = [k for k, option in enumerate(options) if option.period == periods[j]]
@@ -109,6 +114,7 @@ class AdmissionSearch:
             modes[j] = Modes(periods[j], shapes)
 
         # EDF's cycle may be shorter than the menu's, so its starts are repeated to fill that.
+        # A `Placement` holds its starts as a bit set, in which bit t stands for slot t.
         placed = {}
         for j, scheduled in tuned_edf(self.view, modes).items():
             edf_starts = sum(1 << start for start in scheduled.starts)
@@ -150,11 +156,14 @@ class AdmissionSearch:
         first = added[0]
 
         # Ruin: make space for a random option of the first demand.
+        # `option_use[option]` has its mean qubits in each of the demand's own `table.pools`.
         option_use = self.table.option_use[first]
         needed_qubits = np.zeros(len(self.table.pool_size))
         needed_qubits[self.table.pools[first]] = option_use[rng.randrange(len(option_use))]
         removed = self._draw_rivals(needed_qubits)
-        noise = rng.random() ** 2  # The square makes little noise likelier than much.
+
+        # `noise` is the largest random surcharge on a cost. The square makes small values likelier.
+        noise = rng.random() ** 2
         costs = self.table.costs(removed + added, self.packing.busy + needed_qubits, noise, rng)
         for j in removed:
             self.packing.remove(j)
@@ -171,7 +180,7 @@ class AdmissionSearch:
         # demand's overlap is its use of the pools, weighted by their contention.
         utilisation = self.packing.busy / self.table.pool_size
         contention = needed_qubits * utilisation**2 / self.table.pool_size
-        overlap = self.packing.placed_use @ contention + MIN_OVERLAP
+        overlap = self.packing.placed_use @ contention + MIN_OVERLAP  # [demand, pool] @ [pool]
 
         # Scale each overlap by a random factor, and take the demands with the highest results.
         rivalry = {j: overlap[j] * self._rng.random() ** 3 for j in self.placed}
@@ -218,7 +227,10 @@ class AdmissionSearch:
         return [periods.get(j, cycle) for j in range(len(self.view.demands))]
 
     def warm_start(self) -> WarmStart:
-        """Return the timetable within the cycle of `periods`, which divides that of the menu."""
+        """Return the protocol and the starts of each admitted demand, for the exact search.
+
+        The starts cover one cycle of `periods`, which divides that of the menu.
+        """
         cycle = math.lcm(*self.periods())
         timetable = {}
         for j, placement in self.placed.items():

@@ -2,7 +2,8 @@
 
 A *menu* is a set of periods with a short common cycle, and is identified by its *base*. `Menus`
 gives each demand its *options* on a menu: the protocols and periods that it may use. A trial is an
-`AdmissionSearch` on one menu, or in one *common period* that all demands share.
+`AdmissionSearch` on one menu, or in one *common period* that all demands share. Its `placed` has the
+admitted demands, and each *round* of its `improve` removes a few of them and inserts them again.
 
 Every menu gets a short search, and only the best get a long one. A deadline may end a trial at any
 point by an exception, and `Trials` then still holds the best timetable so far.
@@ -37,7 +38,7 @@ If many demands are admitted, these rounds replace those of the admission search
 COMMON_ROUNDS = 40
 """Rounds of the admission search on each common period."""
 MAX_FITTED = 400
-"""Limit on demands times menus in `Trials.run_menus`; the first menu is always tried."""
+"""Limit on the number of demands times that of menus tried; the first menu is always tried."""
 
 BY_SCORE = attrgetter("score")
 """Orders searches by their admitted mandatory demands, and then by value."""
@@ -54,9 +55,10 @@ class Trials:
     """
 
     def __init__(self, menus: Menus) -> None:
-        self.best = AdmissionSearch(menus.view, {})
+        self.best = AdmissionSearch(menus.view, {})  # An empty timetable, until a trial has run.
         self.best_common = self.best
         self.common_edf: Timetable | None = None
+        """The baseline: the timetable of earliest deadline first, in its best common period."""
 
     @property
     def winner(self) -> AdmissionSearch:
@@ -82,7 +84,7 @@ class Trials:
 
     def run_common(self, menus: Menus) -> None:
         """Record the baseline in its best common period, and improve on it in each such period."""
-        searches = common_period_searches(menus)
+        searches = common_period_searches(menus)  # Each begins with the baseline's timetable.
         self.best_common = max(searches, key=BY_SCORE)
         self.common_edf = self.best_common.timetable()
         for search in searches:
@@ -97,7 +99,8 @@ class Trials:
         searches: list[AdmissionSearch] = []
         bases = list(BASES)
         for base in bases:  # `_queue_tailored_bases` extends the list while it is traversed.
-            if servable_demands(menus) <= self.winner.placed.keys():
+            all_are_admitted = servable_demands(menus) <= self.winner.placed.keys()
+            if all_are_admitted:
                 return
 
             if first is not None and base == BASES[0]:
@@ -125,7 +128,11 @@ class Trials:
         self._anneal_best(menus.view, max(top_two, key=_BY_SCORE_WITH_TIE_BREAK))
 
     def _anneal_best(self, view: View, menu_search: AdmissionSearch) -> None:
-        """Anneal the better of `menu_search` and `best_common`, or failing that the latter."""
+        """Anneal the better of `menu_search` and `best_common`, or failing that the latter.
+
+        A timetable suits annealing if it admits all mandatory demands and enough in total
+        (`min_admitted`), and if the qubits of each node are fixed.
+        """
         better = max(menu_search, self.best_common, key=BY_SCORE)
         if suits_annealing(view, better.placed):
             self.anneal(better)
@@ -182,13 +189,14 @@ def rounds_per_menu(menus: Menus) -> int:
 def _screen(search: AdmissionSearch, rounds: int) -> None:
     """Improve a greedy timetable enough to compare its menu with others."""
     view = search.view
-    if len(search.placed) == len(search.options):
+    if len(search.placed) == len(search.options):  # Every demand with an option is admitted.
         return
     if suits_annealing(view, search.placed):
         Annealing(search).run(SCREENING_ROUNDS)
         return
 
-    # Earliest deadline first cannot allocate the `spare` qubits of a qubit budget.
+    # `spare` counts the qubits of a budget that the search may still assign to any node. Earliest
+    # deadline first cannot assign them.
     if not view.network.spare:
         search.try_edf()
     search.improve(rounds)
