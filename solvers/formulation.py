@@ -53,7 +53,7 @@ _READERS = {"pulp": pulp_values, "cvxpy": cvxpy_values, "cpsat": cpsat_values}
 class Agreement(NamedTuple):
     """A linear objective that is higher the closer a solution is to a given plan.
 
-    `formulation_start` maximises it to turn that plan into a MIP start.
+    Maximising it turns that plan into a MIP start.
     """
 
     weights: list[tuple[Any, int]]
@@ -74,11 +74,13 @@ class Limit(NamedTuple):
     markers: Mapping[Any, tuple[Any, Any]] = MappingProxyType({})
     """A pair (marker, derivative) by key, for limits that may also enter the user's own rows.
 
-    For example, users may constrain a link's time, load / rate, which depends on the limit `rate`.
-    The expression that they get for it includes the marker, a PuLP variable that is fixed at zero.
-    The marker's reduced cost is thus the change of the objective per unit of that expression.
-    Multiplied by `derivative`, the change of the expression per unit of the limit, it gives the
-    part of the price that comes from the user's rows and objective."""
+    For example, users may constrain a link's time t = load / rate, where `rate` is the limit. The
+    part of its price that comes from their rows and objective follows from the chain rule:
+
+        d objective / d rate = (d objective / d t) (d t / d rate).
+
+    The second factor is `derivative`. The first is the reduced cost of the marker, a PuLP variable
+    that is fixed at zero and added to the expression that users get for t."""
 
 
 @dataclass(slots=True, kw_only=True, eq=False)  # Not frozen, for PuLP's `model += constraint`.
@@ -112,18 +114,18 @@ class Formulation:
     decode: Callable[[FloatArray], Plan] = field(repr=False)
     """Makes the plan from the values of all variables; call `plan` instead."""
     agreement: Callable[[Any], Agreement] | None = None
-    """Returns how near a solution is to a plan, for a model that starts from one."""
+    """Returns the `Agreement` with a given plan; `None` if the model cannot start from a plan."""
     limits: Mapping[str, Limit] = field(default_factory=dict)
     """The units of the shadow prices, by name of the constraints."""
     warnings: Callable[[float | None], tuple[PlanWarning, ...]] = lambda value: ()
-    """Returns which plans outside the model may be better than an objective value."""
+    """Given the model's objective value, warns of plans outside the model that may be better."""
     _fixed_choices: Callable[[Any], PlanWarning | None] = lambda plan: None
     """Warns if choices made in building the model, such as routes, may not suit the added rows.
 
     Its argument is the plan of the changed model, or `None` if there is none."""
 
     def __post_init__(self) -> None:
-        """Let a wrong name or key raise an error that shows the right ones."""
+        """Wrap the families in `Keyed` dicts, whose error for a wrong key shows the right ones."""
         self.variables = keyed(self.variables)
         self.data = keyed(self.data)
         self.constraints = keyed(self.constraints)
@@ -185,9 +187,10 @@ class Builder:
     takes_plan: Literal["start", "mode"] | None = None
     """The use of an optional plan: as a warm `start`, or to choose among the models (`mode`)."""
     unpruned: Callable[[Any], Any] = lambda instance: instance
-    """Returns the instance with candidates that the search leaves out, such as detours.
+    """Returns the instance from which the model is built, with more candidates than usual.
 
-    An added constraint may make them necessary."""
+    The problem's own search leaves out some candidates, such as detours, which a user's added
+    constraint may make necessary."""
     certificate: Callable[[Any], Certificate | None] = lambda instance: None
     """Returns a bound on all plans of an instance, for a model that covers only some of them."""
 

@@ -3,7 +3,10 @@
 A plan has one row per admitted demand, which repeats its protocol once per period. Each repetition
 is a job; jobs are numbered row after row. A job runs in pieces: a piece executes the protocol's
 slots [begin, end), from the schedule's slot `start` on. The pieces of a job must cover its protocol
-once and in order.
+once and in order. The schedule repeats after the hyperperiod, a common multiple of the periods.
+
+In a plan, `demand` has an entry per row. The columns `row`, `repetition`, `begin`, `end` and
+`start` have an entry per piece.
 
 `preempted_timetable` checks this, builds the timetable as if no job paused, and then stretches each
 qubit reservation over the pauses within it, since a qubit that holds a pair stays occupied.
@@ -78,6 +81,7 @@ def preempted_timetable(
     if violation is not None:
         return violation
 
+    # A `Timetable` has the `start` and `end` of each job, and the qubit reservations (`held`).
     jobs = np.arange(len(job_length))
     first_piece = np.searchsorted(pieces.job, jobs)
     unpaused = build_timetable(view, plan.demand, shapes, pieces.start[first_piece])
@@ -113,6 +117,8 @@ def _reservations_with_pauses(
     unpaused: Timetable, pieces: _Pieces, first_job: IntArray
 ) -> Reservations:
     """Stretch each reservation from where its first slot runs to where its last slot runs."""
+    # Each reservation holds one qubit in the schedule's slots [begin, end), for the job with its
+    # `row` and `repetition`.
     held = unpaused.held
     job = first_job[held.row] + held.repetition
     job_start = unpaused.start[job]

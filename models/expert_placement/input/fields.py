@@ -5,6 +5,9 @@ docstrings become the reference manual.
 
 A *slot* holds one expert of one layer on a GPU, and an expert in several slots has *replicas*. A
 *step* is one batch or time window of the recording. EPLB is DeepSeek's expert load balancer.
+
+A stored result contains its input, and must evaluate to the same numbers later. So `schema_version`
+selects the defaults, and fields that are marked `FORMER` or `Correction` keep old behaviour usable.
 """
 
 from collections.abc import Mapping
@@ -42,6 +45,8 @@ Split = Literal["even", "uneven", "nearest", "by_rank"]
 Goal = Literal[
     "load", "step_load", "activated_experts", "affinity", "max_link", "fan_out", "distance"
 ]
+"""The objectives. The first three minimise the busiest GPU's tokens (summed over the steps, or in
+each step) or its active experts. The other four minimise measures of the traffic between GPUs."""
 LOAD_OBJECTIVES = ("step_load", "load", "activated_experts")
 """The objectives that are the peak of a load."""
 
@@ -80,10 +85,12 @@ class Model(NamedRecord):
     @field_validator("name")
     @classmethod
     def _in_catalog(cls, name: str | None) -> str | None:
-        # While a stored result is read, the catalog is empty, because the result holds all sizes
-        # itself. The name is then only a label for exports, and is not checked.
+        """Return the catalog's key for a model's name, or raise an error with suggestions."""
         if name is None:
             return None
+
+        # While a stored result is read, the catalog is empty, because the result holds all sizes
+        # itself. The name is then only a label for exports, and is not checked.
         catalog = model_catalog()
         if not catalog:
             return name
@@ -96,6 +103,8 @@ class Model(NamedRecord):
             if "moe" in base_entry or "experts" in base_entry:
                 moe_models[model_name] = entry
 
+        # A name that matches any model is looked up among all, so that a model without experts is
+        # refused for that reason, and not as unknown.
         key = names.find(
             name,
             catalog if names.matches(name, catalog) else moe_models,
@@ -108,7 +117,7 @@ class Model(NamedRecord):
 
     def completed(self) -> "Model":
         """Return the model with the sizes of its name wherever none is given."""
-        sizes = named_sizes(self.name, self.edition)
+        sizes = named_sizes(self.name, self.edition)  # `edition` is the catalog's version.
         missing = {key: size for key, size in sizes.items() if getattr(self, key) is None}
         return self.model_copy(update=missing)
 
@@ -133,8 +142,8 @@ class Topology(Record):
     failed_gpus: tuple[Index, ...] = ()
     """Failed GPUs. The plan uses the remaining GPUs, in order."""
     attention_gpus: tuple[Index, ...] | None = None
-    """For `distance`: the GPU that dispatches each MoE layer, then the one that collects the last.
-    By default the layers are spread over the GPUs in order."""
+    """For the objective `distance`: the GPU that dispatches each MoE layer, then the one that
+    collects the last. By default the layers are spread over the GPUs in order."""
     gpu_bandwidth: Rate | None = None
     """Intra-node bandwidth of a GPU, per direction; for time estimates."""
     node_bandwidth: LinkRate | None = None
@@ -176,8 +185,9 @@ class Workload(Record):
     differences between readings. If not given, loads that never fall get a warning."""
     held_back: Annotated[float, Field(ge=0, lt=1), SHARE] | None = None
     """Fraction of the tokens or steps, taken from the end, that is held out for evaluation. By
-    default 20 % if there are at least 100 tokens or 5 steps; 0 plans on all. `step_load` holds
-    out from 2 steps on, for a trial plan, and then plans on all.
+    default 20 % if there are at least 100 tokens or 5 steps; 0 plans on all. The objective
+    `step_load` holds steps out if there are at least 2, but only to test a trial plan; its final
+    plan uses all steps.
     """
     pairs: Literal["primary", "all"] = "primary"
     """Whether transitions in a trace count primary experts only, or all k x k pairs."""
@@ -187,9 +197,11 @@ class Workload(Record):
     """Tokens of one forward pass, over all GPUs; in decoding, the running requests. Time estimates
     need it, because a recorded step may be a whole window. It does not change the plan."""
     timed_by_pass: Correction = None
-    """Whether `compute_time` needs `tokens_per_pass`; release 0.2.0 counted only FLOPs."""
+    """Whether the metric `compute_time` needs `tokens_per_pass`. On in a new solve. Results of
+    release 0.2.0 lack it, and so keep their estimate from FLOPs alone."""
     risk: Annotated[float, Field(ge=0, le=100), NUMBER, FORMER] = 0.0
-    """Superseded by `step_load`. For `load`: standard deviations to add to each expert's mean."""
+    """For the objective `load`: standard deviations to add to each expert's mean load. The
+    objective `step_load` supersedes it."""
 
     @property
     def is_synthetic(self) -> bool:
@@ -206,7 +218,7 @@ class Migration(Record):
     """Penalty per move, added to the objective `step_load`, `load` or `activated_experts`."""
     relative_price: Annotated[float, Field(ge=0, le=1e6), NUMBER] | None = None
     """The penalty as a share of a GPU's mean load in a layer, for a load objective with no `price`.
-    Version 2 sets 7e-5 unless moves are limited; `price: 0` makes them free."""
+    Schema version 2 sets 7e-5 unless moves are limited; `price: 0` makes them free."""
 
 
 class Limits(Record):
@@ -235,7 +247,8 @@ class Limits(Record):
     busiest one sets the pause.
     """
     experts_per_gpu: Count | None = None
-    """Maximum slots per GPU over all layers. For `distance`, empty slots do not count."""
+    """Maximum slots per GPU over all layers. For the objective `distance`, empty slots do not
+    count."""
     memory: Size | None = None
     """The same limit, given as GPU memory for routed experts."""
 
@@ -267,8 +280,8 @@ class Fields(Instance):
     migration: Migration | None = None
     """The current placement, for re-planning with few moves."""
     objective: Goal = "load"
-    """The metric to minimise, summed over the layers. In version 2 the default is `step_load` if
-    there are several steps."""
+    """The metric to minimise, summed over the layers. In schema version 2 the default is
+    `step_load` if there are several steps."""
     limits: Limits = Limits()
     """Constraints on the placement."""
     pin: Annotated[Mapping[Name, Places], Field(max_length=50_000)] = {}
@@ -289,4 +302,5 @@ class Fields(Instance):
     @property
     def has_all_to_all(self) -> bool:
         """Whether every GPU dispatches tokens in every layer, and gets them back."""
+        # Under the objective `distance`, a single GPU dispatches each layer (`attention_gpus`).
         return self.runtime_model != "context_coherent" and self.objective != "distance"
