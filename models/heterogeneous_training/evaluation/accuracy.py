@@ -59,7 +59,6 @@ def expected_error(iteration: Iteration) -> float | None:
         return error_of_constants(iteration)
 
     # The typical ratio is that of this very plan if it has run, or else the median of other plans.
-    # Few trials may agree by chance, so each case has a minimum error.
     if iteration.is_measured:
         typical_ratio = iteration.ratio
         min_error = MEASURED_ERROR

@@ -7,6 +7,9 @@ periods, and the protocol's `Shape` says which pools it holds in which slots.
 `InsertionProbe.fits` tests given shapes, and `admits` first finds the shapes of a variant. The
 other public methods each try one kind of change: a lower rate, a lower fidelity, one more qubit, or
 other protocol settings.
+
+A demand's rate counts attempts, one per period, unless `view.counts_pairs`. It then counts
+delivered pairs, and the planner chooses the period.
 """
 
 import math

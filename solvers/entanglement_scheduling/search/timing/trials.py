@@ -2,8 +2,8 @@
 
 A *menu* is a set of periods with a short common cycle, and is identified by its *base*. `Menus`
 gives each demand its *options* on a menu: the protocols and periods that it may use. A trial is an
-`AdmissionSearch` on one menu, or in one *common period* that all demands share. Its `placed` has the
-admitted demands, and each *round* of its `improve` removes a few of them and inserts them again.
+`AdmissionSearch` on one menu, or in one *common period* that all demands share. Its `placed` has
+the admitted demands. Each *round* of its `improve` removes a few to make space for rejected ones.
 
 Every menu gets a short search, and only the best get a long one. A deadline may end a trial at any
 point by an exception, and `Trials` then still holds the best timetable so far.
