@@ -18,6 +18,7 @@ class Issue:
     """One error in the input, found by a check that knows the instance but not its file.
 
     `loc` is the place inside the instance, for example `("workload", "flows", 3, "from")`.
+    `code` names the kind of error, and `fix` is a sentence that suggests how to correct it.
     """
 
     code: str
@@ -28,7 +29,10 @@ class Issue:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Finding:
-    """An input error with its file, line and column (both counted from 1)."""
+    """An input error with its file, line and column (both counted from 1).
+
+    `path` is the place inside the instance as text, for example `workload.flows[3].from`.
+    """
 
     code: str
     message: str
@@ -56,7 +60,7 @@ def grouped(findings: Iterable[Finding]) -> list[str]:
     for finding in findings:
         path_without_indices = re.sub(r"\[\d+\]", "[*]", finding.path)
         key: tuple[object, ...] = (finding.file, finding.code, path_without_indices)
-        # A column without a unit is one error, although each message quotes its own number.
+        # Numbers that lack their unit are grouped although each message quotes its own number.
         if finding.code != "quantity-unit-missing":
             key += (finding.message, finding.fix)
         groups.setdefault(key, []).append(finding)
@@ -83,7 +87,8 @@ def _repeats(others: list[Finding]) -> str:
 class PicklableError(Exception):
     """Base of every exception with its own constructor, so that it survives `pickle` and `copy`.
 
-    By default both call the constructor with `args`, which holds the message, not its parameters.
+    By default both rebuild an exception as `cls(*self.args)`. That fails here, because `args` holds
+    the message instead of the constructor's parameters.
     """
 
     def __reduce__(self) -> tuple[object, ...]:

@@ -26,8 +26,9 @@ _LISTED = 12
 _MAKER = re.compile(r"^(meta|nvidia|amd)[-_\s]+")
 _SAME_SHAPE = re.compile(
     r"instruct|chat|base|it|pt|thinking|hf|bf16|fp16|fp8|nvfp4|mxfp4|int4|int8|awq|gptq|gguf"
-    r"|(0[1-9]|1[0-2])[0-3]\d|2[3-9](0[1-9]|1[0-2])"  # A date: 0528, 2507.
+    r"|(0[1-9]|1[0-2])[0-3]\d|2[3-9](0[1-9]|1[0-2])"  # A date as MMDD or YYMM: 0528, 2507.
 )
+"""Words for a fine-tuning, a number format or a date, which leave a model's dimensions alone."""
 _BETWEEN_DIGITS = re.compile(r"(?<=\d)[^a-z0-9]+(?=\d)")
 _IN_SIZE = re.compile(r"(?<=\d)[^a-z0-9]+(?=[\d.]+b)")
 """Punctuation after a digit, before or inside a size such as `1.7b`."""
@@ -104,11 +105,12 @@ def _matches_by_prefix(words: list[str], catalog: Catalog) -> list[str]:
             continue
         key_of_prefix[key] = key
         if "base" in entry:
-            # This entry is a later release, which inherits from the entry `base`. Its aliases are
-            # longer than the name of that entry, so the loop below matches them first.
+            # An entry with a `base` is a later release of that model. Its aliases count as prefixes
+            # too, so that a name which begins with one finds this release instead of the base.
             for alias in entry.get("aliases", ()):
                 key_of_prefix[alias] = key
 
+    # Move one word after another from the end of the prefix to the suffix.
     for length in range(len(words) - 1, 0, -1):
         if _family(words[length]) in families:
             break  # A suffix that names a family, as in a distilled model, means another shape.
@@ -120,9 +122,14 @@ def _matches_by_prefix(words: list[str], catalog: Catalog) -> list[str]:
 
 
 def has_unknown_release(name: str, key: str, catalog: Catalog) -> bool:
-    """Return whether a name has a date or another suffix that its entry does not know."""
+    """Return whether a name has a date or another suffix that its entry `key` does not know.
+
+    Such a name may stand for another release of the model, whose settings could differ.
+    """
     known = normalised("".join((key, *catalog[key].get("aliases", ()))))
     words = re.split(r"[-_\s]+", _MAKER.sub("", _bare(name)))
+
+    # Of the words that leave the shape alone, only dates count; they consist of digits.
     significant = [word for word in words if word.isdigit() or not _SAME_SHAPE.fullmatch(word)]
     return any(normalised(word) not in known for word in significant)
 

@@ -23,8 +23,8 @@ def draw_demands(network: Network, workload: Random) -> tuple[Demand, ...]:
     """Return random demands whose rates add up to `workload.load`, or just above.
 
     This follows the load experiments of arXiv 2111.13124. Each demand joins a random pair of end
-    nodes. Its rate is one pair per 2^i slots, drawn from those rates that the pair's protocol can
-    sustain and that fit into the remaining load.
+    nodes. Its rate is one entangled pair per 2^i time slots, drawn from those rates that a protocol
+    between the two nodes can sustain and that fit into the remaining load.
 
     Raises
     ------
@@ -34,7 +34,10 @@ def draw_demands(network: Network, workload: Random) -> tuple[Demand, ...]:
     """
     rng = np.random.default_rng(workload.seed)
     ends = [node for node, is_end in enumerate(network.is_end) if is_end]
+
+    # Rate i, in pairs per second, is one pair per 2^i time slots, so the rates descend.
     rates = random_rates(network.physics.slot)
+    # `served_by` names the protocol whose speed limits the rate of a demand.
     slots_per_pair = swapped_length if workload.served_by == "swaps" else published_length
 
     demands: list[Demand] = []
@@ -46,8 +49,7 @@ def draw_demands(network: Network, workload: Random) -> tuple[Demand, ...]:
 
         source, target = (ends[end] for end in rng.choice(len(ends), 2, replace=False))
         slots = slots_per_pair(network, source, target, workload.min_fidelity)
-        # Rate i is one pair per 2^i slots, so the rates descend. `slots` is the length of the
-        # protocol, or `None` if there is no protocol.
+        # `slots` is what one entangled pair takes, or `None` if no protocol serves these nodes.
         sustainable = [rate for i, rate in enumerate(rates) if slots is not None and slots < 2**i]
         if not sustainable:
             unservable.add((source, target))
@@ -76,7 +78,10 @@ def _demand(network: Network, source: int, target: int, fidelity: float, rate: f
 
 
 def published_length(network: Network, source: int, target: int, min_fidelity: float) -> int | None:
-    """Return the slots of the published protocol on the shortest path, `None` if there is none."""
+    """Return the slots that the protocol of arXiv 2111.13124 takes on the shortest path.
+
+    The result is `None` if there is no path, or no such protocol is found for the fidelity.
+    """
     paths = shortest_paths(network, source, target, 1)
     if not paths:
         return None
@@ -94,9 +99,12 @@ def swapped_length(network: Network, source: int, target: int, min_fidelity: flo
         return None
 
     chain = chain_of(network, list(paths[0]), source)
+    # Search for the Pareto front of protocols; the empty tuple allows no distillation scheme.
     candidates = candidates_on_chain(
         chain, min_fidelity, ("pareto",), (), "decohered", for_lanes=False
     )
+
+    # An attempt takes `shape.length` slots, and delivers with the probability `quality.success`.
     return min(
         (on_chain.shape.length / on_chain.quality.success for on_chain in candidates), default=None
     )

@@ -7,9 +7,7 @@ of partitions by one matrix product. `simulate` then runs the plain or interleav
 
 Units are seconds and bytes. A *chunk* is a virtual stage; with interleaving, each stage has
 several. The array axis `turn` lists the chunks of a stage, and the axis `plan` the partitions of a
-batch. The axis `part` has each kind of layer, and then `OVERHEAD`, `EMBEDDING` and `OUTPUT`. The
-axis `metric` has four times, from `FORWARD` to `UPDATE`, and the bytes `RESIDENT` and
-`ACTIVATIONS`.
+batch. `PlacedPipeline` describes the other axes.
 """
 
 import functools
@@ -65,6 +63,14 @@ class PlacedPipeline:
     """A configuration with the GPUs of each stage, which evaluates partitions of the layers.
 
     An argument `layers` is a batch of partitions: the layer counts as `[plan, stage]`.
+    The costs have these further axes:
+
+    - `recomputation`: the allowed kinds of activation recomputation, lightest first.
+    - `cluster`: the clusters in which a stage has data-parallel replicas.
+    - `part`: each `kind` of layer (such as dense and MoE), then the `OVERHEAD` that every stage has
+      once, the `EMBEDDING` and the `OUTPUT` layer.
+    - `metric`: the times of the `FORWARD` and `BACKWARD` pass, of the gradient `SYNC` and of the
+      optimizer's `UPDATE`; then the `RESIDENT` bytes, and the `ACTIVATIONS` of one micro-batch.
 
     Attributes
     ----------
@@ -72,6 +78,9 @@ class PlacedPipeline:
         The number of layers of each kind before each layer, as `[layer, kind]`.
     windows
         The layers of each kind in the runs of consecutive layers, as `[length, run, kind]`.
+        They are only stored here, for the code that bounds a stage's layer count.
+    places, extra_warmup
+        For each stage, its GPUs, and the forward passes that it adds to the usual warm-up of 1F1B.
     stages, chunks, batches
         The number of stages, of chunks per stage, and of micro-batches per iteration.
     blocks_sends
@@ -122,6 +131,7 @@ class PlacedPipeline:
             waiting_stages = self.view.shared_rings.waiting_for_exchange(places)
             self.part_costs[:, :, waiting_stages, OVERHEAD, SYNC] += exchange_time
 
+        # The user may have given the times and memory of real runs, to correct the predictions.
         if self.view.given.measurements:
             self._apply_corrections()
 
@@ -144,7 +154,8 @@ class PlacedPipeline:
 
     @property
     def spread_clusters(self) -> frozenset[int]:
-        """The clusters whose stages are spread over their nodes."""
+        """The clusters whose stages are placed round-robin on nodes, not on consecutive GPUs."""
+        # `place.parts` lists a stage's GPUs by cluster, and a spread stage has only one cluster.
         return frozenset(place.parts[0].cluster for place in self.places if place.spread)
 
     @functools.cached_property
@@ -203,17 +214,20 @@ class PlacedPipeline:
 
     def chunk_costs(self, kind_counts: FloatArray, recompute: IntArray | None = None) -> StageCosts:
         """Return `stage_costs`, given the layers of each chunk as `[turn, stage, plan, kind]`."""
-        chunks = self._layer_costs_by_chunk(kind_counts)
+        layer_costs = self._layer_costs_by_chunk(kind_counts)
 
         # The costs of whole stages, as `[metric, recomputation, cluster, stage, plan]`.
         fixed_by_metric = self.fixed.transpose(3, 0, 1, 2)[..., None]
-        totals = chunks.sum(axis=3) + fixed_by_metric
+        totals = layer_costs.sum(axis=3) + fixed_by_metric
 
-        # Each chunk in flight counts as the stage's largest. The worst cluster sets every cost.
-        memory = totals[RESIDENT] + self.depths[:, None] * chunks[ACTIVATIONS].max(axis=2)
+        # Each chunk in flight counts as the stage's largest (axis 2 is `turn`). Taking the worst
+        # cluster (axis 1) then leaves `[recomputation, stage, plan]`.
+        memory = totals[RESIDENT] + self.depths[:, None] * layer_costs[ACTIVATIONS].max(axis=2)
         overflow = memory.max(axis=1) / self.memory_limit[:, None] - 1
+
+        # An iteration closes with the gradient synchronisation and the optimizer step.
         closing = totals[SYNC].max(axis=1) + totals[UPDATE].max(axis=1)
-        passes = self._pass_times(chunks)
+        passes = self._pass_times(layer_costs)
 
         # `argmin` finds the first recomputation that fits, or else the one that overflows least.
         choice = np.maximum(overflow, 0).argmin(axis=0) if recompute is None else recompute
@@ -239,12 +253,12 @@ class PlacedPipeline:
         product: FloatArray = cost_of_kind @ kind_counts.swapaxes(-1, -2)
         return product.transpose(4, 0, 1, 2, 3, 5)  # Move `metric` to the front.
 
-    def _pass_times(self, chunks: FloatArray) -> FloatArray:
+    def _pass_times(self, layer_costs: FloatArray) -> FloatArray:
         """Return the chunks' times, as `[forward or backward, recomputation, turn, stage, plan]`.
 
-        `chunks` is the result of `_layer_costs_by_chunk`.
+        `layer_costs` is the result of `_layer_costs_by_chunk`.
         """
-        passes = chunks[_PASSES] + self.handoff[:, :, None, :, None]
+        passes = layer_costs[_PASSES] + self.handoff[:, :, None, :, None]
 
         # The model's first chunk also runs the embedding, and its last chunk the output layer.
         # The last axes of `passes` are `[turn, stage, plan]`.
@@ -258,6 +272,8 @@ class PlacedPipeline:
     def simulate(self, costs: StageCosts, tick: Callable[[], None] = lambda: None) -> FloatArray:
         """Return the iteration time of each plan; `tick` is called often, and may raise to stop."""
         plans = costs.closing.shape[1]
+
+        # Merge `[turn, stage]` into one axis, which lists the chunks in the order of the model.
         forward = costs.forward.reshape(-1, plans)
         backward = costs.backward.reshape(-1, plans)
 

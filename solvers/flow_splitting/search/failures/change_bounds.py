@@ -2,7 +2,11 @@
 
 A subflow is *new* if its path or size differs from the old plan. An old subflow *survives* if its
 path still works. One bound counts by flows that have lost traffic, the other by links whose load
-must grow. `routes.routed` lists the flows that need a path, and `Routed` holds subflows as columns.
+must grow.
+
+`routes` describes the flows and their candidate paths on the changed network, and `routes.routed`
+lists the flows that need a path. `Routed` holds subflows as columns: the flow of each, the number
+of its path (`route`), and its size.
 """
 
 import numpy as np
@@ -38,8 +42,9 @@ def _bound_by_lost_traffic(routes: Routes, surviving: Routed, time: float) -> in
     affected = routes.routed[has_lost_traffic[routes.routed]]
 
     widest = []
-    for links in routes.blocks(affected):  # By [link of the path, flow, route], for some flows.
-        width = routes.rate[links].min(axis=0)
+    # `blocks` yields the links of all paths, for a batch of flows at a time.
+    for links in routes.blocks(affected):  # [link of the path, flow, route]
+        width = routes.rate[links].min(axis=0)  # [flow, route]
         widest.append(width.max(axis=1))
 
     max_subflow_size = np.concatenate(widest) * time
@@ -75,8 +80,10 @@ def _count_growing_links(
     The rest of the node's traffic needs the fewest links if it fills the emptiest ones first. For
     example, 6 bytes need two links if the free capacities are 5, 3 and 1.
     """
-    rate = routes.tiers[tier]
+    rate = routes.tiers[tier]  # The rates of the tier's links; the first axis is the node.
     node_count = len(rate)
+
+    # Links are numbered tier by tier, and `routes.first` has the first number of each tier.
     tier_links = slice(routes.first[tier], routes.first[tier + 1])
 
     # Both arrays are indexed by [node, link of the node].
@@ -86,7 +93,9 @@ def _count_growing_links(
     # Flows that skip this tier have the node -1; the shift by one drops them.
     node_of_flow = routes.ends[tier]
     traffic = sum_by(node_of_flow + 1, routes.flows.size, node_count + 1)[1:]
-    unplaced = traffic / TARGET_FACTOR - staying.sum(axis=1)  # The factor allows for rounding.
+
+    # `TARGET_FACTOR` is just above 1, so that a rounding error does not count as unplaced traffic.
+    unplaced = traffic / TARGET_FACTOR - staying.sum(axis=1)
 
     # A link is needed if the emptier ones before it do not suffice.
     free_capacity = -np.sort(staying - capacity)  # In descending order for each node.
