@@ -29,7 +29,8 @@ class _PoolEntry(NamedTuple):
     timer: threading.Timer
 
 
-# The thread that pops an entry owns the worker. There is no lock, as a fork could inherit it held.
+# The pool. Whichever thread pops an entry owns that worker. No lock guards the pool, because a
+# process that is forked while another thread holds a lock could never acquire it.
 _idle_workers: dict[Child, _PoolEntry] = {}
 _inherited: list[Child] = []
 """In a forked process, the parent's workers; this list keeps them from being garbage-collected."""
@@ -41,6 +42,7 @@ def worker(threads: int | None = None, *, fresh: bool = False) -> Iterator[Child
 
     `threads` is its number of BLAS threads. If `fresh`, a new worker is started in any case.
     """
+    # A worker keeps the settings with which it was started, so only an equal request may reuse it.
     variables = [
         (name, value) for name, value in os.environ.items() if name.startswith(_READ_AT_START)
     ]
@@ -53,6 +55,7 @@ def worker(threads: int | None = None, *, fresh: bool = False) -> Iterator[Child
     try:
         yield child
     finally:
+        # A worker is not free if it is still busy, has exited, or holds too much memory, say.
         if child.is_free():
             timer = threading.Timer(IDLE, _dismiss, [child])
             timer.daemon = True

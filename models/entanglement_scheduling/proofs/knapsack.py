@@ -32,17 +32,18 @@ def knapsack_bound(view: View, pool: int) -> float | None:
     """
     items = alternatives_of(view)
 
-    # An item consists of segments, each of which holds one qubit for a `share` of the time; `owner`
-    # is the item of each segment. Periods divide the hyperperiod, so the qubit-slots are integers
-    # up to rounding error.
+    # An item consists of segments. Segment s belongs to the item `owner[s]`, and holds one qubit of
+    # the pool `pools[s]` for the fraction `share[s]` of the time.
     in_pool = items.pools == pool
     mean_use = np.bincount(items.owner[in_pool], items.share[in_pool], minlength=len(items.demand))
-    slots = np.rint(mean_use * view.hyperperiod).astype(np.int64)
+
+    # Periods divide the hyperperiod, so the qubit-slots are integers up to rounding error.
+    qubit_slots = np.rint(mean_use * view.hyperperiod).astype(np.int64)
 
     # Dividing by the gcd of the weights shrinks the table.
-    unit = int(np.gcd.reduce(slots)) or 1
-    weight = slots // unit
-    capacity = int(view.capacity[pool]) * view.hyperperiod // unit
+    weight_gcd = int(np.gcd.reduce(qubit_slots)) or 1
+    weight = qubit_slots // weight_gcd
+    capacity = int(view.capacity[pool]) * view.hyperperiod // weight_gcd
     if (capacity + 1) * len(weight) > MAX_TABLE_CELLS:
         return None
 
@@ -60,20 +61,22 @@ def knapsack_bound(view: View, pool: int) -> float | None:
         return round_down(upper(best, len(weight) + 2), items.value)
 
     # Otherwise `best` is an exact count of that gcd, and only its conversion to a value rounds.
-    grid = value_grid(items.value)
-    if grid is None:  # All values are zero.
+    value_gcd = value_grid(items.value)
+    if value_gcd is None:  # All values are zero.
         return 0.0
-    return round_down(upper(float(int(best) * grid), 2), items.value)
+    return round_down(upper(float(int(best) * value_gcd), 2), items.value)
 
 
 def _integer_values(value: FloatArray) -> FloatArray | None:
     """Return the values as multiples of their gcd; `None` if floats cannot sum these exactly."""
-    grid = value_grid(value)
-    if grid is None:
+    value_gcd = value_grid(value)
+    if value_gcd is None:  # All values are zero.
         return np.zeros(len(value))
-    if Fraction(float(np.abs(value).sum())) / grid >= 2**52:  # Floats hold integers up to 2^53.
+    if (
+        Fraction(float(np.abs(value).sum())) / value_gcd >= 2**52
+    ):  # Floats hold integers up to 2^53.
         return None
-    multiples: FloatArray = np.rint(value / float(grid))
+    multiples: FloatArray = np.rint(value / float(value_gcd))
     return multiples
 
 
@@ -87,6 +90,7 @@ def _solve_knapsack(
     # best[c] is the largest value of the demands so far with a total weight of at most c.
     best = np.zeros(capacity + 1)
     for index, spec in enumerate(view.demands):
+        # Start from rejecting this demand, if that is allowed, and then try each of its items.
         extended = np.full(capacity + 1, -np.inf) if spec.mandatory else best.copy()
         for item in np.flatnonzero(demand == index).tolist():
             size = int(weight[item])

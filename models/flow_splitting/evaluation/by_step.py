@@ -45,7 +45,8 @@ def step_outcomes(
 ) -> tuple[list[Violation], Iterable[StepOutcome]]:
     """Return the violations of the plan as a whole, and the outcome of each step.
 
-    For most kinds of plan, a step is evaluated only when its outcome is requested.
+    For most kinds of plan, a step is evaluated only when its outcome is requested. `context` holds
+    the instance's steps and network, and the labels by which messages name them.
     """
     steps = context.steps
     if uses_ecmp(plan):
@@ -54,6 +55,7 @@ def step_outcomes(
     if isinstance(plan, GraphPlan):
         violations: list[Violation] = []
         if isinstance(plan, PathsByStepPlan):
+            # This plan names the step of each row, so those step numbers are checked.
             violations, _ = rows_by_step(context, plan)
         return violations, [_evaluate_on_graph(context, plan, step) for step in range(len(steps))]
 
@@ -63,6 +65,7 @@ def step_outcomes(
         rules += [None] * (len(steps) - len(rules))  # Steps for which the plan has no rule.
         return violations, (_evaluate_rule(context, step, rule) for step, rule in enumerate(rules))
 
+    # The remaining kinds are tables. Find the indices of the rows that belong to each step.
     violations, rows_of_steps = rows_by_step(context, plan)
     numbered = enumerate(rows_of_steps)
     if isinstance(plan, TieredPlan):
@@ -73,7 +76,13 @@ def step_outcomes(
     return violations, (_evaluate_listed(context, plan, step, rows) for step, rows in numbered)
 
 
+def _failed_outcome(violation: Violation) -> StepOutcome:
+    """Return the outcome of a step that cannot be evaluated: no time and no subflow counts."""
+    return StepOutcome(BusiestLink(theta=None, link=None, load=0.0), UNKNOWN, (violation,))
+
+
 def _listed(traffic: Traffic) -> Flows:
+    """Return the traffic flow by flow; `AllPairs` is an all-to-all that lists only its ranks."""
     return traffic.list_flows() if isinstance(traffic, AllPairs) else traffic
 
 
@@ -84,7 +93,7 @@ def _unlistable(context: EvaluationContext, step: int) -> StepOutcome | None:
         return None
     where = f"{context.labels.step(step)} has {len(traffic)} flows, too many to list"
     violation = Violation(code="plan-kind", constraint="plan.kind", where=where)
-    return StepOutcome(BusiestLink(theta=None, link=None, load=0.0), UNKNOWN, (violation,))
+    return _failed_outcome(violation)
 
 
 def _evaluate_listed(
@@ -101,6 +110,7 @@ def _evaluate_on_graph(context: EvaluationContext, plan: GraphPlan, number: int)
     step = context.steps[number]
     step_plan = plan_of_step(plan, number)
     if isinstance(step_plan, AggregatedArcsPlan):
+        # Traffic by source and arc needs only the demands between nodes, not the single flows.
         outcome = evaluate_arcs(context, step_plan, step.between_nodes)
     else:
         outcome = _unlistable(context, number) or evaluate_paths(
@@ -129,9 +139,12 @@ def _evaluate_rule(context: EvaluationContext, step: int, rule: Rule | None) -> 
             constraint="plan.rules",
             where=f"{context.labels.step(step)}: {reason}",
         )
-        return StepOutcome(BusiestLink(theta=None, link=None, load=0.0), UNKNOWN, (violation,))
+        return _failed_outcome(violation)
 
+    # Both loads are [leaf, spine]. `shared_loads` divides them among parallel links by their rates.
     up, down = rule_loads(rule, fabric, traffic)
     busiest = busiest_link(fabric, shared_loads(fabric, up, down), context.labels)
+
+    # A rule is violated where it sends traffic between a leaf and a spine without a working link.
     violations = tuple(context.absent_violations(up, down))
     return StepOutcome(busiest, unsplit_counts(len(traffic)), violations)

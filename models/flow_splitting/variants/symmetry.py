@@ -51,8 +51,7 @@ class Numbering:
 def canonical(instance: FlowSplitting) -> tuple[str, Numbering] | None:
     """Return a key shared by isomorphic instances, and this instance's canonical numbering.
 
-    Returns `None` for graphs, fat-trees, planes among which a plan chooses, forwarding tables,
-    subflow budgets and pins (routes that the user has fixed).
+    Only a plain leaf-spine fabric with few enough flows has a key. The result is otherwise `None`.
 
     Suboptimal plans are reused too. The key therefore covers every input that can affect a search,
     and not only the inputs that determine the optimum.
@@ -61,9 +60,14 @@ def canonical(instance: FlowSplitting) -> tuple[str, Numbering] | None:
     fabric = view.fabric
     traffics = [step.traffic for step in view.steps]
     listed_flows = sum(len(traffic) for traffic in traffics if isinstance(traffic, Flows))
-    if fabric is None or listed_flows > MAX_FLOWS:
+    if fabric is None or listed_flows > MAX_FLOWS:  # A general graph has no `fabric`.
         return None
-    if fabric.is_tiered or view.limits or instance.topology.forwarding is not None or instance.pin:
+    if (
+        fabric.is_tiered  # Paths also choose a core switch or a plane.
+        or view.limits  # A plan could exceed a budget of subflows.
+        or instance.topology.forwarding is not None  # The switches' tables are given.
+        or instance.pin  # The user has fixed some routes.
+    ):
         return None
 
     # rates[leaf, spine, link] has the uplinks and then the downlinks, relative to the fastest link.
@@ -77,7 +81,8 @@ def canonical(instance: FlowSplitting) -> tuple[str, Numbering] | None:
     routing_mode = instance.workload.routes if view.per_target else view.splitting
 
     # Hash the settings and the network. Scaling all rates by a factor divides all times by it, so
-    # rates are divided by `max_rate` and times are multiplied by it.
+    # rates are divided by `max_rate` and times are multiplied by it. `fabric.nic` is the rate of a
+    # NIC if it has a limit, and `scale_up_time` the time of a step's traffic within servers.
     header = (
         rates.shape,
         None if fabric.nic is None else fabric.nic / max_rate,
@@ -103,20 +108,23 @@ def canonical(instance: FlowSplitting) -> tuple[str, Numbering] | None:
 
 
 def _traffic_columns(
-    fabric: Fabric, step: Step, position: IntArray, rate: float
+    fabric: Fabric, step: Step, leaf_position: IntArray, max_rate: float
 ) -> list[NDArray[Any]]:
     """Return the attributes of a step's flows (or of its ranks, in an all-to-all) as columns.
 
-    The first column gives their leaves by canonical position[leaf]. NIC rates are scaled by `rate`.
+    The first column identifies their leaves by canonical position, and serves as the sort key.
+    The attributes `server` and `job` are `None` for traffic that does not depend on them.
     """
     traffic = step.traffic
     columns: list[NDArray[Any]]
     if isinstance(traffic, AllPairs):
-        columns = [position[traffic.leaf], np.full(len(traffic.leaf), traffic.size)]
+        columns = [leaf_position[traffic.leaf], np.full(len(traffic.leaf), traffic.size)]
         if traffic.server is not None:
             columns.append(traffic.server)
     else:
-        leaf_pair = position[traffic.source] * len(position) + position[traffic.target]
+        leaf_pair = (
+            leaf_position[traffic.source] * len(leaf_position) + leaf_position[traffic.target]
+        )
         connections = np.broadcast_to(step.connections, len(leaf_pair))
 
         # A host is identified by its place below its leaf, which no permutation of leaves changes.
@@ -131,7 +139,7 @@ def _traffic_columns(
     # If the NICs differ, add the rate at each end; an end without a NIC reads the appended 0.
     if fabric.host_rate is not None:
         ends = traffic.nics if isinstance(traffic, Flows) else (traffic.host,)
-        host_rate = np.append(fabric.host_rate / rate, 0.0)
+        host_rate = np.append(fabric.host_rate / max_rate, 0.0)
         columns += [host_rate[hosts] for hosts in ends]
     return columns
 
@@ -144,7 +152,11 @@ def rename(
 
 
 def _renamed_plan(plan: FlowPlan, old: Numbering, new: Numbering) -> FlowPlan:
-    """Return the plan with its leaves, spines and flows renumbered; a rule plan names none."""
+    """Return the plan with its leaves, spines and flows renumbered.
+
+    An aggregated plan has a row for each pair of leaves and spine, and an explicit plan a row for
+    each subflow. A plan that only gives routing rules names no switch, and stays as it is.
+    """
     new_leaf = _mapping(old.leaves, new.leaves)
     new_spine = _mapping(old.spines, new.spines)
     if isinstance(plan, AggregatedPlan):
@@ -162,6 +174,7 @@ def _renamed_plan(plan: FlowPlan, old: Numbering, new: Numbering) -> FlowPlan:
         else:
             flow[in_step] = new_index[flow[in_step]]
 
+    # `HASHED` is no spine, but marks a subflow that is left to ECMP.
     spine = np.where(plan.spine == HASHED, HASHED, new_spine[plan.spine])
     return plan.model_copy(update={"flow": flow, "spine": spine})
 
@@ -237,6 +250,7 @@ def _may_be_symmetric(traffic: Traffic, leaves: int) -> bool:
         return False
 
     # Listed flows qualify if they look like an all-to-all: equal, and enough for every leaf pair.
+    # `crosses` lists the flows that leave their leaf, and `equal_size` is `None` if sizes differ.
     may_cover_all_pairs = len(traffic.crosses) >= leaves * (leaves - 1)
     return may_cover_all_pairs and traffic.equal_size is not None
 

@@ -3,6 +3,9 @@
 A plan has one value for each of the m edges between n nodes: an exchange rate, or a weight of the
 mixing matrix for synchronous averaging. Every constraint has the form load <= limit, so a lower
 limit appears with both sides negated.
+
+`view` holds the instance as arrays, such as the two nodes of each edge in `view.ends` (m, 2). A
+limit that the instance does not set is `None` there.
 """
 
 from collections.abc import Iterator
@@ -44,12 +47,13 @@ class Constraint(NamedTuple):
     def is_violated(self) -> BoolArray:
         """Whether each row exceeds its limit by more than rounding."""
         scale = 1 if self.is_absolute else np.abs(self.limit)
-        return np.asarray(self.excess > COMBINATORIAL * scale)
+        return np.asarray(self.excess > COMBINATORIAL * scale)  # The constant is the tolerance.
 
 
 def rate_constraints(view: NetworkView, rate: FloatArray) -> Iterator[Constraint]:
     """Yield the budgets, and the limits of each edge."""
     if view.total is not None:
+        # `view.cost` (m,) is the cost of one exchange, and `view.total` a budget per unit of time.
         cost = (rate @ view.cost)[..., None]
         yield Constraint("budget-total", "budget.total", "all edges", cost, view.total, view.unit)
 
@@ -59,6 +63,7 @@ def rate_constraints(view: NetworkView, rate: FloatArray) -> Iterator[Constraint
         where = "{load} edges chosen"
         yield Constraint("edges-over-count", "budget.edges", where, chosen, view.max_edges)
 
+    # A node limits its concurrent exchanges, and its NIC can be busy at most all of the time.
     if view.concurrency is not None:
         busy = node_loads(view, rate)
         yield Constraint("budget-node", "budget.node", NODE, busy, view.concurrency)
@@ -83,7 +88,7 @@ def weight_constraints(
 
     yield Constraint("rate-over-limit", "topology.edges.max_rate", EDGE, abs(weight), view.max_rate)
 
-    if view.objective == "fmmc":
+    if view.objective == "fmmc":  # The fastest mixing Markov chain.
         # The weights of a Markov chain are transition probabilities.
         yield Constraint("rate-negative", "plan.rate", EDGE, -weight, 0, is_absolute=True)
         row_sums = node_sums(view.nodes, view.ends, weight)
@@ -91,7 +96,11 @@ def weight_constraints(
 
 
 def clock_constraint(view: NetworkView, rate: FloatArray, calls: FloatArray) -> Constraint:
-    """Return the constraint that no node calls its peers more often than its clock wakes it."""
+    """Return the constraint that no node calls its peers more often than its clock wakes it.
+
+    A node calls a peer to start an exchange, at most `view.clock` (n,) times per unit of time.
+    `calls` (..., m) is the part of each edge's rate that its first end initiates.
+    """
     assert view.clock is not None, "only nodes with clocks have limits of calls"
     made = calls_made(view, rate, calls)
     return Constraint("budget-clock", "budget.clock", NODE, made, view.clock, view.unit)
@@ -99,6 +108,7 @@ def clock_constraint(view: NetworkView, rate: FloatArray, calls: FloatArray) -> 
 
 def node_loads(view: NetworkView, rate: FloatArray) -> FloatArray:
     """Return the mean number of concurrent exchanges of each node, shape (..., n)."""
+    # By Little's law, an edge has rate x duration exchanges under way. A node sums over its edges.
     return node_sums(view.nodes, view.ends, rate * view.duration)
 
 
