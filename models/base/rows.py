@@ -86,7 +86,7 @@ class Rows:
     ) -> None:
         self._headings = headings or {}
         self._source = source
-        self._field = field
+        self._instance_field = field
 
         if isinstance(source, Sidecar):
             self.columns = self._read_table(source, record, size_unit)
@@ -107,7 +107,7 @@ class Rows:
 
     def error(self, code: str, row: int | None, message: str, fix: str) -> RowError:
         """Return the error that names a row by its place in the list or its line in the file."""
-        loc: tuple[str | int, ...] = (self._field,)
+        loc: tuple[str | int, ...] = (self._instance_field,)
         if isinstance(self._source, Sidecar):
             line = "" if row is None else f"{self._source.content.place(row)} of "
             message = f"{line}`{self._source.file}`: {message}"
@@ -118,11 +118,14 @@ class Rows:
     def _read_table(
         self, sidecar: Sidecar, record: type[Record], size_unit: str | None
     ) -> dict[str, list[Any]]:
-        """Return the values of each field of `record`, read from its column of the side-car."""
+        """Return the values of each field of `record`, read from its column of the side-car.
+
+        `sidecar.content.arrays` maps each heading of the table to the cells below it.
+        """
         columns = {}
-        num_rows = 0  # The first column that is read sets this.
+        num_rows = 0  # A placeholder until the first column is read.
         for name, field in record.model_fields.items():
-            dimension = _dimension_of(field)
+            dimension = _dimension_of(field)  # Such as size or duration; `None` if no quantity.
             matches = list(find_headings(sidecar, self._headings.get(name, name), dimension))
             if not matches and not field.is_required():
                 columns[name] = [field.default] * num_rows
@@ -139,6 +142,7 @@ class Rows:
 
             cells = sidecar.content.arrays[heading]
             if dimension is SIZE and not unit:
+                # The user may give a unit beside the file's name, which precedes the default.
                 default_unit = None if _has_units(cells) else size_unit
                 unit = sidecar.unit or default_unit
 
@@ -165,9 +169,9 @@ class Rows:
                 if ((values >= SMALLEST) & (values <= LARGEST)).all():
                     return list(values.tolist())
 
-        # A column of names may have been parsed as numbers, which would turn `1.10` into `1.1`. For
-        # a table in a text file, `written` is a function that reads a column again as text.
-        read_as_text = sidecar.content.written
+        # A column of names may have been parsed as numbers, which would turn `1.10` into `1.1`.
+        # Such a column is read again as text.
+        read_as_text = sidecar.content.written  # A function, or `None` unless the file is text.
         if read_as_text and _is_numeric(cells) and field.annotation is not float:
             return self._validated(list(read_as_text(heading)), field, heading, unit)
         return self._validated(cells.tolist(), field, heading, unit)
@@ -180,7 +184,7 @@ class Rows:
         # `Annotated` needs at least one annotation, and `None` has no effect.
         adapter = TypeAdapter[Any](Annotated[field.annotation, None, *field.metadata])
 
-        value_of = dict.fromkeys(cells)
+        value_of = dict.fromkeys(cells)  # The loop replaces each `None` by the validated value.
         for cell in value_of:
             if unit and str(cell)[-1:].isdigit():  # A bare number gets the column's unit.
                 field_input = f"{cell} {unit}"
@@ -230,6 +234,7 @@ def find_headings(
             yield name, None
         return
 
+    # A heading is the field's stem, an optional word such as `time`, and an optional unit.
     # The unit follows `in` or a separator, or begins with a capital as in `deviceMs`.
     stem = name.removesuffix("_time")
     before_unit = r"(?:[-_ ]in[-_ ]|[-_ /(\[]+|(?-i:(?<=[a-z])(?=[A-Z])))"
@@ -241,7 +246,7 @@ def find_headings(
         if match is None:
             continue
         unit = match[1]
-        if unit and dimension is DURATION:  # Headings get capitalised, and none means megaseconds.
+        if unit and dimension is DURATION:  # `Ms` is a capitalised `ms`, never megaseconds.
             unit = unit.lower()
         matches.append((heading, unit))
 

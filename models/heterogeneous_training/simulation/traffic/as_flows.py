@@ -21,28 +21,36 @@ _FlowSizes = defaultdict[tuple[int, int], float]
 
 
 def traffic_as_flows(iteration: Iteration, nodes: list[NodeGpus], ports: int) -> TrainingTraffic:
-    """Return the job as node-to-node flows, added up GPU by GPU."""
+    """Return the job as node-to-node flows, added up GPU by GPU.
+
+    `nodes` is in rank order. Each node maps a stage to its number of GPUs there, 0 by default.
+    The flows are listed by *phase*: "forward" and "backward" for the sends of the pipeline, and
+    otherwise the name of a process group.
+    """
     stage_count = len(iteration.places)
 
     # `gpu_positions[stage][gpu]` is the index in `nodes` of the node with this GPU of the stage.
     gpu_positions: list[list[int]] = [[] for _ in range(stage_count)]
     for position, node in enumerate(nodes):
-        for index, gpus in node.items():
-            gpu_positions[index] += [position] * gpus
+        for stage, gpus in node.items():
+            gpu_positions[stage] += [position] * gpus
 
     phase_sizes = defaultdict[str, _FlowSizes](lambda: defaultdict(float))
-    for index, positions in enumerate(gpu_positions):
-        # Expert groups may straddle nodes unevenly, so they are cut into equal blocks that each lie
-        # on one node. Groups of 12 GPUs on nodes of 8 give blocks of 4. A block counts as a node.
-        gpus_by_node = (node[index] for node in nodes)
-        block_gpus = math.gcd(iteration.layouts[index].expert_gpus, *gpus_by_node)
-        stage = gpu_traffic_with_domains(iteration, index, block_gpus)
+    for stage, positions in enumerate(gpu_positions):
+        # The formulas for one GPU's traffic take a single number of GPUs per node, but a group of
+        # `expert_gpus` may straddle nodes unevenly. So it is cut into equal blocks that each lie on
+        # one node, and a block counts as a node. Groups of 12 on nodes of 8 give blocks of 4.
+        gpus_by_node = (node[stage] for node in nodes)
+        block_gpus = math.gcd(iteration.layouts[stage].expert_gpus, *gpus_by_node)
+        per_gpu = gpu_traffic_with_domains(iteration, stage, block_gpus)
 
+        # A GPU sends `output` bytes after each of its chunks (virtual stages), in each of the
+        # `batches` micro-batches. With interleaving, the last stage sends to the first.
         sending_chunks = iteration.plan.interleave
-        if index == stage_count - 1:
+        if stage == stage_count - 1:
             sending_chunks -= 1  # The last chunk of the model sends nothing on.
-        pipeline_size = stage.output * iteration.batches * sending_chunks
-        next_positions = gpu_positions[(index + 1) % stage_count]
+        pipeline_size = per_gpu.output * iteration.batches * sending_chunks
+        next_positions = gpu_positions[(stage + 1) % stage_count]
 
         for gpu, source in enumerate(positions):
             # The next stage may have another number of GPUs.
@@ -50,7 +58,7 @@ def traffic_as_flows(iteration: Iteration, nodes: list[NodeGpus], ports: int) ->
             phase_sizes["forward"][source, target] += pipeline_size
             phase_sizes["backward"][target, source] += pipeline_size
 
-            for name, sent in stage.groups.items():
+            for name, sent in per_gpu.groups.items():
                 if sent.size:
                     partners, size = _group_partners(name, sent, gpu, block_gpus)
                     for partner in partners:
@@ -71,6 +79,8 @@ def traffic_as_flows(iteration: Iteration, nodes: list[NodeGpus], ports: int) ->
 def _group_partners(name: str, sent: Sent, gpu: int, block_gpus: int) -> tuple[list[int], float]:
     """Return the GPUs of its stage to which `gpu` sends in one group, and the bytes to each."""
     members, stride, size = sent
+
+    # With 4 members and the stride 2, GPU 5 is member 2 of the group 1, 3, 5, 7.
     member = gpu // stride % members
     first_gpu = gpu - member * stride
 

@@ -61,15 +61,18 @@ def tabu_search(
     rng, run
         The source of random numbers, and the run that tells the search when to stop.
     """
-    experts = view.width
+    experts = view.width  # n is the number of slots of a layer, so it includes the dummy experts.
     tokens = _sample_tokens(view, layer)
-    is_chosen = np.ascontiguousarray(holdings(tokens, experts).T)  # [n, tokens]
+    # [n, tokens]: whether each token chooses each expert.
+    is_chosen = np.ascontiguousarray(holdings(tokens, experts).T)
 
     clustered = _clustered_starts(view, tokens, cap, allowed, rng)
     current, best, cost_above_best = _choose_start(view, tokens, gpu_of, clustered)
 
-    # The tables cannot be indexed by the padding -1, so they get the expert n in its place.
+    # The gain tables cannot be indexed by the padding -1, so they get the expert n in its place.
     table_tokens = np.where(tokens < 0, experts, tokens)
+
+    # Each level gives the cost of reaching one of its parts, and the part [G] of each GPU.
     levels = []
     for level_cost, part_of_gpu in view.fan_out_levels:
         tables = _GainTables(level_cost, part_of_gpu, experts)
@@ -116,7 +119,7 @@ def tabu_search(
 
 def _sample_tokens(view: View, layer: int) -> IntArray:
     """Return the experts [tokens, k] of evenly spaced tokens; -1 pads a token with fewer than k."""
-    trace = view.profile.records[:, layer]
+    trace = view.profile.records[:, layer]  # The recorded routing is [tokens, layers, k].
     stride = -(-len(trace) // MAX_TOKENS)  # The quotient, rounded up.
     return trace[::stride].astype(np.int64)
 
@@ -145,6 +148,7 @@ def _fan_out(view: View, tokens: IntArray, gpu_of: IntArray) -> float:
     """Return the objective for some `tokens` [m, k]."""
     total = 0.0
     for level_cost, part_of_gpu in view.fan_out_levels:
+        # `tokens_reaching` counts for each part the tokens that choose an expert in it.
         total += level_cost * tokens_reaching(tokens, part_of_gpu[gpu_of]).sum()
     return total
 
@@ -218,7 +222,7 @@ class _GainTables:
         `reaching[e, 5]` and `reaching[e, 6]` for each of its experts e. Only expert 2 is alone in
         its part, so the token also counts in `alone[2, e]` for each e.
         """
-        experts, parts = self.reaching.shape  # Both include the padding.
+        padded_experts, parts = self.reaching.shape  # `parts` includes the padding's part too.
         part_of_expert = np.append(self.part_of_gpu[gpu_of], self._padding_part)
 
         # Count each token's experts in each part. The bin of the two is token * parts + part.
@@ -232,7 +236,7 @@ class _GainTables:
         # For each expert that is alone in a token's bin, count [that expert, each of the token's].
         token, choice = np.nonzero(experts_in_bin[bin_of_choice] == 1)
         lone_expert = tokens[token, choice, None]
-        _increment(self.alone, lone_expert * experts + tokens[token], sign)
+        _increment(self.alone, lone_expert * padded_experts + tokens[token], sign)
 
     def swap_changes(self, gpu_of: IntArray) -> FloatArray:
         """Return [n, n]: the change in this level's cost if two experts e and f change places.

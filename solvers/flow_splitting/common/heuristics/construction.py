@@ -28,9 +28,12 @@ _POD_TIER = 2
 """Indices in `Routes.ends` of the upward tiers. The matching downward tier has the next index."""
 
 
-def merge_subflows(*pieces: Routed) -> Routed:
-    """Concatenate subflows and sort them by flow, merging those of one flow on one route."""
-    flow, route, size = map(np.concatenate, zip(*pieces, strict=True))
+def merge_subflows(*tables: Routed) -> Routed:
+    """Concatenate subflows and sort them by flow, merging those of one flow on one route.
+
+    A `Routed` has three columns, with the flow, the number of the route and the size of a subflow.
+    """
+    flow, route, size = map(np.concatenate, zip(*tables, strict=True))
     flow_and_route = flow * (route.max(initial=0) + 1) + route
     _, first, merged = np.unique(flow_and_route, return_index=True, return_inverse=True)
     return Routed(flow[first], route[first], sum_by(merged, size, len(first)))
@@ -58,7 +61,7 @@ def colour_routes(routes: Routes, pieces: IntArray) -> Routed:
     size = size[largest_first]
 
     lane_tiers, spine_tiers, core_tiers = _tiers_by_choice(routes)
-    lanes, spines, cores, _ = routes.shape
+    lanes, spines, cores, _ = routes.shape  # The options: lane up, spine, core and lane down.
 
     # Subflows are in the same group while all their decisions agree, and each decision is balanced
     # within every group. Each decision appends a digit: half 1 and then spine 2 of 3 is spine 5.
@@ -72,6 +75,7 @@ def colour_routes(routes: Routes, pieces: IntArray) -> Routed:
             group = group * prime + decision
         choices.append(choice)
 
+    # `number` encodes the four choices as a route. A subflow goes down in the lane that it went up.
     lane, spine, core = choices
     return Routed(flow, routes.number(lane, spine, core, lane), size)
 
@@ -79,7 +83,8 @@ def colour_routes(routes: Routes, pieces: IntArray) -> Routed:
 def _tiers_by_choice(routes: Routes) -> tuple[list[int], list[int], list[int]]:
     """Return the upward tiers whose links depend on the lane, on the spine and on the core switch.
 
-    Each list runs from the hosts to the core.
+    Each list runs from the hosts to the core. `fabric.core` is `None` if there are no core
+    switches, and `fabric.port` is `None` if there are no planes.
     """
     core_tiers = [] if routes.fabric.core is None else [_POD_TIER]
     spine_tiers = [_LEAF_TIER, *core_tiers]
@@ -113,7 +118,8 @@ def _colour_subflows(
     active = np.flatnonzero(uses_tier[flow])
     active_flow = flow[active]
 
-    # The keys for steps 1 and 2. Adding 1 to the ends gives the key 0 where a tier is skipped.
+    # The keys for steps 1 and 2. The flow is a key only if some flow has several subflows.
+    # Adding 1 to the ends gives the key 0 where a tier is skipped.
     has_split_flows = len(flow) > len(routes.routed)
     flow_keys = [active_flow] if has_split_flows else []
     sender_keys = [routes.ends[tier][active_flow] + 1 for tier in tiers]
@@ -198,7 +204,10 @@ def _colour_edges(left: IntArray, right: IntArray, colours: int) -> IntArray:
 
 
 def random_routes(routes: Routes, rng: np.random.Generator, pieces: PerFlow = 1) -> Routed:
-    """Return equal pieces of every flow on random working paths, as ECMP places them."""
+    """Split each flow into equal subflows, and give them random working paths, as ECMP does.
+
+    `pieces` is the number of subflows: one count for all flows, or an array with one per flow.
+    """
     flow = np.repeat(routes.routed, count_of(pieces, routes.routed))
     subflows = Routed(flow, _draw_route(routes, flow, rng), (routes.flows.size / pieces)[flow])
     return rehash_broken(routes, subflows, rng)
@@ -220,7 +229,7 @@ def rehash_broken(routes: Routes, subflows: Routed, rng: np.random.Generator) ->
 
 def _draw_route(routes: Routes, flow: IntArray, rng: np.random.Generator) -> IntArray:
     """Return a random route for each flow, whether or not it works."""
-    up, spine, core, down = routes.choices(rng.integers(routes.count, size=len(flow)))
+    up_lane, spine, core, down_lane = routes.choices(rng.integers(routes.count, size=len(flow)))
 
     # A route has the number 0 for each switch that it skips.
     if routes.fabric.core is not None:
@@ -230,7 +239,9 @@ def _draw_route(routes: Routes, flow: IntArray, rng: np.random.Generator) -> Int
     # A flow within one leaf skips the spine and keeps its lane, if that direct path works.
     # Otherwise it keeps the drawn route, which may change planes at a spine.
     stays_in_leaf = routes.ends[_LEAF_TIER][flow] < 0
-    direct_route = routes.number(up, np.zeros_like(spine), core, up)
+    direct_route = routes.number(up_lane, np.zeros_like(spine), core, up_lane)
     direct_path_works = routes.width(flow, direct_route) > 0
     is_direct = stays_in_leaf & direct_path_works
-    return routes.number(up, np.where(is_direct, 0, spine), core, np.where(is_direct, up, down))
+    return routes.number(
+        up_lane, np.where(is_direct, 0, spine), core, np.where(is_direct, up_lane, down_lane)
+    )

@@ -5,8 +5,8 @@ next, so they are few on any machine. They serve as the initial solution of the 
 as the fallback where none of those applies.
 
 A chain is one choice of sharding degrees for the parameters, their secondary copy (hpZ), the
-gradients and the optimizer state. Each chain is priced in every variant, which is a schedule, a
-`keep` setting and a framework.
+gradients and the optimizer state. A plan is a chain with a variant, which fixes the rest: the
+micro-batch schedule, the framework, and whether gathered parameters stay for the backward pass.
 """
 
 from dataclasses import replace
@@ -38,7 +38,7 @@ from planner.solvers.hierarchical_sharding.search.answers import (
 )
 
 MAX_CHAINS = 1_000_000
-"""Limit on the shardings tried; those with the most sharded optimizer state come first."""
+"""Limit on the chains tried; those with the most sharded optimizer state come first."""
 
 
 def solve(instance: HierarchicalSharding, run: Run) -> Answer:
@@ -58,7 +58,10 @@ def solve(instance: HierarchicalSharding, run: Run) -> Answer:
 
 
 def initial_solution(instance: HierarchicalSharding, run: Run) -> None:
-    """Report the best block plan of a short search, skipping the slower evaluation."""
+    """Report the best block plan of a short search, as the first answer of the run.
+
+    To save time, the plan is not evaluated again, and gets only the all-reduce bound.
+    """
     view = instance.view
     if why_no_single_sharding(instance) is not None or memory_infeasibility(view) is not None:
         return
@@ -76,9 +79,11 @@ def _best_block_plan(view: View, run: Run) -> Answer:
 
     The first batch of chains is searched in all variants even if the time is up.
     """
+    # `fanout` has the data-parallel children per level, such as GPUs per node and then nodes.
     chains = _block_chains(vectors_of(view.layers[0].fanout), secondary=view.secondary)
     space = PlanSpace(view, lambda: split_batch(chains, BATCH_SIZE))
 
+    # Each step gives the memory and time (the `points`) of one batch of chains in one variant.
     front = NO_POINTS
     stopped_by = None
     for step, points in enumerate(space.points()):
@@ -98,11 +103,16 @@ def _best_block_plan(view: View, run: Run) -> Answer:
 
 
 def _block_chains(vectors: DegreeVectors, *, secondary: bool) -> PlanBatch:
-    """Return up to `MAX_CHAINS` shardings over consecutive ranks."""
-    plans = block_plans(vectors)
+    """Return up to `MAX_CHAINS` chains over consecutive ranks.
+
+    `vectors` lists the ways to shard one state, each as a degree per level. The result has a column
+    of indices into that list for each state. `secondary` says whether hpZ is allowed.
+    """
+    chains = block_plans(vectors)
     if not secondary:
-        plans = plans.take(plans.secondary == plans.parameters)
+        # A chain has no secondary copy if that is sharded like the parameters.
+        chains = chains.take(chains.secondary == chains.parameters)
 
     # Among blocks, a higher index means more shards.
-    most_sharded_first = np.argsort(-plans.optimizer, kind="stable")
-    return plans.take(most_sharded_first[:MAX_CHAINS])
+    most_sharded_first = np.argsort(-chains.optimizer, kind="stable")
+    return chains.take(most_sharded_first[:MAX_CHAINS])
