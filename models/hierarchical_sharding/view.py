@@ -7,7 +7,8 @@ view with `dataclasses.replace`.
 A layer class is a set of equally sized layers. A schedule is a choice of micro-batch size and
 activation recomputation. A unit is a set of parameters that is all-gathered at once, usually one
 layer. A shard group is a set of devices that together hold one copy of a state. An export is a
-configuration file that the planner writes for a framework.
+configuration file that the planner writes for a framework. The machine is a tree whose levels,
+innermost first, each have a fanout of children: 8 GPUs per node and 4 nodes, say.
 """
 
 import math
@@ -63,7 +64,9 @@ class View:
     optimizer_bytes: float
     """Bytes per parameter, like the two fields above."""
 
-    # How communication and compute combine into the objective.
+    # How communication and compute combine into the objective. Under `overlap: all`, a pass with
+    # C seconds of compute and T seconds of collectives takes
+    #     C + T - (1 - exposed) * min(covering * C, coverable * T).
     overlap: bool
     """Whether any collective overlaps with compute."""
     exposed: float | None
@@ -78,7 +81,7 @@ class View:
     hybrid_rings: bool
     """Whether collectives use separate rings inside and between shard groups, as in HSDP."""
     calls: int
-    """Calls of a collective over the whole model, even in a copy of the view with one layer."""
+    """Calls of a collective, summed over all layers; a copy with one layer keeps this total."""
     optimizer_time: float
     """Seconds to update one parameter."""
     separate_output: bool
@@ -98,9 +101,9 @@ class View:
     as_exported: bool
     """Whether plans have the buffers and number formats of the exported framework settings."""
     suggests_only_exports: bool
-    """Whether a diagnosis of infeasibility suggests the frameworks with an export, not `any`.
+    """Whether an infeasible answer blames `frameworks` only if another with an export would fit.
 
-    `any` could seem to fit only because it counts no framework's buffers.
+    Trying `any` instead could mislead, since it counts no framework's buffers.
     """
     blames_precision: bool
     """Whether a diagnosis of infeasibility may name `precision` as the cause."""
@@ -143,6 +146,7 @@ class View:
     @property
     def bucket_stages(self) -> int:
         """How many ZeRO stages, counted from 0, communicate in buckets."""
+        # `buckets.exposed` has an exposed fraction for each such stage.
         return len(self.buckets.exposed) if self.buckets else 0
 
     def hidden_seconds(
@@ -180,12 +184,13 @@ class View:
     def in_buckets(self) -> "View":
         """Return the view for the ZeRO stages that send gradient buckets instead of layers.
 
-        The formulas still count `calls` calls, so the latency is scaled to make these take as long
-        as `buckets.count` calls.
+        Such a stage makes `buckets.count` calls per collective, but the cost formulas charge the
+        latency `calls` times. The latency is therefore multiplied by `buckets.count / calls`.
         """
         assert self.buckets is not None
         latency = self.machine.latency
         if self.buckets.latency is not None:
+            # The machine's latency may have been fitted to FSDP, so buckets have their own cap on it.
             latency = np.minimum(latency, self.buckets.latency)
 
         machine = replace(self.machine, latency=latency * self.buckets.count / max(self.calls, 1))
@@ -213,6 +218,9 @@ def compile_view(instance: Fields) -> View:
     layers = [_compile_layers(layer, machine) for layer in model.layers()]
     parameters = sum(layer.count * layer.parameters for layer in layers)
     is_restricted = "any" not in policy.frameworks
+
+    # `batch`, if given, has the optimizer's seconds for the whole model. `exported_causes` and
+    # `precision_causes` are switches for the diagnosis of infeasibility, and `None` means off.
     return View(
         machine=machine,
         layers=tuple(layers),
@@ -269,13 +277,14 @@ def _memory_limit(instance: Fields) -> float | None:
     return limit
 
 
-def expert_split(fanout: tuple[int, ...], experts: int) -> tuple[int, ...] | None:
+def expert_split(fanout: tuple[int, ...], expert_parallel: int) -> tuple[int, ...] | None:
     """Return the expert-parallel children per level, filled from the innermost level outwards.
 
-    `None` where `experts` is not a product of inner fanouts and a divisor of the next one.
+    For the fanouts (8, 4), the degree 16 gives (8, 2). The result is `None` if the degree is not a
+    product of inner fanouts and a divisor of the next one.
     """
     split = []
-    remaining = experts
+    remaining = expert_parallel
     for children in fanout:
         degree = math.gcd(remaining, children)
         # The remaining experts must either fit evenly into this level or fill it completely.

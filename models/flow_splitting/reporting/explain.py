@@ -1,10 +1,12 @@
 """Binding constraints of a plan: whether NICs, intra-server links or fabric links limit it.
 
-A step takes the larger of two times. The NIC time is that of its busiest NIC or link within a
-server, and no routing changes it. The link time, theta, is the largest load / rate of a fabric
-link. A step is link-bound if theta is the larger. `explain` names the hosts or links behind these
-times, and says how much faster hardware could save. Times within the relative tolerance
-`COMBINATORIAL` count as equal.
+A step is a set of concurrent flows, which runs `repeat` times. It takes the larger of two times.
+The NIC time is that of its busiest NIC or link within a server, and no routing changes it; it is
+`None` if these have no rates. The link time, theta, is the largest load / rate of a fabric link.
+A step is link-bound if theta is the larger.
+
+`explain` names the hosts or links behind these times, and says how much faster hardware could
+save. Times within the relative tolerance `COMBINATORIAL` count as equal.
 """
 
 import itertools
@@ -44,6 +46,7 @@ class _LinkBoundStep(NamedTuple):
     """A step whose links need `time`, which is longer than its NICs need."""
 
     cause: Cause
+    """The links that limit the step, with the input field to blame and a sentence for the user."""
     step: Step
     time: float
     is_uneven: bool
@@ -58,7 +61,7 @@ def explain(
     """Return the bottlenecks of a plan: that of its hosts, and those of its link-bound steps."""
     evaluation = evaluate(instance, plan)
     total_link_time = evaluation.metrics.get("theta")
-    if not isinstance(total_link_time, float):
+    if not isinstance(total_link_time, float):  # The plan could not be timed.
         return []
 
     host_reasons = _host_bottlenecks(instance, evaluation, total_link_time)
@@ -118,10 +121,11 @@ def _link_bottlenecks(
             continue
 
         # If the plan may leave flows to ECMP, hash collisions can make a step slower than any cut
-        # accounts for. The cut then has to explain only the step's proven lower bound.
+        # accounts for. The cut then has to explain only `proof.value`, the step's lower bound.
         time_to_explain = proof.value if view.may_hash and proof else time
         cause = find_cause(instance, step, proof, time_to_explain)
         if cause is not None:
+            # `TOLERANCE` is the share of a step's time that a cut may leave unexplained.
             is_uneven = time > time_to_explain * (1 + TOLERANCE)
             group = steps_by_cause.setdefault((cause.constraint, cause.where), [])
             group.append(_LinkBoundStep(cause, step, time, is_uneven))
@@ -167,6 +171,8 @@ def _host_reason(instance: FlowSplitting, totals: _TotalTimes) -> Reason:
     """Describe a bottleneck at the hosts: the links within servers, or else the NICs."""
     view = instance.view
     needed = format_time(view, totals.nic)
+
+    # `scale_up_time` is what a step's traffic needs on the links within servers (NVLink).
     time_within_servers = sum(step.repeat * step.scale_up_time for step in view.steps)
     if time_within_servers >= totals.nic * (1 - COMBINATORIAL):
         saving = _saving(view, totals.completion, next_limit=totals.link)
@@ -192,6 +198,7 @@ def _nic_rate_reason(instance: FlowSplitting, hosts: Sequence[str], message: str
         # On a graph, the rate of a NIC is that of its cable.
         return Reason(code="busiest", constraint="topology.links", where=where, message=message)
 
+    # `host_rates` maps single hosts to rates that replace the common `nic_rate`.
     all_have_own_rates = hosts and set(hosts) <= topology.host_rates.keys()
     if not all_have_own_rates:
         return Reason(code="busiest", constraint="topology.nic_rate", where=where, message=message)
@@ -219,7 +226,7 @@ def _slower_than_median(instance: FlowSplitting, hosts: Sequence[str]) -> str:
 
 def _saving(view: View, time: float, next_limit: float) -> str:
     """Return a sentence on the time that removing a bottleneck saves until `next_limit` binds."""
-    if not next_limit:
+    if not next_limit:  # Nothing else takes any time, so there is no limit to compare with.
         return ""
     if time <= next_limit * (1 + COMBINATORIAL):
         return " With these routes, faster ones alone would save nothing; new routes might."

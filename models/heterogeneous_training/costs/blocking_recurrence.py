@@ -31,10 +31,12 @@ def blocking_finish_times(
 
     The schedule proceeds in *turns*, in each of which a stage makes a forward pass, exchanges data
     with the next stage, and makes a backward pass. `exchange` has the seconds of these exchanges,
-    and is infinite where stages are not connected. Each turn is computed for all stages at once:
+    with shape (stages - 1, plans), and is infinite where stages are not connected. Each turn is
+    computed for all stages at once:
 
     1. Let clock[s] be the end of the previous turn of stage s. Its exchange needs both stages, and
-       so ends at E[s] = max(E[s - 1] + forward[s], clock[s + 1]) + exchange[s]. E[-1] is clock[0].
+       so ends at E[s] = max(E[s - 1] + forward[s], clock[s + 1]) + exchange[s].
+       The first stage has no predecessor, so it takes clock[0] in place of E[s - 1].
     2. Subtract the prefix sums P = cumsum(forward + exchange) from both sides:
        E[s] - P[s] = max(E[s - 1] - P[s - 1], clock[s + 1] + exchange[s] - P[s]).
     3. So E - P is the running maximum of the last term, starting from clock[0].
@@ -42,8 +44,11 @@ def blocking_finish_times(
     stages = len(forward)
     is_disconnected = ~np.isfinite(exchange).all(axis=0)
 
+    # A disconnected plan is simulated with free exchanges, and gets infinite times at the end.
+    finite_exchange = np.where(is_disconnected, 0.0, exchange)
+
     # The last stage exchanges with itself in no time. All times then have shape (stages, plans).
-    exchange = np.vstack([np.where(is_disconnected, 0.0, exchange), np.zeros_like(forward[:1])])
+    exchange_by_stage = np.vstack([finite_exchange, np.zeros_like(forward[:1])])
     next_stage = np.minimum(np.arange(1, stages + 1), stages - 1)
     later_stages = np.arange(stages)[::-1, None]  # How many follow each stage, shape (stages, 1).
     clock, finish = np.zeros((2, *forward.shape))
@@ -55,13 +60,14 @@ def blocking_finish_times(
             tick()
 
         # Turn k has forward pass k and backward pass k - `later_stages`, if these exist; what does
-        # not exist takes no time. This changes only while the pipeline fills or drains.
+        # not exist takes no time. This changes only while the pipeline fills or drains, so the
+        # turns between reuse the arrays of the last turn of filling.
         is_filling_or_draining = turn < stages or turn >= batches
         if is_filling_or_draining:
             has_forward = turn < batches
             has_backward = (later_stages <= turn) & (turn < later_stages + batches)
             has_exchange = has_backward | has_forward
-            exchange_time = exchange * has_exchange
+            exchange_time = exchange_by_stage * has_exchange
             backward_time = backward * has_backward
             prefix_sums = (forward * has_forward + exchange_time).cumsum(axis=0)
             exchange_less_prefix = exchange_time - prefix_sums

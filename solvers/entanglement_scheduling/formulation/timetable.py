@@ -86,6 +86,8 @@ def build_model(
     break_symmetry
         Whether to leave out schedules that differ only in interchangeable demands.
     """
+    # `cp.admit[j][m]` is x_jm, `cp.start[j][k]` is s_jk, and `cp.offset[j]` is the slot in which
+    # the first window of job j begins. `cp.jobs.wraps` is the option `wrap`.
     cp = new_variables(jobs, strict=strict)
     for index in range(len(jobs.jobs)):
         add_window(cp, index)
@@ -93,7 +95,7 @@ def build_model(
     add_one_protocol(cp)
     _add_conflict_cuts(cp, conflicts)
 
-    # Only pools that the jobs could overfill need constraints.
+    # Only pools that the jobs could overfill need constraints. `pool.pool` is the index q.
     busy = busy or {}
     pools = scarce_pools(jobs, busy)
     for pool in pools:
@@ -179,13 +181,15 @@ def add_energy(cp: IntervalModel, pool: ScarcePool) -> None:
     available = pool.capacity * cp.jobs.hyperperiod
     terms = []
     total_work = 0
+
+    # `pool.held` lists for each job and mode the intervals in which it holds a qubit of the pool.
     for (index, mode_index), spans in pool.held.items():
         repetitions = cp.jobs.hyperperiod // cp.jobs.jobs[index].period
         work = repetitions * sum(end - begin for begin, end in spans)
         terms.append(work * cp.admit[index][mode_index])
         total_work += work
 
-    if total_work > available:
+    if total_work > available:  # Otherwise no choice of modes could violate the constraint.
         cp.model.add(sum(terms) <= available).with_name("energy")
 
 
@@ -194,7 +198,8 @@ def add_capacity(cp: IntervalModel, pool: ScarcePool, busy: Sequence[tuple[int, 
     model = cp.model
     intervals, heights = [], []
     for span in spans_of(cp, pool):
-        # A span that may wrap around has a second begin, one hyperperiod earlier.
+        # A span holds `qubits` for `size` slots if its mode's `literal` is true. One that may wrap
+        # around has a second begin, one hyperperiod earlier.
         for begin in span.begins:
             intervals.append(
                 model.new_optional_fixed_size_interval_var(begin, span.size, span.literal, "")
@@ -213,10 +218,11 @@ def add_capacity(cp: IntervalModel, pool: ScarcePool, busy: Sequence[tuple[int, 
 def add_phase(cp: IntervalModel, pools: list[ScarcePool]) -> None:
     """(6) Keep all pairs of strictly periodic jobs apart on pools of one qubit.
 
-    Only the gcd g of two periods matters (Korst, Aarts, Lenstra and Wessels 1991). Intervals of
-    lengths l_a and l_b at offsets o_a and o_b never overlap if
+    Only the gcd g of two periods matters (Korst, Aarts, Lenstra and Wessels 1991). Let job i hold
+    the qubit for l_i slots, from o_i slots after its start, and likewise job j. They never collide
+    if
 
-        l_a <= (phase_j + o_b - phase_i - o_a) mod g <= g - l_b.
+        l_i <= (s_j0 + o_j - s_i0 - o_i) mod g <= g - l_j.
 
     This takes one variable per job and one domain per pair, however long the hyperperiod is.
     """
@@ -232,6 +238,7 @@ def add_phase(cp: IntervalModel, pools: list[ScarcePool]) -> None:
         if first_job == second_job or usage[first].keys().isdisjoint(usage[second]):
             continue
         gcd = math.gcd(cp.jobs.jobs[first_job].period, cp.jobs.jobs[second_job].period)
+        # For each residue of s_j0 - s_i0 modulo the gcd: whether it avoids all collisions.
         is_free = free_differences(usage[first], usage[second], gcd)
         if not is_free.all():
             restrict_phase_difference(cp, first, second, is_free)
@@ -291,8 +298,9 @@ def _add_symmetry_breaking(cp: IntervalModel) -> None:
             model.add(cp.start[first][0] <= cp.start[second][0]).only_enforce_if(literal)
 
     # Jobs of equal qubit usage and longer periods can take over the starts of a job: two of period
-    # 8 replace one of period 4. If these substitutes are worth as much, a rule admits the job only
-    # if too few of them are rejected to replace it. All these jobs have only the mode 0.
+    # 8 replace one of period 4. If these substitutes are worth as much, the job is needed only when
+    # the rejected ones cannot replace it, that is, when the admitted ones have at least
+    # `min_repetitions` per hyperperiod. All these jobs have only the mode 0.
     for rule in dominance_rules(jobs, pools):
         admitted = sum(repetitions * cp.admit[other][0] for other, repetitions in rule.substitutes)
         model.add(admitted >= rule.min_repetitions).only_enforce_if(cp.admit[rule.job][0])

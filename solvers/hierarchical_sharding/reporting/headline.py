@@ -66,7 +66,7 @@ def headline(instance: HierarchicalSharding, plan: ShardingPlan, outcome: Outcom
         baselines, reason = _single_baseline(instance, plan, baselines)
         remark = simpler_remark(instance, shardings, outcome.value)
         details["frameworks"] = custom_code_remark(instance, plan)
-    elif has_no_framework(view, shares):
+    elif has_no_framework(view, shares):  # Any plan is allowed, and none of `EXPORTED` runs this.
         decision += ", in custom code"
         remark = runnable_remark(view)
 
@@ -98,9 +98,11 @@ def _bound_note(view: View) -> str:
 def _frameworks(instance: HierarchicalSharding, plan: ShardingPlan) -> list[str]:
     """Return the frameworks with an export that run the plan within the memory, preferred first."""
     view = instance.view
-    terms = memory_terms(evaluate(instance, plan))
+    terms = memory_terms(evaluate(instance, plan))  # Bytes per device, by kind.
     planned = sum(terms.values())
-    overhead = overheads(view, shares_of(view, plan), terms)  # Of the frameworks that run the plan.
+
+    # The further bytes that each framework needs; those that cannot run the plan are left out.
+    overhead = overheads(view, shares_of(view, plan), terms)
     return [name for name in EXPORTED if name in overhead and fits(view, planned, overhead[name])]
 
 
@@ -120,8 +122,8 @@ def _single_baseline(
     view = instance.view
     zero3 = [baseline for baseline in standards if baseline.method == "zero3"]
 
-    # With `exposes_fsdp`, compute hides none of the per-layer collectives. An instance that assumes
-    # this of another framework (DeepSpeed) would make FSDP look too slow.
+    # `exposes_fsdp` means that the instance lets compute hide none of the per-layer collectives.
+    # If that describes another framework (DeepSpeed), it would make an FSDP baseline look too slow.
     is_unfair_to_fsdp = "fsdp2" not in view.frameworks and view.exposes_fsdp
     if is_unfair_to_fsdp:
         return zero3, ""
@@ -140,7 +142,7 @@ def _tuned_fsdp(instance: HierarchicalSharding, plan: ShardingPlan) -> list[Base
     view = instance.view
     # Plain FSDP shards all layers alike, has no secondary copy, and reshards after each forward.
     plain_view = replace(view, mixed=False, secondary=False, keeps=(False,))
-    best = framework_optimum(plain_view, "fsdp2")  # A text says why there is no plan.
+    best = framework_optimum(plain_view, "fsdp2")  # If there is no plan, this is a text on why.
     if isinstance(best, str) or best.plan == plan:
         return []
 
@@ -154,7 +156,7 @@ def _tuned_fsdp(instance: HierarchicalSharding, plan: ShardingPlan) -> list[Base
 
 
 def _secondary_copy(shardings: set[Sharding]) -> str:
-    """Return what the table's row `secondary` means, if the plan has such a copy."""
+    """Explain the row `secondary` of the printed plan, if the plan has such a copy."""
     if all(sharding.secondary == sharding.parameters for sharding in shardings):
         return ""
     return "a second copy of the parameters in fewer shards, for the backward pass (hpZ)"
@@ -162,12 +164,15 @@ def _secondary_copy(shardings: set[Sharding]) -> str:
 
 def _settings(instance: HierarchicalSharding, plan: ShardingPlan) -> str:
     """Return the micro-batch size and recomputation, where the planner chose them."""
+    # A schedule is a micro-batch size with a kind of recomputation. The user either names schedules,
+    # or gives a `batch` of sequences per device, from which the planner derives them.
     schedule = instance.view.schedules[plan.schedule]
     if (batch := instance.training.batch) is None:
         return f"the schedule `{schedule.name}`" if len(instance.view.schedules) > 1 else ""
 
     chosen = batch.recomputation_of(plan.schedule)
-    recomputation = chosen.name if chosen.activations < 1 else "no"
+    drops_activations = chosen.activations < 1  # The fraction of the activations that is kept.
+    recomputation = chosen.name if drops_activations else "no"
     size = batch.sequences // schedule.microbatches
     return f"micro-batch size {size}, {recomputation} recomputation"
 
@@ -192,6 +197,7 @@ def figures(instance: HierarchicalSharding, plan: ShardingPlan, outcome: Outcome
 
 def _tokens(instance: HierarchicalSharding, outcome: Outcome) -> float | None:
     """Return the tokens per second, if whole steps are timed and the sequence length is given."""
+    # `_written` is the input as the user wrote it, if that is known.
     sequence = given_at(instance._written or {}, "job.sequence")
     samples = (
         outcome.metrics.get("samples_per_second") if instance.view.minimises_step_time else None
