@@ -17,6 +17,7 @@ from pydantic_core import PydanticCustomError
 from planner.models.base.field_errors import field_error
 from planner.models.descriptions.settings import merged
 
+# For the reference manual: the meaning of each error code, an example, and the fix.
 INPUT_ERRORS = {
     "hf-config": (
         "A Hugging Face `config.json` lacks a key, or has a value that cannot be used.",
@@ -26,7 +27,7 @@ INPUT_ERRORS = {
 }
 
 Fields = dict[str, Any]
-"""Fields of `Transformer` by name; `None` stands for a field that is left out."""
+"""Fields of `Transformer`, the planner's description of a model; `None` leaves a field out."""
 
 _BY_HAND = (
     "Describe the model by hand: `model: {kind: transformer, layers: ..., hidden: ..., heads: ..., "
@@ -65,7 +66,9 @@ def invalid(key: str, value: object, expected: str) -> PydanticCustomError:
 
 def place_of(error: PydanticCustomError, data: Mapping[str, Any]) -> tuple[str, ...]:
     """Return the path in the file of the key that an error names; empty if it has none."""
-    path = tuple((error.context or {}).get("key", "").split("."))
+    path = tuple((error.context or {}).get("key", "").split("."))  # `invalid` stores this key.
+
+    # A multimodal model has the keys of its language model in the section `text_config`.
     inner = data.get("text_config")
     if isinstance(inner, Mapping) and path[0] in inner:
         return ("text_config", *path)
@@ -76,6 +79,7 @@ class _Values(dict[str, Any]):
     """A mapping that records which keys were asked for, so that unused keys can be reported."""
 
     asked: frozenset[str] = frozenset({"model_type", "architectures"})
+    """The keys read so far. The two that name the model are never reported as unused."""
 
     def get(self, key: str, default: Any = None) -> Any:
         """Return a value, or the default."""
@@ -84,11 +88,15 @@ class _Values(dict[str, Any]):
 
 
 def _supported_type(outer: Mapping[str, Any], inner: Mapping[str, Any]) -> str:
-    """Return the `model_type` of the language model; raises an error unless it is supported."""
+    """Return the `model_type` of the language model; raises an error unless it is supported.
+
+    `outer` is the whole file, and `inner` its section for the language model.
+    """
     written = inner.get("model_type") or outer.get("model_type")
     if written is None:
         raise uncountable("config.json has no `model_type`")
 
+    # The language model of a multimodal type has a name such as `gemma3_text`.
     model_type = str(written).removesuffix("_text")
     if re.search(r"bert|^m?t5$|bart$|^electra$", model_type):
         message = f"`{model_type[:60]}` is an encoder or encoder-decoder model"
@@ -115,9 +123,9 @@ class Config:
     values
         `inner` with the type's defaults. It records the keys that are read with `get`.
     notes
-        Sentences for the user on what the readers left out.
+        Sentences for the user on the parts of the model that were left out while reading the file.
     unsupported
-        The keys whose values neither the shape nor the settings can hold.
+        The keys whose values the planner's description of a model cannot express.
     """
 
     def __init__(self, outer: Mapping[str, Any]) -> None:
@@ -135,8 +143,9 @@ class Config:
         defaults = self.traits.get("defaults", {})
         self.values = _Values({**defaults, **inner})
 
-        # Either section may say whether the embeddings are tied. The inner one takes precedence,
-        # except that transformers saves Qwen3-VL-MoE with an inner value that it does not use.
+        # Either section may say whether the embeddings are tied, and the inner one normally wins.
+        # For the Qwen3 types the outer one does, because the transformers library saves
+        # Qwen3-VL-MoE with an inner value that it does not use.
         sections = (outer, inner) if self.type.startswith("qwen3") else (inner, outer)
         tied = defaults.get("tie_word_embeddings", False)
         for section in sections:

@@ -7,6 +7,9 @@ up to the budgets, and uses them as exchange rates.
 
 Each method takes an instance and a run, and has a `refuses_*` function that says why it does not
 apply. `equal_plan` and `metropolis_plan` return just a plan, for comparisons in answers and plots.
+
+`view` is the instance as arrays. Its `usable` marks the edges that may have a rate, and a plan
+lists the other, forbidden edges as `dropped`. A budget that the instance lacks is `None`.
 """
 
 from collections.abc import Callable
@@ -51,7 +54,7 @@ from planner.solvers.gossip_rates.search.large import unfolding
 from planner.solvers.gossip_rates.search.symmetric import closed_forms
 
 NEWTON_EDGES = 1_500
-"""Size above which `unfolding` is faster than `newton`."""
+"""Number of edges above which the method `unfolding` is faster than the method `newton`."""
 
 
 def refuses_rates(instance: GossipRates) -> str | None:
@@ -96,9 +99,9 @@ def uniform(instance: GossipRates, run: Run) -> Answer:
 
 def equal_plan(view: NetworkView) -> GossipPlan:
     """Return the uniform plan: equal rates, equal calls to all peers, or equal rounds."""
-    if view.clock is not None:
+    if view.clock is not None:  # Each worker calls peers at the rate of its own clock.
         return uniform_calls_plan(view)
-    if view.is_matching:
+    if view.is_matching:  # Exchanges run in rounds, in each of which a node has at most one peer.
         return equal_rounds(view)
     return _scaled_plan(view, np.ones(view.edges))
 
@@ -118,6 +121,8 @@ def metropolis_plan(view: NetworkView) -> RatesPlan:
 
     Unlike in `metropolis`, one capped edge or slow NIC does not slow down all other edges.
     """
+    # `total` limits the cost of all exchanges, and `concurrency` the simultaneous exchanges of each
+    # worker. `nic_time` is the time for which an exchange occupies each worker's NIC.
     has_budget = view.total is not None or view.concurrency is not None
     if not has_budget and view.nic_time is None:
         # The edges share no limit, so each can run at its maximum rate.
@@ -131,7 +136,8 @@ def metropolis_plan(view: NetworkView) -> RatesPlan:
         uncapped = replace(view, max_rate=np.where(view.usable, NO_LIMIT, 0.0), nic_time=None)
         rate = np.minimum(rate, scale_to_limits(uncapped, metropolis_weights(view) / duration))
 
-    # Slow down only the edges at overloaded NICs.
+    # Slow down only the edges at overloaded NICs. Indexing the NICs' utilisations by `ends` gives
+    # [edge, end], so an edge's overload is that of its busier end, and at least 1.
     overload = nic_loads(view, rate)[view.ends].max(axis=1, initial=1)
     return RatesPlan(rate=rate / overload, dropped=forbidden(view))
 
@@ -144,7 +150,8 @@ def max_degree(instance: GossipRates, run: Run) -> Answer:
 def best_constant(instance: GossipRates, run: Run) -> Answer:
     """Return 2 / (lambda_2 + lambda_n) of the unweighted Laplacian for every edge.
 
-    For a Markov chain it is at most 1 over the largest degree.
+    If the weights are the transition probabilities of a Markov chain, the value is capped at 1 over
+    the largest degree, so that those of a node sum to at most 1.
     """
     return _apply_rule(instance, run, lambda view: best_multiple(view, view.usable.astype(float)))
 
@@ -187,7 +194,8 @@ def fastest_mixing(instance: GossipRates, run: Run) -> Answer:
     if answer.infeasible:
         return answer
 
-    # The dual solution for lambda_2 may also bound the instance's own objective.
+    # The dual solution for lambda_2 is an embedding of the nodes. `with_bound` derives from it a
+    # bound on the instance's own objective, if it can.
     proof = None
     if isinstance(answer.certificate, EmbeddingCertificate):
         proof = with_bound(instance.view, answer.certificate)
@@ -205,5 +213,6 @@ def _mixing_method(instance: GossipRates) -> Callable[[GossipRates, Run], Answer
 
 
 def _as_fastest_mixing(instance: GossipRates) -> GossipRates:
+    """Return a copy of the instance whose objective is to maximise lambda_2."""
     view: NetworkView = replace(instance.view, objective="fastest_mixing")
     return with_view(instance, view)

@@ -41,7 +41,7 @@ from planner.models.entanglement_scheduling.protocols.tree import ProtocolTree
 MIN_RATE = 1e-10
 """Required pairs per second in the published experiments; effectively no limit."""
 MAX_SUBPROBLEMS = 15_000
-"""Most pairs of subchain and target that one search solves before it gives up."""
+"""Most subproblems (a subchain with its requirements) that a search solves before it gives up."""
 MAPPED_CANDIDATES = 5
 """Candidates over two links that are mapped before the fastest is chosen."""
 
@@ -59,7 +59,7 @@ def published_protocol(
         return None
     try:
         return protocol_of(chain, map_tree(chain, tree))
-    except Unmappable:
+    except Unmappable:  # The tree cannot be scheduled on the chain's qubits.
         return None
 
 
@@ -97,6 +97,8 @@ class _SwapSchemeSearch:
 
     def __init__(self, chain: Chain) -> None:
         self.chain = chain
+
+        # `chain.settings` lists each link's operating points: a fidelity, with a rate and a duration.
         type_of = {settings: index for index, settings in enumerate(chain.settings)}
         self.link_type = tuple(type_of[settings] for settings in chain.settings)
         """Per link, a number that links with equal settings share."""
@@ -175,11 +177,12 @@ class _SwapSchemeSearch:
     ) -> list[_Split]:
         """Return the trees that swap at `pivot`, at most one for each number of pumping rounds.
 
-        The targets are derived backwards. For a number of rounds, `swapped_fidelity` is what the
+        Fidelities are derived backwards. For a number of rounds, `swapped_fidelity` is what the
         swap must give so that pumping reaches `fidelity`. Both sides then need `side_fidelity`,
         from which a swap of two equal pairs gives `swapped_fidelity`.
         """
-        # `is_slower` bounds estimated rates, so it cannot prune where true rates are compared.
+        # Over two links, `best_split` compares the true rates of mapped trees. `is_slower` bounds
+        # only the estimated rates, so it may prune only over more links.
         is_ranked_by_estimate = end - begin > 2
 
         # The pivot stores the pair of one side while the other side generates. With pumping, both
@@ -189,17 +192,18 @@ class _SwapSchemeSearch:
 
         splits: list[_Split] = []
         rounds = 0
-        # `target_before` returns `None` once it finds no fidelity that needs exactly `rounds`.
+        # The loop ends once no starting fidelity is found that needs exactly `rounds` rounds.
         while (swapped_fidelity := target_before(rounds, fidelity)) is not None:
             if rounds == 0:
                 side_storage, side_rate = storage_after_swap, rate
             else:
                 side_storage = storage_after_pumping
                 # Pumping takes rounds + 1 swapped pairs, so each side must be that much faster. The
-                # two divisors are taken from the published code.
+                # published code divides this by the pivot's communication qubits, and by 2.
                 side_rate = rate * (rounds + 1) / self.chain.communication[pivot] / 2
 
             if min(side_storage[begin], side_storage[end]) < 0:
+                # An end node has too few storage qubits.
                 return []  # As in the published code, this also discards the trees found so far.
             if is_ranked_by_estimate and self.is_slower(begin, pivot, end, rounds, splits):
                 break
@@ -230,7 +234,8 @@ class _SwapSchemeSearch:
         if len(links) == 1:
             return max(setting.rate for setting in links[0])
 
-        # A schedule lasts at least as long as the slowest link and one swap.
+        # A schedule lasts at least as long as the slowest link at its fastest setting, and one
+        # swap. Durations are in time slots of `physics.slot` seconds.
         slots = max(min(setting.slots for setting in settings) for settings in links)
         return 1.0 / ((slots + self.chain.physics.swap_slots) * self.chain.physics.slot)
 

@@ -7,8 +7,9 @@ time, in seconds per iteration, is first a cheap estimate and later a simulated 
   would mislead.
 - `improve_partition` moves single layers, and records the simulated plans in the search.
 
-`search.objective` is the best time so far. The arguments of `search.spend` estimate the
-microseconds of the work beside them.
+`search.objective` is the best time so far. Effort is counted in *steps* of about a microsecond: the
+arguments of `search.spend` estimate the work beside them. Both it and `search.tick` raise an
+exception when the search must stop.
 """
 
 import math
@@ -49,7 +50,7 @@ def candidate_on(
     An arrangement gives the clusters of each stage. The candidate need not fit into memory.
     """
     search.spend(30 + 5 * len(arrangement))
-    places = arranger.places(arrangement)
+    places = arranger.places(arrangement)  # The GPUs of each stage.
     if places is None:
         return None
 
@@ -96,7 +97,10 @@ def _needs_simulation(search: LayoutState, candidate: Candidate, *, compares_war
 def _partition(
     search: LayoutState, pipeline: PlacedPipeline, placement: Hashable
 ) -> Candidate | None:
-    """Return a balanced partition, improved by local search if the model's layers differ."""
+    """Return a balanced partition, improved by local search if the model's layers differ.
+
+    `placement` identifies the pipeline's GPUs and warm-up, as a key for the cache.
+    """
     candidate = _memoised(search, partial(balanced_partition, pipeline), pipeline, placement)
 
     kind_of_layer = search.view.prices.kinds  # Such as dense or MoE, numbered from 0.
@@ -113,9 +117,12 @@ def _partition(
 
 
 def _balancing_steps(pipeline: PlacedPipeline, *, has_equal_layers: bool) -> int:
-    """Return the effort to count for `balanced_partition`: only that of its final bisection."""
+    """Return the steps to count for one call of `balanced_partition`.
+
+    Only its bisection is counted, which it runs for unequal layers without interleaving.
+    """
     if has_equal_layers or pipeline.chunks > 1:
-        return 0  # There is no bisection in these cases.
+        return 0
     cost_table_entries = pipeline.handoff.size  # Recomputations times clusters times stages.
     return 400 + 60 * cost_table_entries
 
@@ -123,7 +130,7 @@ def _balancing_steps(pipeline: PlacedPipeline, *, has_equal_layers: bool) -> int
 def _memoised(
     search: LayoutState, heuristic: partial[Any], pipeline: PlacedPipeline, placement: Hashable
 ) -> Candidate | None:
-    """Run a partitioning heuristic once per placement, for all searches that share a table.
+    """Return the result of a partitioning heuristic, from a cache that several searches share.
 
     A repetition counts the same effort, so that no answer depends on earlier searches.
     """
@@ -137,7 +144,7 @@ def _memoised(
     steps_before = search.steps
     candidate: Candidate | None = heuristic()
     if candidate and len(cache) < parameters.KEPT_PARTITIONS:
-        # A copy, or the row would keep all partitions of its batch in memory.
+        # `layers` may be a view of a large batch of partitions, which a copy does not keep alive.
         cache[key] = candidate.time, candidate.layers.copy(), search.steps - steps_before
     return candidate
 
@@ -173,6 +180,6 @@ def improve_partition(search: LayoutState, candidate: Candidate, margin: float) 
         best_layers = partitions[promising[times.argmin()]]
         search.record(Candidate(best_time, pipeline, best_layers))
         if best_time > parameters.PROMISING_RATIO * search.objective * (1 + margin):
-            break
+            break  # The plan trails the best too far for further moves to be worth trying.
 
         partitions = neighbours(pipeline, best_layers)

@@ -35,13 +35,16 @@ from planner.models.heterogeneous_training.view import View
 
 # Tuning values.
 _MAX_ENTRIES = 20_000_000
-"""The limit on the entries of all tables, of which there is one per family of configurations."""
+"""The most entries of all cost tables together. One table is counted per *family*, which is a
+choice of parallelism degrees; families that are bounded together count once."""
 _MIN_FAMILIES = 50
 """This many families are assumed at least, which also limits the size of a single table."""
 
 
 class Pools:
     """The pools of an instance with profiled layers, and their kinds of stage.
+
+    A *kind* of stage is a pool with a tensor-parallel (TP) degree and a kind of recomputation.
 
     The relaxation assigns no GPUs to stages. It only requires that the stages confined to a set of
     clusters need no more GPUs than the set has. Each such set is called a *limit*.
@@ -62,12 +65,14 @@ class Pools:
     demand
         The GPUs that one replica of a stage takes from each limit, as `[kind, limit]`.
     tables
-        Returns the `StageTables` for a micro-batch size and the bytes of state per parameter.
+        A cached function of the micro-batch size and the bytes of state per parameter. It returns
+        the lowest costs of each kind of stage, for every range of layers.
     """
 
     def __init__(self, view: View) -> None:
         self.view = view
 
+        # The GPU seconds per sample on each available cluster; infinite if it cannot run the model.
         all_seconds = {cluster: sample_seconds(view, cluster) for cluster in view.alive}
         seconds = {cluster: time for cluster, time in all_seconds.items() if time < np.inf}
         clusters = list(seconds)
@@ -109,6 +114,7 @@ class Pools:
 
         pools = []
         for area, tier in product(areas, tiers):
+            # A stage of the pool has all its replicas in `members`, and at least one in `slowest`.
             members = tuple(x for x in clusters if self.region[x] in area and self.tier[x] <= tier)
             slowest = tuple(cluster for cluster in members if self.tier[cluster] == tier)
             spans_regions = len({self.region[cluster] for cluster in members}) > 1
@@ -124,11 +130,13 @@ class Pools:
     def is_tractable(self) -> bool:
         """Whether there is any kind of stage, and the tables are small enough to be made."""
         family_count = max(sum(1 for _ in family_groups(self.view)), _MIN_FAMILIES)
+
+        # A table has an entry for each kind of stage, and each start and end of a range of layers.
         entries = family_count * len(self.kinds) * (self.view.layers + 1) ** 2
         return 0 < entries <= _MAX_ENTRIES
 
     def supply(self, data: int) -> IntArray:
-        """Return the GPUs in each of `limits` that one of `data` replicas can have."""
+        """Return the GPUs in each of `limits` that one replica can have, at the DP degree `data`."""
         gpus = [cluster.gpus for cluster in self.view.clusters]
         if not self.view.may_mix:  # A stage then takes a multiple of `data` from one cluster.
             gpus = [count - count % data for count in gpus]
