@@ -7,6 +7,9 @@ does.
 
 `Widths` describes one kind of layer, and a `Projection` is one of its matrices. A model's "family"
 is the table of its module names, from `hf_modules.toml`.
+
+An adapter selects matrices either by role (`targets`, such as `q`), or by PEFT's `target_modules`.
+`adapter.named_targets` has the latter, and is `None` if the roles apply.
 """
 
 import functools
@@ -44,7 +47,7 @@ def _matches(names: Names, path: str) -> bool:
 
 def _paths(widths: Widths, matrix: Projection) -> list[str]:
     """Return the full path of a matrix in each layer of a kind."""
-    prefix = family_of(widths.model)["layers"]
+    prefix = family_of(widths.model)["layers"]  # Such as `model.layers`.
     return [f"{prefix}.{layer}.{matrix.path}" for layer in widths.layers]
 
 
@@ -62,6 +65,8 @@ def module_names(model: Transformer, adapter: Adapter) -> Names:
         return _names_matching(model, targets) if family["renamed"] else targets
 
     matrices = [matrix for kind in widths_of(model).kinds for matrix in kind.projections]
+
+    # The kind "linear" is exactly `nn.Linear`, and "subclass" is derived from it.
     linear = [_last_word(matrix.path) for matrix in matrices if matrix.kind in _LINEAR_KINDS]
     plain_linear = [_last_word(matrix.path) for matrix in matrices if matrix.kind == "linear"]
     shorthands = {
@@ -111,9 +116,10 @@ def _translated_names(model: Transformer, names: Names) -> list[str]:
 
 def _is_target(adapter: Adapter, names: Names, matrix: Projection, path: str, weight: str) -> bool:
     """Return whether the matrix at `path`, with the parameter `weight`, is selected directly."""
+    # PEFT's `target_parameters` selects parameters, such as stacked experts, instead of modules.
     by_parameter = _matches(adapter.target_parameters, weight)
 
-    # A job lists either roles, such as `q`, or PEFT's `target_modules`, which are the `names`.
+    # `matrix.targets` has the roles of the matrix, and `names` the expanded `target_modules`.
     if adapter.named_targets is None:
         by_role = not set(matrix.targets).isdisjoint(adapter.targets)
         return by_parameter or by_role
@@ -150,7 +156,8 @@ def _adapter_sizes(widths: Widths, adapter: Adapter, fuses: bool) -> Mapping[Pro
             module = path
             weight = f"{path}.weight"
 
-        # With the dots, a name matches the module itself or any module above it.
+        # PEFT's `modules_to_save` are trained in full. With the dots, such a name matches the
+        # module itself or any module above it.
         is_trained_in_full = any(f"{name}." in f"{module}." for name in adapter.modules_to_save)
         if is_trained_in_full:
             return stacked_count * matrix.inputs * matrix.outputs
@@ -170,9 +177,9 @@ def _adapter_sizes(widths: Widths, adapter: Adapter, fuses: bool) -> Mapping[Pro
 
 def _fused_by_input(widths: Widths) -> Iterable[Projection]:
     """Return the adaptable matrices of Megatron-LM, which fuses those that read the same tensor."""
-    by_source: dict[str, Projection] = {}
+    by_source: dict[str, Projection] = {}  # By the name of the tensor that a matrix reads.
     for matrix in widths.projections:
-        if not matrix.targets:
+        if not matrix.targets:  # No role selects this matrix.
             continue
         if matrix.source in by_source:
             by_source[matrix.source] = by_source[matrix.source].joined(matrix)
@@ -241,7 +248,8 @@ def trained_copies(model: Transformer, recipe: Recipe) -> list[int]:
     paths = {"embedding": family_of(model)["embedding"], "output": "lm_head"}
     matrix_size = model.vocabulary * model.hidden
     full_sizes = {"embedding": matrix_size, "output": matrix_size}
-    # The output layer may have a bias, which the settings record only as an unsupported key.
+    # The output layer may have a bias. The model has no field for it, so the only trace is the key
+    # `lm_head_bias` among the keys of its `config.json` that were not supported.
     if model.settings is not None and "lm_head_bias" in model.settings.unsupported:
         full_sizes["output"] += model.vocabulary
 
@@ -257,7 +265,7 @@ def trained_copies(model: Transformer, recipe: Recipe) -> list[int]:
 
 
 def trainable_parameters(model: Transformer, recipe: Recipe) -> int:
-    """Return the parameters that the optimizer updates, without prediction layers."""
+    """Return the parameters that the optimizer updates, without multi-token prediction layers."""
     if recipe.adapter is None:
         return model.parameters
     kinds = widths_of(model).kinds

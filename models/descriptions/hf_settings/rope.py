@@ -6,6 +6,9 @@ model types also have layers without RoPE. Each key has the meaning that `transf
 `config.values` has the keys of the file, `config.traits` what `hf_types.toml` says about its model
 type, and `settings` the fields that have been read so far. A key whose value the settings cannot
 hold is added to `config.unsupported`: such a model can be planned, but gets no launch file.
+
+`settings.put(field, key, value)` sets a field unless the value is `None`. It records the file's
+`key` in `settings.origins`, for error messages.
 """
 
 from collections.abc import Mapping
@@ -46,7 +49,8 @@ _WITHOUT_EFFECT = (
     "max_position_embeddings",
     _ORIGINAL_LENGTH,
 )
-"""Keys of RoPE that may be left over. On text, multimodal RoPE is ordinary RoPE."""
+"""Keys that may stay unread without being unsupported. On text, multimodal RoPE (`mrope`) is
+ordinary RoPE."""
 _OPTIONAL_SCALING_KEYS = frozenset(_SCALING_KEYS["yarn"])
 """The parameters of scaling that a file may omit."""
 _MAX_KEY_LENGTH = 100
@@ -57,7 +61,8 @@ def read_rope(settings: SettingsDraft, config: Config, shape: Mapping[str, Any])
     """Read the base of RoPE, the rotated share of a head, and the scaling for long contexts.
 
     Older files describe these in the section `rope_scaling`, and transformers 5 writes
-    `rope_parameters` instead. If a file has both, the old section wins.
+    `rope_parameters` instead. If a file has both, the old section wins. `shape` has the model's
+    dimensions, of which only the head size is used.
     """
     old_style = _mapping("rope_scaling", config.values.get("rope_scaling"))
     new_style = _mapping("rope_parameters", config.values.get("rope_parameters"))
@@ -65,11 +70,13 @@ def read_rope(settings: SettingsDraft, config: Config, shape: Mapping[str, Any])
 
     # `unread` has the entries that apply. They are removed as they are read.
     if new_style.keys() & {"full_attention", "sliding_attention"}:
-        # The layers with and without a window have separate parameters.
+        # The layers with and without a sliding window have separate parameters. The rest of this
+        # function reads those for full attention, which the old section overrides key by key.
         _read_window_rope(settings, config, new_style.get("sliding_attention"))
         full_attention = _mapping(f"{section}.full_attention", new_style.get("full_attention"))
         unread = (full_attention | old_style) or new_style
     else:
+        # A file without either section gets the defaults of its model type.
         unread = old_style or new_style or dict(config.traits.get("rope_parameters", {}))
 
     # Even where the old section wins, the new one supplies these two values if the old lacks them.
@@ -79,6 +86,7 @@ def read_rope(settings: SettingsDraft, config: Config, shape: Mapping[str, Any])
     _read_rotary_dim(settings, config, shape["head_size"])
     _read_rope_share(settings, config, section, share)
 
+    # With this key, Ministral 3 scales up the queries at positions beyond the original length.
     if config.type == "ministral3" and unread.pop("llama_4_scaling_beta", None):
         original_length = unread.get(_ORIGINAL_LENGTH, 1)
         settings.put("query_scaling_after", f"{section}.{_ORIGINAL_LENGTH}", original_length)
@@ -126,6 +134,7 @@ def _read_rotary_dim(settings: SettingsDraft, config: Config, head_size: int | N
 
 def _read_rope_share(settings: SettingsDraft, config: Config, section: str, share: object) -> None:
     """Set the rotated share of a head; `share` is the `partial_rotary_factor` in `section`."""
+    # A model type has a default for the share only if it can rotate part of a head.
     can_rotate_part = "rope_share" in config.traits["settings"]
     if can_rotate_part:
         settings.put("rope_share", f"{section}.partial_rotary_factor", share)
@@ -152,7 +161,8 @@ def _read_scaling(settings: SettingsDraft, kind: str, section: str, unread: dict
     context_length = settings.checked().context_length or 1
     settings.fields["rope_scaling"] = {"kind": kind}
 
-    # These kinds extend the context from an original length.
+    # These kinds extend the context from an original length, by default the model's own context.
+    # For two of them, the factor defaults to the ratio of the two lengths.
     if kind in ("llama3", "yarn", "longrope"):
         key_path = f"{section}.{_ORIGINAL_LENGTH}"
         given_length = _original_length(settings.config, key_path, unread.get(_ORIGINAL_LENGTH))
@@ -169,7 +179,10 @@ def _read_scaling(settings: SettingsDraft, kind: str, section: str, unread: dict
 
 
 def _original_length(config: Config, key_path: str, in_section: object) -> int | None:
-    """Return the original length at the file's top level (as in Phi-3), or else `in_section`."""
+    """Return the original length at the file's top level (as in Phi-3), or else `in_section`.
+
+    `in_section` is the value in the RoPE section, and `key_path` its name for error messages.
+    """
     # `optional` validates only top-level values, so the section's value is stored as one.
     config.values[key_path] = in_section
     return config.optional(_ORIGINAL_LENGTH, key_path, least=1)

@@ -3,7 +3,11 @@
 A demand repeats its protocol once per period, in one or more parallel attempts (lanes). Its
 scheduled rate is the attempts per second. If `view.counts_pairs`, a requested rate counts delivered
 pairs, and the lanes make up for failed attempts. Otherwise it counts attempts, and there is one
-lane. Arrays have one entry per admitted demand.
+lane.
+
+The schedule repeats after `view.hyperperiod` slots of `view.slot` seconds. A timetable has one entry
+per admitted demand: its index in `view.demands`, its `count` of repetitions per hyperperiod, and its
+`lanes`. The arrays that are returned have the same entries.
 """
 
 from collections.abc import Iterator, Sequence
@@ -17,6 +21,7 @@ from planner.models.entanglement_scheduling.evaluation.timetable import Timetabl
 from planner.models.entanglement_scheduling.protocols.quality import Quality
 from planner.models.entanglement_scheduling.view import View
 
+# For the reference manual: the meaning of each violation code, and an example.
 VIOLATIONS = {
     "rate-missed": (
         "A demand gets less than its rate: too few lanes fit, or a schedule stored by an "
@@ -50,19 +55,26 @@ def credited_rates(view: View, timetable: Timetable) -> FloatArray:
 def lane_violations(
     view: View, timetable: Timetable, qualities: Sequence[Quality]
 ) -> Iterator[Violation]:
-    """Yield the demands whose lanes no longer deliver their rate because the protocol pauses."""
+    """Yield the demands whose lanes no longer deliver their rate because the protocol pauses.
+
+    `qualities` has each admitted demand's probability of `success`, with the pauses included.
+    """
     admitted = zip(timetable.demand.tolist(), timetable.shapes, qualities, strict=True)
     for demand, shape, quality in admitted:
         spec = view.demands[demand]
-        # The result is `None` if the request needs more lanes than the plan has.
-        if spec.request.lanes(quality.success, spec.period, limit=shape.lanes) is None:
+        needed_lanes = spec.request.lanes(quality.success, spec.period, limit=shape.lanes)
+        if needed_lanes is None:  # The requested rate needs more than the plan's `shape.lanes`.
             where = f"pauses make too many attempts of {spec.name} fail"
             yield Violation(code="rate-missed", constraint=f"{spec.field}.rate", where=where)
 
 
 def rate_violations(view: View, timetable: Timetable) -> Iterator[Violation]:
-    """Yield the admitted demands with too few repetitions for their requested rate."""
-    if view.counts_pairs:  # The lanes follow from the rate.
+    """Yield the admitted demands with too few repetitions for their requested rate.
+
+    Periods are rounded down to whole slots, which meets every rate. An earlier version could round
+    them up, so a schedule that it stored may fall short.
+    """
+    if view.counts_pairs:  # The number of lanes, not of repetitions, then has to meet the rate.
         return
 
     for demand, count in zip(timetable.demand.tolist(), timetable.count.tolist(), strict=True):
@@ -83,7 +95,7 @@ def rate_violations(view: View, timetable: Timetable) -> Iterator[Violation]:
 def period_notes(view: View) -> tuple[str, ...]:
     """Return sentences on periods that were rounded down or shortened, if there are any."""
     faster = [spec for spec in view.demands if spec.is_faster_than_requested]
-    if view.is_rigid or not faster:
+    if view.is_rigid or not faster:  # Rigid tasks are given with periods instead of rates.
         return ()
 
     faster.sort(key=lambda spec: spec.requested_rate / spec.rate)  # The largest rise comes first.

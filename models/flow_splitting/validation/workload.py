@@ -3,7 +3,8 @@
 A flow is a message between hosts, leaves or nodes of a graph. A demand is an entry of a traffic
 matrix between leaves or nodes. Either may come from a sidecar, which is a CSV or NPZ file. Each
 check yields all its errors. `loc` is the path of the offending field, and `kind` is the word that
-messages use for an endpoint.
+messages use for an endpoint. If an instance is `normalised`, its sizes and rates have no units.
+A *fabric* is a leaf-spine topology, as opposed to a general graph.
 """
 
 import itertools
@@ -22,6 +23,7 @@ from planner.models.topologies.fabrics.leaf_spine import LeafSpine
 from planner.models.topologies.fabrics.validation.links import Loc
 from planner.models.topologies.naming import Naming, unknown_node
 
+# For the reference manual: the meaning of each error code, an example, and the fix.
 INPUT_ERRORS = {
     "self-flow": (
         "A flow or demand goes from a node to itself.",
@@ -51,7 +53,9 @@ INPUT_ERRORS = {
 }
 
 FORMS = ("flows", "flow_table", "demands", "collective", "training", "jobs")
+"""The fields of a workload, of which exactly one must be given."""
 DEMAND_FORMS = ("uniform", "pairs", "matrix", "table")
+"""The same for the fields of `demands`."""
 
 
 def check_workload(
@@ -91,7 +95,10 @@ def _self_flow(loc: Loc, name: str) -> Issue:
 
 
 def _end_names(topology: LeafSpine | Graph) -> tuple[str, tuple[Naming, ...]]:
-    """Return what the ends of a flow are called, and the names they may have."""
+    """Return what the ends of a flow are called, and the names they may have.
+
+    A `Naming` is a sequence of names, whose `find` returns the position of a name or `None`.
+    """
     if isinstance(topology, LeafSpine):
         return "host or leaf", (topology.host_names(), topology.leaf_names())
     return "node", (topology.node_names(),)
@@ -134,6 +141,8 @@ def _check_flow_table(
         yield error.issue
         return
 
+    # `rows` has an array per column, with the ends as positions in `names`. For the messages,
+    # `sidecar.content.place` says where a row stands in the file.
     self_flows = (rows.source == rows.target).nonzero()[0]
     if len(self_flows):
         name = names[int(rows.source[self_flows[0]])]
@@ -184,7 +193,7 @@ def _check_demands(
         yield _empty((*loc, "uniform"))
     for number, demand in enumerate(demands.pairs):
         yield from _check_pair(demand, (*loc, "pairs", number), names, kind)
-    if demands._has_rates:
+    if demands._has_rates:  # Some amount is a steady rate, such as 1 GB/s, instead of a size.
         yield from _check_rates(demands, (*loc, given[0]), is_fabric=is_fabric)
     if demands.matrix is not None:
         yield from _check_matrix(demands.matrix, (*loc, "matrix"), len(names), kind)
@@ -222,7 +231,8 @@ def _check_rates(demands: Demands, loc: Loc, *, is_fabric: bool) -> Iterator[Iss
         first_conflict = max(with_rate[0], with_size[0])
         yield _size_and_rate((*pairs_loc, first_conflict))
 
-    # A zero in a matrix needs no unit, so it is neither a size nor a rate.
+    # The rates in a matrix have the type `PerSecond`, and any other amount is a size. Only a zero
+    # needs no unit, and so is neither.
     amounts = itertools.chain.from_iterable(demands.matrix or ())
     if any(amount != 0 and not isinstance(amount, PerSecond) for amount in amounts):
         yield _size_and_rate(("workload", "demands", "matrix"))
@@ -264,11 +274,14 @@ def _has_traffic(matrix: tuple[tuple[float, ...], ...]) -> bool:
 def _check_demand_table(
     sidecar: Sidecar, rate_column: str | None, names: Naming, kind: str, *, normalised: bool
 ) -> Iterator[Issue]:
+    """Check a file of demands; `rate_column` names its column of rates, or is `None` for sizes."""
     loc = ("workload", "demands", "table")
     try:
         rows = read_rows(sidecar, loc, names, kind, normalised=normalised, rates=rate_column)
     except TableError as error:
         yield error.issue
         return
+
+    # As on the diagonal of a matrix, an entry from a node to itself is allowed, but is no traffic.
     if not rows.size[rows.source != rows.target].sum() > 0:
         yield _empty(loc)

@@ -1,8 +1,9 @@
 """The `Builder` of `planner.formulate`: an integer program for the degrees of a given plan.
 
-The user gives a plan `around`, whose parallelism degrees stay fixed. Under cost model 2, its GPUs
-stay fixed too, and the program (`layer_partition`) chooses the layers of each stage. With tables of
-per-layer costs, the program (`stage_assignment`) chooses both GPUs and layers.
+The user gives a plan `around`, whose parallelism degrees stay fixed. The program depends on how the
+instance prices a stage. If it prices whole parallel layouts of a transformer (`prices_layouts`),
+the plan's GPUs stay fixed too, and the program chooses the layers of each stage. With tables of
+per-layer costs, it chooses both GPUs and layers.
 
 This module wraps either program as a `Formulation`. That names the variables which users may
 constrain, says in `scope` which plans the program covers and in `accuracy` whether its objective is
@@ -48,10 +49,13 @@ def layout_formulation(view: View, around: PipelinePlan) -> Formulation:
     extra_warmup = [stage.extra_warmup for stage in around.stages]
     degrees = Degrees.of(around)
     if "recompute" in view.search.per_stage:
+        # Stages may differ in their recomputation, so each may take any allowed kind.
         degrees = degrees._replace(recomputes=tuple(view.recomputes))
     pipeline = PipelineFactory(view).build(degrees, view.places(around), extra_warmup)
     if pipeline is None:
         raise CapabilityError("the stages of `around` are outside the search space")
+
+    # `FULL` sets the largest sizes up to which the program is exact.
     program = partition_ilp(pipeline, FULL)
 
     # The public variables: a binary per stage and layer count, and each stage's layer count.
@@ -63,8 +67,10 @@ def layout_formulation(view: View, around: PipelinePlan) -> Formulation:
         layers[stage] = lpSum(count * binary for count, binary in binaries.items())
 
     scope = "the layers of each stage, for the degrees, GPUs and warm-up of one plan"
+
+    # Each `estimate` is a text on why the stage costs, or the schedule, are not exact; else `None`.
     approximations = [reason for reason in (program.estimate, program.schedule.estimate) if reason]
-    if view.corrections.ran:
+    if view.corrections.ran:  # The user has given measured times of some plans.
         approximations.append("measured plans are priced as untried ones")
 
     return Formulation(
@@ -93,7 +99,7 @@ def _partition_agreement(
         for (stage, count), binary in has_layers.items()
     ]
 
-    # The precedence rows only compute the time, and exclude no plan.
+    # Name the rows that order the passes. They only compute the time, and exclude no plan.
     names = (row.name for row in problem.constraints())
     timing_rows = {name for name in names if name.startswith("precedence_")}
     return Agreement(weights, timing_rows)
@@ -111,6 +117,8 @@ def per_layer_formulation(view: View, around: PipelinePlan) -> Formulation:
 
     graph = _full_stage_graph(view, around)
     program = stage_assignment_ilp(graph, [stage.extra_warmup for stage in around.stages], FULL)
+
+    # `picks` has a list of binaries for each stage, with one for each candidate that fits.
     if not all(program.picks):
         raise CapabilityError("no stage fits with the warm-up of `around`; give another plan")
 
@@ -121,6 +129,7 @@ def per_layer_formulation(view: View, around: PipelinePlan) -> Formulation:
     cluster_terms: dict[tuple[int, str], list[Any]] = defaultdict(list)
     for stage, (candidates, binaries) in enumerate(zip(program.stages, program.picks, strict=True)):
         for index, binary in enumerate(binaries):
+            # A candidate's `state` says which GPUs it has; `parts` lists these by cluster.
             place = graph.tables.placements.states[candidates.state[index]].place
             clusters = [view.clusters[part.cluster].name for part in place.parts]
             first, end = int(candidates.start[index]), int(candidates.end[index])
@@ -139,7 +148,7 @@ def per_layer_formulation(view: View, around: PipelinePlan) -> Formulation:
     if not is_contiguous_placement(view, view.places(around)):
         accuracy = "restriction"
         scope += "; the given plan places its stages otherwise, and may be faster"
-    if program.schedule.estimate:
+    if program.schedule.estimate:  # A text on why the objective is not the exact time.
         accuracy = "approximation"
         scope += f"; {program.schedule.estimate}"
 
@@ -159,12 +168,14 @@ def per_layer_formulation(view: View, around: PipelinePlan) -> Formulation:
         scale=program.schedule.unit,
         accuracy=accuracy,
         scope=scope,
+        # A trail lists the chosen candidates of several plans; here it holds only plan 0.
         decode=lambda _: graph.plan(chosen_trail(program), 0),
     )
 
 
 def _full_stage_graph(view: View, around: PipelinePlan) -> StageGraph:
     """Return all candidate stages for the degrees of a plan, however slow they are."""
+    # A configuration is a choice of degrees, and `bound` is a lower bound on the time of its plans.
     for bound, config in bounded_configurations(view):
         if not _has_configuration(around, config):
             continue
@@ -173,6 +184,8 @@ def _full_stage_graph(view: View, around: PipelinePlan) -> StageGraph:
             graph = StageGraphBuilder(view).below(config, _CUTOFF_FACTOR * bound)
             if not graph.has_plans:
                 continue
+
+            # The program has a variable for each candidate stage, and each candidate boundary.
             boundary_count = sum(len(boundaries.busy) for boundaries in graph.boundaries)
             if graph.size + boundary_count <= MOST_VARIABLES:
                 return graph
