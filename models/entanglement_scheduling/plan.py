@@ -22,6 +22,7 @@ from planner.models.base.record import Index, Record
 Slots = Annotated[int, Field(strict=True, ge=0, le=1_000_000)]
 Value = TypeVar("Value")
 Hook = Callable[..., Value]
+"""A function of an instance and a plan, such as an evaluation."""
 
 
 class Link(Record):
@@ -35,7 +36,7 @@ class Link(Record):
     link: Index
     """Index of the link in the topology."""
     setting: Index
-    """Index of the capability in the link's list."""
+    """Index in the link's `capabilities`, each of which is a fidelity with a rate."""
     stored: tuple[bool, bool]
     """For each end of the link, whether its qubit of the pair moves to a storage qubit, which is
     then reserved from `start`. Otherwise it stays in the communication qubit until it is
@@ -79,8 +80,8 @@ class Protocol(Record):
 class SchedulePlan(Plan):
     """Which demands are admitted, the protocol of each, and every start within a hyperperiod.
 
-    Row r admits `demand[r]`; its H/p starts are listed in `start` after those of the rows before
-    it.
+    Row r admits `demand[r]`. With the period p, that demand runs H/p times in the hyperperiod of H
+    slots. `start` lists all starts of row 0, then those of row 1, and so on.
     """
 
     kind: Literal["schedule"] = "schedule"
@@ -97,14 +98,15 @@ class SchedulePlan(Plan):
 class PreemptedPlan(Plan):
     """A schedule whose protocols may pause; qubits that are held across a pause stay held.
 
-    Piece i runs the slots `begin[i]` to `end[i]` of a repetition's protocol from `start[i]` on.
+    A piece is a part of one repetition that runs without a pause. Piece i runs the protocol's own
+    slots from `begin[i]` up to `end[i]`, and does so from the timetable's slot `start[i]` on.
     """
 
     kind: Literal["preempted"] = "preempted"
     demand: Integers
     """(rows,): indices of the admitted demands, ascending."""
     row: Integers
-    """(pieces,): row of each piece."""
+    """(pieces,): the demand of each piece, as an index in `demand`."""
     repetition: Integers
     """(pieces,): repetition of each piece within the hyperperiod, from 0."""
     begin: Integers
@@ -122,7 +124,7 @@ class Reservation(Record):
     links: Annotated[tuple[Index, ...], Field(min_length=1, max_length=100_000)]
     """The route, in order from the node that requests the reservation."""
     settings: tuple[Index, ...]
-    """For each of these links, the index of the capability in its list."""
+    """For each of these links, the index in its `capabilities` (pairs of fidelity and rate)."""
     memories: Annotated[Slots, Field(ge=1)]
     """Communication qubits at each end node; every node between them holds twice as many."""
     reverse: bool = False
@@ -182,7 +184,7 @@ def changes(old: Plan, new: Plan) -> int | None:
 
 
 def _protocols(plan: SchedulePlan) -> list[object]:
-    """Return the protocol of each row; an invalid index stands for itself."""
+    """Return the protocol of each row, or its index if that is out of range, for comparison."""
     if plan.protocol is None:
         return [None] * len(plan.demand)
     known = dict(enumerate(plan.protocols))

@@ -1,7 +1,8 @@
 """Vectorised evaluation of the two kinds of plan that only assign memories, and have no timetable.
 
 A memory is a communication qubit. An array form encodes a plan as an integer vector, and its
-`score` returns the objective and feasibility of a stack of such vectors.
+`score` returns the objective and feasibility of a stack of such vectors. Its `axes` name the entries
+of the vector, and `work_size` is the entries per plan of the largest temporary array.
 
 - `RouteMemories` is for standing reservations, in which a demand keeps its own memories along a
   route. The vector has the size of each reservation. Its link settings are fixed: they come from a
@@ -43,7 +44,7 @@ class RouteMemories(ArrayForm):
     def __init__(self, instance: EntanglementScheduling, around: ReservationPlan) -> None:
         self._view = view = instance.view
         evaluation = evaluate_reservations(instance, around)
-        is_malformed = not evaluation.metrics
+        is_malformed = not evaluation.metrics  # Only a well-formed plan gets metrics.
         if is_malformed:
             raise CapabilityError(
                 f"the plan does not fit the instance: {evaluation.violations[0].where}"
@@ -72,6 +73,9 @@ class RouteMemories(ArrayForm):
     def score(self, plans: IntArray) -> Scores:
         """Check the rates, fidelities and qubits of `plans[plan, reservation]`."""
         view = self._view
+
+        # The product is the memories held, as [plan, node]. `affords` tests whether the nodes can
+        # have that many, given the network's spare qubits.
         feasible = view.network.affords(plans @ self._held)
 
         # Add up the promised rates [plan, demand], with one prediction per route and distinct size.
@@ -79,6 +83,7 @@ class RouteMemories(ArrayForm):
         for route, memories in zip(self._routes, plans.T, strict=True):
             _, _, min_fidelity = view.demands[route.demand].ends_and_fidelity
             for size in set(memories.tolist()) - {0}:
+                # The promise is the predicted rate and fidelity, less safety margins.
                 promise = predicted(view, route, size).promised()
                 has_size = memories == size
                 rate[has_size, route.demand] += promise.rate
@@ -90,6 +95,8 @@ class RouteMemories(ArrayForm):
         must_be_served = admitted | [spec.mandatory for spec in view.demands]
         required_rate = np.where(must_be_served, view.rate * (1 - COMBINATORIAL), 0)
         feasible &= (rate >= required_rate).all(axis=1)
+
+        # Each admitted demand adds its value to the objective: 1, its weight or its rate.
         return Scores(admitted @ demand_values(view), feasible)
 
     def plan(self, array: IntArray) -> ReservationPlan:
@@ -124,10 +131,16 @@ class Memories(ArrayForm):
     def score(self, plans: IntArray) -> Scores:
         """Predict the grants per hour of `plans[plan, router]`."""
         network = self._network
+
+        # Each router has between `minimum` and `communication` memories.
         allowed = plans.clip(network.minimum, network.communication)
+
+        # The steady state of the loss network gives the requests that are granted per second, as
+        # [plan, route].
         grants = per_hour(equilibrium(self._traffic, allowed).grants.sum(axis=1))
 
-        # A plan outside a router's limits has no value; one over the budget is only infeasible.
+        # A plan outside a router's limits has no value. One that takes more spare qubits than the
+        # network `affords` has a value, but is infeasible.
         in_limits = (plans == allowed).all(axis=1)
         return Scores(np.where(in_limits, grants, np.nan), in_limits & network.affords(plans))
 

@@ -1,5 +1,8 @@
 """Certificates: a lower-bound proof for each step, or a flow that has no path.
 
+A step is a set of concurrent flows, and a subflow is the part of a flow that takes one path. The
+`value` of a proof is a lower bound on the time of its step under any allowed routing. Verification
+recomputes it from the instance and the proof's other fields.
 `docs/problems/flow_splitting.md` gives the main arguments.
 """
 
@@ -32,8 +35,10 @@ class CountingProof(Record):
 class MetricProof(Record):
     """Lengths of uplinks and downlinks (dual variables of the flow LP).
 
-    Any non-negative lengths give a bound. Leaves and spines of one class share a length, which
-    keeps the proof small on symmetric fabrics.
+    Any non-negative lengths give a bound. With d_f the length of the shortest path of flow f, and
+    l_e that of link e, the time is at least sum_f (size_f d_f) / sum_e (rate_e l_e).
+
+    Leaves and spines of one class share a length, which keeps the proof small on symmetric fabrics.
     """
 
     proof: Literal["metric"] = "metric"
@@ -49,7 +54,10 @@ class MetricProof(Record):
 
 
 class ArcMetricProof(Record):
-    """One length per arc of a graph, or per link and direction of a fat-tree or of planes."""
+    """The bound of `MetricProof`, with a separate length for each link and direction.
+
+    It serves graphs, fat-trees and fabrics with several planes.
+    """
 
     proof: Literal["arc_metric"] = "arc_metric"
     value: float
@@ -67,7 +75,7 @@ class EnumerationProof(Record):
 
 
 class BudgetProof(Record):
-    """Any faster plan has more subflows than `limits` allow."""
+    """Any plan faster than `value` has more subflows than the instance's `limits` allow."""
 
     proof: Literal["budget"] = "budget"
     value: float
@@ -80,14 +88,14 @@ StepProof = Annotated[
 
 
 class BoundsCertificate(Certificate):
-    """Lower bounds on the objective and on the subflows of plans that reach it."""
+    """A lower bound on the objective, and possibly one on the number of subflows."""
 
     kind: Literal["bounds"] = "bounds"
     value: float
     """Lower bound on the objective: the bounds of the steps, weighted by their repeats."""
     steps: tuple[StepProof, ...]
     parts: int | None = None
-    """Lower bound on the subflows of any plan whose objective is at most `parts_at`."""
+    """Lower bound on the number of subflows of any plan whose objective is at most `parts_at`."""
     parts_at: float | None = None
 
 
@@ -97,7 +105,7 @@ class UnreachableCertificate(Certificate):
     kind: Literal["unreachable"] = "unreachable"
     step: int
     flow: int
-    """A flow of that step, numbered as in `Flows` or `AllPairs`."""
+    """Index of the flow in that step. An all-to-all orders its flows by source, then by target."""
 
 
 CERTIFICATES = (BoundsCertificate, UnreachableCertificate)

@@ -25,7 +25,12 @@ from planner.models.hierarchical_sharding.view import COLLECTIVES
 def from_table(instance: HierarchicalSharding, table: EditedTable) -> ShardingPlan:
     """Return the plan in the columns `state`, `over <level>` and, if present, the optional ones.
 
-    The rows of a share of a mixed plan have the same `layers`, and must agree on their bits.
+    - `layers` names the share of a row. Without it, the plan shards all layers alike.
+    - `schedule` is the index of the plan's micro-batch size and recomputation, by default 0.
+    - `<collective> bits` is the width to which a collective is quantised. The rows of a share must
+      agree on it.
+    - `kept for backward` says whether gathered parameters stay in memory for the backward pass.
+      It holds for a share if any of its rows says so.
     """
     view = instance.view
     rows_by_share = _rows_by_share(table)
@@ -33,6 +38,7 @@ def from_table(instance: HierarchicalSharding, table: EditedTable) -> ShardingPl
     if "schedule" in table:
         schedule = _common_value(table, "schedule", range(len(table)), "every row")
 
+    # The number of shards as [level][row]; `machine.names` lists the levels.
     degree_columns = [table.integers(f"over {level}").tolist() for level in view.machine.names]
     quantised = [name for name in COLLECTIVES if f"{name} bits" in table]
     is_kept = table.flags("kept for backward")
@@ -54,6 +60,7 @@ def from_table(instance: HierarchicalSharding, table: EditedTable) -> ShardingPl
 
     if "layers" not in table:
         if len(rows_by_share) > 1:
+            # Without labels, only a repeated state can have begun a second share.
             repeated_row = rows_by_share[1]["parameters"]
             raise table.error(repeated_row, "state", "it is listed twice", "Keep one.")
         return UniformPlan(sharding=sharding(rows_by_share[0]), schedule=schedule)
@@ -85,7 +92,9 @@ def _rows_by_share(table: EditedTable) -> list[dict[str, int]]:
     """Return the row of each state, for each share; a state that repeats begins another share."""
     labels = table.texts("layers") if "layers" in table else [""] * len(table)
     shares: list[dict[str, int]] = []
-    current_share: dict[str, dict[str, int]] = {}  # By label.
+    current_share: dict[str, dict[str, int]] = {}  # For each label, the last share that has it.
+
+    # `positions` gives the index in `STATES` of each row's state, and rejects unknown states.
     for row, position in enumerate(table.positions("state", STATES)):
         label = labels[row]
         state = STATES[position]
@@ -94,7 +103,7 @@ def _rows_by_share(table: EditedTable) -> list[dict[str, int]]:
             shares.append(current_share[label])
         current_share[label][state] = row
 
-    # An empty table is reported as a share without rows.
+    # An empty table is checked as one share without rows, so that it gets the same error.
     for row_of in shares or [{}]:
         for state in ("parameters", "gradients", "optimizer"):
             if state not in row_of:

@@ -4,6 +4,9 @@ lambda_2 is the algebraic connectivity of the selected edges, each at its maximu
 relaxation, the fractions lie in [0, 1] and sum to at most the number of edges to select (Ghosh and
 Boyd 2006). Each dual iterate of the interior-point method is an embedding of the nodes, whose
 Rayleigh quotient bounds lambda_2 of all integral selections from above.
+
+Branch and bound solves this relaxation for each subproblem of its tree. The graph has n nodes and
+m edges, and an embedding has r dimensions.
 """
 
 from collections.abc import Callable
@@ -43,6 +46,7 @@ class Relaxation:
     points: FloatArray | None = None
     """The embedding that gives `bound`, shape (n, r); `None` if none was found."""
     bound: float = np.inf
+    """An upper bound on lambda_2 of every selection in the subproblem."""
 
 
 def solve_relaxation(
@@ -59,7 +63,8 @@ def solve_relaxation(
     view
         The network.
     subproblem
-        The edges that branching has included or excluded, and how many more may be selected.
+        The edges that branching has `included` or `excluded`, and the `count` of further edges that
+        may be selected.
     cutoff
         The bound that would prune the subproblem. The solve ends once it reaches this bound or,
         except at the root, once it clearly never will.
@@ -77,6 +82,9 @@ def solve_relaxation(
         max_rate=max_rate,
         max_edges=subproblem.count,
     )
+
+    # There is nothing to relax if no edge is left to select, or if the edges that are not excluded
+    # leave the graph disconnected.
     if subproblem.count <= 0 or component_count(view.nodes, view.ends[relaxed.usable]) > 1:
         return None
 
@@ -89,25 +97,29 @@ def solve_relaxation(
     if model is None or model.eigenvalue is None:
         return None
 
+    # `eigenvalue` is the matrix inequality on lambda_2, and `used` has the edge of each variable.
     eigenvalue, used = model.eigenvalue, model.used
     barrier_degree = model.program.barrier_degree
-    is_inner_node = gap > ROOT_GAP
+    is_below_root = gap > ROOT_GAP
     best = Relaxation(np.zeros(view.edges))
 
     def on_iterate(z: FloatArray, mu: float) -> bool:
-        """Update `best` from the iterate z, and return whether to stop."""
+        """Update `best` from the iterate z with the barrier parameter mu; return whether to stop."""
         # The program minimises tau, subject to lambda_2 >= 1 for the rates times tau. The iterate
-        # holds these scaled rates, and then tau. Each of the `barrier_degree` pairs of a slack and
-        # a multiplier adds mu to the duality gap on average, and dividing by tau makes it relative.
+        # holds these scaled rates, and then tau.
         scaled_rate, tau = z[:-1], float(z[-1])
+
+        # Each of the `barrier_degree` pairs of a slack and a multiplier adds mu to the duality gap
+        # on average, and dividing by tau makes the gap relative.
         duality_gap = mu * barrier_degree / tau
         if duality_gap > EXTRACTION_GAP:
             return stop()
         best.share[used] = np.clip(scaled_rate / tau / max_rate[used], 0.0, 1.0)
 
+        # The dual of the matrix inequality is the Gram matrix of the embedding, `points` (n, r).
         points = gram_factor(eigenvalue.dual)
-        if is_inner_node:
-            # The certificate stores an embedding for every leaf, so these must be small.
+        if is_below_root:
+            # The certificate stores an embedding for every pruned subproblem, so keep these small.
             variance = (points * points).sum(axis=0)
             points = points[:, variance > RANK_TOLERANCE * variance.max()]
         # The Rayleigh quotient of the embedding is a sum of one contribution per selected edge.
@@ -120,7 +132,7 @@ def solve_relaxation(
 
         # No bound can be lower than the value 1 / tau of the fractional selection. Once that is
         # clearly above the cutoff, further iterations cannot prune the subproblem.
-        cannot_prune = is_inner_node and 1 / tau > GIVE_UP_RATIO * cutoff
+        cannot_prune = is_below_root and 1 / tau > GIVE_UP_RATIO * cutoff
         return best.bound <= cutoff or duality_gap <= gap or stop() or cannot_prune
 
     follow_central_path(model.program, on_iterate)
