@@ -4,9 +4,9 @@ The constants are fitted to published runs, and are "shipped" in `training_const
 
     constant = common value x factor of the GPU's family x factor of the framework
 
-A family is an entry of that table, and is recognised by a GPU's data-sheet rates. For any other
-GPU, the factors are interpolated by peak FLOP/s. `shipped` is the main function. Results store the
-constants that they used, so the table may be fitted again.
+The table has a section for each term: `common`, `gpus` and `frameworks`. A family is an entry of
+`gpus`, which lists its members and their `factors`. It is recognised by a GPU's data-sheet rates.
+For any other GPU, the factors are interpolated by peak FLOP/s. `shipped` is the main function.
 """
 
 import functools
@@ -36,8 +36,11 @@ SHARES = tuple(
 _FLASH_ATTENTION_SHARE = 0.73
 """Share of the peak that FlashAttention-2 reaches on A100 (Dao 2023, arXiv 2307.08691)."""
 FASTEST_ATTENTION = _FLASH_ATTENTION_SHARE * 3 / 3.5
-"""The same share as this cost model counts FLOP: both passes are 3 forward passes here, and 3.5 in
-that paper. Attention is taken to be no faster on any GPU."""
+"""The highest share of the peak that attention is taken to reach on any GPU.
+
+It is the share above, converted: that paper counts the FLOP of a forward and a backward pass as 3.5
+forward passes, and this cost model as 3.
+"""
 _SCORE_FLOP = 4 * 128
 """FLOP of the matrix products per attention score, for the usual head size of 128."""
 MATMUL_SHARES = {"RTX-3090": 1.08, "RTX-4090": 1.0, "RTX-5090": 1.12, "T4": 0.65, "L4": 0.59}
@@ -46,14 +49,17 @@ MATMUL_SHARES |= {"RTX-A6000": 0.8, "L40S": 0.74, "RTX-6000-Ada": 0.74 * 300 / 3
 GeForce cards exceed their nominal clock, and the others throttle. The RTX 6000 Ada is estimated
 as an L40S with less power."""
 A100_MATMUL_SHARE = 0.85
-"""The same for the A100, whose factors these GPUs borrow."""
+"""The same share for the A100. The efficiency of the GPUs above is scaled relative to it."""
 PCIE_EFFICIENCY = 0.5
 """`link_efficiency` of PCIe: eight cards in a good host reach 28 of 63 GB/s (NCCL issue 1639)."""
 _WITHOUT_BF16 = re.compile(r"(nvidia)?(tesla)?(v100|t4)")
 
 
 class DataSheet(Protocol):
-    """The values by which a GPU is recognised; its name is only a label."""
+    """The values by which a GPU is recognised; its name is only a label.
+
+    The peaks are in FLOP/s, and `link` says how the GPUs of a node are connected, such as "pcie".
+    """
 
     @property
     def peak(self) -> float | None: ...  # noqa: D102
@@ -66,8 +72,8 @@ class DataSheet(Protocol):
 
 
 def shipped_table() -> Mapping[str, Any]:
-    """Return the contents of `training_constants.toml`, in its current edition."""
-    # Some tables also have a frozen edition, for old stored results. This one has none.
+    """Return the contents of `training_constants.toml`."""
+    # Results store the constants that they used, so no earlier edition of this table is needed.
     return table("training_constants", "current")
 
 
@@ -79,7 +85,8 @@ def _catalog_gpu(name: str) -> Gpu:
 def family_of(gpu: DataSheet, constants: Mapping[str, Any]) -> str | None:
     """Return the family of a GPU with these rates in the table `constants`; `None` if unknown."""
     if gpu.link == "pcie":
-        return None  # No run used PCIe cards, which may have the rates of a module but less power.
+        # No fitted run used PCIe cards. They may have the rates of an SXM module, but less power.
+        return None
 
     rates = (gpu.peak, gpu.peak_4bit, gpu.memory_bandwidth)
     for family, entry in constants["gpus"].items():
@@ -135,7 +142,7 @@ def _interpolated_factors(gpu: DataSheet, constants: Mapping[str, Any]) -> dict[
 def _framework_factors(framework: str, constants: Mapping[str, Any]) -> Mapping[str, Any]:
     """Return the factors of a framework by the name of their constant; a missing factor is 1."""
     if framework == "deepspeed":
-        framework = "transformers"  # DeepSpeed has no fitted runs, but the kernels of Trainer.
+        framework = "transformers"
     entry = constants["frameworks"].get(framework)
     return dict(entry["factors"]) if entry else {}
 
@@ -175,7 +182,8 @@ def shipped(gpu: DataSheet, framework: str) -> Calibration:
             value = min(value, 1.0)
         values[name] = _four_digits(value)
 
-    # A framework's gain from kernels for a newer GPU must not lift an older one past its limit.
+    # A framework's factor may stem from kernels for a newer GPU. On an older GPU, it must not raise
+    # attention above `FASTEST_ATTENTION`.
     values["attention_speed"] = min(values["attention_speed"], _max_attention_speed(values))
 
     if gpu.link == "measured":
@@ -192,7 +200,10 @@ def shipped(gpu: DataSheet, framework: str) -> Calibration:
 def _max_attention_speed(values: Mapping[str, float]) -> float:
     """Return the `attention_speed` at which attention reaches `FASTEST_ATTENTION`.
 
-    Attention's share of the peak is matrix_efficiency x attention_speed / softmax_overhead.
+    The softmax adds `softmax_flop` to the `_SCORE_FLOP` of each score, so that
+
+        softmax_overhead = 1 + softmax_flop / _SCORE_FLOP
+        share of the peak = matrix_efficiency x attention_speed / softmax_overhead
     """
     softmax_overhead = 1 + values["softmax_flop"] / _SCORE_FLOP
     return _four_digits(FASTEST_ATTENTION * softmax_overhead / values["matrix_efficiency"])
@@ -223,7 +234,7 @@ def completed(given: Calibration | None, gpu: DataSheet, framework: str) -> Cali
 
     defaults = IDEAL_MECHANISMS if given.name == "ideal" else vars(shipped(gpu, framework))
 
-    # A calibration that was fitted without `handoff_time` includes that delay in its `send_time`,
-    # so the shipped value would count it twice.
+    # `handoff_time` is an overhead on each pass of a pipeline stage. A calibration that was fitted
+    # without it includes that delay in its `send_time`, so the shipped value would count it twice.
     defaults = defaults | {"handoff_time": 0.0}
     return given.model_copy(update={name: defaults[name] for name in missing})

@@ -73,8 +73,9 @@ def malformations(view: View, plan: Placement) -> Iterator[Violation]:
 
     Consume only the first: later checks assume that the earlier ones have passed.
     """
+    # Both tables are [layers, slots of all GPUs], and `view.width` is that number of slots.
     experts = plan.experts
-    shares = plan.shares
+    shares = plan.shares  # The fraction of its expert's tokens that each slot serves, if given.
     for table in (experts, shares):
         if table is not None and table.shape != (view.layers, view.width):
             where = f"{list(table.shape)} for {view.layers} layers of {view.width} slots"
@@ -83,6 +84,7 @@ def malformations(view: View, plan: Placement) -> Iterator[Violation]:
     is_unknown = (experts < -1) | (experts >= view.experts)
     yield from _violation("expert-unknown", "model.experts", "slot", is_unknown)
 
+    # `by_expert` gives [layers, experts]: the number of replicas, or the sum of a value over them.
     is_missing = by_expert(experts, view.experts) == 0
     yield from _violation("expert-uncovered", "model.experts", "expert", is_missing)
 
@@ -98,7 +100,8 @@ def malformations(view: View, plan: Placement) -> Iterator[Violation]:
 def constraint_violations(view: View, placed: IntArray) -> Iterator[Violation]:
     """Yield the constraints that a well-formed placement [layers, GPUs, slots] violates."""
     for code, field, entity, amount in excesses(view, placed):
-        # Messages number the GPUs as the user does, counting the failed ones.
+        # The arrays have only the working GPUs. `view.working` gives the user's number of each,
+        # which also counts the failed ones.
         is_per_layer = amount.ndim == 2
         if is_per_layer:
             names = view.working if entity == "GPU" else None
@@ -117,29 +120,33 @@ def excesses(view: View, placed: IntArray) -> Iterator[Excess]:
         empty_slots = (placed < 0).sum(axis=-1)
         yield Excess("expert-slot-empty", "limits.redundant_experts", "GPU", empty_slots)
     else:
-        extra_replicas = by_layer(placed, view.experts) - 1
+        extra_replicas = by_layer(placed, view.experts) - 1  # [..., layers, experts]
         yield Excess("expert-copied", "limits.redundant_experts", "expert", extra_replicas)
 
-    # These rules restrict where the replicas of an expert may be.
+    # These rules restrict where the replicas of an expert may be. `holdings` says whether a GPU
+    # holds an expert, as [..., layers, GPUs, experts].
     if limits.distinct_gpus:
         repeats = (placed >= 0).sum(axis=-1) - holdings(placed, view.experts).sum(axis=-1)
         yield Excess("expert-repeated", "limits.distinct_gpus", "GPU", repeats)
-    if view.groups:
+    if view.groups:  # The number of expert groups, or 0 if they need not stay on one node each.
         surplus = surplus_groups(view, placed)
         yield Excess("expert-group-split", "limits.groups_on_nodes", "node", surplus)
-    if view.allowed is not None:
+    if view.allowed is not None:  # [layers, GPUs, experts]: what the user's pins permit.
         forbidden_gpus = (holdings(placed, view.experts) & ~view.allowed).sum(axis=-2)
         yield Excess("expert-off-pin", "pin", "expert", forbidden_gpus)
 
     # A GPU has limits on its tokens in each layer, and on its experts over all layers.
     if limits.peak_to_average is not None:
+        # The tokens are [..., layers, GPUs]. `load_cap` [layers] is the limit for a GPU of speed 1,
+        # and `speed` [GPUs] scales it.
         load = slot_loads(view.profile.loads, placed).sum(axis=-1)
         excess = load - view.load_cap[:, None] * view.speed
         yield Excess("gpu-overloaded", "limits.peak_to_average", "GPU", excess)
-    capacity, field = view.capacity
+    capacity, field = view.capacity  # The most experts per GPU, and the input field that sets it.
     yield Excess("gpu-overfull", field, "GPU", resident_slots(view, placed) - capacity)
 
     # A move copies an expert to a GPU that does not hold it in the current placement.
+    # `moves` counts them as [..., layers, GPUs].
     if limits.moves is not None:
         excess = moves(view, placed).sum(axis=(-2, -1)) - limits.moves
         yield Excess("moves-exceeded", "limits.moves", "all layers", excess)

@@ -28,6 +28,8 @@ from planner.models.heterogeneous_training.view import View
 
 def line_rate_seconds(iteration: Iteration) -> float:
     """Return the lower bound in seconds; 0 if no send and no gradient ring leaves a domain."""
+    # A `fabric` is the network that a transfer uses. A stage's `ring` reduces its gradients between
+    # its replicas; if that is `None`, it does not count as local.
     sends_are_local = all(boundary.fabric == INSIDE for boundary in iteration.boundaries)
     rings_are_local = all(stage.ring and stage.ring.fabric == INSIDE for stage in iteration.stages)
     if sends_are_local and rings_are_local:
@@ -52,6 +54,7 @@ def _at_line_rate(view: View) -> View:
 def _send_seconds(ideal: Iteration, stage: int) -> float:
     """Return the time for which the sends of a stage occupy the network in an iteration."""
     # With interleaving and p stages, a stage runs every p-th chunk of layers, and sends after each.
+    # `busy` is the seconds for which one micro-batch occupies the link at such a boundary.
     boundaries = ideal.boundaries[stage :: len(ideal.stages)]
     per_micro_batch = sum(boundary.busy for boundary in boundaries if boundary.fabric != INSIDE)
     return ideal.batches * per_micro_batch
@@ -61,8 +64,9 @@ def _collective_seconds(ideal: Iteration, stage: int) -> float:
     """Return the time of all collectives of a stage, except those of tensor parallelism."""
     traffic = _group_traffic(ideal, stage)
 
-    # Once the other stages on its nodes have finished, a stage has their NICs to itself. So only
-    # the sharing of the links between clusters (trunks) is kept.
+    # A `Sharing` counts the stages whose rings use the same NICs, and the same links between
+    # clusters (trunks). Once the other stages on its nodes have finished, a stage has their NICs to
+    # itself, so only the count for the trunks is kept.
     sharing = Sharing(trunks=ideal.sharing[stage].trunks)
     state_time = _model_state_seconds(ideal, stage, traffic, sharing)
     return state_time + _activation_seconds(ideal, stage, traffic)
@@ -81,6 +85,7 @@ def _shared_node_seconds(ideal: Iteration) -> Iterator[float]:
 
 def _group_traffic(ideal: Iteration, stage: int) -> dict[str, Sent]:
     """Return what a GPU of a stage sends per iteration, by the name of its process group."""
+    # `parts` lists a stage's GPUs by cluster. The first cluster stands for the whole stage.
     cluster = ideal.view.clusters[ideal.places[stage].parts[0].cluster]
     return gpu_traffic(ideal, stage, cluster.gpus_per_domain).groups
 
@@ -103,7 +108,8 @@ def _model_state_seconds(
     seconds = 0.0
     for group, ring in ring_of_group.items():
         if group in traffic and ring.uses_nics:
-            # `per_byte` refers to the whole buffer, of which each of n members sends (n - 1) / n.
+            # `per_byte` is seconds per byte of the whole buffer. Each of n members sends the share
+            # (n - 1) / n of it, so the buffer has size * n / (n - 1) bytes.
             sent = traffic[group]
             seconds += ring.per_byte * sent.size * sent.members / max(sent.members - 1, 1)
     return seconds
@@ -112,6 +118,8 @@ def _model_state_seconds(
 def _activation_seconds(ideal: Iteration, stage: int, traffic: dict[str, Sent]) -> float:
     """Return the time of the experts' all-to-all and the context rings on the NICs of a domain."""
     cluster_index = ideal.places[stage].parts[0].cluster
+
+    # The path between two nodes of this cluster; `None` if no network joins them.
     hop = ideal.view.network.hop((cluster_index,))
     if hop is None:
         return 0.0
@@ -129,6 +137,6 @@ def _activation_seconds(ideal: Iteration, stage: int, traffic: dict[str, Sent]) 
         rings_per_domain = min(context.stride, domain_gpus)
         outgoing_bytes += rings_per_domain * context.size
 
-    (node_rate,) = hop.cards
+    (node_rate,) = hop.cards  # Bytes per second of all NICs of a node together.
     domain_rate = node_rate * domain_gpus / cluster.gpus_per_node
     return outgoing_bytes / domain_rate

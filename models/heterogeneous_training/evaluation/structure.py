@@ -28,11 +28,12 @@ from planner.models.heterogeneous_training.view import View
 
 def structure_violations(view: View, plan: PipelinePlan) -> Iterator[Violation]:
     """Yield the inconsistencies that prevent a plan from being simulated."""
-    unknown = plan.clusters - view.index.keys()
+    unknown = plan.clusters - view.index.keys()  # `view.index` is keyed by the clusters' names.
     if unknown:
         yield violation("gpus-unavailable", "clusters", f"there is no cluster {min(unknown)}")
         return
 
+    # A stage's layout is the plan's degrees with the stage's own TP degree and recomputation.
     degrees = Degrees.of(plan)
     layouts = [
         degrees.layout(view.training, stage.tensor, stage.recompute) for stage in plan.stages
@@ -63,6 +64,8 @@ def _spreading_errors(
             name = view.clusters[part.cluster].name
             if name not in plan.spread:
                 continue
+
+            # A spread stage goes to the nodes in blocks, which must not split its process groups.
             if cause := spreading_error(view, places, part.cluster, int(block_gpus(layout))):
                 yield f"the stages in {name} cannot be spread: {cause}"
 
@@ -70,12 +73,15 @@ def _spreading_errors(
 def has_short_stage(view: View, layers: IntArray, interleave: int) -> BoolArray:
     """Return whether a stage of `layers[..., stage]` has too few layers for its chunks."""
     stages = layers.shape[-1]
+
+    # A stage has `interleave` chunks. `least_layers` is the minimum for the first and the last
+    # stage: one layer fewer than that, if the cost model lets the embedding or the loss fill a
+    # chunk alone.
     min_layers = np.full(stages, view.costs.least_layers(interleave))
 
-    # Under cost model 2, the first and the last stage may have one layer fewer than chunks, since
-    # the embedding and the loss can each fill a chunk. A middle stage needs a layer for each chunk.
-    # The exception is a model with one or two layers fewer than there are chunks in all, such as
-    # 126 layers on 16 stages of 8 chunks. There, any stage may be the short one.
+    # A middle stage needs a layer for each chunk. The exception is a model with one or two layers
+    # fewer than there are chunks in all, such as 126 layers on 16 stages of 8 chunks. There, any
+    # stage may be the short one.
     missing_layers = stages * interleave - view.layers
     if missing_layers not in (1, 2):
         min_layers[1:-1] = interleave
@@ -84,15 +90,19 @@ def has_short_stage(view: View, layers: IntArray, interleave: int) -> BoolArray:
 
 def _schedule_errors(view: View, plan: PipelinePlan) -> Iterator[str | None]:
     """Yield what is inconsistent in the batch, the layers and the warm-up; `None` is no error."""
+    # This is a text if the degrees do not divide the batch or the layers.
     yield view.indivisible(plan.data, plan.micro_batch, plan.interleave, len(plan.stages))
     if (layers := sum(stage.layers for stage in plan.stages)) != view.layers:
         yield f"the stages have {layers} of {view.layers} layers"
 
     stage_layers = np.array([stage.layers for stage in plan.stages])
     is_short = has_short_stage(view, stage_layers, plan.interleave)
+    # `view.model` is `None` if the instance gives profiled layers instead of a transformer.
     if is_short or (plan.interleave > 1 and not view.model):
         yield "interleaving needs a `model`, and a layer for each chunk"
 
+    # Extra warm-up is forward passes that a stage adds before its first backward pass. It must not
+    # grow along the pipeline, so the first stage has the most.
     if plan.interleave > 1 and plan.stages[0].extra_warmup:
         yield "extra warm-up can deadlock an interleaved schedule"
     if any(a.extra_warmup < b.extra_warmup for a, b in pairwise(plan.stages)):

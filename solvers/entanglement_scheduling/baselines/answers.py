@@ -2,9 +2,12 @@
 
 The baselines schedule periodic tasks, each of which is one demand with one protocol. A preemptive
 baseline may pause a protocol, so that a repetition runs in several pieces.
+A *rigid* task has no protocol (its `candidate` is `None`), as the input gives its qubit usage.
 
-The root bound of the utilisation LP covers only non-preemptive plans of the candidate protocols.
-A baseline that preempts, or that brings its own protocols, gets the weaker `general_certificate`.
+The *root bound* is the best bound without branching, such as that of the utilisation LP, which
+limits the mean use of each pool of qubits. It covers only non-preemptive plans of the candidate
+protocols, which the planner has computed for each demand. A baseline that preempts, or that brings
+its own protocols, gets the weaker `general_certificate`.
 """
 
 import math
@@ -67,16 +70,21 @@ def non_preemptive_answer(
 def preemptive_answer(
     instance: EntanglementScheduling, admitted: AdmissionResult[Execution], run: Run
 ) -> Answer:
-    """Return the answer for a preemptive schedule."""
+    """Return the answer for a preemptive schedule.
+
+    An `Execution` lists the pieces of one repetition as (begin, end, start). A piece runs the
+    protocol's own slots from begin up to end, and does so from the schedule's slot start on.
+    """
     view = instance.view
     proof = proof_of(instance, run)
     scheduled = scheduled_tasks(admitted)
     tasks = [entry.task for entry in scheduled]
 
+    # A row of the plan is one admitted task. The five columns have an entry for each piece.
     columns = [_piece_columns(view, row, entry) for row, entry in enumerate(scheduled)]
     no_pieces = np.zeros((5, 0), np.int64)  # Gives five empty columns if no task is admitted.
     row, repetition, begin, end, start = np.concatenate([no_pieces, *columns], axis=1)
-    protocol, protocols = protocol_column(tasks)
+    protocol, protocols = protocol_column(tasks)  # `protocol` has each row's index in `protocols`.
     plan = PreemptedPlan(
         demand=np.array([task.index for task in tasks], dtype=np.int64),
         row=row,
@@ -115,8 +123,8 @@ def _piece_columns(view: View, row: int, scheduled: ScheduledTask[Execution]) ->
         pieces += [(row, repetition, begin, end, start) for begin, end, start in execution]
     first_cycle = np.array(pieces, dtype=np.int64).T
 
-    # The task was scheduled for one cycle: the hyperperiod of the tasks that were scheduled with
-    # it. Repeat that over the instance's hyperperiod. Only the repetition and the start advance.
+    # The task's own schedule repeats after a cycle of `scheduled.hyperperiod` slots, and the whole
+    # plan after `view.hyperperiod`. From cycle to cycle, only the repetition and the start advance.
     step = np.array([0, len(scheduled.repetitions), 0, 0, scheduled.hyperperiod])[:, None]
     cycles = view.hyperperiod // scheduled.hyperperiod
     return np.concatenate([first_cycle + cycle * step for cycle in range(cycles)], axis=1)
@@ -164,10 +172,13 @@ def proof_of(instance: EntanglementScheduling, run: Run) -> CertifiedBound:
 def general_certificate(view: View, certificate: Certificate | None) -> Certificate | None:
     """Extend a utilisation certificate, with the same duals, to any protocol, even if preempted.
 
-    Preemption never reduces the qubit time of a rigid task, but may resolve a conflict, so cliques
-    are dropped: these are the sets of demands that exclude each other. A demand that is not rigid
-    may use a protocol that is no candidate. It gets the node-use bound, which charges each demand
-    the least qubit time that any protocol needs.
+    The certificate has a dual variable (`price`) for each pool of qubits, and one for each clique,
+    which is a set of demands that exclude each other.
+
+    - For rigid tasks, preemption never reduces the qubit time, so the pools' duals remain valid.
+      It may resolve a conflict, so the cliques are dropped.
+    - Other demands may use a protocol that is no candidate. They get the node-use bound, which
+      charges each demand the least qubit time that any protocol needs.
     """
     # Other kinds have no duals to reuse. Their bound is not reported for a plan outside its scope.
     if not isinstance(certificate, UtilisationCertificate):
@@ -179,6 +190,7 @@ def general_certificate(view: View, certificate: Certificate | None) -> Certific
         value = dual_bound(view, duals, (), no_clique_duals, alternatives_of(view))
         return UtilisationCertificate(value=value, price=duals, clique_price=no_clique_duals)
 
+    # Each node has a pool of communication qubits and one of storage qubits; keep the first.
     by_node = duals[COMMUNICATION_POOLS].copy()
     bound = node_use_bound(view, by_node)
     return None if bound is None else NodeUseCertificate(value=bound, price=by_node)
