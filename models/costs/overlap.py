@@ -52,12 +52,15 @@ def part_costs(
 def _exposed_share(setting: Setting) -> Values:
     """Return the share of a data-parallel collective that overlap with computation cannot hide."""
     layout = setting.layout
-    fit = setting.fit
+    fit = setting.fit  # The calibrated constants, with an exposed share for each kind of sharding.
     if layout.uses_fsdp:
         return fit.sharding_exposed  # FSDP always prefetches.
-    # Hugging Face's Trainer runs DistributedDataParallel here, which always overlaps.
+
+    # Without FSDP, overlap is an option of the job. Hugging Face's Trainer ("transformers") needs
+    # no option, as it runs DistributedDataParallel, which always overlaps.
     if layout.recipe.overlap_gradients or layout.framework == "transformers":
-        return fit.optimizer_exposed if layout.zero_stage else fit.gradients_exposed
+        shards_optimizer = layout.zero_stage > 0
+        return fit.optimizer_exposed if shards_optimizer else fit.gradients_exposed
     return _FULLY_EXPOSED
 
 
@@ -66,12 +69,14 @@ def _waits_per_micro_batch(
 ) -> tuple[Values, Values]:
     """Return how long each forward pass and each backward pass waits for collectives.
 
-    The *cover* of a pass is its compute time, behind which a collective can hide. `groups.exposed`
-    returns the delay that remains.
+    The *cover* of a pass is its compute time, behind which a collective can hide. For
+    collectives of t seconds, `groups.exposed` returns the delay that remains:
+
+        t - (1 - exposed_share) * min(t, cover)
     """
     shards_weights_or_gradients = layout.uses_fsdp or layout.sharding == "gradients"
     if not shards_weights_or_gradients:
-        return 0.0, 0.0
+        return 0.0, 0.0  # The collectives then run only once per iteration.
 
     forward_wait = groups.exposed(state.transfers.forward, passes.forward_cover, exposed_share)
     backward_wait = groups.exposed(state.transfers.backward, passes.backward_cover, exposed_share)
@@ -82,16 +87,17 @@ def _wait_per_iteration(
     layout: Layout, passes: Passes, state: State, exposed_share: Values
 ) -> Values:
     """Return the wait for the first forward pass's all-gather and the last backward's reduction."""
-    # DeepSpeed runs these collectives between the passes.
+    # DeepSpeed runs these collectives between the passes, so nothing hides them.
     share = _FULLY_EXPOSED if layout.framework == "deepspeed" else exposed_share
 
     # An interleaved pipeline of p stages runs each chunk on p micro-batches in a row, and all these
-    # passes give cover. Only two are counted, the least p, so that the costs do not depend on p.
+    # passes give cover. Since p is at least 2, counting two keeps the costs independent of p.
     covering_passes = 1 + only_if(layout.interleave > 1, 1)
     gather_cover = covering_passes * passes.forward_cover
     gather_wait = groups.exposed(state.transfers.first_forward, gather_cover, share)
 
-    # PyTorch's 1F1B starts to reduce only when the last backward pass has ended.
+    # TorchTitan runs a pipeline without interleaving by PyTorch's 1F1B schedule, which starts to
+    # reduce only when the last backward pass has ended.
     reduces_after = layout.follows_torchtitan and layout.pipeline > 1 and layout.interleave == 1
     reduction_cover = 0.0 if reduces_after else covering_passes * passes.backward_cover
     reduction_wait = groups.exposed(state.transfers.last_backward, reduction_cover, share)

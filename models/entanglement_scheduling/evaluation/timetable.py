@@ -28,11 +28,11 @@ class Reservations:
     begin: IntArray
     end: IntArray
     row: IntArray
-    """Row of the plan that holds it."""
+    """The admitted demand that holds it, as a row of the `Timetable`."""
     repetition: IntArray
     """Repetition within the hyperperiod, from 0."""
     segment: IntArray
-    """Segment of the row's shape."""
+    """Index of the segment in the shape of that demand's protocol."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,7 +44,7 @@ class Timetable:
     shapes: tuple[Shape, ...]
     """The shape of each row."""
     period: IntArray
-    """(r,): slots."""
+    """(r,): the period of each row, in slots."""
     count: IntArray
     """(r,): repetitions within the hyperperiod."""
     start: IntArray
@@ -61,7 +61,7 @@ class Timetable:
 
     @property
     def repetition(self) -> IntArray:
-        """(m,): number of each repetition within its row."""
+        """(m,): number of each repetition within its row; the counts [2, 3] give [0, 1, 0, 1, 2]."""
         return ragged_arange(self.count)
 
     @property
@@ -91,7 +91,7 @@ def build_timetable(
     demand
         (r,): indices of the admitted demands.
     shapes
-        One per row.
+        The shape of each admitted demand's protocol.
     start
         (sum of H/p,): first slot of each repetition, row after row.
     """
@@ -107,7 +107,8 @@ def build_timetable(
 
 def _reservations(shapes: Sequence[Shape], count: IntArray, start: IntArray) -> Reservations:
     """Return one reservation for every segment of every repetition; rows repeat `count` times."""
-    # The segments of all shapes in one list. The empty array allows for a plan without rows.
+    # The segments of all shapes in one list; `begin` and `end` count from the start of a protocol.
+    # The empty array allows for a plan without rows.
     empty = np.zeros(0, np.int64)
     pool = np.concatenate([empty, *(shape.pool for shape in shapes)])
     begin = np.concatenate([empty, *(shape.begin for shape in shapes)])
@@ -115,12 +116,13 @@ def _reservations(shapes: Sequence[Shape], count: IntArray, start: IntArray) -> 
     segment_count = np.array([len(shape.pool) for shape in shapes], dtype=np.int64)
     first_segment = np.cumsum(segment_count) - segment_count
 
-    # For each repetition: its row, and its number within the row.
+    # For each repetition: its row, and its number within the row. For the counts [2, 3], these are
+    # [0, 0, 1, 1, 1] and [0, 1, 0, 1, 2].
     row = np.repeat(np.arange(len(count)), count)
     repetition = ragged_arange(count)
 
     # For each reservation: the repetition that owns it, the number of its segment in the shape, and
-    # that segment's `index` in the list above. `ragged_arange([2, 3])` is [0, 1, 0, 1, 2].
+    # that segment's `index` in the list above.
     owner = np.repeat(np.arange(len(row)), segment_count[row])
     segment = ragged_arange(segment_count[row])
     index = first_segment[row[owner]] + segment
@@ -137,7 +139,8 @@ def _reservations(shapes: Sequence[Shape], count: IntArray, start: IntArray) -> 
 
 def occupation(view: View, timetable: Timetable) -> IntArray:
     """Return how many qubits of each pool are held in each slot of the hyperperiod, (P, H)."""
-    return occupied(timetable.held, len(view.capacity), view.hyperperiod)
+    pool_count = len(view.capacity)  # `capacity` has the qubits of each pool.
+    return occupied(timetable.held, pool_count, view.hyperperiod)
 
 
 def occupied(held: Reservations, pools: int, hyperperiod: int) -> IntArray:

@@ -2,7 +2,8 @@
 
 The model is Piper's (Tarnawski et al. 2021). The objective is the time per micro-batch of the
 slowest stage. Bisection varies a cutoff on that time, and `CutProgram.plan_below` looks for a plan
-below it. Stages begin and end at *cuts* of the graph, and a *label* is a partial or complete plan.
+below it. A stage holds the layers between two *cuts*, which are sets of layers that contain all
+their own inputs. A *label* is a partial or complete plan of the dynamic program.
 
 Several *quick* searches, which may miss plans, come before one *exact* search. A failed search
 proves a bound only if it used all cuts, kept all labels, and never had to *thin* (drop some of) the
@@ -29,11 +30,11 @@ from planner.solvers.heterogeneous_training.search.graph.cut_program import (
 
 # All of these are tuning values.
 _MAX_CUTOFF_RATIO = 1_000
-"""Multiple of the first lower bound from which the cutoff becomes infinite."""
+"""If no plan is found up to this multiple of the work bound, the cutoff becomes infinite."""
 _CUTOFF_GROWTH = 1.5
 """Factor by which the cutoff rises until there is a plan."""
 _BISECTION_RATIO = 1.01
-"""Ratio of upper to lower limit at which bisection ends."""
+"""Ratio of the ends of the interval at which halving stops."""
 _STEP_GROWTH = 1.02
 """After each better plan, the exact search aims lower by this further factor."""
 
@@ -41,12 +42,16 @@ _STEP_GROWTH = 1.02
 def _bisect(best: WorkBoundIncumbent, program: CutProgram, cuts: Cuts, *, is_quick: bool) -> None:
     """Bisect on the time of the slowest stage, and store better plans and bounds in `best`.
 
-    `best.bound` is the proved lower bound. It starts at `best.work_bound`, the total work divided
-    by all devices. `best.target` is the time to beat: that of the best plan, less the accepted gap.
+    The interval runs from `low` to `best.target`, and each `cutoff` is a point in it to test.
+
+    - `best.target` is the time to beat: that of the best plan, less the accepted gap.
+    - `low` is the last cutoff that gave no plan, which may be because the search missed one.
+    - `best.bound` is the proved lower bound. It starts at `best.work_bound`, the total
+      work divided by all devices.
     """
-    low = best.bound  # No plan has been found below this time.
+    low = best.bound
     max_speedup = 1.0  # The exact search aims at most this factor below the target.
-    final_ratio = _BISECTION_RATIO if is_quick else 1
+    final_ratio = _BISECTION_RATIO if is_quick else 1  # Only the exact search closes the interval.
     while best.target > final_ratio * low:
         if best.solution is None:
             cutoff = _cutoff_without_plan(low, best.work_bound)
@@ -70,7 +75,7 @@ def _bisect(best: WorkBoundIncumbent, program: CutProgram, cuts: Cuts, *, is_qui
 
 
 def _cutoff_without_plan(low: float, work_bound: float) -> float:
-    """Return the next cutoff while there is no plan, and so no upper limit.
+    """Return the next cutoff while there is no plan, so that the interval has no upper end.
 
     It grows from below, since a low cutoff is quick to refute, whereas a high one takes long and
     gives a poor plan.
@@ -81,12 +86,15 @@ def _cutoff_without_plan(low: float, work_bound: float) -> float:
 
 
 def _bisection_point(low: float, high: float) -> float:
-    """Return the midpoint of two limits, or the upper one once they are close."""
+    """Return the midpoint of an interval, or its upper end once it is narrow."""
     return (low + high) / 2 if high > _BISECTION_RATIO * low else high
 
 
 def _seeks_bound(best: WorkBoundIncumbent, program: CutProgram) -> bool:
-    """Return whether even a quick search keeps all labels, to prove more than the work bound."""
+    """Return whether a quick search should keep all labels, so that its failure proves a bound.
+
+    It should while only the work bound is known, unless thinning has already ruled out a proof.
+    """
     return best.bound == best.work_bound and not program.stages.has_thinned
 
 
@@ -100,6 +108,7 @@ def solve(instance: HeterogeneousTraining, run: Run) -> Answer:
 
     stopped_by = None
     try:
+        # The first searches use only a few of the cuts, and the last one is exact.
         for cuts, is_quick in program.searches():
             _bisect(best, program, cuts, is_quick=is_quick)
     except StoppedError:
