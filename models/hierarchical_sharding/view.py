@@ -190,7 +190,7 @@ class View:
         assert self.buckets is not None
         latency = self.machine.latency
         if self.buckets.latency is not None:
-            # The machine's latency may have been fitted to FSDP, so buckets have their own cap on it.
+            # The machine's latency may be fitted to FSDP, so buckets have their own cap on it.
             latency = np.minimum(latency, self.buckets.latency)
 
         machine = replace(self.machine, latency=latency * self.buckets.count / max(self.calls, 1))

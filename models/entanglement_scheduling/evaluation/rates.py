@@ -5,9 +5,9 @@ scheduled rate is the attempts per second. If `view.counts_pairs`, a requested r
 pairs, and the lanes make up for failed attempts. Otherwise it counts attempts, and there is one
 lane.
 
-The schedule repeats after `view.hyperperiod` slots of `view.slot` seconds. A timetable has one entry
-per admitted demand: its index in `view.demands`, its `count` of repetitions per hyperperiod, and its
-`lanes`. The arrays that are returned have the same entries.
+The schedule repeats after `view.hyperperiod` slots of `view.slot` seconds. A timetable has an
+entry per admitted demand: its index in `view.demands`, its `count` of repetitions per hyperperiod,
+and its `lanes`. The arrays that are returned have the same entries.
 """
 
 from collections.abc import Iterator, Sequence

@@ -164,7 +164,7 @@ def _secondary_copy(shardings: set[Sharding]) -> str:
 
 def _settings(instance: HierarchicalSharding, plan: ShardingPlan) -> str:
     """Return the micro-batch size and recomputation, where the planner chose them."""
-    # A schedule is a micro-batch size with a kind of recomputation. The user either names schedules,
+    # A schedule is a micro-batch size with a kind of recomputation. The user names the schedules,
     # or gives a `batch` of sequences per device, from which the planner derives them.
     schedule = instance.view.schedules[plan.schedule]
     if (batch := instance.training.batch) is None:

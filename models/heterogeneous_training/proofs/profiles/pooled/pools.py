@@ -136,7 +136,7 @@ class Pools:
         return 0 < entries <= _MAX_ENTRIES
 
     def supply(self, data: int) -> IntArray:
-        """Return the GPUs in each of `limits` that one replica can have, at the DP degree `data`."""
+        """Return the GPUs in each of `limits` that one replica can have, at DP degree `data`."""
         gpus = [cluster.gpus for cluster in self.view.clusters]
         if not self.view.may_mix:  # A stage then takes a multiple of `data` from one cluster.
             gpus = [count - count % data for count in gpus]
