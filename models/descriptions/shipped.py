@@ -142,6 +142,7 @@ def _interpolated_factors(gpu: DataSheet, constants: Mapping[str, Any]) -> dict[
 def _framework_factors(framework: str, constants: Mapping[str, Any]) -> Mapping[str, Any]:
     """Return the factors of a framework by the name of their constant; a missing factor is 1."""
     if framework == "deepspeed":
+        # DeepSpeed has no fitted runs, but it runs the same kernels as Hugging Face's Trainer.
         framework = "transformers"
     entry = constants["frameworks"].get(framework)
     return dict(entry["factors"]) if entry else {}

@@ -61,7 +61,7 @@ class Timetable:
 
     @property
     def repetition(self) -> IntArray:
-        """(m,): number of each repetition within its row; the counts [2, 3] give [0, 1, 0, 1, 2]."""
+        """(m,): number of each repetition within its row, from 0."""
         return ragged_arange(self.count)
 
     @property

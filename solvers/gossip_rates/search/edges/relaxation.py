@@ -104,7 +104,7 @@ def solve_relaxation(
     best = Relaxation(np.zeros(view.edges))
 
     def on_iterate(z: FloatArray, mu: float) -> bool:
-        """Update `best` from the iterate z with the barrier parameter mu; return whether to stop."""
+        """Update `best` from the iterate z at barrier parameter mu; return whether to stop."""
         # The program minimises tau, subject to lambda_2 >= 1 for the rates times tau. The iterate
         # holds these scaled rates, and then tau.
         scaled_rate, tau = z[:-1], float(z[-1])
