@@ -136,7 +136,7 @@ class Memories(ArrayForm):
         allowed = plans.clip(network.minimum, network.communication)
 
         # The steady state of the loss network gives the requests that are granted per second, as
-        # [plan, route].
+        # [plan, pair of caller and destination].
         grants = per_hour(equilibrium(self._traffic, allowed).grants.sum(axis=1))
 
         # A plan outside a router's limits has no value. One that takes more spare qubits than the
