@@ -57,7 +57,8 @@ def readable(value: float, dimension: Dimension, digits: int = 3) -> str:
     shown = f"{scaled:.{digits}g}"
 
     # Binary units reach 1024, which needs four digits: `1020 MiB`, not `1.02e+03 MiB`.
-    if 10**digits <= abs(round(scaled)) <= 1024:
+    has_exponent = 10**digits <= abs(round(scaled))
+    if has_exponent and abs(round(scaled)) <= 1024:
         return f"{float(shown):.0f} {unit}"
 
     was_rounded = not math.isclose(float(shown), scaled, rel_tol=1e-12)
@@ -76,7 +77,8 @@ def natural_unit(value: float, dimension: Dimension, digits: int = 3) -> tuple[f
         if abs(rounded) >= minimum:
             return factor, unit
 
-    # A tiny value gets the smallest unit, and zero the largest one that is at most the base unit.
+    # A tiny value gets the smallest unit. Zero gets the largest unit that is at most the base unit,
+    # which gives `0 s` rather than `0 ns`.
     if value:
         return scale[-1]
     return next((factor, unit) for factor, unit in scale if factor <= 1)
@@ -102,6 +104,7 @@ def limit(value: float, dimension: Dimension, *, upper: bool) -> str:
 
     An `upper` limit is rounded down and a lower limit up, unless six digits are exact.
     """
+    # Prefer a text that reads back exactly, in the natural unit or else in the base unit.
     for text in (readable(value, dimension, 6), f"{value:.6g} {dimension.unit}"):
         if parse(text, dimension) == value:
             return text

@@ -2,8 +2,9 @@
 
 In an exchange, the two workers of an edge average their states. `Fields` is the whole input. Its
 topology is an `EdgeList` or a generated `Family`, and its `Budget` limits how often edges exchange.
-The subclass `GossipRates` defines the objectives. Among them, `fdla` is fastest distributed linear
-averaging, and `fmmc` the fastest mixing Markov chain.
+Most objectives choose a rate for each edge. `fdla` (fastest distributed linear averaging) and
+`fmmc` (fastest mixing Markov chain) instead choose the weights of a mixing matrix, and
+`edge_selection` chooses a subset of the edges.
 
 The docstrings of the records and their fields become the user's reference.
 """
@@ -58,8 +59,9 @@ Amount = Annotated[float, Field(ge=0, le=MAX_MAGNITUDE), AfterValidator(_zero_or
 class Edge(Record):
     """An undirected edge between two workers.
 
-    Rates are per second if `message_size` is given, else per unit of time. `fewest_messages` is
-    scale-invariant, so it rejects `min_rate` and a `max_rate` above 0.
+    Rates are per second if `message_size` is given, else per unit of time. The objective
+    `fewest_messages` depends only on the ratios of the rates, so it rejects `min_rate` and a
+    `max_rate` above 0.
     """
 
     a: NodeName
@@ -115,8 +117,8 @@ class EdgeList(Record):
     """Pairs of workers that can exchange. Give either `edges` or `edge_table`."""
     edge_table: Sidecar | None = None
     """An edge list in a data file, with the columns `a` and `b` (node names, or indices from 0)
-    and optionally `cost` and `max_rate`. From version 2 on, a CSV file with other fields of an
-    edge is read as `edges`."""
+    and optionally `cost` and `max_rate`. From `schema_version: 2` on, a CSV file may have other
+    fields of an edge as columns, and is then read as if its rows were listed in `edges`."""
     bandwidth: LinkRate | None = None
     """Default bandwidth of edges; required with `message_size`."""
     latency: Duration = 0.0
@@ -129,9 +131,9 @@ class EdgeList(Record):
         return Naming(self.nodes, "node")
 
     def table_ends(self, table: Sidecar) -> IntArray:
-        """Return the positions of both ends of every edge in a table, (k, 2); -1 for no node.
+        """Return the node indices of both ends of the k edges in a data file, (k, 2).
 
-        The columns hold numbers from 0, or both hold names.
+        Its columns `a` and `b` hold indices from 0, or both hold names. An unknown node gives -1.
         """
         names = self.names()
         columns = [table.content.arrays[name] for name in ("a", "b")]
@@ -192,14 +194,16 @@ class Budget(Record):
     matching: bool = False
     """Whether exchanges run in synchronous rounds, each of which is a matching."""
     usable_rounds: Correction = None
-    """Whether a round lasts as long as the slowest usable edge; release 0.2.0 also counted
-    forbidden edges."""
+    """Whether a round of `matching` lasts as long as the slowest usable edge, ignoring those with
+    `max_rate: 0`. A new solve turns this on where it matters. Results of release 0.2.0 lack it,
+    because their rounds were timed by the slowest of all edges."""
     clock: Positive | None = None
     """Wake-ups of each worker per second; at each it calls one peer. The plan then gives call
     rates per direction. Not allowed with `matching` or `min_rate`."""
     bandwidth: bool | None = None
-    """Whether the bytes per second must fit each edge's `bandwidth` and each `nic_rate`. Version 2
-    turns it on for a `nic_rate` or a budget that allows an overload, given a `message_size`."""
+    """Whether the bytes per second must fit each edge's `bandwidth` and each `nic_rate`. With
+    `schema_version: 2` and a `message_size`, it is on by default if a worker has a `nic_rate`, or
+    if the other limits would allow an overload."""
 
 
 class Fields(Instance):
@@ -224,9 +228,10 @@ class Fields(Instance):
     budget: Budget = Budget()
     """Constraints on the rates; defaults to a total cost of 1 per second."""
     algorithm: Literal["dadao", "a2cid2", "dsgd", "dimat", "gradient_tracking"] | None = None
-    """The training algorithm, which selects the objective. `dadao`, `a2cid2`: `fewest_messages`, or
-    `gradient_rate` if workers or links are limited. `dsgd` (decentralised SGD): `fdla`, or `fmmc`
-    on request. `dimat`: `fmmc`. `gradient_tracking`: `fdla` with `min_eigenvalue`."""
+    """The training algorithm, which selects the objective. `dadao` and `a2cid2` take
+    `fewest_messages`, or `gradient_rate` if workers or links are limited. `dsgd` (decentralised
+    SGD) takes `fdla`, or `fmmc` on request. `dimat` takes `fmmc`, and `gradient_tracking` takes
+    `fdla` with `min_eigenvalue`."""
     objective: Literal[
         "fastest_mixing",
         "fewest_messages",
@@ -236,7 +241,10 @@ class Fields(Instance):
         "fmmc",
         "edge_selection",
     ] = "fewest_messages"
-    """The objective to optimise; see above. With an `algorithm`, that selects the default."""
+    """The quantity to optimise: the spectral gap (`fastest_mixing`, `edge_selection`), the messages
+    per round of gradients (`fewest_messages`), the rate of such rounds (`gradient_rate`), the
+    `total_resistance`, or the convergence factor of synchronous averaging (`fdla`, `fmmc`). If an
+    `algorithm` is given, it selects the default."""
     min_eigenvalue: Annotated[float, Field(gt=-1, lt=1), NUMBER] | None = None
     """Lower limit on the eigenvalues of the mixing matrix (`fdla` only). For `gradient_tracking`
     the default is the smallest eigenvalue of the Metropolis matrix."""

@@ -1,14 +1,12 @@
 """The parts of a headline that the two modes, timetables and standing reservations, share.
 
-`serving_headline` says which demands a plan serves. `with_comparison` adds the rejected demands and
-the baselines. Planning the baselines and finding why demands are rejected take time, so both are
-deferred to `Headline.refined`.
+A headline is the summary at the top of an answer. `serving_headline` says which demands a plan
+serves. `with_comparison` adds the rejected demands and the baselines. Planning the baselines and
+finding why demands are rejected take time, so both are deferred to `Headline.refined`.
 
 A demand's rate counts delivered pairs if `view.counts_pairs`, and otherwise attempts, which may
-fail. Rigid tasks are given by their qubit usage alone, and have no fidelity.
-
-A bound may hold only for some plans, such as those that use the candidate protocols which the
-planner computed ("offered protocols"). `outcome.bound_scope` then names these plans.
+fail. If `view.is_rigid`, the demands are *tasks*, which are given by their qubit usage alone and
+have no fidelity.
 """
 
 from collections.abc import Callable
@@ -50,16 +48,16 @@ _GAINS = {
 def serving_headline(view: View, plan: ServingPlan, outcome: Outcome, how: str) -> Headline:
     """Return the parts that timetables and reservations share; `how` ends the decision."""
     admitted = sorted(set(plan.demand.tolist()))
-    offered = len(view.demands)
+    total = len(view.demands)
     noun = "task" if view.is_rigid else "demand"
-    if len(admitted) < offered:
-        served = f"{len(admitted):,} of the {counted(offered, noun)}"
-    elif offered == 1:
+    if len(admitted) < total:
+        served = f"{len(admitted):,} of the {counted(total, noun)}"
+    elif total == 1:
         served = f"the {noun}"
-    elif offered == 2:
+    elif total == 2:
         served = f"both {noun}s"
     else:
-        served = f"all {offered:,} {noun}s"
+        served = f"all {total:,} {noun}s"
 
     comparative, quantity = _GAINS[outcome.objective]
     if outcome.objective == "throughput" and not _counts_pairs(view, plan):
@@ -80,7 +78,7 @@ def serving_headline(view: View, plan: ServingPlan, outcome: Outcome, how: str) 
         bound_note=_bound_note(view, plan, outcome),
         overview=overview,
         details=details,
-        exports=None if admitted else (),
+        exports=None if admitted else (),  # `None` stands for all export formats.
     )
 
 
@@ -90,18 +88,26 @@ def _counts_pairs(view: View, plan: ServingPlan) -> bool:
 
 
 def _bound_note(view: View, plan: ServingPlan, outcome: Outcome) -> str:
-    """Return the note beside the bound, which names its mode, since the other mode can beat it."""
-    # The objectives in `UNITS` add up the served demands' values, so serving all is optimal.
+    """Return the note beside the bound, which says for which mode the bound holds.
+
+    A plan of the other mode can beat the bound.
+    """
+    # The keys of `UNITS` are the objectives `throughput`, `demands` and `weight`. These add up the
+    # served demands' values, so serving all is optimal.
     is_complete = outcome.metrics["admitted"] == len(view.demands)
     if is_complete and _counts_pairs(view, plan) and outcome.objective in UNITS:
         return "every demand served"
 
-    # Rigid tasks have only one mode. A scope other than "offered protocols" already implies the
-    # mode, since it speaks of reservations or of periods.
-    mode = "reservations" if isinstance(plan, ReservationPlan) else "a timetable"
-    scope_names_mode = outcome.bound_scope not in (None, "offered protocols")
-    if view.is_rigid or scope_names_mode:
+    if view.is_rigid:  # Tasks can only be timetabled.
         return ""
+
+    # `bound_scope` names the plans for which the bound holds, and is `None` for all of the mode.
+    # "offered protocols" are the plans that use the planner's candidate protocols. Any other scope
+    # mentions reservations or periods, and so already implies the mode.
+    scope_names_mode = outcome.bound_scope not in (None, "offered protocols")
+    if scope_names_mode:
+        return ""
+    mode = "reservations" if isinstance(plan, ReservationPlan) else "a timetable"
     return f"in {mode}" if outcome.bound_scope else f"for {mode}"
 
 
@@ -115,7 +121,8 @@ def with_comparison(
 ) -> Headline:
     """Add the rejected demands, and a `refined` headline with their causes and the baselines.
 
-    `other_mode` names the mode that the plan does not use. `edf_baseline` plans EDF, if wanted.
+    `parts` is the headline so far, and `other_mode` names the mode that the plan does not use.
+    `edf_baseline`, if given, plans the baseline of earliest deadline first.
     """
     rejected = sorted(set(range(len(view.demands))) - set(plan.demand))
     name_rows = [("rejected", listed(view, rejected))] if rejected else []
@@ -124,8 +131,10 @@ def with_comparison(
         rejected_rows = name_rows if view.is_rigid else rejection_rows(view, plan, rejected)
         baselines = [*parts.baselines, edf_baseline()] if edf_baseline else parts.baselines
         compared = replace(parts, baselines=baselines, details=[*rejected_rows, *parts.details])
-        rules_out_reservations = view.instance._against_reservations()
-        if rules_out_reservations or len(view.demands) > MAX_COMPARED:
+
+        # Compare the two modes, unless reservations cannot honour some setting of the input.
+        unsupported_setting = view.instance._against_reservations()
+        if unsupported_setting or len(view.demands) > MAX_COMPARED:
             return compared
         return with_reservations(view, compared, outcome, other_mode)
 

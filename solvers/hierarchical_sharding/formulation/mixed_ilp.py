@@ -31,12 +31,8 @@ Minimise    F + B + sum o[c,j] x[c,j]
                        G >= y[c] times two gather units of class c
     7. scatter         the same with w[c], and R >= w[c] times one unit of class c
 
-`planner.formulate` builds all seven. In the search, each `Branch` fixes G and R, so 6 and 7 are
-left out, and `minimise_memory` then breaks ties.
-
-An option is a sharding j. Its `terms` are f, b, o and m, in the columns FORWARD, BACKWARD, ONCE and
-STATE. A gather unit is a set of parameters that is all-gathered at once. Rows in bytes are scaled
-so that the memory budget counts as `ROW_SCALE`, which makes the solver's tolerance a relative one.
+A *gather unit* is a set of parameters that is all-gathered at once. The code calls a sharding j an
+*option*. A `Branch` of the search fixes the schedule, G and R, and so needs neither 6 nor 7.
 """
 
 from collections.abc import Hashable, Iterable, Sequence
@@ -78,6 +74,8 @@ class KnapsackProgram:
     view: View
     branch: Branch
     classes: Sequence[ClassColumns]
+    """For each class, N[c] as `layers`, and the process `groups` and the `terms` of its options.
+    `terms` is [option, term], with f, b, o and m at FORWARD, BACKWARD, ONCE and STATE."""
     unit: float
     problem: Any
     """The `pulp.LpProblem`."""
@@ -93,7 +91,8 @@ class KnapsackProgram:
 
     def budget(self) -> float:
         """Return the bytes left for state, beside the buffers that the branch fixes."""
-        return state_budget(self.view, self.schedule, self.branch.case)
+        buffer_sizes = self.branch.case
+        return state_budget(self.view, self.schedule, buffer_sizes)
 
 
 def build_knapsack(
@@ -107,8 +106,9 @@ def build_knapsack(
 ) -> KnapsackProgram:
     """Build the ILP of a branch or, without `integer`, its LP relaxation.
 
-    `buffer_options`, the options of the columns, make the buffer sizes variables. The branch must
-    then reserve no memory for buffers, and the program covers all their sizes.
+    `buffer_options` says for each class which of its options need which buffer. If it is given, G
+    and R become variables, so the branch must reserve no memory for them. The limits `view.memory`
+    and `view.communicators` are `None` if the input sets none.
     """
     from pulp import LpMinimize, LpProblem
 
@@ -143,6 +143,8 @@ def _add_assignment(program: KnapsackProgram) -> None:
 
 def _add_memory(program: KnapsackProgram, memory: float) -> None:
     """2. The state fits on a device. Constraints 6 and 7 add G and R to this row."""
+    # Rows in bytes are scaled so that the budget counts as `ROW_SCALE`, which makes the solver's
+    # tolerance a relative one. The limit leaves a tiny share of the device's `memory` for it.
     budget = program.budget()
     row_units_per_byte = scaled(1, budget)
     state = _term_sum(program, STATE, row_units_per_byte)
@@ -154,7 +156,8 @@ def _add_pass(program: KnapsackProgram) -> Any:
     schedule = program.schedule
     factor = schedule.microbatches / program.unit
     if not has_overlap(program.view):
-        # F and B are sums, which need neither variables nor rows.
+        # F and B are sums, which need neither variables nor rows. The other objective, the
+        # communication time, leaves out the compute.
         compute = schedule.forward + schedule.backward if program.view.minimises_step_time else 0.0
         communication = _term_sum(program, FORWARD, factor) + _term_sum(program, BACKWARD, factor)
         return communication + compute * factor
@@ -190,13 +193,14 @@ def _add_communicators(program: KnapsackProgram, used: Iterable[Any], limit: int
 
 def _add_gather(program: KnapsackProgram, options: Sequence[LayerOptions]) -> None:
     """6. G is large enough for each class that gathers parameters without keeping them."""
-    needs = [BufferSizes(choices.layer.unit, 0.0) for choices in options]
+    # `layer.unit` is the number of parameters in the class's largest gather unit.
+    needs = [BufferSizes(gather_unit=each.layer.unit, scatter_unit=0.0) for each in options]
     _add_buffer(program, "gather", GATHER, options, needs)
 
 
 def _add_scatter(program: KnapsackProgram, options: Sequence[LayerOptions]) -> None:
     """7. R is large enough for each class that shards gradients."""
-    needs = [BufferSizes(0.0, choices.layer.unit) for choices in options]
+    needs = [BufferSizes(gather_unit=0.0, scatter_unit=each.layer.unit) for each in options]
     _add_buffer(program, "scatter", SCATTER, options, needs)
 
 
@@ -209,8 +213,8 @@ def _add_buffer(
 ) -> None:
     """Add constraint 6 or 7, and the buffer's variable to the memory row.
 
-    `flag` marks the options that use the buffer. `options` and `needs` have one entry per class:
-    its options, and the buffer size that it needs if any of its layers takes a marked option.
+    `options` and `needs` have one entry per class. An option uses the buffer if its bit mask in
+    `buffers` has the bit `flag`. If any layer takes such an option, its class `needs` that size.
     """
     from pulp import lpSum
 
@@ -219,17 +223,18 @@ def _add_buffer(
     buffer = problem.add_variable(f"{name}_buffer", 0)
     problem.get_constraint_by_name("memory").addInPlace(buffer)
 
-    for index, (choices, case) in enumerate(zip(options, needs, strict=True)):
+    for index, (class_options, need) in enumerate(zip(options, needs, strict=True)):
         # The buffer's bytes are the amount by which it reduces the budget.
-        size = budget - state_budget(program.view, program.schedule, case)
-        users = lpSum(program.x[index][row] for row in np.flatnonzero(choices.buffers & flag))
+        size = budget - state_budget(program.view, program.schedule, need)
+        using_options = np.flatnonzero(class_options.buffers & flag)
+        users = lpSum(program.x[index][option] for option in using_options)
         is_needed = problem.add_variable(f"needs_{name}_{index}", cat="Binary")
-        problem += users <= choices.layer.count * is_needed, f"{name}_users_{index}"
+        problem += users <= class_options.layer.count * is_needed, f"{name}_users_{index}"
         problem += buffer >= scaled(size, budget) * is_needed, f"{name}_size_{index}"
 
 
 def minimise_memory(program: KnapsackProgram, time: float) -> None:
-    """Switch to the second objective: least memory within `time` seconds."""
+    """Change the program to break ties: it finds the least memory within `time` seconds."""
     program.problem += ROW_SCALE * program.time <= scaled_time_limit(time, program.unit), "time"
 
     # Dividing by the largest state that a class can have keeps the objective near 1.

@@ -1,7 +1,8 @@
 """Completes the description of a bottleneck with the failed and degraded links at its ends.
 
-An *end* is a leaf of a fabric or a node of a graph. If such links exist, the field to change is the
-one that lists them. Otherwise it is the field that sets the rates of the links.
+An *end* is a leaf of a fabric or a node of a graph; `labels.ends` has their names. The resulting
+`Cause` names the input field to change, the bottleneck's location, and an explanation. If an end
+has failed or degraded links, the field is the one that lists them. Otherwise it sets link rates.
 """
 
 from collections.abc import Iterable, Iterator
@@ -24,7 +25,10 @@ DirectedEnd = tuple[str, int]
 def with_degraded_links(
     instance: FlowSplitting, where: str, message: str, ends: Iterable[DirectedEnd]
 ) -> Cause:
-    """Return a cause that names the links of `ends` that are down or slower than planned."""
+    """Return the cause at `where`, with the links of `ends` that are down or slow after `message`.
+
+    `message` is a sentence without its full stop.
+    """
     # A link that is down in both directions is reported once.
     degraded = dict.fromkeys(_degraded_links(instance, ends))
     if not degraded:
@@ -55,9 +59,11 @@ def _degraded_links(
 def _failed_graph_links(
     graph: Graph, labels: Labels, ends: Iterable[DirectedEnd]
 ) -> Iterator[tuple[str, str]]:
+    """Yield the field and a description of each failed link that touches one of `ends`."""
     names = {labels.ends[end] for _, end in ends}
     for edge in graph.failed_links:
         if names & {edge.a, edge.b}:
+            # `edge.links` is how many of the parallel links have failed, or `None` for all.
             down = "down" if edge.links is None else "partly down"
             yield "topology.failed_links", f"the link between {edge.a} and {edge.b} is {down}"
 
@@ -70,11 +76,13 @@ def _degraded_fabric_links(
     assert fabric is not None
 
     # Build two variants in the same way as `fabric`, so that their links can be compared.
+    # If flows are striped over several planes (parallel fabrics), it has the planes unfolded.
     to_fabric = unfold_planes if view.is_striped else compile_fabric
     without_failures = to_fabric(topology.model_copy(update={"failed_links": ()}))
     as_designed = to_fabric(topology.model_copy(update={"failed_links": (), "link_overrides": ()}))
 
-    # These are [leaf, spine]. Both are the same in either direction, so the uplinks suffice.
+    # `up_total` and `down_total` are the rates [leaf, spine] of all parallel links together.
+    # Failures and designed rates are the same in either direction, so the uplinks suffice here.
     has_failed = fabric.up_total < without_failures.up_total
     designed_rate = as_designed.up_total
 
