@@ -3,10 +3,11 @@
 A worker is a process that runs solvers, and leads its own process group. A *task* is a process or a
 thread; Linux counts both against the same limits.
 
-The memory limit is on resident memory, and the parent enforces it. `RLIMIT_DATA` would count the
-unused stacks and buffers of each thread, and native code crashes or hangs when an allocation fails.
+The memory limit is on resident memory, and the parent process enforces it by polling
+`memory_share`. The kernel's `RLIMIT_DATA` is unsuitable: it counts the unused stacks and buffers of
+each thread, and it makes allocations fail, on which native code crashes or hangs.
 
-The command reads this module before numpy loads, so it imports only the standard library.
+This module imports only the standard library, since `blas_environment` runs before numpy loads.
 """
 
 import math
@@ -118,8 +119,7 @@ def memory_share(worker: int) -> float:
     pages = 0
     for pid in _process_tree(worker):
         with suppress(OSError):
-            # A descendant in another process group belongs to another worker, as in a study, and
-            # has its own limit.
+            # A descendant in another process group belongs to a nested worker with its own limit.
             if os.getpgid(pid) == worker:
                 _, resident, shared, *_ = Path(f"/proc/{pid}/statm").read_bytes().split()
                 pages += int(resident) - int(shared)
@@ -127,13 +127,15 @@ def memory_share(worker: int) -> float:
 
 
 def renice(worker: int, niceness: int) -> None:
-    """Put all threads of a worker and its descendants `niceness` steps below this process."""
+    """Set the CPU priority of a worker and its descendants `niceness` steps below our own."""
     target = min(_MAX_NICENESS, os.nice(0) + niceness)
     for pid in _process_tree(worker):
         with suppress(OSError):
+            # This covers all threads of the process group that `pid` leads, if there is one.
             os.setpriority(os.PRIO_PGRP, pid, target)
 
-            # With autogroups, Linux divides the CPU among sessions first, and each worker is one.
+            # With autogroups, Linux divides the CPU among sessions first, and each worker is a
+            # session. So set the session's niceness too, which is the last word of this file.
             group = Path(f"/proc/{pid}/autogroup")
             if not group.read_bytes().endswith(b" %d\n" % target):
                 group.write_bytes(b"%d" % target)

@@ -1,4 +1,4 @@
-"""Cost model 2: analytical time and memory of a transformer's stage under any parallel layout.
+"""Analytical time and memory of a transformer's pipeline stage under any parallel layout.
 
 `view.prices` gives the costs of the embedding, of each kind of layer and of the output layer, and
 a stage adds up the parts that it holds. This covers context and expert parallelism, and FSDP.
@@ -29,18 +29,22 @@ def layout_stage(placed: PlacedPlan, index: int) -> StageCosts:
 
     def costs_by_cluster(layout: Layout) -> list[StageCosts]:
         stage_costs = []
-        for part in place.parts:
-            model_costs = cost_model.scalar_costs(part.cluster, layout, rings or NO_RINGS)
+        for replica_group in place.parts:  # The stage's replicas in one cluster.
+            model_costs = cost_model.scalar_costs(replica_group.cluster, layout, rings or NO_RINGS)
             stage_costs.append(_stage_on_cluster(placed, index, model_costs))
         return stage_costs
 
     # The predicted memory assumes that tokens are routed evenly to the experts, as published runs
     # and trials enforce. The further memory of uneven routing is reported as headroom.
     with_expert_load = costs_by_cluster(layout)
-    replicas = with_expert_load
-    if layout.recipe.effective_expert_load > 1:
+    has_uneven_routing = layout.recipe.effective_expert_load > 1
+    if has_uneven_routing:
         replicas = costs_by_cluster(layout.with_recipe(expert_load=1.0))
+    else:
+        replicas = with_expert_load
 
+    # `replicas` has one entry per cluster. `forward` and `backward` are lists by chunk, and the
+    # bytes of `output` and the `depth` are the same on all clusters.
     fullest = max(replicas, key=lambda replica: replica.memory)
     slowest = max(replicas, key=lambda replica: replica.work)
     return StageCosts(
@@ -75,7 +79,8 @@ def _stage_on_cluster(placed: PlacedPlan, index: int, costs: ModelCosts) -> Stag
     for start, end in placed.spans[index::stage_count]:
         chunk_parts.append([costs.layers[kind] for kind in layer_kinds[start:end]])
 
-    # `depth` chunks are in flight at once, and each is counted at the size of the largest.
+    # A part's `kept` is its bytes of activations for one micro-batch. `depth` chunks are in flight
+    # at once, and each is counted at the size of the largest.
     activations = depth * max(total(parts).kept for parts in chunk_parts)
 
     if index == 0:
@@ -89,7 +94,8 @@ def _stage_on_cluster(placed: PlacedPlan, index: int, costs: ModelCosts) -> Stag
     chunk_totals = [total(parts) for parts in chunk_parts]
     stage_total = total(chunk_totals)
 
-    # For some layouts without a pipeline, the cost model has already worked out the peak.
+    # Divide the peak memory by its use. `costs.peak` has that breakdown already for some layouts
+    # without a pipeline, and is `None` otherwise. `workspace` is memory that belongs to no part.
     breakdown = costs.peak or Memory(
         weights=stage_total.state - stage_total.gradients - stage_total.optimizer,
         gradients=stage_total.gradients,
@@ -105,12 +111,12 @@ def _stage_on_cluster(placed: PlacedPlan, index: int, costs: ModelCosts) -> Stag
         backward=[chunk.backward + float(costs.handoff) for chunk in chunk_totals],
         collectives=stage_total.communication,
         update=stage_total.update,
-        output=[float(costs.sent)] * len(chunk_totals),
+        output=[float(costs.sent)] * len(chunk_totals),  # Bytes to the next stage.
         depth=depth,
         state=stage_total.state,
         activations=activations,
         memory=stage_total.state + activations + stage_total.buffers + float(costs.workspace),
-        memory_limit=min(view.memory_limit(part.cluster, place.tensor) for part in place.parts),
+        memory_limit=min(view.memory_limit(group.cluster, place.tensor) for group in place.parts),
         sync=stage_total.sync + float(costs.sync_latency),
         breakdown=breakdown,
         peak_moment=costs.peak_moment,

@@ -20,6 +20,7 @@ from planner.models.hierarchical_sharding.reporting.levels import is_consecutive
 from planner.models.hierarchical_sharding.view import COLLECTIVES, View
 
 STATES = ("parameters", "secondary", "gradients", "optimizer")
+_UNQUANTISED_BITS = 16
 
 
 class _Row(NamedTuple):
@@ -43,17 +44,20 @@ class _Row(NamedTuple):
 def table(instance: HierarchicalSharding, plan: ShardingPlan) -> Table:
     """Return one row per state; for a mixed plan, per state and set of equally sharded layers.
 
-    `pieces` is the shard count and `per device` the bytes of one shard. The secondary copy has a
-    row, and `keep` and the bit widths have columns, only if the plan uses them. The degrees of
-    the levels are displayed only if the shard counts do not imply them.
+    The column `pieces` is the shard count, and `per device` the bytes of one shard. Further columns
+    appear if the plan quantises collectives, or keeps gathered parameters from the forward to the
+    backward pass (`keep`). The degrees are displayed only if the shard counts do not imply them.
     """
     view = instance.view
     shares = shares_of(view, plan)
     all_rows = _rows(plan, shares)
 
     is_kept = any(share.sharding.keep for share in shares)
-    is_quantised = any(set(_bits(share.sharding)) != {16} for share in shares)
+    is_quantised = any(set(_bits(share.sharding)) != {_UNQUANTISED_BITS} for share in shares)
+
+    # If shards fill the levels from the innermost outwards, their count implies the degrees.
     shows_levels = not all(is_consecutive(view.machine, row.degrees) for row in all_rows)
+    # The name of a device, such as "GPU", and of the unit that each level forms, such as "node".
     device, *units = unit_names(view.machine)
 
     def columns_of(indices: IntArray) -> list[Column]:
@@ -85,6 +89,7 @@ def table(instance: HierarchicalSharding, plan: ShardingPlan) -> Table:
             bits = np.array([_bits(row.sharding) for row in rows])
             for position, name in enumerate(COLLECTIVES):
                 columns.append(Column(f"{name} bits", bits[:, position]))
+        # `plan.schedule` is an index into the input's choices of micro-batches and recomputation.
         if len(view.schedules) > 1:
             columns.append(Column("schedule", np.full(len(rows), plan.schedule), is_shown=False))
         return columns
@@ -99,8 +104,10 @@ def _rows(plan: ShardingPlan, shares: tuple[Share, ...]) -> list[_Row]:
     rows = []
     for group in groups:
         sharding = group[0].sharding
+        # Without a secondary copy, its degrees are recorded as those of the parameters.
+        has_secondary_copy = sharding.secondary != sharding.parameters
         for state in STATES:
-            if state != "secondary" or sharding.secondary != sharding.parameters:
+            if state != "secondary" or has_secondary_copy:
                 rows.append(_Row(group, state))
     return rows
 
@@ -113,9 +120,9 @@ def _bits(sharding: Sharding) -> list[int]:
 def _unsharded_bytes(view: View, row: _Row) -> float:
     """Return the total bytes of a row's state over all its layers."""
     layer_parameters = {layer.name: layer.parameters for layer in view.layers}
-    widths = {"gradients": view.gradient_bytes, "optimizer": view.optimizer_bytes}
+    bytes_per_parameter = {"gradients": view.gradient_bytes, "optimizer": view.optimizer_bytes}
     parameters = sum(share.count * layer_parameters[share.layer] for share in row.shares)
-    return parameters * widths.get(row.state, view.parameter_bytes)
+    return parameters * bytes_per_parameter.get(row.state, view.parameter_bytes)
 
 
 def _cells(values: Sequence[str | bool | None]) -> np.ndarray[tuple[int], np.dtype[np.object_]]:

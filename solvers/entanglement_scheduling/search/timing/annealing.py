@@ -62,6 +62,7 @@ class _Choice(NamedTuple):
     position: int
     option: Option
     holds: list[Hold]
+    """When it occupies which pool, with the pools of the highest duals first."""
     is_strict: bool
     """Whether it must repeat strictly periodically."""
     cost: float
@@ -73,7 +74,7 @@ def suits_annealing(
 ) -> bool:
     """Return whether a timetable can be annealed.
 
-    The pools must have fixed sizes, so there must be no `spare` qubits of a qubit budget. The
+    The pools must have fixed sizes, so no `spare` qubits may be left to divide among the nodes. The
     `admitted` demands must include all mandatory ones, and `min_admitted` with a positive value.
     """
     with_value = np.count_nonzero(demand_values(view)[list(admitted)])
@@ -85,8 +86,11 @@ def suits_annealing(
 class Annealing:
     """Anneals the timetable of a finished search.
 
-    The search's cycle covers all periods on offer, its menu. The cycle here covers only the periods
-    that the search has chosen, and so divides that of the search.
+    `search.table` has the data of each demand j: its `value[j]`, its `options[j]`, the indices
+    `pools[j]` of the pools that these use, and their mean use `option_use[j]`, as (option, pool).
+
+    The search's cycle is a multiple of the periods of all options, `table.menu`. The cycle here
+    covers only the periods that the search has chosen, and so divides that of the search.
 
     Attributes
     ----------
@@ -124,6 +128,7 @@ class Annealing:
             self._place(j, self._choice(j, placement.option), placement.starts & slots_of_cycle)
 
     def _cost_profiles(self) -> FloatArray:
+        """Return the attribute `cost_profile`, (demands, pools)."""
         table = self.search.table
         profiles = np.zeros((len(table.view.demands), len(self.duals)))
         for j, pools in table.pools.items():
@@ -142,20 +147,19 @@ class Annealing:
     def _choice(self, j: int, position: int) -> _Choice:
         table = self.search.table
         option = table.options[j][position]
-        # The holds say when the option occupies which pool. With the scarcest pools first, an
-        # insertion that fails does so early.
+        # With the scarcest pools first, an insertion that fails does so early.
         holds = sorted(holds_of(option), key=lambda hold: -self.duals[hold.pool])
         cost = float(table.option_use[j][position] @ self.duals[table.pools[j]])
         profit = table.value[j] - COST_SHARE * cost
         return _Choice(position, option, holds, table.is_strict(j, option), cost, profit)
 
     def run(self, rounds: int) -> None:
-        """Anneal, and store each better timetable in the search's `packing` at once.
+        """Anneal for some rounds, and hand each better timetable to the search at once.
 
-        The search's own occupancy is not updated, so `search.improve` must not follow.
+        The search's record of occupied qubits is not updated, so the search cannot be resumed.
         """
         search = self.search
-        _, best_value = search.score
+        _mandatory_count, best_value = search.score
         initial_temperature = TEMPERATURE * best_value / len(self.placed)
 
         for done in range(rounds):
@@ -166,6 +170,9 @@ class Annealing:
             # An exponential threshold accepts a loss L with probability exp(-L / temperature).
             temperature = initial_temperature * (1 - done / rounds)
             allowed_loss = temperature * self.rng.expovariate(1)
+
+            # `levels` has each pool's occupied slots. Its entries are replaced, never changed, so
+            # a shallow copy suffices to undo the round.
             snapshot = dict(self.placed), list(self.occupancy.levels)
             if not self._replan(allowed_loss):
                 self.placed, self.occupancy.levels = snapshot
@@ -217,6 +224,7 @@ class Annealing:
             slack -= choice.profit
 
         choices = self._choices_by_noisy_cost(removed + added)
+        # The cheapest choice has the highest profit, and a demand that stays out earns zero.
         best_pending_profit = {j: max(0.0, self.choices[j][0].profit) for j in choices}
         for j in self._insertion_order(choices, added, removed):
             if slack + sum(best_pending_profit.values()) < 0:
@@ -258,6 +266,8 @@ class Annealing:
         """Place a demand with the first choice that fits; return its profit, or else zero."""
         occupancy = self.occupancy
         for choice in choices:
+            # The bitset of possible starts is 0 if some period has none. No pool may grow by
+            # spending a spare qubit.
             feasible = occupancy.free_starts(
                 choice.option, choice.holds, is_strict=choice.is_strict, may_spend=False
             )

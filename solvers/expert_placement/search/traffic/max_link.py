@@ -6,9 +6,10 @@ its distance. The objective sums, over consecutive layers, the cost of the costl
 
 Few swaps of two experts change a maximum, so the search minimises the p-norm of the link costs
 instead. It raises p step by step, with p = 2^`squarings`. `norm_descent` finds a local optimum, and
-`iterate_norm_descent` tries to escape from it.
+`iterate_norm_descent` tries to escape from it by random *kicks*. The constants are tuning values.
 
-The constants are tuning values.
+`chain.counts` [L - 1, n, n] has the tokens from each expert to each expert of the next layer, and
+`chain.distance` [G, G] the distance of each link.
 """
 
 from typing import NamedTuple
@@ -43,6 +44,7 @@ class _AdjacentLayer(NamedTuple):
 
 def link_cost(chain: LayerChain, gpu_of: IntArray) -> float:
     """Return the objective `max_link`."""
+    # `traffic` is [G, G]: the tokens on each link from this layer to the next.
     layers = range(len(chain.counts))
     return sum(float((chain.traffic(gpu_of, layer) * chain.distance).max()) for layer in layers)
 
@@ -105,6 +107,7 @@ def _improve_layer(chain: LayerChain, gpu_of: IntArray, layer: int, squarings: i
     layer_gpus = gpu_of[layer]
 
     # The layer has two *sides*: the traffic from the layer before, and that to the layer after.
+    # The product with `one_hot[...]` [n, G] adds up the adjacent layer's experts by GPU.
     sides = []
     if layer > 0:
         received = chain.counts[layer - 1].T @ one_hot[gpu_of[layer - 1]]
@@ -125,12 +128,15 @@ def _improve_layer(chain: LayerChain, gpu_of: IntArray, layer: int, squarings: i
         gpu = int(np.where(has_failed, ratios, ratios + 2).argmax())
 
         # Score the swaps [its experts, n] by their change in the norm. A swap scores zero, and so
-        # is never taken, if it stays within the GPU or violates the load cap or a pin.
+        # is never taken, if it stays within the GPU.
         residents = np.flatnonzero(layer_gpus == gpu)
         change = np.zeros((len(residents), len(layer_gpus)))
         for side, links in zip(sides, side_links, strict=True):
             change += _norm_changes(side, links, layer_gpus, gpu, residents, squarings)
         change[:, residents] = 0
+
+        # So does a swap that exceeds the cap on a GPU's load, or puts an expert on a GPU where it
+        # is not `allowed`. Both tests give [n, n]: whether two experts may change places.
         if chain.caps is not None:
             change[~chain.caps[layer].feasible_swaps(layer_gpus)[residents]] = 0
         if chain.allowed is not None:
@@ -165,19 +171,20 @@ def _norm_changes(
     # Costs are measured relative to the costliest link, so that their powers stay within range.
     # If no link costs anything yet, the unit bounds the cost that one expert can put on a link.
     unit = links.max() or float(tokens.max() * distance.max()) or 1.0
-    old_rows = _power_sums(links / unit, squarings)
+    old_rows = _power_sums(links / unit, squarings)  # [G]
 
     # A swap changes two rows of `links`. `gpu` gains the tokens [residents, n, G] that the other
     # expert's GPU loses.
     gained = (tokens - tokens[residents, None]) / unit
 
     # The new sum of p-th powers has the row of `gpu`, the other GPU's row, and the unchanged rows.
+    # Indexing by `layer_gpus` selects the other GPU for each of the n experts.
     new_total = _power_sums(links[gpu] / unit + gained * distance[gpu], squarings)
     new_total += _power_sums(links[layer_gpus] / unit - gained * distance[layer_gpus], squarings)
     new_total += np.maximum(old_rows.sum() - old_rows[gpu] - old_rows[layer_gpus], 0)
 
     # The margin keeps rounding errors from counting as gains.
-    root = 0.5**squarings
+    root = 0.5**squarings  # 1 / p
     return np.asarray(unit * (new_total**root - old_rows.sum() ** root + 1e-9))
 
 
