@@ -20,6 +20,7 @@ INPUT_ERRORS = {
 }
 
 MAX_HOSTS = 1_000_000
+"""The most names to which a list may expand."""
 
 _ITEM = re.compile(r"(?:[^\s,\[\]]|\[[^\[\]]*\])+")
 """One item of a list, up to a comma or space outside brackets: `gpu[01-08,11]`."""
@@ -32,7 +33,9 @@ _FIX = 'Write it as Slurm does, in quotes: `"gpu[01-08,11]"`.'
 
 def expand_hostlist(text: str) -> list[str]:
     """Return the names that a list stands for, in its order; raises `hostlist-invalid`."""
-    if re.search(r"[\[\]]", _ITEM.sub("", text)):
+    # Items contain only matched brackets, so any bracket outside them is unmatched.
+    outside_items = _ITEM.sub("", text)
+    if re.search(r"[\[\]]", outside_items):
         raise field_error("hostlist-invalid", f"the brackets of `{text[:80]}` do not match", _FIX)
 
     hosts: list[str] = []
@@ -52,7 +55,7 @@ def _numbers(ranges: str) -> list[str]:
     numbers: list[str] = []
     for text in ranges.split(","):
         match = _RANGE.fullmatch(text)
-        span = range(0)
+        span = range(0)  # It stays empty if the text is malformed, or the range decreases.
         if match:
             span = range(int(match["first"]), int(match["last"] or match["first"]) + 1)
         if match is None or not span:

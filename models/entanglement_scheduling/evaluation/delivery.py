@@ -4,6 +4,9 @@ A `Quality` holds a protocol's success probability, and the fidelity of its pair
 decoherence. Parsing a plan gives the quality of a run without interruptions. In a preempted plan,
 each repetition of a protocol runs in pieces with pauses between them, so this module assesses the
 protocol again with those pauses. A row is an admitted demand's position in the plan.
+
+Rigid tasks are demands that are given by their use of qubits alone. They have no protocols, and so
+no qualities.
 """
 
 from dataclasses import replace
@@ -33,7 +36,7 @@ class _PausePattern(NamedTuple):
 def delivered_qualities(
     view: View, plan: EntanglementPlan, parsed: ParsedPlan
 ) -> tuple[Quality, ...]:
-    """Return the quality of each admitted demand; none for tasks, which have no protocols.
+    """Return the quality of each admitted demand; the result is empty for rigid tasks.
 
     Under preemption, pairs decohere during the pauses, which also makes more distillations fail.
     The worst repetition of each demand counts.
@@ -56,7 +59,8 @@ def delivered_qualities(
                 continue
             if paused.decohered < worst.decohered:
                 worst = replace(worst, decohered=paused.decohered)
-            if view.counts_pairs:  # Rates count delivered pairs, rather than attempts.
+            # Lower success counts only if rates are of delivered pairs, rather than of attempts.
+            if view.counts_pairs:
                 worst = replace(worst, success=min(worst.success, paused.success))
         qualities.append(worst)
     return tuple(qualities)
@@ -65,6 +69,7 @@ def delivered_qualities(
 def _pause_patterns(plan: PreemptedPlan, row: int) -> list[_PausePattern]:
     """Return the distinct ways in which the repetitions of a row pause."""
     patterns: dict[tuple[tuple[int, int], ...], _PausePattern] = {}
+    # The plan's arrays `row`, `repetition`, `begin` and `start` have one entry per piece.
     row_pieces = np.flatnonzero(plan.row == row)
     for repetition in np.unique(plan.repetition[row_pieces]):
         pieces = row_pieces[plan.repetition[row_pieces] == repetition]
@@ -83,8 +88,8 @@ def below_fidelity(view: View, timetable: Timetable, qualities: tuple[Quality, .
     # For rigid tasks `qualities` is empty, so none is counted.
     missed = 0
     for demand, quality in zip(timetable.demand.tolist(), qualities, strict=False):
-        target = view.demands[demand].min_fidelity
-        if target is not None and not reaches(quality.decohered, target):
+        min_fidelity = view.demands[demand].min_fidelity
+        if min_fidelity is not None and not reaches(quality.decohered, min_fidelity):
             missed += 1
     return missed
 
@@ -94,7 +99,9 @@ def confidences(
 ) -> list[float | None]:
     """Return for each row the probability that a time window brings the requested pairs.
 
-    The entry is `None` for a demand that states no `window`.
+    A demand may ask for its rate to be met within each `window` of time; otherwise its entry is
+    `None`. In each period it makes `shape.lanes` parallel attempts, each of which succeeds with
+    the probability `quality.success`.
     """
     demands = [view.demands[demand] for demand in timetable.demand.tolist()]
     return [

@@ -4,7 +4,7 @@ A `Rejection` names the bottleneck, which is a pool: the communication or the st
 node. It also lists relaxations, which are single changes that would each let the demand be inserted
 into the schedule. `describe_rejection` words both, and `describe_fixes` only the relaxations.
 
-A rigid task is a demand whose use of qubits is given in the input, in place of a protocol.
+If `view.is_rigid`, the input gives each demand's use of qubits directly, in place of a protocol.
 """
 
 from dataclasses import dataclass
@@ -24,7 +24,7 @@ class Rejection:
 
     demand: int
     pool: int | None = None
-    """The busiest pool among those that it needs; `None` where nothing serves the demand."""
+    """The busiest pool among those that it needs; `None` if no protocol serves the demand."""
     utilisation: float | None = None
     """Share of that pool's qubit-slots that the schedule holds."""
     with_demand: float | None = None
@@ -69,9 +69,9 @@ def describe_rejection(view: View, demand: DemandSpec, rejection: Rejection) -> 
 def _setting_for_one_more_qubit(view: View, pool: int) -> str:
     """Return the change of the input that enlarges a pool, such as `topology.storage_qubits=5`."""
     topology = view.instance.topology
-    field = pool_field(view, pool)
+    field = pool_field(view, pool)  # The path of the input field that sets the pool's size.
     qubits = view.capacity[pool]
-    if field == "topology.qubit_budget":
+    if field == "topology.qubit_budget":  # A total that the planner divides among the nodes.
         qubits = topology.qubit_budget
     elif topology.kind == "graph":
         # A graph lists its nodes, so the qubit can be added at the pool's node alone.
@@ -81,8 +81,9 @@ def _setting_for_one_more_qubit(view: View, pool: int) -> str:
 
 
 def _one_more_qubit_in_words(view: View, pool: int) -> str:
+    """Return the phrase for one more qubit in a pool, such as "one more storage qubit at A"."""
     if view.is_rigid:
-        return f"one more qubit like {view.pools[pool]}"
+        return f"one more qubit like {view.pools[pool]}"  # The name of the pool.
     # Pool 2 v holds the communication qubits of node v, and pool 2 v + 1 its storage qubits.
     use = "storage" if pool % 2 else "communication"
     return f"one more {use} qubit at {view.network.names[pool // 2]}"
@@ -112,10 +113,15 @@ def describe_fixes(view: View, demand: DemandSpec, rejection: Rejection) -> str:
 
 
 def _tries_all_starts(view: View, demand: DemandSpec) -> bool:
-    """Return whether the insertion tests try every start that a demand allows."""
-    if demand.jitter:
-        return False  # Under a positive jitter limit, they try only strictly periodic starts.
+    """Return whether the relaxations were tested with every start that a demand allows.
 
-    # The search for a sufficient qubit budget also tries only those.
+    Otherwise they were tested only with strictly periodic starts.
+    """
+    # `jitter` limits the deviation from the period, in slots. All starts are tried if it is `None`
+    # (no limit), and also if it is 0, which allows only strictly periodic ones.
+    if demand.jitter:
+        return False
+
+    # `spare` counts the qubits of a budget that the planner is free to assign to any node.
     has_budget_to_divide = view.network.spare != 0
     return not has_budget_to_divide

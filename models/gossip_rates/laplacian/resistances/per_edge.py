@@ -41,9 +41,11 @@ def resistances(nodes: int, ends: IntArray, rate: FloatArray) -> FloatArray:
 
     Edges may have a rate of zero. Raises `ValueError` if the others do not connect the network.
     """
-    if components(nodes, ends[rate > 0]).max() > 0:
+    component_of_node = components(nodes, ends[rate > 0])  # Numbered from 0.
+    if component_of_node.max() > 0:
         raise ValueError("the network is disconnected")
 
+    # With many edges per node, sparse factors save little, so larger graphs count as small.
     max_dense_nodes = DENSE_SOLVE_NODES
     if len(ends) > DENSE_DEGREE * nodes:
         max_dense_nodes *= DENSE_GRAPH_FACTOR
@@ -52,17 +54,19 @@ def resistances(nodes: int, ends: IntArray, rate: FloatArray) -> FloatArray:
 
     if has_heavy_fill(nodes, ends):
         orbit_resistance = by_orbit.resistances(laplacian(nodes, ends, rate), ends, rate)
+        # It is `None` if there are too many orbits, or if a solve does not converge.
         if orbit_resistance is not None:
             return orbit_resistance
 
     # Selected inversion covers only the non-zeros of L, which are the edges of positive rate. Each
     # other edge takes a solve of its own, and so do all edges if the factorisation fails.
     resistance = np.empty(len(ends))
-    is_done = rate > 0
-    selected = _by_selected_inversion(nodes, ends[is_done], rate[is_done])
+    has_rate = rate > 0
+    selected = _by_selected_inversion(nodes, ends[has_rate], rate[has_rate])
     if selected is None:
         is_done = np.zeros(len(ends), dtype=bool)
     else:
+        is_done = has_rate
         resistance[is_done] = selected
 
     if not is_done.all():
@@ -73,6 +77,7 @@ def resistances(nodes: int, ends: IntArray, rate: FloatArray) -> FloatArray:
 
 def _by_selected_inversion(nodes: int, ends: IntArray, rate: FloatArray) -> FloatArray | None:
     """Return the resistances (m,) of edges of positive rate; `None` if the factorisation fails."""
+    # Grounding a node removes its row and column from L, which makes the matrix invertible.
     factors = factorise(grounded_laplacian(nodes, ends, rate))
     if factors is None:
         return None
@@ -81,7 +86,11 @@ def _by_selected_inversion(nodes: int, ends: IntArray, rate: FloatArray) -> Floa
 
 
 def _by_solving(nodes: int, ends: IntArray, solve: Any) -> FloatArray:
-    """Return the resistances (k,) between any pairs of nodes; `solve` applies L^+ to columns."""
+    """Return the resistances between k pairs of nodes, `ends` (k, 2); `solve` applies L^+.
+
+    A pair's resistance is its voltage under a unit current from one node to the other. `current`
+    and `potential` are (n, pairs of a block), with one column for each pair.
+    """
     i, j = ends.T
     resistance = np.empty(len(ends))
     for first in range(0, len(ends), SOLVE_BATCH):

@@ -10,6 +10,7 @@ pipeline, and branching prepends one candidate. A suffix is pruned if it misses 
 the best earlier stages. The complete plans that remain are simulated.
 
 Work is counted in *steps* of a few nanoseconds: the simulation of one pass of one plan.
+`SpentError` means that the limit on them is reached. `tick` is called to allow an interruption.
 """
 
 import math
@@ -66,10 +67,11 @@ class _Batch(NamedTuple):
 
     trail: IntArray
     """Indices into the graph, as `[2, stage, suffix]`. The row `CANDIDATE` has the candidate of
-    each stage, and the other row has the send that follows it."""
+    each stage, and the other row has the boundary over which it sends to the next stage."""
     spans: FloatArray
-    """Two bounds on the duration of each suffix, as `[2, suffix]`. `graph.paths.bound` returns
-    them, and takes them back to bound the suffixes that are one stage longer."""
+    """Lower bounds on two times from the first pass of each suffix, as `[2, suffix]`: until its
+    first stage ends its passes, and until all its stages end their optimizer steps. The bounds of
+    longer suffixes build on them."""
 
 
 def has_faster_contiguous(view: View, value: float, effort: Effort) -> bool:
@@ -77,7 +79,7 @@ def has_faster_contiguous(view: View, value: float, effort: Effort) -> bool:
     builder = StageGraphBuilder(view, effort.tick)
 
     for config in _open_configurations(view, value, effort):
-        graph = builder.below(config, value)
+        graph = builder.below(config, value)  # `value` becomes `graph.cutoff`.
         effort.spend(graph.steps // _STEPS_PER_EFFORT_UNIT)
 
         remaining_units = effort.max_steps - effort.steps
@@ -90,7 +92,7 @@ def has_faster_contiguous(view: View, value: float, effort: Effort) -> bool:
 
 def _open_configurations(view: View, value: float, effort: Effort) -> list[Configuration]:
     """Return the configurations that two cheaper bounds cannot rule out below `value` seconds."""
-    # The first bound needs no search.
+    # The first, the work bound, needs no search.
     bounded = bounded_configurations(view, effort.tick)
     configs = [config for bound, config in bounded if bound < value]
 
@@ -110,7 +112,8 @@ def _open_configurations(view: View, value: float, effort: Effort) -> list[Confi
         group = group_of(view, representative)
         if group in open_groups:
             bounds = make_bounds(representative, data_degrees, effort)
-            if search_labels(bounds, value, _POOLED_BEAM_WIDTH).bound >= value:
+            group_bound = search_labels(bounds, value, _POOLED_BEAM_WIDTH).bound
+            if group_bound >= value:
                 open_groups.remove(group)
 
     return [config for config in configs if group_of(view, config) in open_groups]
@@ -124,9 +127,10 @@ def exhaust(
     plan_count = sum(trail.shape[2] for trail in trails)
     if plan_count == 0:
         return BestPlan(math.inf, None, steps)
-    plans = np.concatenate(trails, axis=2)
+    plans = np.concatenate(trails, axis=2)  # One trail, `[2, stage, plan]`.
 
     order, schedule_changes = _order_by_schedule(graph, plans)
+    # `graph.paths` bounds and simulates plans. Charge the simulation before it runs.
     steps += graph.paths.steps(plan_count, schedule_changes)
     if steps > max_steps:
         raise SpentError
@@ -185,6 +189,8 @@ def _branch(
             children = np.concatenate([heads[:, None], batch.trail[:, :, parents]], axis=1)
 
             # Bound each child together with the best stages that can precede its new candidate.
+            # `graph.prefix[stage]` summarises those stages by the least length of each critical
+            # path in them, as `[critical path, candidate]`.
             best_prefix = graph.prefix[new_stage][:, heads[CANDIDATE]]
             suffixes = graph.suffixes(children)
             bound, child_spans = graph.paths.bound(best_prefix, suffixes, batch.spans[:, parents])
@@ -197,6 +203,7 @@ def _branch(
                 plan_count += int(survives.sum())
 
             # Give up as soon as the plans found so far are too many to simulate or to store.
+            # Their schedules are not yet counted, so this underestimates the simulation.
             simulation_steps = graph.paths.steps(plan_count, schedules=0)
             if steps + simulation_steps > max_steps or plan_count * stages > _MAX_STORED_STAGES:
                 raise SpentError
