@@ -7,7 +7,7 @@ tokens of a sample.
 
 FLOP follow Narayanan et al. 2021 (arXiv 2104.04473, appendix), written for any feed-forward width,
 head size and grouped keys. The constants of a `Calibration` (`fit`) were fitted to runs of dense
-models.
+models. `layout.tensor` is the tensor-parallel degree, and `Values` are numbers or arrays of them.
 """
 
 from typing import NamedTuple, Protocol
@@ -51,6 +51,7 @@ class Device(NamedTuple):
 
     def matrix_rate(self, hidden: Values, tensor: Values = 1) -> Values:
         """Return the FLOP/s of a whole tensor group; narrow matrices are less efficient."""
+        # The efficiency halves where the width per GPU, hidden / tensor, equals `matrix_width`.
         narrowness = 1 + self.fit.matrix_width * tensor / hidden
         return tensor * self.peak * self.fit.matrix_efficiency / narrowness
 
@@ -82,6 +83,7 @@ def layer_flop(shape: Shape, sequence: Values) -> LayerFlop:
     """Return the FLOP per token of a dense layer with full attention."""
     # Under the causal mask, a query sees sequence / 2 keys on average. For each key, the score and
     # the weighted value both take 2 FLOP per element of the query.
+    # `shape.queries` counts those elements over all heads.
     return LayerFlop(products=2 * shape.layer_parameters, core=2 * sequence * shape.queries)
 
 
@@ -91,6 +93,7 @@ def mean_layer_flop(model: Transformer, sequence: Values) -> LayerFlop:
     Of linear attention and Mamba only the matrices count. Sparse attention counts as full
     attention, and prediction layers are left out.
     """
+    # `tensor` is a weight here. Its `layers` are empty for the embedding and the output layer.
     routed_share = (model.experts_per_token or 1) / (model.experts or 1)
     active_parameters = sum(
         tensor.parameters * (routed_share if tensor.kind == "experts" else 1)
@@ -98,19 +101,22 @@ def mean_layer_flop(model: Transformer, sequence: Values) -> LayerFlop:
         if tensor.is_matrix and tensor.layers
     )
 
-    # The mean number of keys that a query sees under the causal mask. A `chunked` window is a fixed
-    # block of the sequence, of which a query sees half on average. A sliding window is seen whole,
-    # except that the first `window` queries see half of it on average.
+    # The mean number of keys that a query sees under the causal mask, in full and local attention.
     seen_in_full = sequence / 2
     window = np.minimum(model.window or sequence, sequence)
+    # A `chunked` window is a fixed block of the sequence, of which a query sees half on average. A
+    # sliding window is seen whole, except that the first `window` queries see half on average.
     seen_in_window = window / 2 if model.chunked else window - window**2 / (2 * sequence)
 
-    # Their sum over the layers. Wider heads in full attention count as proportionally more keys.
+    # Their sum over the layers. Some models have wider heads in their layers of full attention
+    # (`with_full_heads`), which count as proportionally more keys.
     window_layers = len(model.window_layers)
     full_layers = len(model.attention_layers) - window_layers
     widening = model.with_full_heads().effective_head_size / model.effective_head_size
     keys_seen = full_layers * seen_in_full * widening + window_layers * seen_in_window
 
+    # Each head takes 2 FLOP per element of a key and of its value. Under latent attention, a key
+    # has a rotary part of `rope_size` further elements.
     key_and_value = model.effective_head_size + (model.rope_size or 0) + model.effective_value_size
     core = 2 * model.heads * key_and_value * keys_seen
     return LayerFlop(products=2 * active_parameters / model.layers, core=core / model.layers)
@@ -146,6 +152,9 @@ def layer_seconds(
         # The masked half is computed too, and every score passes through memory.
         scores = shape.heads * tokens * sequence / layout.tensor
         core = 2 * core + fit.score_bytes * scores / device.memory_bandwidth
+
+    # Norms, residuals and dropout move `token_bytes` per token and hidden unit, divided among the
+    # `sequence_split` GPUs of sequence parallelism. `kernel_time` is a fixed time per layer.
     norm_traffic = fit.token_bytes * tokens * shape.hidden / layout.sequence_split
     compute = products + core + fit.kernel_time + norm_traffic / device.memory_bandwidth
 
@@ -154,6 +163,8 @@ def layer_seconds(
     launch = fit.launch_time + only_if(layout.tensor > 1, fit.collective_launch)
     forward = np.maximum(compute + 2 * all_reduce, launch)
     backward = np.maximum(2 * compute + 2 * all_reduce, 2 * launch)
+
+    # Selective recomputation repeats only the attention core.
     recomputation = {"none": 0.0, "selective": core, "full": forward}[layout.recompute]
     return Seconds(forward, backward, recomputation)
 
@@ -166,6 +177,7 @@ def loss_seconds(shape: Shape, layout: Layout, sequence: Values, device: Device)
     product = 2 * logits * layout.tensor * shape.hidden / rate
     softmax = device.fit.logit_bytes * logits / device.memory_bandwidth
     loss = product + softmax
+    # `batch_time` is a fixed time per micro-batch.
     return Seconds(forward=loss + device.fit.batch_time, backward=2 * loss)
 
 
@@ -208,4 +220,4 @@ def step_seconds(
     micro_batches = samples / (replicas * layout.micro_batch)
     passes = micro_batches * model_seconds(model, layout, sequence, device).total
     update = update_seconds(model.parameters / pool.gpus, device)
-    return (passes + update) / pool.speed
+    return (passes + update) / pool.speed  # A relative speed, below 1 for stragglers.

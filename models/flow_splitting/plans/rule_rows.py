@@ -46,6 +46,7 @@ class RuleRows:
             index = rows[in_step] - self._step_starts[number]  # Among the step's crossing flows.
 
             if isinstance(traffic, Flows):
+                # `crosses` has the number of each crossing flow, and `rule_spines` its spine.
                 flow[in_step] = traffic.crosses[index]
                 spine[in_step] = rule_spines(rule, self._fabric, traffic)[index]
                 size[in_step] = traffic.size[flow[in_step]]
@@ -61,6 +62,7 @@ def count_crossing(traffic: Traffic) -> int:
     """Return how many flows leave their leaf."""
     if isinstance(traffic, Flows):
         return len(traffic.crosses)
+
     # All ordered pairs of ranks, minus those within each leaf.
     return int(len(traffic.host) ** 2 - (np.bincount(traffic.leaf) ** 2).sum())
 
@@ -100,14 +102,20 @@ def _pair_spines(
     This agrees with `rule_spines`, but does not list the other flows of the all-to-all.
     """
     spines = rule.spines or fabric.spines
+
+    # These two rules take the spine from the place of the sending or of the receiving host below
+    # its leaf, counted from 0.
     if rule.rule in ("source_index", "target_index"):
         rank = source if rule.rule == "source_index" else target
         return np.asarray(fabric.host_place[traffic.host[rank]] % spines)
 
-    # Under `rotation`, flow t of the n from leaf i to leaf j takes the spine
-    # (t + n ((j - i) mod L)) mod s, where s is the number of spines. Here i and j count only the L
-    # leaves that have ranks. Before the reduction mod s, the flows that one leaf sends thus have
-    # consecutive numbers, as do those that it receives, which spreads them evenly over the spines.
+    # The remaining rule is `rotation`. Number the L leaves that have ranks from 0, and let each
+    # send n flows to each other. With s spines, flow t from leaf i to leaf j takes the spine
+    #
+    #     (t + n ((j - i) mod L)) mod s.
+    #
+    # Before the reduction mod s, the flows that one leaf sends thus have consecutive numbers, as do
+    # those that it receives, which spreads them evenly over the spines.
     ranks_per_leaf = traffic.ranks_per_leaf(fabric.leaves)
     leaf_index = np.cumsum(ranks_per_leaf > 0) - 1
     i = leaf_index[traffic.leaf[source]]
@@ -116,7 +124,7 @@ def _pair_spines(
 
     # A pair's flows are ordered by source and then by target. All these leaves have equally many
     # ranks, so n is the square of that number.
-    index_in_leaf = rank_by(traffic.leaf)
+    index_in_leaf = rank_by(traffic.leaf)  # For each rank, the earlier ranks on its leaf.
     ranks_on_target_leaf = ranks_per_leaf[traffic.leaf[target]]
     t = index_in_leaf[source] * ranks_on_target_leaf + index_in_leaf[target]
     n = int(ranks_per_leaf.max()) ** 2

@@ -10,9 +10,9 @@ pays for each slot at most once, so (Geoffrion 1974)
 For example, take three stages, one slot for 8 layers and five slots for 3. With u = 5 on the first
 slot and 0 on the others, the bound is 5 + 3 x 3 = 14 layers.
 
-Unless noted, arrays are `[type of slot, cluster, variant, position, configuration]`, as in a
-`Relaxation`. An inner or edge slot holds a *pure* stage, which lies in one cluster. A *mixed* stage
-spans several clusters, which are sorted from fastest to slowest.
+Unless noted, arrays are `[type of slot, cluster, variant, position, configuration]`. Clusters are
+sorted from fastest to slowest. A *variant* is a stage's TP degree and recomputation, a *position*
+is a run of stages that are treated alike, and a *configuration* is a choice of parallelism degrees.
 """
 
 from collections.abc import Callable, Iterator
@@ -44,9 +44,19 @@ class Assignment(NamedTuple):
     """The fields of a `Relaxation` that constrain the assignment, whatever its profits."""
 
     stages: IntArray
+    """The number of stages, as `[configuration]`."""
     slots: FloatArray
+    """The number of slots, as `[type of slot, cluster, configuration]`.
+
+    A *pure* stage lies in one cluster. It takes an `EDGE` slot next to another cluster, of which a
+    cluster has at most two, or an `INNER` slot. A *mixed* stage spans several clusters, and a
+    `MIXED_SLOT` consists of GPUs that the pure slots leave over. The axis has the order `INNER`,
+    `EDGE`, `MIXED_SLOT`, without the types that the instance cannot have.
+    """
     slots_per_stage: FloatArray
+    """The slots that one stage takes, as `[variant, configuration]`."""
     stage_counts: IntArray
+    """The number of stages at each position, as `[position, configuration]`."""
 
 
 def max_profit(problem: Relaxation | Assignment, profit: FloatArray) -> FloatArray:
@@ -90,8 +100,8 @@ def _multipliers(
     2. Take the best slots until every stage has one. The last one sets the *marginal* profit: 3.
     3. A slot's multiplier is its surplus over the marginal profit: 5 or 0.
     """
-    # Two kinds of typical profit are tried: the mean over all stages, and the best profit between
-    # the first and the last stage.
+    # Two kinds of typical profit are tried, as `[type of slot, cluster, variant, configuration]`:
+    # the mean over all stages, and the best profit at any position but the first and the last.
     mean_profit = _mean_profit(problem, profit)
     middle_profit = profit[:, :, :, 1:-1].max(axis=POSITION_AXIS, initial=UNUSABLE)
     middle_profit = np.maximum(middle_profit, mean_profit)
@@ -109,7 +119,8 @@ def _multipliers(
 
 def _mean_profit(problem: Relaxation | Assignment, profit: FloatArray) -> FloatArray:
     """Return the mean profit over the stages, which removes the axis of the positions."""
-    # A forbidden position would swamp the mean, so it counts as a low but ordinary profit.
+    # A forbidden position would swamp the mean, so it counts as `low_profit`: the lowest allowed
+    # profit of its configuration, or 0 if that is lower.
     allowed_profit = np.where(profit > UNUSABLE, profit, 0)
     low_profit = allowed_profit.min(axis=(*_CHOICE_AXES, POSITION_AXIS), initial=0)
     position_profit = problem.stage_counts * np.maximum(profit, low_profit)
@@ -193,6 +204,7 @@ def _in_order(values: FloatArray | IntArray, order: IntArray) -> Any:
     Slots are numbered by flattening all axes of `values` but the last.
     """
     config_count = order.shape[1]
+    # `take` indexes the flattened array, in which slot s of configuration c is at s * count + c.
     return values.take(order * config_count + np.arange(config_count))
 
 

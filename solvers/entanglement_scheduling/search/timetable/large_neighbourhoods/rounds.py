@@ -74,6 +74,7 @@ class NeighbourhoodSearch:
         self.exhausted = False
         """Whether the last round has solved all jobs together to optimality."""
         self.backends: dict[str, str] = {}
+        """The solvers that the rounds have used, for the result's record."""
         self._selection = selection.Selection(self.jobs, self.pools, run.rng("lns"))
 
     @property
@@ -85,7 +86,11 @@ class NeighbourhoodSearch:
         return abs(value - self.proof.bound) <= self.run.budget.gap * abs(self.proof.bound)
 
     def construct(self, baseline: Starts) -> None:
-        """Start from the best of the previous plan, warm start, baseline and greedy schedules."""
+        """Start from the best of three greedy schedules and the schedules that are given.
+
+        The latter are the plan of a previous run, the timetable that was found while choosing the
+        periods (`warm_start`), and `baseline`. A job's *density* is its value per qubit-slot.
+        """
         orders = [
             self._by_lp_value(by_period(self.jobs.jobs)),
             by_density(self.jobs.jobs),
@@ -98,8 +103,11 @@ class NeighbourhoodSearch:
         self._report("insertion")
 
     def destroy_and_repair(self, clock: Run) -> bool:
-        """Reoptimise one neighbourhood, accepting ties; return whether the schedule improved."""
-        order = self._selection.next_order(self.schedule.starts)
+        """Reoptimise one neighbourhood, accepting ties; return whether the schedule improved.
+
+        `clock` can stop CP-SAT before the whole search, `self.run`, has to stop.
+        """
+        order = self._selection.next_order(self.schedule.starts)  # Job indices, to free in turn.
         freed = self._truncate(order)
         too_few_fit_model = len(freed) < min(MIN_NEIGHBOURHOOD, len(order))
         if too_few_fit_model:
@@ -147,7 +155,9 @@ class NeighbourhoodSearch:
             self.size = min(MAX_NEIGHBOURHOOD, self.size + GROWTH)
         else:
             self.size = max(MIN_NEIGHBOURHOOD, self.size - SHRINKAGE)
-        return old if outcome.values is None else cp.starts(outcome.values)
+        if outcome.values is None:  # CP-SAT has found no solution.
+            return old
+        return cp.starts(outcome.values)
 
     def _reinsert(self, indices: list[int]) -> bool:
         """Remove some jobs and greedily reinsert them, then all rejected ones; undo a loss."""
@@ -177,8 +187,8 @@ class NeighbourhoodSearch:
         return {job.demand: starts[job.demand] for job in jobs if job.demand in starts}
 
     def _put(self, starts: Starts) -> None:
-        for demand, (alternative, times) in starts.items():
-            self.schedule.put(demand, alternative, times)
+        for demand, (protocol, times) in starts.items():
+            self.schedule.put(demand, protocol, times)
 
     def _remove(self, starts: Starts) -> None:
         for demand in starts:
@@ -200,7 +210,7 @@ class NeighbourhoodSearch:
     def _by_lp_value(self, order: list[Job]) -> list[Job]:
         """Return the jobs, mandatory ones first, then by their admitted fraction in the LP."""
         fraction: dict[int, float] = {}
-        for (demand, _), value in self.proof.fractional.items():
+        for (demand, _protocol), value in self.proof.fractional.items():
             fraction[demand] = fraction.get(demand, 0.0) + value
         return sorted(order, key=lambda job: (not job.mandatory, -fraction.get(job.demand, 0.0)))
 
@@ -212,18 +222,20 @@ class NeighbourhoodSearch:
             job = self.jobs.jobs[index]
             # For each pool, `mode.held` lists the intervals in which one run holds a qubit.
             per_repetition = sum(len(spans) for mode in job.modes for _, spans in mode.held)
-            intervals += per_repetition * (self.jobs.hyperperiod // job.period)
+            repetitions = self.jobs.hyperperiod // job.period
+            intervals += per_repetition * repetitions
             if intervals > MAX_ROUND_INTERVALS and chosen:
                 break
             chosen.append(job)
         return sorted(chosen, key=lambda job: job.demand)
 
     def _fixed_usage(self, subproblem: JobSet) -> FixedUsage:
-        """Return the reservations of the fixed jobs on the pools that a subproblem uses."""
+        """Return for each pool of a subproblem when the fixed jobs hold how many of its qubits."""
         used = {pool for job in subproblem.jobs for pool in job.pools}
         usage = {}
         for pool in sorted(used):
-            spans = _constant_runs(self.view.capacity[pool] - self.schedule.free[pool])
+            held_by_slot = self.view.capacity[pool] - self.schedule.free[pool]
+            spans = _constant_runs(held_by_slot)
             if spans:
                 usage[pool] = spans
         return usage
