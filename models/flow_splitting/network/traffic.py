@@ -28,7 +28,7 @@ class Pins:
     """Flows that have to use a given spine or path."""
 
     key: Mapping[int, str]
-    """For each pinned flow, the name or pattern in the instance's `pin` that selects it."""
+    """For each pinned flow, the name or pattern by which the input field `pin` selects it."""
     spine: IntArray
     """Spine[flow] on a fabric; -1 for any."""
     hops: Mapping[int, Hops]
@@ -39,7 +39,7 @@ class Pins:
         return {arc for parallel in self.hops[flow].values() for arc in parallel}
 
     def shortest(self, flow: int, length: FloatArray) -> list[int]:
-        """Return the arcs of a pinned flow's path that are shortest by length[arc]."""
+        """Return for each hop of a pinned flow its shortest parallel arc, by length[arc]."""
         return [min(arcs, key=length.__getitem__) for arcs in self.hops[flow].values() if arcs]
 
 
@@ -52,7 +52,7 @@ class Flows:
     target: IntArray
     """Leaf (or node of a graph) the flow ends at."""
     size: FloatArray
-    """Bytes, or the normalised unit."""
+    """Bytes, or a plain number if the input has no units."""
     source_host: IntArray
     """Host the flow starts at; -1 where it starts at a leaf as a whole."""
     target_host: IntArray
@@ -62,10 +62,12 @@ class Flows:
     job: IntArray | None = None
     """Job the flow belongs to, where there are jobs."""
     relay: IntArray | None = None
-    """The host of the sending server that the flow is handed to first, which may be its target."""
+    """The host of the sending server that the flow is handed to first. It is `source_host` if the
+    flow is not handed on, and `target_host` if the flow stays within the server."""
     pins: Pins | None = None
     stripe_of: IntArray | None = None
-    """Where flows are striped over planes: the workload's flow of which this one is a stripe."""
+    """If the workload's flows are divided equally among planes (parallel copies of the fabric),
+    each share is listed as a flow. This is then the number of the flow that it came from."""
 
     @functools.cached_property
     def nics(self) -> tuple[IntArray, IntArray]:
@@ -113,7 +115,7 @@ class Flows:
 
     @functools.cached_property
     def equal_size(self) -> float | None:
-        """The common size of the flows that leave their leaf; `None` if they have none."""
+        """The common size of the flows that leave their leaf; `None` if there is no such size."""
         _, _, sizes = self.crossing
         if len(sizes) and (sizes == sizes[0]).all():
             return float(sizes[0])
@@ -199,9 +201,9 @@ class Step:
     connections: PerFlow = 1
     """The fewest connections that NCCL opens for a flow; ECMP hashes each on its own.
 
-    A flow of a ring has two, because NCCL duplicates every ring (graph/connect.cc). A flow of a
-    tree has one, because the duplicate is the second tree, whose flows are listed separately.
-    Send and receive may get a single connection per peer (graph/paths.cc).
+    A flow of a ring has two, because NCCL duplicates every ring (its source graph/connect.cc). A
+    flow of a tree has one, because the duplicate is the second tree, whose flows are listed
+    separately. Point-to-point traffic may get a single connection per peer (graph/paths.cc).
     """
 
     @functools.cached_property
@@ -231,6 +233,7 @@ def leaf_demand(traffic: Traffic, leaves: int) -> FloatArray:
         ranks = traffic.ranks_per_leaf(leaves).astype(float)
         demand: FloatArray = np.outer(ranks, ranks) * traffic.size
     else:
+        # Sum the sizes by their flat index into the matrix.
         pair = traffic.source * leaves
         pair += traffic.target
         demand = sum_by(pair, traffic.size, leaves, leaves)
@@ -247,6 +250,7 @@ def nic_load(traffic: Traffic, hosts: int) -> float:
 
 def host_loads(flows: Flows, hosts: int) -> tuple[FloatArray, FloatArray]:
     """Return the bytes that each host sends, and those it receives."""
+    # `end` is the sending, and then the receiving, host of each flow; -1 if it uses no NIC.
     sent, received = (
         np.bincount(end[end >= 0], flows.size[end >= 0], hosts).astype(np.float64)
         for end in flows.nics

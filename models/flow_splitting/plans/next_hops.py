@@ -29,7 +29,7 @@ class NextHops:
     target: IntArray
     """The target, numbered by `targets`."""
     link: IntArray
-    """The next hop, numbered by `Routes`; `Labels.link` names its two ends and its lane."""
+    """The link to the next hop, numbered by `Routes`."""
     conflicts: IntArray
     """Each index i at which the entries i and i + 1 have the same target and the same switch."""
 
@@ -37,7 +37,8 @@ class NextHops:
 def targets(routes: Routes) -> IntArray:
     """Return target[flow], a number for its destination: hosts come first, and then leaves.
 
-    A flow that ends at a leaf as a whole, and at none of its hosts, has the `target_host` -1.
+    A host is one NIC. A flow that ends at none of the hosts of its leaf, `flows.target`, has the
+    `target_host` -1, and the leaf is then its destination.
     """
     flows, hosts = routes.flows, len(routes.fabric.host_leaf)
     return np.where(flows.target_host >= 0, flows.target_host, hosts + flows.target)
@@ -46,18 +47,19 @@ def targets(routes: Routes) -> IntArray:
 def link_tails(routes: Routes) -> IntArray:
     """Return node[link]: a number for the switch or NIC that sends on it; -1 for no link.
 
-    Each plane has its own copy of a leaf, and of a spine unless the planes are joined. A NIC with
+    Each plane has its own copy of a leaf, and of a spine unless the planes share those. A NIC with
     several ports counts as a switch, because it needs a route to choose its port.
     """
     fabric = routes.fabric
-    has_planes = fabric.port is not None
+    has_planes = fabric.port is not None  # `port` has the rates [host, plane] of the NICs' ports.
+
+    planes_have_own_spines = fabric.keeps_lane
 
     # Leaves are numbered first, then spines, then NICs. Switch i has the number i * lanes, or
-    # i * lanes + p for its copy in plane p. `keeps_lane` says that the planes are not joined, and
-    # so have their own spines. Both results are indexed like the links, by [leaf, spine, lane].
+    # i * lanes + p for its copy in plane p. The arrays are [leaf, spine, lane], like the links.
     leaf, spine, lane = np.indices(fabric.up.shape)
     leaf_copy = leaf * fabric.lanes + (lane if has_planes else 0)
-    spine_copy = (fabric.leaves + spine) * fabric.lanes + (lane if fabric.keeps_lane else 0)
+    spine_copy = (fabric.leaves + spine) * fabric.lanes + (lane if planes_have_own_spines else 0)
 
     # In the order of `Routes`: placeholders, uplinks, downlinks, and the ports up and down.
     tails: list[ArrayLike] = [np.full(NO_PATH + 1, -1), leaf_copy, spine_copy]
@@ -72,8 +74,9 @@ def link_tails(routes: Routes) -> IntArray:
 def is_mod_k(plan: FabricPlan) -> bool:
     """Return whether one destination-mod-k rule routes all steps, which rules out conflicts.
 
-    That rule, `target_index`, takes the spine from the index of the receiving host alone. Steps
-    with the rule `local` send nothing over the fabric.
+    A `RulePlan` has one rule for each step, which is a set of concurrent flows. The rule
+    `target_index` takes the spine from the index of the receiving host alone. Steps with the rule
+    `local` send nothing over the fabric.
     """
     if not isinstance(plan, RulePlan):
         return False
@@ -82,7 +85,7 @@ def is_mod_k(plan: FabricPlan) -> bool:
 
 
 def next_hops(view: View, plan: FabricPlan) -> NextHops:
-    """Return the pinned next hops of a valid plan over all steps and jobs.
+    """Return the next hops that a valid plan prescribes, over all steps and jobs.
 
     Raises `CapabilityError` for graphs, fat-trees, and steps with too many flows to list.
     """
@@ -91,12 +94,16 @@ def next_hops(view: View, plan: FabricPlan) -> NextHops:
     tail = link_tails(Routes(view.fabric))
     link_count = len(tail)
 
-    # Collect the distinct pairs (target, link), each encoded as one integer. Flows that the plan
-    # leaves to ECMP need no route. `links` has a row for each hop of a path (uplink, downlink, and
-    # any ports), with a placeholder where the path skips that hop.
+    # Flows that the plan leaves to ECMP need no route.
+    without_ecmp = pinned_part(plan) if uses_ecmp(plan) else plan
+
+    # Collect the distinct pairs (target, link), each encoded as one integer. A subflow is the part
+    # of a flow on one path, and `subflows.flow` gives each one's index into `subflows.flows`.
     pairs = []
-    for subflows in list_subflows(view, pinned_part(plan) if uses_ecmp(plan) else plan):
+    for subflows in list_subflows(view, without_ecmp):
         routes = Routes(view.fabric, subflows.flows)
+        # `links` has a row for each hop of a path (uplink, downlink, and any ports), with a
+        # placeholder where the path skips that hop.
         links = routes.links(subflows.flow, subflows.routed(routes).route)
         pair = targets(routes)[subflows.flow] * link_count + links  # [hop, subflow]
         is_real_link = links > NO_PATH

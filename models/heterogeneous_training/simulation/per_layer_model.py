@@ -1,11 +1,13 @@
 """The per-layer cost model: a stage costs the sum of its layers, on its slowest replica.
 
-The layers are measured (`profiles`), or predicted for a dense transformer (cost model 1). A stage
+The costs of the layers are either measured, or predicted for a dense transformer. A stage
 holds the model state of its layers, and their activations for each micro-batch in flight. The model
 covers tensor, pipeline and data parallelism, and ZeRO-1.
 
-With interleaving, a stage has several *chunks* of consecutive layers. If the instance has
-`sailor_fits`, the special cases of Sailor's simulator apply; see `sailor`.
+With interleaving, a stage has several *chunks* of consecutive layers.
+
+`view.sailor_fits` are bandwidth curves in the form of the planner Sailor (Strati et al., SOSP
+2025). If they are given, the model follows Sailor's simulator, so that plans can be compared.
 """
 
 import math
@@ -25,9 +27,10 @@ def per_layer_stage(placed: PlacedPlan, index: int) -> StageCosts:
     view = placed.view
     plan = placed.plan
     place = placed.places[index]
+    # `placed.spans` has the layer range of each chunk, and chunks go to the stages in turn.
     spans = placed.spans[index :: len(plan.stages)]
     depth = placed.depth(index)
-    is_sharded = plan.effective_sharding != "none"
+    is_sharded = plan.effective_sharding != "none"  # ZeRO-1, over the `plan.data` replicas.
 
     def chunk_sums(layer_values: FloatArray) -> list[float]:
         """Return the sum of a per-layer quantity over each chunk of the stage."""
@@ -38,20 +41,25 @@ def per_layer_stage(placed: PlacedPlan, index: int) -> StageCosts:
         return max(float(np.sum(chunk_sums(times))) for times in layer_times)
 
     # The per-layer costs on each cluster of the stage, and their element-wise maximum.
-    replicas = placed.replica_costs(index)
-    worst = worst_case(replicas)
+    all_replicas = placed.replica_costs(index)
+    worst = worst_case(all_replicas)
 
     # Each pass waits for its slowest replica; Sailor takes both passes from the same replica.
     if view.sailor_fits:
-        slowest = max(replicas, key=lambda x: sum(chunk_sums(x.forward) + chunk_sums(x.backward)))
+        slowest = max(
+            all_replicas, key=lambda x: sum(chunk_sums(x.forward) + chunk_sums(x.backward))
+        )
         replicas = [slowest]
+    else:
+        replicas = all_replicas
 
     parameters = sum(chunk_sums(worst.parameters))
     if len(plan.stages) == 1:  # A single stage holds a tied embedding only once.
         parameters -= float(worst.tied)
     state = parameters * view.state_bytes(plan.data, is_sharded)
 
-    # `depth` chunks are in flight at once, and each is counted at the size of the largest.
+    # `kept` is a layer's bytes of activations for one micro-batch. `depth` chunks are in flight at
+    # once, and each is counted at the size of the largest.
     activations = depth * max(chunk_sums(worst.kept))
 
     optimizer_shards = plan.data if is_sharded else 1
@@ -74,12 +82,14 @@ def per_layer_stage(placed: PlacedPlan, index: int) -> StageCosts:
         costs.update = float(worst.update[start])  # Sailor counts the first layer alone.
         return costs
 
-    # Take the ring, flat or hierarchical, that leaves the least time after overlap with the passes.
-    # `window` is the part of the backward pass that the reduction can overlap. `costs.sync` starts
-    # as infinite, and stays so if the replicas have no fabric in common.
+    # `sync` is the time of the gradient reduction that the passes do not hide. A layer's `window`
+    # is the part of its backward pass that the reduction can overlap.
     layer_count = plan.stages[index].layers
     forward_time = on_slowest_replica(replica.forward for replica in replicas)
     overlap_window = on_slowest_replica(replica.window for replica in replicas)
+
+    # Take the best ring, flat or hierarchical; `sharing` says how many stages use the same links.
+    # `costs.sync` starts as infinite, and stays so if the replicas have no fabric in common.
     for ring in view.network.rings(place, placed.sharing[index]):
         sync = exposed_sync(
             view.training, is_sharded, ring, parameters, layer_count, forward_time, overlap_window

@@ -25,7 +25,7 @@ def figures(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> Figure
     Without either, the table shows the objective. `convert` turns the transfer time of a baseline
     or of the bound into the first figure, and `convert_second` into the second.
     """
-    startup = stated_startup(instance, outcome.metrics)
+    startup = stated_startup(instance, outcome.metrics)  # 0 if it is not worth stating.
     time = mean_transfer(plan, outcome) + startup
     total_time = Figure(name="alpha_beta_time", label="total time", value=time, unit="s")
     time_figures = Figures(
@@ -34,13 +34,15 @@ def figures(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> Figure
         convert=lambda transfer: transfer + startup,
     )
 
-    # Only a single collective has a bus bandwidth.
+    # The bus bandwidth is these bytes over the time. Only a single collective has them.
     size = bus_bytes(instance)
     if not size:
-        return replace(time_figures, is_share=instance.workload.is_steady)
+        # If demands are rates rather than sizes, the objective is a utilisation, shown in per cent.
+        has_rate_demands = instance.workload.is_steady
+        return replace(time_figures, is_share=has_rate_demands)
 
-    # The bandwidth is the first figure. The second is the time from which it is computed: the total
-    # time if there is a start-up time, and otherwise the objective.
+    # The bandwidth is the first figure. `second` names the time from which it is computed: the
+    # total time if there is a start-up time, and otherwise the objective.
     second: str | None = outcome.objective
     if startup:
         second = total_time.name
@@ -73,12 +75,15 @@ def mean_transfer(plan: FlowPlan, outcome: Outcome) -> float:
 def _short_plan(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> str:
     """Return the plan in a few words, for a cell of a table."""
     if uses_ecmp(plan):
-        pinned = pinned_flows(instance, plan)
+        pinned = pinned_flows(instance, plan)  # The number of flows that are not left to hashing.
         if pinned:
             return f"{pinned:,} pinned, ECMP for the rest"
         return f"ECMP, {counted(plan.queue_pairs, 'queue pair')}"
 
-    if outcome.options.get("method") in SPRAYING:
+    # The user may name a scheme such as packet spraying in place of a method. `outcome.method` is
+    # the method that has actually made the plan.
+    requested_scheme = outcome.options.get("method")
+    if requested_scheme in SPRAYING:
         return "packet spraying"
     if outcome.method == "ecmp":
         return "ECMP"

@@ -3,7 +3,7 @@
 The *load cap* limits the tokens of each of G GPUs in each of L layers, and *pins* restrict experts
 to some GPUs. Every expert is placed exactly once: `gpu_of` [L, experts] gives the GPU of each. A
 dummy expert without tokens stands for each empty slot. A layer's *peak* is the highest load of a
-GPU divided by its speed.
+GPU divided by its speed, and `view.load_cap` [L] is the highest peak allowed.
 """
 
 from dataclasses import replace
@@ -35,11 +35,13 @@ _HALF_LAST_DECIMAL = 5e-06
 def start_within_cap(view: View, run: Run) -> IntArray | Answer:
     """Return a `gpu_of` within the load cap and the pins, or the final answer if none is found."""
     # If the lower bound on a layer's peak load exceeds its cap, no placement exists.
-    min_utilisation = peak_bounds(view) / np.maximum(view.load_cap, 1e-300)
+    min_utilisation = peak_bounds(view) / np.maximum(view.load_cap, 1e-300)  # [L]
     if min_utilisation.max() > 1 + 1e-9:
-        return infeasible_answer(int(min_utilisation.argmax()))
+        worst_layer = int(min_utilisation.argmax())
+        return infeasible_answer(worst_layer)
 
-    # Balance the loads until each layer is within the cap.
+    # Balance the loads until each layer is within the cap. The search's placements are
+    # [L, G, slots of a GPU], with the expert in each slot.
     batch = _packing_problems(view)
     start = batch.greedy()
     iterations = int(CAP_ITERATIONS * effort(run))
@@ -48,16 +50,17 @@ def start_within_cap(view: View, run: Run) -> IntArray | Answer:
     peaks = batch.peaks(placed)
     if (peaks > view.load_cap).any():
         return _answer_if_cap_is_missed(view, batch, peaks, run)
-    return expert_gpus(placed, view.width)
+    return expert_gpus(placed, view.width)  # `width` counts a layer's experts, with the dummies.
 
 
 def _packing_problems(view: View) -> PackingBatch:
     """Return for each layer the problem of packing its experts onto the GPUs with a low peak."""
-    # The loads include the dummy experts, so no slot is spare and the packing adds no replicas.
+    # `slot_weights` are the loads [L, experts]. They include the dummy experts, so no slot is spare
+    # for replicas, and there are none to keep on `distinct` GPUs.
     speed = np.tile(view.speed, (view.layers, 1))
     batch = PackingBatch(slot_weights(view), speed, view.slots, distinct=False)
 
-    allowed = padded_pins(view)  # [L, experts, G]
+    allowed = padded_pins(view)  # [L, experts, G]: where each expert may be; `None` without pins.
     if allowed is None:
         return batch
     return replace(batch, allowed=allowed.swapaxes(1, 2))  # [L, G, experts]
@@ -76,6 +79,7 @@ def _answer_if_cap_is_missed(
         if not run.stopping() and overload(view, layer) is not None:
             return infeasible_answer(layer)
 
+    # The user gives the cap as a ratio: the peak over the average, total load / total speed.
     total_loads = batch.weights[overloaded].sum(axis=1)
     peak_to_average = peaks[overloaded] * view.speed.sum() / total_loads
     feasible_cap = peak_to_average.max() + _HALF_LAST_DECIMAL
@@ -88,7 +92,7 @@ def _answer_if_cap_is_missed(
 def load_caps(view: View, allowed: BoolArray | None) -> list[LoadCap]:
     """Return each layer's load cap, together with its part of the pins [L, experts, G]."""
     # The margin keeps sums in another order from exceeding the cap by a rounding error.
-    capacity = view.load_cap[:, None] * view.speed * (1 - 1e-13)
+    capacity = view.load_cap[:, None] * view.speed * (1 - 1e-13)  # [L, G]
     caps = []
     for layer, loads in enumerate(slot_weights(view)):
         pins = None if allowed is None else allowed[layer]
