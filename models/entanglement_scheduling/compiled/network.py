@@ -42,7 +42,7 @@ class Physics:
     """Operation durations, coherence times and gate noise."""
 
     slot: float
-    """Seconds."""
+    """Seconds of one time slot, the unit of a schedule."""
     swap_slots: int
     distil_slots: int
     swap_success: float
@@ -51,7 +51,8 @@ class Physics:
     communication_time: float
     """Depolarising time of a communication qubit, in seconds."""
     herald_wait: bool = False
-    """Whether a pair decoheres from its herald on, rather than from the end of its generation."""
+    """Whether a pair decoheres from the signal that it exists (its herald), rather than from the
+    end of the slots that are reserved for its generation."""
     swap_noise: float = 0.0
     """Depolarisation of a swap's output, as a waiting time in units of the depolarising time."""
     distil_noise: float = 0.0
@@ -67,7 +68,8 @@ class Network:
 
     names: tuple[str, ...]
     communication: IntArray
-    """(n,): communication qubits; under a budget, the most that each node can get."""
+    """(n,): communication qubits. Under a budget, this is the most that each node can get: its
+    `minimum` plus all `spare` qubits."""
     storage: IntArray
     """(n,): storage qubits."""
     is_end: tuple[bool, ...]
@@ -80,14 +82,14 @@ class Network:
     """Per link, in the order of the instance."""
     physics: Physics
     spare: int = 0
-    """Qubits of the budget beyond the minimums; `communication` counts them at every node."""
+    """Qubits of the budget beyond the sum of the nodes' minimums; 0 without a budget."""
     even: "Network | None" = None
     """The network with the spare qubits allocated evenly, if there are any."""
     delays: Mapping[int, float] = field(default_factory=dict)
     """Seconds of a message, for the links that state them."""
     speedups: Mapping[int, tuple[float, float]] = field(default_factory=dict)
-    """Two factors on a link's rate, for a reservation that is requested from the side of its first
-    end and from that of its second. Only links that state them have an entry."""
+    """Two factors on the rate of each link that states them, since the rate can depend on which
+    side requests a route. They apply to requests from its first and from its second end."""
     ring_detours: bool = False
     """Whether the route search also looks for long detours, such as the other way round a ring."""
 
@@ -124,7 +126,10 @@ class Network:
         return replace(self, communication=communication, spare=0, even=None)
 
     def affords(self, peak: IntArray) -> BoolArray:
-        """Return whether some allocation gives each node `peak` communication qubits, (..., n)."""
+        """Return whether some allocation gives each node its `peak` of communication qubits.
+
+        `peak` is (..., n), and the result has its leading axes.
+        """
         beyond_minimum = np.maximum(peak - self.minimum, 0)
         return np.asarray(beyond_minimum.sum(axis=-1) <= self.spare)
 
@@ -161,8 +166,10 @@ def compile_network(instance: Fields) -> Network:
     if not spare:
         return network
 
+    equal_loads = np.ones(len(minimum))
+    even = network.with_qubits(apportion(minimum, graph.qubit_budget, equal_loads))
+
     # Any one node could get all spare qubits, so `communication` counts them at every node.
-    even = network.with_qubits(apportion(minimum, graph.qubit_budget, np.ones(len(minimum))))
     return replace(network, communication=minimum + spare, spare=spare, even=even)
 
 
@@ -184,7 +191,7 @@ def apportion(minimum: IntArray, total: int, load: FloatArray) -> IntArray:
 
 def qubit_counts(graph: Graph, key: str) -> IntArray:
     """Return the `communication_qubits` or `storage_qubits` of each node."""
-    default = getattr(graph, key)
+    default = getattr(graph, key)  # For the nodes that state no count of their own.
     counts = (getattr(node, key) for node in graph.nodes)
     return np.array([default if count is None else count for count in counts], dtype=np.int64)
 

@@ -6,7 +6,8 @@ heaviest expert first. All n partial placements of a level are held in one array
 ids, with -1 for an empty slot.
 
 The bound of a partial placement sums, over the steps, the larger of its peak so far and the mean
-load of all experts. Moves from a current placement are neither limited nor priced.
+load of the GPUs once all experts are placed. Loads are divided by the GPUs' relative `speed` [G].
+Moves from a current placement are neither limited nor priced.
 """
 
 import itertools
@@ -25,6 +26,7 @@ MAX_ENTRIES = 20_000_000
 
 def applies(view: View) -> bool:
     """Return whether a layer is small enough, and its placement determines the shares."""
+    # `width` is G c, and `can_enumerate` says that the replica sets are few enough to list.
     # Under `split: uneven`, the replicas' shares of the tokens would be further variables.
     return view.width <= MAX_SLOTS and view.fields.split != "uneven" and can_enumerate(view)
 
@@ -46,7 +48,7 @@ def placements_below(view: View, layer: int, value: float) -> IntArray | None:
     placed = np.full((1, view.gpus, view.slots), -1)
     loads = np.zeros((1, view.gpus, len(steps)))  # [n, G, T]
     for placed_count, expert in enumerate(heaviest_first.tolist(), start=1):
-        # For each replica set and GPU, these are its replicas and its share of the expert's load.
+        # Both are [sets, G]: the replicas on each GPU, and its share of the expert's load.
         replicas, shares = replica_sets(view, expert)
         if len(placed) * replicas.size > MAX_ENTRIES:
             return None
@@ -56,8 +58,9 @@ def placements_below(view: View, layer: int, value: float) -> IntArray | None:
         if len(parent) * view.gpus * (len(steps) + view.slots) > MAX_ENTRIES:
             return None
 
-        # The new replicas take the first slots of a GPU. Sorting keeps the empty slots first.
-        is_new_replica = np.arange(view.slots) < replicas[chosen_set, :, None]
+        # Child i adds the set `chosen_set[i]` to the placement `parent[i]`. The new replicas take
+        # the first slots of a GPU, which are the empty ones because the slots are kept sorted.
+        is_new_replica = np.arange(view.slots) < replicas[chosen_set, :, None]  # [children, G, c]
         placed = np.sort(np.where(is_new_replica, expert, placed[parent]))
         loads = loads[parent] + shares[chosen_set, :, None] * steps[:, expert]
 
@@ -89,28 +92,32 @@ def _branches(
 
     # The replicas must fit into the slots that pins and expert groups allow them to take.
     usable_slots = free_slots
+    # `allowed` [layer, G, expert] has the pins, and `node` [G] the node of each GPU.
     if view.allowed is not None:
         usable_slots = np.where(view.allowed[layer, :, expert], usable_slots, 0)
     if view.groups:
         node_accepts = _nodes_accepting(view, placed, expert)
         usable_slots = np.where(node_accepts[:, view.node], usable_slots, 0)
     for gpu in range(view.gpus):
-        is_feasible &= replicas[:, gpu] <= usable_slots[:, gpu, None]
+        is_feasible &= replicas[:, gpu] <= usable_slots[:, gpu, None]  # [n, sets]
 
     # Break symmetry: of two interchangeable GPUs with the same experts, the first takes at least
     # as many replicas. This is invalid under a `planning_rule`, by which the serving engine picks
     # a replica for each token, because the shares then depend on the order of the GPUs.
     if view.planning_rule is None:
-        for gpus in view.gpu_classes:
+        for gpus in view.gpu_classes:  # Each class lists interchangeable GPUs.
             for first, second in itertools.pairwise(gpus):
-                experts_differ = (placed[:, first] != placed[:, second]).any(axis=1)
-                is_ordered = replicas[:, first] >= replicas[:, second]
+                experts_differ = (placed[:, first] != placed[:, second]).any(axis=1)  # [n]
+                is_ordered = replicas[:, first] >= replicas[:, second]  # [sets]
                 is_feasible &= experts_differ[:, None] | is_ordered
     return np.nonzero(is_feasible)
 
 
 def _nodes_accepting(view: View, placed: IntArray, expert: int) -> BoolArray:
-    """Return [n, nodes]: whether a node can add `expert` within its equal share of the groups."""
+    """Return [n, nodes]: whether a node can add `expert` within its equal share of the groups.
+
+    The experts form `view.groups` groups of consecutive ids, each of which must stay on one node.
+    """
     group_size = view.experts // view.groups
     node_slots = placed.reshape(len(placed), view.nodes, view.width // view.nodes)
     group_of_slot = node_slots // group_size  # -1 for an empty slot

@@ -1,11 +1,14 @@
 """Which instances each method supports, and on which it is fast.
 
 A function `refuses_...` returns why a method does not support the instance, or `None` if it does.
-`packing` is the exact method for the load objectives, and `balance` their local search.
+`packing` is the exact method for the objectives on GPU load, and `balance` their local search. A
+*peak* is the load of a layer's busiest GPU. A *step* is one recorded batch or time window, and a
+*move* copies an expert to a GPU that now lacks it. The limits on sizes are tuning values.
 
-The functions read `instance.view`, in which `slots` are those of one GPU in one layer, and `width`
-those of a whole layer. A *step* is one recorded batch or time window, and a *move* copies an expert
-to a GPU that now lacks it. The limits on sizes are tuning values.
+The functions read `instance.view`. Its `slots` are those of one GPU in one layer, and its `width`
+those of a whole layer. With `fills_slots`, replicas fill the spare slots; otherwise each expert is
+placed once. `sums_steps` means that the objective adds up the peaks of several steps, and
+`counts_moves` that moves have a price or a limit.
 """
 
 from planner.models.expert_placement.instance import ExpertPlacement
@@ -30,13 +33,16 @@ def refuses_pins(instance: ExpertPlacement) -> str | None:
 def refuses_assignment(instance: ExpertPlacement) -> str | None:
     """Refuse an instance that is not one linear assignment per pair of layers."""
     view = instance.view
-    if view.slots > 1 or view.fills_slots or not view.is_uniform or instance.limits.peak_to_average:
+    has_equal_distances = view.is_uniform
+    load_cap = instance.limits.peak_to_average
+    if view.slots > 1 or view.fills_slots or not has_equal_distances or load_cap:
         return "it needs one slot per GPU, equal distances, no replicas and no load cap"
     return refuses_pins(instance)
 
 
 def refuses_viterbi(instance: ExpertPlacement) -> str | None:
-    """Refuse an instance whose layers' partitions cannot be enumerated."""
+    """Refuse an instance if the ways to divide a layer among the GPUs cannot be enumerated."""
+    # The estimated work is infinite for what the enumeration does not support, such as replicas.
     if partitions.work(instance.view) > partitions.WORK:
         return "the layers have replicas or too many partitions; use `local_search`"
     return None
@@ -54,6 +60,9 @@ def refuses_packing(instance: ExpertPlacement) -> str | None:
         )
     if view.sums_steps and view.profile.step_count > _MAX_PACKING_STEPS:
         return "it handles up to 64 steps; use `balance`"
+
+    # Under a `planning_rule`, the serving engine picks a replica for each token, so the replicas'
+    # shares depend on where they are. All sets of GPUs for an expert must then be listed.
     if view.planning_rule and not replica_sets.can_enumerate(view):
         return f"`split: {instance.split}` leaves too many ways to place an expert; use `balance`"
     return None
@@ -71,6 +80,7 @@ def fits_packing(instance: ExpertPlacement) -> str | None:
 def _is_small_for_total_load(instance: ExpertPlacement) -> bool:
     """Return whether `packing` is fast for an objective with one peak per layer."""
     view = instance.view
+    # With `split: uneven`, the replicas' shares of the tokens are further variables.
     if view.counts_moves or instance.split == "uneven":
         return view.width <= 16 and view.layers * view.width <= 48
     return view.width <= 16
@@ -79,17 +89,21 @@ def _is_small_for_total_load(instance: ExpertPlacement) -> bool:
 def _is_small_for_step_load(instance: ExpertPlacement) -> bool:
     """Return whether `packing` is fast for an objective with one peak per layer and step.
 
-    The limits are tight. A layer is spared the exact search if its heuristic plan meets the simple
-    lower bound of `proofs/peaks/`, and with several steps that seldom happens.
+    The limits are lower than for one peak per layer. A layer is spared the exact search if its
+    heuristic plan meets a simple lower bound, and with several steps that seldom happens.
     """
     view = instance.view
     peak_count = view.layers * view.profile.step_count
     if view.gpus <= 4 and view.width <= 10 and peak_count <= 12:
         return True
 
-    # Branch and bound reaches further than the ILP, unless it must try many orders of the GPUs.
+    # Those limits are for the ILP. The branch and bound of `step_packings` reaches further, but it
+    # ignores moves.
     if not step_packings.applies(view) or view.counts_moves:
         return False
+
+    # It is slow if it must try many orders of the GPUs. Their order does not matter if replicas
+    # take equal shares and all GPUs are in one class of interchangeable ones.
     has_few_gpu_orders = view.gpus <= 4 or (view.splits_evenly and len(view.gpu_classes) == 1)
     return has_few_gpu_orders and view.width <= 12 and view.layers <= 4 and peak_count <= 48
 
@@ -97,10 +111,12 @@ def _is_small_for_step_load(instance: ExpertPlacement) -> bool:
 def may_close_gap(instance: ExpertPlacement) -> bool:
     """Return whether `packing` is likely to prove optimal, or improve, the plan of `balance`."""
     view = instance.view
-    # With several steps, or with its option `steady`, which is on by default if it applies and
-    # tokens are held out, `balance` gives up a little of the objective to suit future traffic.
+    # `balance` gives up a little of the objective to suit future traffic in two cases: with several
+    # steps, and with its option `steady`. That option is on by default if it applies (`can_steady`)
+    # and some tokens are held out for `evaluation`.
     plans_for_future = view.sums_steps or (view.evaluation is not None and view.can_steady)
-    # With groups on nodes, each node is packed on its own.
+
+    # If `groups` of experts must each stay on one node, each node is packed on its own.
     independent_packings = view.nodes if view.groups else 1
     return view.width <= packings.MAX_SLOTS * independent_packings and not plans_for_future
 
@@ -132,6 +148,7 @@ def refuses_eplb(instance: ExpertPlacement) -> str | None:
 def refuses_current(instance: ExpertPlacement) -> str | None:
     """Refuse an instance without a current placement that could serve as its plan."""
     view = instance.view
+    # `current` is [layer, GPU, slot].
     if view.current is None or view.current.shape[2] != view.slots:
         return "it needs a `migration.placement` with the same slots as the plan; use `contiguous`"
     return None

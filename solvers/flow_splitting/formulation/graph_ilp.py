@@ -1,20 +1,23 @@
 """The arc-flow ILP of one step on a graph, in PuLP. Its LP relaxation is multi-commodity flow.
 
+A step is a set of concurrent flows, and R (`reference`) is a known lower bound on its duration.
+
 Sets
-    f   classes of N[f] flows with the same ends and size D[f]; in `planner.formulate`, N[f] = 1
+    f   classes of N[f] flows with the same source, target and size D[f]
     v   nodes
     e   arcs, of rate c[e]
 
 Variables
     share[f, e] in 0..N[f]   the flows of class f on arc e; 0 off the path of a pinned flow
-    step_time >= 1           or `max_utilisation` for rates; in units of a lower bound R
+    time >= 1                the duration in units of R; a utilisation if the D[f] are rates
 
 Objective
-    minimise step_time
+    minimise time
 
-Constraints, numbered as in `program.py`
-    (2) capacity       sum over f of D[f] share[f, e] / c[e] <= R step_time     for each e
-    (5) conservation   sum over e into v of share[f, e] - sum over e out of v   for each f, v
+Constraints, with the numbers that they have in the whole problem's program
+    (2) capacity       sum over f of D[f] share[f, e] / c[e] <= R time          for each e
+    (5) conservation   sum over e into v of share[f, e]
+                       - sum over e out of v of share[f, e]                     for each f, v
                        = N[f] at the target, -N[f] at the source, else 0
 """
 
@@ -39,7 +42,7 @@ class GraphIlp:
     network: ArcNetwork
     classes: FlowClasses
     reference: float
-    """The unit of `time`, which is a lower bound."""
+    """R, the lower bound that is the unit of `time`."""
     time: Any
     shares: Variables
     capacity: dict[int, Any]
@@ -49,7 +52,7 @@ class GraphIlp:
 def build_graph_ilp(
     network: ArcNetwork, classes: FlowClasses, reference: float, pins: Pins | None = None
 ) -> GraphIlp:
-    """Return the program; a pinned flow has to be a class of its own."""
+    """Return the program. `pins` fixes the paths of some flows, each of which must be a class."""
     from pulp import LpMinimize, LpProblem
 
     problem = LpProblem("whole_paths", LpMinimize)
@@ -67,7 +70,7 @@ def build_graph_ilp(
 def add_capacity(
     problem: Any, network: ArcNetwork, classes: FlowClasses, shares: Variables, time: Any
 ) -> dict[int, Any]:
-    """(2) No arc is busy for longer than `time`; return the rows by arc."""
+    """(2) No arc is busy for longer than `time`, which includes the factor R; return the rows."""
     from pulp import lpSum
 
     loads: dict[int, list[Any]] = {}
@@ -118,8 +121,8 @@ def _share_variables(problem: Any, network: ArcNetwork, classes: FlowClasses) ->
 
 def _keep_pins(classes: FlowClasses, shares: Variables, pins: Pins) -> None:
     """Forbid a pinned flow every arc off its path."""
-    # `classes.flow` lists the flows class by class. A pinned flow is alone in its class, and so is
-    # its first flow. The keys of `pins.hops` are the pinned flows.
+    # A pinned flow is alone in its class, so it suffices to look at the first flow of each class.
+    # `classes.flow` lists the flows class by class, and `pins.hops` is keyed by pinned flow.
     first_flows = classes.flow[np.cumsum(classes.count) - classes.count].tolist()
     allowed = {
         flow_class: pins.arcs(flow)

@@ -8,7 +8,8 @@ holds the layers from its *start* to before its *end*. `partitions_below` has th
 3. A forward pass extends all partial partitions within these limits, one stage at a time.
 
 A stage's *load* is its time per micro-batch, and its *closing* time is its gradient synchronisation
-and optimizer step.
+and optimizer step. An iteration has `pipeline.batches` micro-batches. With interleaving, each stage
+has `pipeline.chunks` separate ranges of layers; otherwise that number is 1.
 """
 
 import numpy as np
@@ -53,6 +54,7 @@ def partitions_below(pipeline: PlacedPipeline, seconds: float) -> IntArray:
     cuts = np.zeros((1, 1), np.int64)
     ends = np.arange(layer_count + 1)
     for stage in range(pipeline.stages):
+        # `starts` is a column, so the conditions broadcast to `[partial partition, end]`.
         starts = cuts[:, -1:]
         has_enough_layers = ends >= starts + pipeline.min_layers[stage]
         is_within_limits = ends <= latest_ends[stage, starts]
@@ -75,6 +77,7 @@ def _sending_bound(pipeline: PlacedPipeline) -> float:
     The slowest boundary carries its transfers one by one, and the first stage synchronises its
     gradients only after that.
     """
+    # `busy` is the time for which one transfer occupies the boundary after each stage.
     slowest_transfer = pipeline.busy[: pipeline.stages - 1].max(initial=0)
     sending_time = pipeline.batches * pipeline.chunks * slowest_transfer
 
@@ -102,8 +105,8 @@ def _latest_ends(pipeline: PlacedPipeline, seconds: float) -> IntArray:
     if pipeline.chunks == 1:
         return IntervalCosts(pipeline).latest_ends(seconds)
 
-    # With interleaving, a stage has several chunks of layers, and which layers it gets depends on
-    # all other stages. So only their number is limited, by the time of the cheapest layers.
+    # With interleaving, which layers a stage gets depends on all other stages. So only their number
+    # is limited, by the time of the cheapest layers.
     # Both tables are `[stage, layer count]`. The load is infinite where the layers do not fit.
     load, closing = costs_by_layer_count(pipeline)
     is_in_time = pipeline.batches * load + closing < seconds * _ROUNDING
@@ -125,14 +128,17 @@ class IntervalCosts:
 
         sums = _metric_prefix_sums(pipeline)
         self._load_sums = sums[..., FORWARD] + sums[..., BACKWARD]
+        # The time that layers add to a whole iteration: all micro-batches, and the closing.
         self._time_sums = pipeline.batches * self._load_sums + sums[..., SYNC] + sums[..., UPDATE]
 
+        # `boundary_wait` is each stage's wait for transfers per micro-batch, if sends block.
         fixed = pipeline.fixed
         self._fixed_load = fixed[..., FORWARD] + fixed[..., BACKWARD] + pipeline.boundary_wait
         self._fixed_closing = fixed[..., SYNC] + fixed[..., UPDATE]
 
-        # A stage holds the activations of all its micro-batches in flight.
-        in_flight = pipeline.depths[:, None]
+        # A stage holds its state and buffers (`RESIDENT`), and the activations of all its
+        # micro-batches in flight.
+        in_flight = pipeline.depths[:, None]  # [stage, 1]
         memory_sums = sums[..., RESIDENT] + in_flight * sums[..., ACTIVATIONS]
         free_memory = pipeline.memory_limit * _ROUNDING - fixed[..., RESIDENT]
         self._ends_within_memory = _ends_within_budget(memory_sums, free_memory)
@@ -168,13 +174,14 @@ class IntervalCosts:
         slowest_cluster = whole_model_load.argmax(axis=0)
         stages = np.arange(self.pipeline.stages)
 
+        # The two index arrays select one cluster for each stage, which removes the cluster axis.
         load_sums = self._load_sums[:, slowest_cluster, stages]
         layer_loads = np.diff(load_sums)  # [recomputation, stage, layer]
         fixed_loads = self._fixed_load[:, slowest_cluster, stages]  # [recomputation, stage]
         return float(layer_loads.min(axis=(0, 1)).sum() + fixed_loads.min(axis=0).sum())
 
     def _max_load(self, seconds: float) -> float | None:
-        """Return the highest load that any stage may have; `None` if this argument sets no limit.
+        """Return the highest load that any stage may have; `None` if micro-batches are too few.
 
         The first stage holds w of the m micro-batches in flight. These steps follow one another:
 
