@@ -1,4 +1,10 @@
-"""Quality-of-service report of a schedule, as plain records for JSON and CSV."""
+"""Quality-of-service report of a schedule, as plain records for JSON and CSV.
+
+A plan is usually a timetable, in which each admitted demand repeats a protocol. It may instead
+consist of standing reservations, which have no fixed times. `by_kind` redirects a call by the kind
+of its plan: its keywords give the functions for other kinds, and the decorated one is for
+timetables.
+"""
 
 import math
 from dataclasses import asdict
@@ -27,6 +33,7 @@ Cell = str | int | float | bool | None
 
 
 def _reservation_report(instance: EntanglementScheduling, plan: ReservationPlan) -> dict[str, Any]:
+    """Return the report of standing reservations, which explains a rejection only in words."""
     view = instance.view
     rejected = [
         {"demand": view.demands[demand].name, "message": reason.message}
@@ -48,7 +55,7 @@ def report(instance: EntanglementScheduling, plan: EntanglementPlan) -> dict[str
         record = asdict(rejection)
         record["demand"] = view.demands[rejection.demand].name
         record["rules"] = list(rejection.rules)
-        for key in ("pool", "qubit"):
+        for key in ("pool", "qubit"):  # Both hold the index of a pool of qubits.
             record[key] = None if record[key] is None else view.pools[record[key]]
         rejected.append(record)
     return {"quality": quality_table(view, plan), "rejected": rejected}
@@ -61,13 +68,14 @@ def quality_table(view: View, plan: EntanglementPlan | ReservationPlan) -> list[
 
     - The request: `demand`, `from`, `to`, `min_fidelity`, `rate` (pairs/s) and `admitted`.
     - Its schedule: `protocol_slots`, `repetitions`, `start_jitter`, `delivery_jitter` and
-      `response_time` (s). `scheduled_rate` counts attempts, of which a repetition makes `lanes`.
+      `response_time` (s). `lanes` is the number of parallel attempts in a repetition, and
+      `scheduled_rate` the attempts per second.
     - Its pairs: `fidelity`, `fidelity_decohered`, the latter's `margin` above `min_fidelity`,
       `success` and `delivered_rate` (pairs/s).
     - `repetitions_for_90_percent`: how many repetitions bring a pair with that probability.
-    - `confidence`: the probability that a `window` brings its pairs.
+    - `confidence`: the probability that the requested pairs arrive within the demand's `window`.
     """
-    rows = _admitted_records(view, plan)
+    records = _admitted_records(view, plan)  # By the index of the demand.
     names = view.network.names
     return [
         {
@@ -76,8 +84,8 @@ def quality_table(view: View, plan: EntanglementPlan | ReservationPlan) -> list[
             "to": None if demand.target is None else names[demand.target],
             "min_fidelity": demand.min_fidelity,
             "rate": demand.requested_rate,
-            "admitted": index in rows,
-            **(rows.get(index) or dict.fromkeys(_COLUMNS)),
+            "admitted": index in records,
+            **(records.get(index) or dict.fromkeys(_COLUMNS)),
         }
         for index, demand in enumerate(view.demands)
     ]
@@ -120,7 +128,8 @@ def _admitted_records(view: View, plan: EntanglementPlan) -> dict[int, dict[str,
     rates = scheduled_rates(view, rows).tolist()
     lanes = rows.lanes.tolist()
 
-    # Rigid tasks have no protocols, so the quality of their pairs is unknown.
+    # `qualities` is empty if the demands are rigid tasks, which are given by their use of qubits
+    # and have no protocols. The quality of their pairs is then unknown.
     unknown = (None,) * len(rows.demand)
     qualities = delivered_qualities(view, plan, parsed)
     confidence = confidences(view, rows, qualities) if qualities else unknown

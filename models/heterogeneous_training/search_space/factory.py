@@ -7,8 +7,7 @@ checks that each stage can run, prices the stages and the sends between them, an
 The costs of a stage are a table `[recomputation, cluster, part, metric]`, in seconds and bytes. It
 covers each choice of recomputation on each cluster that the stage spans. The parts are the *kinds*
 of layer, such as dense and MoE, then the stage's overhead, the embedding and the output layer.
-`pipeline` defines the metrics. A *family* is the degrees without the exact numbers of stages and of
-virtual stages, on which this table does not depend.
+`_metrics` lists the metrics.
 """
 
 import functools
@@ -37,18 +36,30 @@ from planner.models.heterogeneous_training.view import View
 
 
 def _family(degrees: Degrees) -> Degrees:
-    """Return the cache key of a stage's costs, in which all counts above 1 are the same."""
+    """Return the *family* of some degrees, which is the cache key of a stage's costs.
+
+    The costs depend on whether there are several stages, and several virtual stages (`interleave`),
+    but not on how many. So both numbers are capped at 2.
+    """
     return degrees._replace(stages=min(degrees.stages, 2), interleave=min(degrees.interleave, 2))
 
 
 def _metrics(part: PartCosts) -> tuple[float, ...]:
-    """Return the costs of a part in the order of the `metric` axis."""
+    """Return the costs of a part in the order of the `metric` axis.
+
+    They are the seconds of both passes, of gradient synchronisation and of the optimizer step, then
+    the resident bytes, and the bytes of activations for each micro-batch in flight.
+    """
     resident = part.state + part.buffers
     return part.forward, part.backward, part.sync, part.update, resident, part.kept
 
 
 def _windows(prefix_sums: FloatArray) -> FloatArray:
-    """Return the distinct kind counts of runs of consecutive layers, as `[length, run, kind]`."""
+    """Return the distinct kind counts of runs of consecutive layers, as `[length, run, kind]`.
+
+    `prefix_sums` is `[layers before, kind]`. For the layers dense, MoE, MoE, the runs of length 2
+    have the counts (0, 2) and (1, 1).
+    """
     if prefix_sums.shape[1] == 1:
         return prefix_sums[:, None]  # With one kind of layer, all runs of a length are the same.
 
@@ -78,6 +89,7 @@ class PipelineFactory:
     def __init__(self, view: View) -> None:
         self.view = view
 
+        # `view.prices` is the cost model, and `kinds` has the index of each layer's kind.
         kinds = view.prices.kinds
         is_of_kind = kinds[:, None] == np.arange(kinds.max() + 1)
         counts = np.cumsum(is_of_kind, axis=0)
@@ -96,11 +108,14 @@ class PipelineFactory:
 
         `extra_warmup` gives each stage's forward passes beyond the usual warm-up; by default none.
         """
+        # The input may exclude placements whose ranks leave a node and return to it.
         if self.view.search.consecutive_ranks and not has_consecutive_ranks(self.view, places):
             return None
 
         degrees = degrees._replace(stages=len(places))
         family = _family(degrees)
+
+        # `sharing` says how many stages reduce their gradients over the same links and NICs.
         coefficients = []
         for place, sharing in zip(places, self.view.shared_rings.sharing(places), strict=True):
             stage = self._cached_stage(family, place, sharing)
@@ -114,6 +129,8 @@ class PipelineFactory:
         for send, sender in zip(sends, coefficients, strict=False):
             if send is None:  # The two stages have no fabric in common.
                 return None
+            # A transfer of `sent` bytes occupies the link for `busy`, and arrives `delay` later.
+            # `send.busy` and the software overhead `send.handling` are seconds per byte.
             busy = sender.sent * send.busy
             delay = send.latency + sender.sent * send.handling
             boundaries.append((busy, delay))
@@ -141,16 +158,17 @@ class PipelineFactory:
     def _stage(self, family: Degrees, place: Place, sharing: Sharing) -> StageCoefficients | None:
         """Return the costs of a stage on the GPUs `place`, or `None` if it cannot run there."""
         view = self.view
+        # The first recomputation stands for all in the check of the place and in the rings.
         layout = family.layout(view.training, place.tensor, family.recomputes[0])
         if not any(self._cached_support(family, place.tensor)) or misplaced(view, layout, place):
             return None
 
-        rings = view.prices.rings(layout, place, sharing)
+        rings = view.prices.rings(layout, place, sharing)  # These reduce the gradients.
         if rings is None:  # The replicas have no fabric in common.
             return None
 
         # Places with the same clusters and gradient rings have the same costs.
-        clusters = tuple(sorted({part.cluster for part in place.parts}))
+        clusters = tuple(sorted({replica_group.cluster for replica_group in place.parts}))
         return self._cached_coefficients(family, place.tensor, clusters, rings)
 
     def _coefficients(
@@ -161,7 +179,7 @@ class PipelineFactory:
         shape = len(family.recomputes), len(clusters)
         part_count = self.kind_prefix_sums.shape[1] + len((OVERHEAD, EMBEDDING, OUTPUT))
         parts = np.zeros((*shape, part_count, len(METRICS)))
-        handoff = np.zeros(shape)
+        handoff = np.zeros(shape)  # The seconds that each pass takes beside those of its parts.
 
         for choice, member in np.ndindex(shape):
             layout = family.layout(view.training, tensor, family.recomputes[choice])
@@ -180,5 +198,6 @@ class PipelineFactory:
             table[OUTPUT] = _metrics(costs.output)
             handoff[choice, member] = costs.handoff
 
+        # The bytes sent to the next stage are taken from the last `costs`; they are equal in all.
         memory_limit = min(view.memory_limit(cluster, tensor) for cluster in clusters)
         return StageCoefficients(parts, handoff, float(costs.sent), memory_limit)

@@ -1,7 +1,8 @@
 """The search state of one step on a fabric, which the stages of the method `routing` share.
 
 A step is a set of concurrent flows. Its state holds the best subflows and a lower bound on their
-time, and is *closed* once the time is within the allowed gap of the bound.
+time, and is *closed* once the time is within the allowed gap of the bound. A subflow is the part of
+a flow on one path. The stages are heuristics and exact solvers that improve the state in turn.
 
 The instance (`state.view`) restricts the plans in three ways. `splitting` says whether a flow may
 be split into any sizes (`free`), into equal sizes (`equal`), or not at all (`whole`). The budgets
@@ -30,7 +31,7 @@ SOLVER_SECONDS = 10.0
 """Time for all steps' LPs, and again for their MILPs, without a time limit; a tuning value."""
 
 TARGET_FACTOR = 1 + 1e-8
-"""Factor by which rounding errors may make a time exceed its target."""
+"""A time within this factor of the time aimed at, such as the bound, counts as reaching it."""
 
 
 class RoutingState(FabricState):
@@ -48,7 +49,7 @@ class RoutingState(FabricState):
     time
         The time of the step, which is the larger of `objective` and `bound`.
     routes
-        The candidate paths: each of the flows in `routes.routed` has `routes.count` of them.
+        The candidate paths. `routes.routed` lists the flows that need a path through the fabric.
     """
 
     def __init__(self, view: View, step: Step, proof: StepProof, run: Run) -> None:
@@ -60,13 +61,15 @@ class RoutingState(FabricState):
         start = random_routes(self.routes, self.rng)
         self.submit(start, self.routes.time(start))
 
+        # The random routing is a placeholder for these three, until a stage replaces it.
         self.coloured = start
         """The unsplit routing by edge colouring; it may use failed links."""
         self.unsplit = start
         """The fastest unsplit routing."""
         self.lp_start = start
-        """The start of the LP: the latest result of greedy repair, which may exceed the budgets."""
+        """The routing from which column generation starts; it may exceed the budgets."""
         self.has_lp_bound = False
+        """Whether a stage has already run the LP relaxation for its bound."""
 
     def submit_subflows(self, subflows: Routed | None) -> bool:
         """Submit subflows that carry every flow within the budgets; return if they are kept."""
@@ -75,15 +78,19 @@ class RoutingState(FabricState):
         if any(overruns(self.view.limits, self.flows, subflows.flow)):
             return False
 
-        # A solution that is slower by more than rounding error is rejected before it is merged.
+        # `FIT_FACTOR` allows for rounding error. A slower solution is rejected before the work of
+        # merging the subflows that one flow has on the same path.
         time = self.routes.time(subflows)
         return time <= self.time * FIT_FACTOR and self.submit(merge_subflows(subflows), time)
 
 
 def _allowed_gap(view: View, requested_gap: float) -> float:
     """Return the relative gap at which a step is closed."""
-    # Split flows can meet the bound exactly, whereas unsplit flows of many sizes only approach it.
-    asks_for_optimum = requested_gap <= CONTINUOUS  # The tolerance of LPs.
+    # A gap within the tolerance of LPs, `CONTINUOUS`, asks for the optimum.
+    asks_for_optimum = requested_gap <= CONTINUOUS
+
+    # Split flows can meet the bound exactly, so their gap is tightened to rounding error. Unsplit
+    # flows of many sizes only approach the bound.
     if asks_for_optimum and view.splitting != "whole":
         return TARGET_FACTOR - 1
     return requested_gap
@@ -98,6 +105,7 @@ def min_subflows(state: RoutingState) -> int:
 
 def is_plain_leaf_spine(view: View) -> bool:
     """Return whether the fabric has no core switches and no planes, and no flow is pinned."""
+    # Exactly these three features make an LP bound need a length (dual variable) for every link.
     return not view.has_route_lengths
 
 
