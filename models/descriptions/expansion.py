@@ -37,15 +37,18 @@ class Expansion:
     """A problem's own fields, derived from the shared descriptions."""
 
     fields: dict[str, Any] = field(default_factory=dict)
-    """As a user would write them, with units. A value of the user wins: mappings merge, unless
-    their `kind` differs, and lists replace."""
+    """The derived fields, as a user would write them, with units. The user's own values override
+    them: mappings are merged unless their `kind` differs, and lists are replaced."""
     sources: dict[str, str] = field(default_factory=dict)
-    """The field that a user edits to change each path, which errors and answers name instead:
-    `{"clusters[0]": "cluster.pools[1]"}`. Fields below a path keep their names."""
+    """For the path of a derived field, the path of the input that it comes from, such as
+    `{"clusters[0]": "cluster.pools[1]"}`. Errors and answers name the latter, which the user can
+    edit. Fields below a path keep their names."""
     efficiencies: dict[str, float] = field(default_factory=dict)
-    """For lists such as `topology.links`, their payload rates as a share of the written rates."""
+    """By the path of a list of links, such as `topology.links`: the derived rates, which count
+    only payload, as a share of the rates that the user wrote."""
     uses: set[str] = field(default_factory=set)
-    """The inputs that had an effect: `cluster`, `model`, `job.FIELD`. A note names the others."""
+    """The inputs that had an effect: `cluster`, `model`, `job.FIELD`. The loader warns of the
+    others in a note."""
     notes: list[str] = field(default_factory=list)
     """What was approximated or left out, as sentences; the loader drops repetitions."""
     rewritten: dict[str, Any] = field(default_factory=dict)
@@ -90,6 +93,7 @@ def job_value(job: Job | None, name: str, example: str) -> Any:
 
 def working_pools(cluster: Cluster) -> tuple[Pool, ...]:
     """Return the pools in which the job has nodes; raises `ExpansionError` if there is none."""
+    # `cluster.selected` has the pools, each reduced to the nodes that the job uses.
     pools = tuple(pool for pool in cluster.selected if pool.nodes)
     if not pools:
         raise ExpansionError("cluster", "the job has no node", "Give a pool with nodes.")
@@ -115,13 +119,17 @@ def pool_path(cluster: Cluster, pool: Pool) -> str:
 
 def size_path(cluster: Cluster, pool: Pool) -> str:
     """Return the path of the input field that sets how many nodes of a pool the job has."""
+    # The job selects its nodes by name (`hosts`) or by number (`nodes`), or else takes whole pools.
     if cluster.hosts:
         return "cluster.hosts"
     return "cluster.nodes" if cluster.nodes else f"{pool_path(cluster, pool)}.nodes"
 
 
 def common_path(cluster: Cluster, name: str) -> str:
-    """Return the path of a field such as `gpu.memory` in the job's pool, or that of all pools."""
+    """Return the path of a field such as `gpu.memory` in the job's pool.
+
+    If the job has several pools, no single field is responsible, so return the path of their list.
+    """
     first, *others = working_pools(cluster)
     return "cluster.pools" if others else f"{pool_path(cluster, first)}.{name}"
 
@@ -143,6 +151,7 @@ def gpu_value(pool: Pool, name: str) -> float:
 
 def link_notes(pool: Pool) -> list[str]:
     """Return a note if the rate between the GPUs of a node is only an upper limit."""
+    # `LINK_LIMITS` has the kinds of link for which that is so, such as PCIe, and the reason.
     if pool.gpu.link not in LINK_LIMITS or pool.gpus_per_node == 1:
         return []
     return [

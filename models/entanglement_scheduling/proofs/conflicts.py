@@ -6,7 +6,7 @@ says when it holds qubits of which pool.
 
 Whether two shapes overload a pool depends only on their *offset*, the difference of their starts.
 `forbidden_offsets` lists the offsets at which they do. `ConflictOracle` then tests whether two
-demands can avoid all of these, and `find_conflicts` applies it to the pairs that may not.
+demands can avoid all of these. `find_conflicts` applies it to all pairs that a cheap filter leaves.
 """
 
 import itertools
@@ -53,6 +53,7 @@ def forbidden_offsets(
 
             # Two intervals, one of each shape, overlap if
             # other_begin - end < d < other_end - begin.
+            # The ranges of d are (intervals of the first shape, intervals of the second).
             begin, end = spans.T
             other_begin, other_end = second_levels[pool][other_level].T
             first_forbidden = other_begin - end[:, None] + 1
@@ -131,13 +132,16 @@ class ConflictOracle:
         slack_i = int(view.period[i]) - first.length
         slack_j = int(view.period[j]) - second.length
 
-        # Without jitter, a demand is strictly periodic: its starts are exactly one period apart.
+        # `jitter` is the allowed deviation from the period, or `None` for any. With 0, a demand is
+        # strictly periodic: its starts are exactly one period apart.
         if view.demands[i].jitter == 0 and view.demands[j].jitter == 0:
             return not self._has_feasible_phase(i, j, offsets, slack_i, slack_j)
 
         # With jitter, the test is only sufficient: one demand must block a window of the other.
         if self._blocks_window(i, j, offsets, slack_i, slack_j):
             return True
+
+        # With the roles exchanged, the offsets are those of j minus those of i.
         negated_offsets = ForbiddenOffsets(1 - second.length, offsets.mask[::-1])
         return self._blocks_window(j, i, negated_offsets, slack_j, slack_i)
 
@@ -230,7 +234,8 @@ def find_conflicts(view: View) -> list[tuple[int, int]]:
     if len(view.demands) > MAX_DEMANDS:
         return []
 
-    # A conflict must hold for all alternatives, so the first one of each demand serves as a filter.
+    # A conflict must hold for all alternatives. So if the first usable alternatives of two demands
+    # cannot conflict, neither can the demands.
     oracle = ConflictOracle(view)
     servable = [demand for demand in range(len(view.demands)) if oracle.usable(demand)]
     shapes = [view.shapes[demand][oracle.usable(demand)[0]] for demand in servable]
@@ -250,17 +255,19 @@ def _may_conflict(view: View, demands: list[int], shapes: list[Shape]) -> BoolAr
     """
     uses_pool = np.zeros((len(demands), len(view.capacity)), dtype=np.float32)
     for row, shape in enumerate(shapes):
-        uses_pool[row, shape.pool] = 1
+        uses_pool[row, shape.pool] = 1  # `shape.pool` is an array of all pools that it holds.
     share_a_pool = uses_pool @ uses_pool.T > 0
 
     period = view.period[demands]
     length = np.array([shape.length for shape in shapes], dtype=np.int64)
     slack = period - length
 
-    # With jitter, a conflict must forbid all slack + 1 starts in a window of either demand.
+    # Count the offsets that a conflict must forbid at least, (n, n). With jitter, these are all
+    # slack + 1 starts in a window of either demand.
     min_forbidden = np.minimum(slack[:, None], slack[None, :]) + 1
     if any(spec.jitter == 0 for spec in view.demands):
-        # Without jitter, it must forbid every residue that the offset of the first starts reaches.
+        # For two strictly periodic demands, they are all residues modulo the gcd of the periods
+        # that the offset of the first starts reaches. Using the lower count for all pairs is safe.
         first_offsets = slack[:, None] + slack[None, :] + 1
         reachable_residues = np.minimum(np.gcd.outer(period, period), first_offsets)
         min_forbidden = np.minimum(min_forbidden, reachable_residues)

@@ -2,6 +2,9 @@
 
 The degrees have their usual abbreviations: tensor (TP), pipeline (PP), virtual pipeline (VPP),
 context (CP), expert (EP) and data (DP) parallelism.
+
+A plan's `effective_sharding` is one of `_ZERO_STAGES`, and names the last kind of state that is
+sharded. Its `shard_group` is the number of replicas that shard one copy, or `None` for all.
 """
 
 import math
@@ -17,6 +20,7 @@ LISTED_STAGES = 8
 """Up to this many stages, differing degrees are listed one by one; beyond it, as a range."""
 
 _ZERO_STAGES = ("none", "optimizer", "gradients", "parameters")
+"""The kinds of sharding; the index of each is its ZeRO stage."""
 _SHARDINGS = {"optimizer": "ZeRO-1", "gradients": "FSDP, ZeRO-2", "parameters": "FSDP, ZeRO-3"}
 
 
@@ -39,7 +43,10 @@ def decision_sentence(instance: HeterogeneousTraining, plan: PipelinePlan) -> st
 
 
 def trainer_settings(training: Training, plan: PipelinePlan) -> str | None:
-    """Return a plan in the terms of Hugging Face's Trainer; `None` if that does not run it."""
+    """Return a plan in the terms of Hugging Face's Trainer.
+
+    The result is `None` if the job uses another framework, or the plan has TP, PP or CP.
+    """
     stage = plan.stages[0]
     is_data_parallel_only = len(plan.stages) * stage.tensor * plan.context <= 1
     if not training.uses_trainer or not is_data_parallel_only:
@@ -49,10 +56,11 @@ def trainer_settings(training: Training, plan: PipelinePlan) -> str | None:
     if training.effective_framework == "deepspeed":
         settings.append(f"DeepSpeed ZeRO-{_ZERO_STAGES.index(plan.effective_sharding)}")
     elif plan.data > 1:
+        # `FSDP` has the shardings of ZeRO-2 and ZeRO-3.
         strategy = "FSDP2" if plan.effective_sharding in FSDP else "DDP"
         if plan.shard_group not in (None, plan.data):
             strategy += f" in groups of {plan.shard_group}"
-        if plan.effective_sharding == "gradients":
+        if plan.effective_sharding == "gradients":  # This is how FSDP2 implements ZeRO-2.
             strategy += " (no reshard after forward)"
         settings.append(strategy)
 
@@ -76,7 +84,7 @@ def degree_terms(plan: PipelinePlan) -> list[str]:
     terms += [f"{name} {degree}" for name, degree in optional.items() if degree > 1]
 
     data_term = f"DP {plan.data}"
-    replicas = plan.data * plan.context
+    replicas = plan.data * plan.context  # The CP ranks hold copies of the state too.
     if replicas > 1 and plan.effective_sharding in _SHARDINGS:
         sharding = _SHARDINGS[plan.effective_sharding]
         if plan.shard_group not in (None, replicas):

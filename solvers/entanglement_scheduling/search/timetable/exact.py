@@ -5,11 +5,11 @@ component is a set of demands (jobs) that compete for the same pools of qubits. 
 lets a repetition start anywhere in its window of one period; `strict` repeats it exactly.
 
 1. The utilisation LP, which limits only the mean use of each pool, gives a bound. Heuristics give
-   the first incumbent.
+   the first incumbent, the best schedule so far.
 2. CP-SAT solves each component, first strictly periodic and then with free starts in each window.
    Components run smallest first, and pass on the time that they do not use.
-3. If a brief pass leaves a gap, admission control and a Lagrangian search improve the incumbent
-   and the bound, and CP-SAT resumes from there.
+3. If step 2 was given only a brief pass and leaves a gap, rejected demands are inserted one by one.
+   A Lagrangian search then improves the incumbent and the bound, and CP-SAT resumes from there.
 4. With `certify`, CP-SAT's bound is replaced by a verifiable certificate if one is found quickly.
 """
 
@@ -68,15 +68,17 @@ def _solve(instance: EntanglementScheduling, run: Run, *, strict: bool, certify:
 
     # If the Lagrangian search may follow, the first pass of CP-SAT leaves it most of the time.
     uses_lagrangian = not strict and _suits_lagrangian_search(instance, incumbent, run)
+    # `run.part` is a time limit of its own: a share of the remaining time, up to some seconds.
     first_pass = run.part(BRIEF_SHARE, BRIEF_SECONDS) if uses_lagrangian else run
-    results = solve_components(components, incumbent, [], strict=strict, clock=first_pass)
+    results = solve_components(components, incumbent, previous=[], strict=strict, clock=first_pass)
 
     has_open_component = any(result.stopped_by == "time" for result in results)
     if uses_lagrangian and run.stopping() is None and has_open_component:
         incumbent.admit_more(run.part(ADMISSION_SHARE, ADMISSION_SECONDS), components)
         incumbent.run_lagrangian(run.part(_lagrangian_share(jobs), LAGRANGIAN_SECONDS), components)
-        if incumbent.is_closed():
-            # The bound may hold only for the candidate protocols, so try to prove it for all.
+        if incumbent.is_closed():  # Its gap to the bound is within the tolerance.
+            # The bound may hold only for the protocols that the planner has listed as candidates,
+            # so try to prove it for all.
             proof = widen_scope(view, incumbent.starts, incumbent.proof, run)
             return answer_for(
                 view, incumbent.starts, proof, deterministic=False, backends=backends_of(results)
@@ -85,15 +87,15 @@ def _solve(instance: EntanglementScheduling, run: Run, *, strict: bool, certify:
         results = solve_components(components, incumbent, results, strict=strict, clock=run)
 
     # The strictly periodic model is a restriction, so its bound and infeasibility hold for all
-    # schedules only if the jobs must repeat exactly in any case.
+    # schedules only if the input allows no jitter (`is_periodic`).
     covers_all_schedules = not strict or jobs.is_periodic
-    if results and results[-1].infeasible:
+    if results and results[-1].infeasible:  # The results end at an infeasible component.
         return infeasible_answer(instance, results[-1], exact=covers_all_schedules)
 
     complete = len(results) == len(components) and covers_all_schedules
     answer = final_answer(instance, incumbent, jobs, results, complete=complete, certify=certify)
 
-    # If only a quick attempt was wanted, this marks the answer as final, so no other method runs.
+    # After a quick attempt, this marks the answer as final, so that no other method runs.
     return concluded(instance, run, answer)
 
 
@@ -101,6 +103,8 @@ def _suits_lagrangian_search(
     instance: EntanglementScheduling, incumbent: ScheduleIncumbent, run: Run
 ) -> bool:
     """Return whether the Lagrangian search is wanted and possible."""
+    # If an earlier search has left a good timetable, the default effort allows only a quick attempt
+    # with CP-SAT to improve on it.
     if is_quick_attempt(instance, run):
         return False
     if not admits_mandatory(instance.view, incumbent.starts):
@@ -120,7 +124,11 @@ def _lagrangian_share(jobs: JobSet) -> float:
 def _initial_schedule(
     instance: EntanglementScheduling, jobs: JobSet, run: Run, *, strict: bool
 ) -> Starts:
-    """Return the best of greedy insertion, the warm start, and earliest deadline first."""
+    """Return the best of greedy insertion, the warm start, and earliest deadline first.
+
+    The warm start is the timetable of an earlier search, which chose the demands' periods. Greedy
+    insertion takes the jobs by their density, which is value per qubit-slot.
+    """
     view = instance.view
     greedy = greedy_schedule(view, by_density(jobs.jobs), run.stopping)
     baseline = edf_starts(instance, run)
@@ -132,6 +140,7 @@ def _initial_schedule(
 
 def windows(instance: EntanglementScheduling, run: Run, *, certify: bool = True) -> Answer:
     """Return the best schedule, beginning at the best strictly periodic one."""
+    # `with_advice` may add a note that suggests another method for the rejected demands.
     return with_advice(instance, _solve(instance, run, strict=False, certify=certify))
 
 

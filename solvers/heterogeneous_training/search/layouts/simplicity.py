@@ -26,9 +26,12 @@ from planner.solvers.heterogeneous_training.search.layouts.search import LayoutS
 
 def parallelism_count(view: View, degrees: Degrees) -> int:
     """Return how many of TP, PP, interleaving, CP, EP and FSDP a configuration uses."""
+    # Stages may differ in their TP degree, and the experts have one of their own.
     tensor = max(*degrees.tensors, degrees.expert_tensor)
     sizes = tensor, degrees.stages, degrees.interleave, degrees.context, degrees.expert
     count = len([size for size in sizes if size > 1])
+
+    # FSDP counts only where it is a choice; the framework TorchTitan always has it.
     if Kind.of(view.given, degrees).is_fsdp:
         count += 1
     return count
@@ -53,11 +56,13 @@ class SimplePlanSearch:
     """Finds a plan that meets a cutoff with the fewest parallelisms."""
 
     search: LayoutSearch
-    """Simulates the candidates and counts the effort. Its `objective` is overwritten."""
+    """Simulates the candidates and counts the `steps`. Its `objective`, the time to beat, is
+    overwritten."""
     candidates: Callable[[Degrees], list[Candidate]]
     """Returns the candidates of a configuration that fit into memory."""
     effort: float
-    """The steps for building the candidates of one parallelism count; simulation gets double."""
+    """The steps allowed for building the candidates of all equally simple configurations.
+    Simulating them may take twice as many."""
 
     def find(
         self, configs: list[Degrees], cutoff: float, fastest: PipelinePlan
@@ -76,10 +81,12 @@ class SimplePlanSearch:
     def _first_within(self, configs: list[Degrees], cutoff: float) -> Candidate | None:
         """Simulate candidates, the simplest first, and return the first that meets the cutoff."""
         search = self.search
-        step_limit = search.steps + self.effort
+
+        # Collect the candidates whose estimate meets the cutoff, or misses it only slightly.
+        build_limit = search.steps + self.effort
         promising = []
         for degrees in configs:
-            if search.steps > step_limit:
+            if search.steps > build_limit:
                 break
             for candidate in self.candidates(degrees):
                 if candidate.time < cutoff * (1 + parameters.ALTERNATIVE_GAP):
@@ -89,9 +96,9 @@ class SimplePlanSearch:
         # The search simulates only what promises to beat its `objective`, and stores the fastest
         # simulated plan of each configuration in `simulated`.
         search.objective = cutoff
-        step_limit = search.steps + 2 * self.effort
+        simulation_limit = search.steps + 2 * self.effort
         for candidate in promising:
-            if search.steps > step_limit:
+            if search.steps > simulation_limit:
                 break
 
             search.simulated.clear()  # So that it will hold only this candidate's result.
