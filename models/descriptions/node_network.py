@@ -43,7 +43,7 @@ class Network:
 
 
 def fastest_network(cluster: Cluster, pool: Pool, *, by_phase: bool = False) -> Network:
-    """Return the fabric over which the nodes of a pool communicate: their fastest."""
+    """Return the fastest fabric of a pool's nodes; `by_phase` is as in `network_of`."""
     networks = [network_of(cluster, nic, by_phase=by_phase) for nic in pool.nics if nic.count]
     if not networks:
         message = f"the nodes of `{pool.name}` have no network"
@@ -58,6 +58,7 @@ def network_of(cluster: Cluster, nic: PoolNic, *, by_phase: bool = False) -> Net
     With `by_phase` the rate is not reduced, because the caller models the uplinks itself, from
     `switches_of`. Raises `ExpansionError` if the job needs an uplink that does not exist.
     """
+    # The share is `None` if no single number describes the fabric's switches.
     share = cluster.uplink_share(nic.fabric)
     fabric = cluster.fabrics.get(nic.fabric)
     notes = _wiring_notes(cluster, nic)
@@ -75,6 +76,7 @@ def network_of(cluster: Cluster, nic: PoolNic, *, by_phase: bool = False) -> Net
             f"between nodes gets {share:.0%} of the NIC's rate, also within a leaf."
         )
 
+    # `irregular` names the given fields that make single links differ, such as failed ports.
     if share is not None and fabric is not None and fabric.irregular:
         left_out = " and ".join(f"`{name}`" for name in fabric.irregular)
         notes.append(
@@ -90,12 +92,14 @@ def network_of(cluster: Cluster, nic: PoolNic, *, by_phase: bool = False) -> Net
 def _why_disconnected(cluster: Cluster, name: str) -> tuple[str, str]:
     """Return why a leaf of the job has no uplink on a fabric, and the suggested fix."""
     fabric = cluster.fabrics[name]
-    if fabric.spines != 0:
+    if fabric.spines != 0:  # Only a fabric that is declared to have no spines has the value 0.
         leaves = (cluster._switch_tiers(name) or {})["leaf"]
         host = min(leaves, key=lambda host: leaves[host].share)
         message = f"a leaf of the node `{host}` has no working uplink"
         return message, "Select other nodes with `hosts`, or restore a link."
 
+    # `rails.forward` says whether NVLink relays traffic to another rail. `model_extra` has such
+    # further fields of the fabric as the user wrote them.
     if given_at(fabric.model_extra or {}, "rails.forward") is False:
         message = "with `rails.forward: false` the rails need spines, but the fabric has none"
         return message, "Add `spines`, or set `rails.forward: true` if NVLink can relay it (PXN)."
@@ -110,11 +114,14 @@ def _wiring_notes(cluster: Cluster, nic: PoolNic) -> list[str]:
     Raises `ExpansionError` if a switch of the job is cut off.
     """
     fabric = cluster.fabrics.get(nic.fabric)
+    # `cabled` says to which switches each host is cabled, if the input lists that.
     if fabric is None or fabric.cabled is None:
         return []
 
     cabled = fabric.cabled
-    nics = cluster.nics_on(nic.fabric)
+    nics = cluster.nics_on(nic.fabric)  # By the name of each host of the job.
+
+    # The share of each of the job's switches; there are none if the job needs no uplinks.
     shares = cabled.shares({host: host_nic.bandwidth for host, host_nic in nics.items()})
     cut_off = [switch for switch, share in shares.items() if not share]
     # A fabric without any spines gets a more specific error from `network_of`.
@@ -145,10 +152,12 @@ def _wiring_notes(cluster: Cluster, nic: PoolNic) -> list[str]:
 
 
 def switches_of(cluster: Cluster, pool: Pool, nic: PoolNic) -> list[dict[str, Any]]:
-    """Return the switches above a pool of the job in all oversubscribed tiers, as `Switch` data."""
+    """Return the switches above a pool of the job in all oversubscribed tiers, as input fields."""
     # Unless NVLink relays it, traffic between the rails of a node uses the uplinks of its leaves.
     rails = getattr(cluster.fabrics.get(nic.fabric), "rails", None) or {}
-    changes_rail = given_at(rails, "forward") is False
+    crosses_rails_by_uplinks = given_at(rails, "forward") is False
+
+    # For each tier that the job crosses, `leaf` or `pod`, this has the switch above each host.
     tiers = cluster._switch_tiers(nic.fabric) or {}
     if not nic.count:
         return []
@@ -167,7 +176,7 @@ def switches_of(cluster: Cluster, pool: Pool, nic: PoolNic) -> list[dict[str, An
                 "gpus": len(list(hosts)) * pool.gpus_per_node,
                 "uplinks": quantity(switch.uplinks, RATE),
             }
-            if changes_rail and tier == "leaf":
+            if crosses_rails_by_uplinks and tier == "leaf":
                 entry["rails"] = nic.count
             entries.append(entry)
     return entries

@@ -1,7 +1,8 @@
 """The steps of a collective as NCCL runs it: one for each distinct phase of its algorithm.
 
 A step is a set of concurrent flows between hosts. A host is one NIC, so a server with eight NICs
-has eight hosts, which are also called its ports.
+has eight hosts, which are also called its ports. A *phase* is a pattern of messages that the
+algorithm repeats `phase.times` times.
 
 A *channel* is one of NCCL's copies of a ring or tree, and the *members* are the participants
 between which it crosses the network: servers, or single NICs.
@@ -43,8 +44,8 @@ def collective_steps(
 
     `gpus_per_nic` GPUs send through each NIC. It is below 1 if a GPU has several NICs.
     """
-    hosts = rank_hosts(collective, topology)
-    leaf = host_switches(topology)
+    hosts = rank_hosts(collective, topology)  # The collective's hosts, in the order of its ranks.
+    leaf = host_switches(topology)  # The switch of every host of the topology.
     ports, nics_per_member = _ports_by_channel(collective, topology, hosts)
     members, channels = ports.shape
     connections = _collective_connections(collective, gpus_per_nic)
@@ -67,9 +68,10 @@ def collective_steps(
             scale_up_bytes *= 4  # Two trees, each up and down the chain of a server's GPUs.
         else:
             sender = np.arange(members)
-            receiver = phase.targets(members)
+            receiver = phase.targets(members)  # The next member in a ring, or a member's partner.
 
-        # Each message is divided equally among the channels.
+        # Each message is divided equally among the channels, so there is one flow for each entry
+        # of [message, channel].
         source = ports[sender].ravel()
         target = ports[receiver].ravel()
         sizes = np.full(len(source), phase.size / channels)
@@ -77,7 +79,8 @@ def collective_steps(
         scale_up_time = scale_up_bytes / scale_up_rate(topology)
         return Step(phase.label, phase.times, flows, scale_up_time, connections)
 
-    # The number of ranks only sets the sizes and repeats of the messages.
+    # `ranks` counts the GPUs of a ring, and the NICs under any other algorithm. It sets the sizes
+    # and repeats of the messages, whereas `members` sets who sends to whom.
     ranks = algorithm_ranks(collective, len(hosts), gpus_per_nic)
     return tuple(
         all_pairs_step(phase) if phase.pattern == "all_pairs" else message_step(phase)
@@ -89,8 +92,8 @@ def _ports_by_channel(
     collective: Collective, topology: LeafSpine | Graph, hosts: IntArray
 ) -> tuple[IntArray, int]:
     """Return the sending host[member, channel], and the most NICs that one member has."""
-    if runs_per_nic(collective):
-        servers = rank_ports(collective, topology)
+    if runs_per_nic(collective):  # A ring or tree with one copy for each NIC of a server.
+        servers = rank_ports(collective, topology)  # The collective's hosts in each server.
         if len(servers) > 1:
             # Each server is a member, with a channel per NIC: 4 servers with 8 NICs give (4, 8).
             return channel_ports(servers, topology), max(map(len, servers))

@@ -7,9 +7,8 @@ The *peak* is the highest load of a GPU divided by its speed. The replicas' shar
 the serving engine has a *replica rule* (`batch.rule`), such as sending tokens to the nearest one.
 
 `iterated_local_search` perturbs the replica counts and positions, and descends by swaps.
-`anneal_replica_counts` prepares its start in the special case of two slots per GPU.
-
-All constants, and the lengths of the descents, are tuning values.
+`anneal_replica_counts` prepares its start in the special case of two slots per GPU. All constants,
+and the lengths of the descents, are tuning values. `batch.weights` [n, E] has the experts' loads.
 """
 
 import numpy as np
@@ -55,8 +54,13 @@ def iterated_local_search(
     rng = run.rng("swaps")
     slot_count = batch.gpus * batch.slots
     max_iterations = min(iterations, slot_count**3 // 8)  # Tiny problems need fewer.
-    repack_period = 2 if batch.rule is None else 4  # Repacking discards a layout tuned to the rule.
 
+    # Every few iterations, the perturbation packs all replicas afresh. That discards a layout that
+    # is tuned to a replica rule, so it happens less often under one.
+    repack_period = 2 if batch.rule is None else 4
+
+    # A descent first has `rounds` in which the heavier half of the GPUs swaps with the lighter
+    # half, and then `steps` in which only the busiest GPU swaps.
     state = _SearchState(batch, descend(batch, placed, rounds=4, steps=4 * batch.gpus))
     for iteration in range(max_iterations):
         active = np.flatnonzero(state.best_peaks > target)
@@ -148,9 +152,13 @@ def _soft_peak(times: FloatArray) -> FloatArray:
 def _perturb(
     batch: PackingBatch, placed: IntArray, rng: np.random.Generator, *, repack: bool
 ) -> IntArray:
-    """Return a random, feasible variation of `placed` [n, G, c], which may be overwritten."""
+    """Return a random, feasible variation of `placed` [n, G, c], which may be overwritten.
+
+    `batch.repair` restores the constraints on where replicas may be. `batch.pack` places all
+    replicas afresh, the heaviest first.
+    """
     row_count, experts = batch.weights.shape
-    slot_experts = placed.reshape(row_count, -1)
+    slot_experts = placed.reshape(row_count, -1)  # [n, G c]
     slot_count = slot_experts.shape[1]
 
     busiest_gpu = batch.gpu_times(placed).argmax(axis=1)
@@ -202,13 +210,14 @@ def _reassign_redundant_slot(
     """
     row_count, experts = batch.weights.shape
     rows = np.arange(row_count)
-    counts = by_expert(slot_experts, experts)
+    counts = by_expert(slot_experts, experts)  # [n, E] replicas of each expert
 
     # The largest of some random keys selects one redundant slot uniformly.
-    is_redundant = counts[rows[:, None], slot_experts] > 1
+    is_redundant = counts[rows[:, None], slot_experts] > 1  # [n, G c]
     slot = np.where(is_redundant, rng.uniform(1, 2, slot_experts.shape), 0.0).argmax(axis=1)
 
     busy_expert = slot_experts[rows, busy_slot]
+    # The light expert has the least load per replica, after a random factor.
     light_expert = (batch.weights / counts * rng.random(counts.shape)).argmin(axis=1)
     any_expert = rng.integers(experts, size=row_count)
     expert = np.choose(rng.integers(3, size=row_count), (busy_expert, light_expert, any_expert))
@@ -234,7 +243,7 @@ def anneal_replica_counts(
     counts = by_expert(placed, experts).copy()
     redundant_experts = _list_experts(counts - 1)
     redundant = redundant_experts.shape[1]
-    scores = np.full(row_count, np.inf)
+    scores = np.full(row_count, np.inf)  # Any first trial is an improvement on this.
 
     for iteration in range(iterations):
         if iteration % STOP_CHECK_PERIOD == 0 and run.stopping():
@@ -248,14 +257,15 @@ def anneal_replica_counts(
         trial_counts[rows, redundant_experts[rows, slot]] -= 1
         trial_counts[rows, new_expert] += 1
 
+        # List the load of each replica, [n, 2 G], and pair the lightest with the heaviest.
         replica_loads = (batch.weights / trial_counts).ravel().repeat(trial_counts.ravel())
         ascending = np.sort(replica_loads.reshape(row_count, -1))
         descending = ascending[:, ::-1]
         gpu_loads = ascending[:, : batch.gpus] + descending[:, : batch.gpus]
         trial_scores = _soft_peak(gpu_loads)
 
-        # This is the Metropolis rule for the relative change in the score.
-        # With an exponential variate, a relative rise d is accepted with probability exp(-d / T).
+        # This is the Metropolis rule at the temperature T: with an exponential variate, a relative
+        # rise d of the score is accepted with probability exp(-d / T).
         temperature = ANNEALING_TEMPERATURE / batch.gpus * (1 - iteration / iterations) ** 2
         is_accepted = trial_scores <= scores * (1 + temperature * rng.exponential(size=row_count))
         is_accepted &= trial_counts[rows, new_expert] <= batch.max_replicas

@@ -4,12 +4,12 @@ Any *chain* of dependent passes and transfers in the schedule is a lower bound. 
 that needs the time a for each of m micro-batches is busy for m a, after the first has reached it.
 A *full trip* follows a micro-batch from a stage to the end of the pipeline and back, and a *short
 trip* turns earlier. A *steady-state chain* has two full trips, N short trips, and L leftover
-micro-batches on its own stage; `steady_state` derives it.
+micro-batches on its own stage; `_count_run_trips` gives N and L.
 
 The first stages of a pipeline, its *prefix*, are summarised by the lengths of a few chains, in an
-array `prefix` of the shape `[chain, prefix]`. `append_stage` and `append_boundary` extend prefixes,
-and `bound` combines them with the remaining stages, the *suffix*. Every bound increases with each
-length, so the minima of the lengths over several prefixes bound all of them.
+array `prefix`, with a row per chain and a column per partial plan. `append_stage` and
+`append_boundary` extend prefixes, and `bound` combines them with the remaining stages, the
+*suffix*. Bounds increase with each length, so the minima over several prefixes bound all of them.
 """
 
 from collections.abc import Callable
@@ -75,13 +75,17 @@ class OverlappingPaths:
     def _count_run_trips(self) -> tuple[IntArray, IntArray]:
         """Return the trips N + 2 through each run, and its L, as `[last stage of the prefix, run]`.
 
-        The number of trips is 0 where the micro-batches are too few for a steady-state chain.
+        Let the run's first stage hold w micro-batches in flight, and its last stage w'. Between its
+        two full trips, the chain must advance by m - w - 1 micro-batches. A short trip advances by
+        q = w - w' + 1, so N, L = divmod(m - w - 1, q). If m <= w, there is no such chain, and the
+        number of trips is 0.
         """
         in_prefix, length = np.array(_RUNS).T
         first_stage = np.arange(self.stage_count)[:, None] - in_prefix + 1
 
-        # Each stage holds one micro-batch fewer than the one before it, so q is the length of
-        # the run. Extra warm-up raises w and q; assuming the most keeps the chain a lower bound.
+        # Each stage holds one micro-batch fewer than the one before it, so q is the length of the
+        # run. A stage may add forward passes to its warm-up, which raises w and q. Assuming the
+        # most of these keeps the chain a lower bound.
         extra_warmup = self.tables.max_extra_warmup
         in_flight = self.stage_count - first_stage + extra_warmup
         short_trips, leftover = count_short_trips(self.batches, in_flight, length + extra_warmup)
@@ -92,8 +96,9 @@ class OverlappingPaths:
     ) -> tuple[FloatArray, FloatArray]:
         """Append a candidate for `stage` to each prefix; return the bounds and the new prefixes.
 
-        A candidate's `work` is the time of both passes of a micro-batch. Its `lead` is the part of
-        that which later stages wait for: that of its first chunk.
+        A candidate is a choice of GPUs and of the layers before `end`. Its `work` is the time of
+        both passes of a micro-batch. Later stages wait only for its first chunk, which takes `lead`
+        for both passes and `lead_forward` for the forward pass.
         """
         work = candidates.work
         closing = candidates.sync + candidates.update
@@ -117,7 +122,7 @@ class OverlappingPaths:
         extended[_TWO_TRIPS] = np.maximum(prefix[_TWO_TRIPS] + 2 * work, two_trips)
         self._extend_runs(stage, prefix, extended, work, before_and_after)
 
-        # The full trips also pass through all layers that are not yet assigned.
+        # The full trips also pass through all layers that are not yet assigned, at their least work.
         remaining = self.tables.least_costs.remaining_work[candidates.end]
         by_trips = np.maximum(extended[_ONE_TRIP] + remaining, extended[_TWO_TRIPS] + 2 * remaining)
         return np.maximum(all_passes, by_trips), extended
@@ -127,7 +132,8 @@ class OverlappingPaths:
     ) -> tuple[FloatArray, FloatArray]:
         """Return the chains with one and two full trips from `stage`, without the later stages.
 
-        The chain `all_passes` has m forward and m backward passes. Each trip bypasses some of them:
+        The chain `all_passes` has m forward and m backward passes. The stage holds w micro-batches
+        in flight, so each trip bypasses some of these passes:
 
         1. While the first micro-batch is on its trip, the stage runs w - 1 other forward passes.
         2. While the last one is on its trip, the stage runs w - 1 other backward passes. This trip
@@ -166,7 +172,10 @@ class OverlappingPaths:
                 extended[_TWO_TRIPS] = np.maximum(extended[_TWO_TRIPS], completed)
 
     def boundary(self, stage: int, edges: Edges, end: IntArray) -> tuple[FloatArray, FloatArray]:
-        """Return `busy` and `delay` for sending the output of the layer before `end` on `edges`."""
+        """Return the times for sending the output of the layer before `end` over the links `edges`.
+
+        A transfer occupies the link for the time `busy`, and arrives after a further `delay`.
+        """
         return send_times(self.tables, edges, end)
 
     def append_boundary(
@@ -190,6 +199,7 @@ class OverlappingPaths:
         until the head's last pass, and until all stages of the suffix have closed. `later_spans`
         are those of the suffixes without their heads.
         """
+        # The suffixes' arrays are `[stage, suffix]`; `transfer` is that to the next stage.
         stages = suffix.stages  # The head has the index 0.
         transfer = suffix.busy + suffix.delay
         later_span, later_until_closed = later_spans
@@ -199,13 +209,17 @@ class OverlappingPaths:
         via_next_stage = stages.lead[0] + 2 * transfer[0] + later_span
         span = np.maximum(self.batches * stages.work[0], via_next_stage)
 
-        by_prefix_chains = span  # With interleaving, the prefix has no trips to complete.
+        # With interleaving, the prefix has no trips to complete; `span` is a harmless placeholder.
+        by_prefix_chains = span
         if self.chunks == 1:
             # The round trip from the head to each stage of the suffix; the last is the full trip.
             trip = (stages.work + 2 * transfer).cumsum(axis=0) - 2 * transfer
+
+            # The head's span is also at least a full trip plus the other m - 1 transfers on its
+            # link, and at least its longest steady-state chain.
             link_bound = trip[-1] + (self.batches - 1) * suffix.busy[0]
-            by_trips = longest_head_chain(stages, trip, self.batches)
-            span = np.max([span, link_bound, by_trips], axis=0)
+            steady_state_bound = longest_head_chain(stages, trip, self.batches)
+            span = np.max([span, link_bound, steady_state_bound], axis=0)
             by_prefix_chains = self._completed_chains(prefix, trip)
 
         # The last stage to close is either the head or a later one.
