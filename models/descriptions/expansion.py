@@ -47,8 +47,8 @@ class Expansion:
     """By the path of a list of links, such as `topology.links`: the derived rates, which count
     only payload, as a share of the rates that the user wrote."""
     uses: set[str] = field(default_factory=set)
-    """The inputs that had an effect: `cluster`, `model`, `job.FIELD`. The loader warns of the
-    others in a note."""
+    """The inputs that had an effect: `cluster`, `model`, `job.FIELD`. The loader adds a note
+    that names the others."""
     notes: list[str] = field(default_factory=list)
     """What was approximated or left out, as sentences; the loader drops repetitions."""
     rewritten: dict[str, Any] = field(default_factory=dict)

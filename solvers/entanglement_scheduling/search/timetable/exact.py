@@ -87,7 +87,7 @@ def _solve(instance: EntanglementScheduling, run: Run, *, strict: bool, certify:
         results = solve_components(components, incumbent, results, strict=strict, clock=run)
 
     # The strictly periodic model is a restriction, so its bound and infeasibility hold for all
-    # schedules only if the input allows no jitter (`is_periodic`).
+    # schedules only if all are strictly periodic: each job forbids jitter, or runs only once.
     covers_all_schedules = not strict or jobs.is_periodic
     if results and results[-1].infeasible:  # The results end at an infeasible component.
         return infeasible_answer(instance, results[-1], exact=covers_all_schedules)

@@ -94,8 +94,8 @@ def _has_enough_nics(search: LayoutSearch, plan: PipelinePlan) -> bool:
     """Return whether every node already sends to another cluster, and these sends cost little."""
     view = search.view
     nodes = sum(cluster.nodes for cluster in view.clusters)
-    sending_nodes = border_nodes(Iteration(view, plan, simulate=False))
-    if len(sending_nodes) < nodes:
+    # A border node is at either end of a send between clusters.
+    if len(border_nodes(Iteration(view, plan, simulate=False))) < nodes:
         return False
 
     # The sends are cheap if they lengthen the iteration by less than the share `CHEAP_SENDS`.

@@ -122,7 +122,7 @@ class OverlappingPaths:
         extended[_TWO_TRIPS] = np.maximum(prefix[_TWO_TRIPS] + 2 * work, two_trips)
         self._extend_runs(stage, prefix, extended, work, before_and_after)
 
-        # The full trips also pass through all layers that are not yet assigned, at their least work.
+        # The full trips also pass through all layers that are not yet assigned.
         remaining = self.tables.least_costs.remaining_work[candidates.end]
         by_trips = np.maximum(extended[_ONE_TRIP] + remaining, extended[_TWO_TRIPS] + 2 * remaining)
         return np.maximum(all_passes, by_trips), extended
