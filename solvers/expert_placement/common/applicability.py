@@ -33,9 +33,8 @@ def refuses_pins(instance: ExpertPlacement) -> str | None:
 def refuses_assignment(instance: ExpertPlacement) -> str | None:
     """Refuse an instance that is not one linear assignment per pair of layers."""
     view = instance.view
-    has_equal_distances = view.is_uniform
-    load_cap = instance.limits.peak_to_average
-    if view.slots > 1 or view.fills_slots or not has_equal_distances or load_cap:
+    # `is_uniform` means that all GPUs are equally far apart, and `peak_to_average` is the load cap.
+    if view.slots > 1 or view.fills_slots or not view.is_uniform or instance.limits.peak_to_average:
         return "it needs one slot per GPU, equal distances, no replicas and no load cap"
     return refuses_pins(instance)
 
