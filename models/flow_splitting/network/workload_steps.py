@@ -30,7 +30,8 @@ def compile_steps(
 ) -> tuple[Step, ...]:
     """Return the distinct steps of the workload; equal steps are one with a `repeat`.
 
-    The workload and the topology must be valid. Listed flows and demands are a single step.
+    The workload and the topology must be valid. `normalised` says that sizes and rates have no
+    units. Flows are given as records (`flows`) or in a file (`flow_table`).
     """
     if workload.collective is not None:
         gpus_per_nic = workload.ranks_per_host(workload.collective)
@@ -57,9 +58,10 @@ def _merge_jobs(workload: Workload, topology: LeafSpine | Graph, *, normalised: 
     names: list[str] = []
     job_of_flow: list[IntArray] = []
     for number, job in enumerate(workload.jobs):
-        alone = job.alone(workload.gpus_per_nic, workload.counts_connections)
+        # Compile the job as a workload of its own, which inherits these two settings.
+        job_workload = job.alone(workload.gpus_per_nic, workload.counts_connections)
         first = 0  # Unnamed flows are numbered through all steps of their job.
-        for step in compile_steps(alone, topology, normalised=normalised):
+        for step in compile_steps(job_workload, topology, normalised=normalised):
             count = len(step.flows)
             steps.append(step)
             job_of_flow.append(np.full(count, number))
@@ -67,6 +69,7 @@ def _merge_jobs(workload: Workload, topology: LeafSpine | Graph, *, normalised: 
             names += [f"{job.name}/{name}" for name in flow_names]
             first += count
 
+    # `source` and `target` are the switches at the ends of each flow.
     flows = Flows(
         source=np.concatenate([step.flows.source for step in steps]),
         target=np.concatenate([step.flows.target for step in steps]),
@@ -77,13 +80,20 @@ def _merge_jobs(workload: Workload, topology: LeafSpine | Graph, *, normalised: 
         job=np.concatenate(job_of_flow),
     )
     scale_up_time = max(0.0, *(step.repeat * step.scale_up_time for step in steps))
-    return Step("flows", 1, flows, scale_up_time, _merged_connections(steps))
+    return Step(
+        label="flows",
+        repeat=1,
+        traffic=flows,
+        scale_up_time=scale_up_time,
+        connections=_merged_connections(steps),
+    )
 
 
 def _merged_connections(steps: Sequence[Step]) -> PerFlow:
     """Return the connections[flow] of the concatenated steps, or one count if all are equal."""
     connections: list[int] = []
     for step in steps:
+        # `step.connections` is one count for all its flows, or an array with one for each.
         connections += np.full(len(step.flows), step.connections).tolist()
 
     if len(set(connections)) > 1:

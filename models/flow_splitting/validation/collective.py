@@ -50,7 +50,9 @@ def check_collective(
 ) -> Iterator[Issue]:
     """Yield every validation error of a collective.
 
-    `is_listed` says that an all-to-all must be listed flow by flow, which limits its ranks.
+    A host is one NIC and holds one rank, which stands for the `ranks_per_host` GPUs that send
+    through it. In the `direct` algorithm, every rank sends to every other. `is_listed` says that
+    these flows must be listed one by one, so that there may be at most `LISTABLE` of them.
     """
     loc: Loc = ("workload", "collective")
     if isinstance(topology, Graph) and not topology.hosts:
@@ -103,6 +105,7 @@ def check_collective(
             fix=f"Use {2 ** (ranks.bit_length() - 1)} ranks, or `ring` or `direct`.",
         )
     elif ranks >= 2 and collective.step is not None:
+        # `step` selects one step of the algorithm. A phase consists of `times` equal steps.
         schedule = phases(collective, algorithm_ranks(collective, ranks, ranks_per_host))
         count = sum(phase.times for phase in schedule)
         if collective.step >= count:
@@ -115,6 +118,10 @@ def check_collective(
 
 
 def _number_of_ranks(collective: Collective, topology: LeafSpine | Graph) -> int:
+    """Return the number of ranks from `collective.ranks`, which is a count or a tuple of hosts.
+
+    If it is not given, every `stride`-th host from the index `offset` on has a rank.
+    """
     if collective.ranks is None:
         return len(range(collective.offset, len(topology.host_names()), collective.stride))
     return collective.ranks if isinstance(collective.ranks, int) else len(collective.ranks)
@@ -151,6 +158,7 @@ def _check_ranks(collective: Collective, topology: LeafSpine | Graph, loc: Loc) 
             fix=f"Use at most {available} ranks, or add hosts.",
         )
 
+    # If the user names the hosts, the fields that would select them must keep their defaults.
     if isinstance(collective.ranks, tuple):
         yield from _check_rank_names(collective.ranks, hosts, (*loc, "ranks"))
         for field, default in (("placement", "block"), ("offset", 0), ("stride", 1)):
@@ -165,6 +173,7 @@ def _check_ranks(collective: Collective, topology: LeafSpine | Graph, loc: Loc) 
 
 
 def _check_rank_names(names: Sequence[str], hosts: Naming, loc: Loc) -> Iterator[Issue]:
+    """Check that the host named for each rank exists, and is not that of an earlier rank."""
     first_rank: dict[str, int] = {}
     for rank, name in enumerate(names):
         if hosts.find(name) is None:

@@ -1,4 +1,9 @@
-"""The table of a plan, with one row per stage, and the definitions of its metrics."""
+"""The table of a plan, with one row per pipeline stage, and the definitions of its metrics.
+
+There are three kinds of plan. A `GridPlan` arranges single devices from several regions in stages
+and replicas, for the input `scattered`. A `GraphPlan` divides a graph of layers into stages, for
+the input `graph`. Any other plan is a pipeline on clusters of GPUs, whose iteration is simulated.
+"""
 
 from collections import Counter
 from collections.abc import Iterable, Mapping
@@ -37,6 +42,8 @@ def _idle(metrics: Mapping[str, Any]) -> str:
 
 
 METRICS = {
+    # `follows` names the objectives whose best plan also has the best value of a metric.
+    # `limit_field` is the input that limits a metric, and `value_for` converts a value to its unit.
     "iteration_time": Measure(
         meaning="Step time, from the first forward pass to the last optimizer update.",
         label="step time",
@@ -149,8 +156,9 @@ METRICS = {
 
 
 def table(instance: HeterogeneousTraining, plan: AnyPlan) -> Table:
-    """Return the stages of a plan that has an objective."""
+    """Return the table of a plan's stages; its evaluation must have given an objective value."""
     if isinstance(plan, GridPlan):
+        # `plan.regions` has, for each stage, the region of each of its devices.
         mixes = [_counted_names(regions) for regions in plan.regions]
         columns = [Column("devices", np.array(mixes, dtype=object))]
     elif isinstance(plan, GraphPlan):
@@ -172,13 +180,15 @@ def table(instance: HeterogeneousTraining, plan: AnyPlan) -> Table:
 
 
 def _counted_names(names: Iterable[str]) -> str:
-    """Return `2 Ohio, 1 Tokyo`."""
+    """Return how often each name occurs, as in `2 Ohio, 1 Tokyo`."""
     return ", ".join(f"{count} {name}" for name, count in sorted(Counter(names).items()))
 
 
 def _pipeline_columns(iteration: Iteration) -> list[Column]:
     """Return the columns of the stages; a setting is shown only if the stages differ in it."""
     stages = iteration.plan.stages
+    # A stage's `work` is its time per micro-batch, and `sync` that of its gradient synchronisation.
+    # Its `depth` counts the forward passes whose activations it holds at once.
     costs = iteration.stages
     pools = [cluster_names(iteration.view, place) for place in iteration.places]
     tensor = [stage.tensor for stage in stages]

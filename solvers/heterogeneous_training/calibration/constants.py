@@ -71,6 +71,8 @@ def calibrate(runs: Sequence[Measurement], start: Calibration | None = None) -> 
 
     The factors multiply the shipped constants, or `start` if it is given.
     """
+    # A run is described by its first cluster, whose constants are `view.constants[0]`. Its sample
+    # starts from those, and is affected only by the factors whose `owner` is its GPU type.
     gpus = [run.instance.clusters[0].gpu.name for run in runs]
     samples = [
         Sample(run, start or run.instance.view.constants[0], {gpu}, SITE_WEIGHT)
@@ -83,11 +85,13 @@ def calibrate(runs: Sequence[Measurement], start: Calibration | None = None) -> 
             factors.append(Factor(gpu, name, spread))
 
     regression = Regression(samples, factors)
-    before = regression.errors(np.zeros(len(factors)), range(len(runs)))
-    logs, errors = regression.fit()
+    # The regression works in logarithms: zeros stand for factors of 1, and its errors are
+    # log(predicted / measured), as [run, time or memory].
+    log_errors_before = regression.errors(np.zeros(len(factors)), range(len(runs)))
+    log_factors, log_errors = regression.fit()
 
     by_gpu: dict[str, dict[str, float]] = {gpu: {} for gpu in gpus}
-    for factor, value in zip(factors, np.exp(logs).tolist(), strict=True):
+    for factor, value in zip(factors, np.exp(log_factors).tolist(), strict=True):
         by_gpu[factor.owner][factor.constant] = value
 
     unseen = None
@@ -99,7 +103,8 @@ def calibrate(runs: Sequence[Measurement], start: Calibration | None = None) -> 
         unseen = np.expm1(regression.left_out(folds_of(groups))[:, _TIME])
         expected = _expected_errors(samples, unseen)
 
-    return Fit(by_gpu, np.expm1(before[:, _TIME]), np.expm1(errors[:, _TIME]), unseen, expected)
+    before = np.expm1(log_errors_before[:, _TIME])
+    return Fit(by_gpu, before, np.expm1(log_errors[:, _TIME]), unseen, expected)
 
 
 def _expected_errors(samples: Sequence[Sample], held_out_errors: FloatArray) -> dict[str, float]:
@@ -115,6 +120,8 @@ def _expected_errors(samples: Sequence[Sample], held_out_errors: FloatArray) -> 
         members = [index for index, other in enumerate(kinds) if other == kind]
         mean_error = float(np.abs(held_out_errors[members]).mean())
 
+        # The error is never reported below `NOISE`, a few per cent. With few groups, the lower limit
+        # is instead the expected error of the starting constants, if they state one.
         min_error = NOISE
         if len({runs[index].group for index in members}) < MIN_GROUPS_FOR_ERROR:
             min_error = getattr(samples[members[0]].start, field) or NOISE

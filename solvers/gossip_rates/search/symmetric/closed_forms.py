@@ -15,7 +15,7 @@ C = sum_e cost_e rate_e. The objectives, and the graphs on which their optimum i
     total_resistance                  trees, edge-transitive graphs
 
 By convexity, equal rates are optimal on an edge-transitive graph. Trees and complete graphs are
-recognised from their edges, and other graphs only if the instance names them as a `family`.
+recognised from their edges, and others only if the instance names their `family`, such as `torus`.
 
 Every formula comes with a dual solution (certificate), from which the bound is recomputed as for
 any method. A misrecognised graph therefore cannot yield a false proof.
@@ -82,7 +82,8 @@ def solve(instance: GossipRates, run: Run) -> Answer:
     if (infeasible := prove_infeasible(instance)) is not None:
         return infeasible
 
-    # Each formula returns rates up to a common factor, and a certificate without its bound.
+    # Each formula returns rates up to a common factor, and a certificate whose `value` is the
+    # placeholder 0. `with_bound` replaces it by the bound that the certificate proves.
     view = instance.view
     formulas = {
         "fastest_mixing": _fastest_mixing,
@@ -92,11 +93,13 @@ def solve(instance: GossipRates, run: Run) -> Answer:
     }
     rate, proof = formulas[view.objective](instance)
 
+    # `view.total` is the budget on C. Without one, the rates are normalised to C = 1.
     rate = rate * ((view.total or 1.0) / float(view.cost @ rate))
     return Answer(plan=RatesPlan(rate=rate), certificate=with_bound(view, proof))
 
 
 def _is_tree(view: NetworkView) -> bool:
+    """Return whether a connected network is a tree."""
     return view.edges == view.nodes - 1
 
 
@@ -117,6 +120,7 @@ def _has_mixing_formula(instance: GossipRates) -> bool:
         return True
     if family is None:
         return False
+    # `factors_of` gives the graphs of which the family is the Cartesian product, if it is one.
     return family.family == "complete_bipartite" or factors_of(family) is not None
 
 
@@ -124,6 +128,7 @@ def _has_messages_formula(instance: GossipRates) -> bool:
     view = instance.view
     if view.nodes <= LONGEST_PATH and is_path(view):
         return True
+    # The certificate for other graphs is that of `fastest_mixing`, so it needs that formula too.
     return _is_edge_transitive(instance) and _has_mixing_formula(instance)
 
 
@@ -149,8 +154,9 @@ def _fastest_mixing(instance: GossipRates) -> tuple[FloatArray, Proof]:
         else:
             rate, points = product_mixing(view, factors)
 
-    # For centred points x, lambda_2 <= sum_e rate_e |x_i - x_j|^2 / sum_i |x_i|^2. The numerator is
-    # at most C times the largest squared edge length per unit of cost, which is the budget's dual.
+    # `points` has a row x_i for each node. For centred points, and over the edges e = (i, j),
+    #     lambda_2 * sum_i |x_i|^2 <= sum_e rate_e |x_i - x_j|^2 <= C * dual,
+    # where dual = max_e |x_i - x_j|^2 / cost_e is the budget's dual variable, `total_price`.
     i, j = view.ends.T
     edge_vectors = points[i] - points[j]
     dual = float(((edge_vectors * edge_vectors).sum(axis=1) / view.cost).max())
@@ -212,7 +218,8 @@ def path_messages(view: NetworkView) -> MessagesCertificate:
     stretch = (points[i, 0] - points[j, 0]) ** 2
     theta = np.maximum(2 * stretch.mean() - stretch, 0.0)
 
-    # The bound is highest for the beta that minimises max_e (stretch / beta + beta sensitivity).
+    # The sensitivities are taken at equal rates of total cost 1. The bound is then highest for the
+    # beta that minimises max_e [(stretch_e / beta + beta sensitivity_e) / cost_e].
     rate = np.full(view.edges, 1 / float(view.cost.sum()))
     terms = unscaled_terms(view, points, theta, rate)
     assert terms is not None, "the multipliers are positive"
