@@ -34,6 +34,7 @@ class ChainCandidate:
     shape: Shape
     quality: Quality
     scheme: str
+    """The search that found the protocol: `published` or `pareto`."""
 
 
 @lru_cache(maxsize=4096)
@@ -46,6 +47,10 @@ def candidates_on_chain(
     for_lanes: bool,
 ) -> tuple[ChainCandidate, ...]:
     """Run the searches in `schemes` on a chain; return the protocols that pass `assessed`.
+
+    `published` is the search of Skrzypczyk and Wehner (arXiv 2111.13124), which gives at most one
+    protocol. `pareto` gives the trade-offs of fidelity, latency and qubit time, and may use the
+    distillation circuits that `distillation` names.
 
     With `for_lanes`, each protocol is also tried `without_storage`, so that a few storage qubits do
     not limit the number of its parallel copies (lanes).
@@ -71,13 +76,13 @@ def assessed(
     """Return the protocols that are valid, reach `min_fidelity` and fit the qubits of a chain.
 
     `candidates` pairs the name of a search with a protocol that it found. `fidelity_model` says
-    which fidelity counts: `ideal` or `decohered`.
+    which fidelity counts: `ideal`, or `decohered`, which includes gate noise and memory decay.
     """
     network = network_of(chain)
-    capacity = network.capacity
+    capacity = network.capacity  # The qubits of each pool.
     accepted = []
     for scheme, protocol in candidates:
-        if length_of(protocol) > MAX_PERIOD:
+        if length_of(protocol) > MAX_PERIOD:  # It takes more time slots than any period has.
             continue
 
         quality = assess(network, protocol, source=0, target=chain.hops)
@@ -97,6 +102,8 @@ def without_storage(chain: Chain, protocol: Protocol) -> Protocol:
     """Return a protocol that uses no storage at nodes with several communication qubits."""
 
     def unstored(generation: Link) -> Link:
+        # Link k joins the nodes k and k + 1, and `stored` says for each whether its qubit of the
+        # pair moves to storage. `chain.communication` counts each node's communication qubits.
         left_stored, right_stored = generation.stored
         stored = (
             left_stored and chain.communication[generation.link] == 1,

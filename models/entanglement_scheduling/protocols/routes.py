@@ -1,6 +1,7 @@
 """Candidate routes of a demand, by Yen's k shortest paths or by the penalty method.
 
-If `protocols.routes` is a number k, the routes are the k shortest loopless paths by fibre length.
+A route (`Path`) is a tuple of link indices, and its repeaters are the nodes between its ends. If
+the input `protocols.routes` is a number k, the routes are the k shortest loopless paths by length.
 
 These paths tend to share most of their repeaters. `protocols.routes: auto` therefore uses the
 penalty method: find the cheapest path, raise the cost of the links at its repeaters, and search
@@ -49,13 +50,18 @@ class _Routing:
 
     network: Network = field(compare=False)
     ends: bytes
+    """The two nodes of each link; arrays are stored as bytes so that they can be hashed."""
     costs: bytes
+    """The result of `_link_costs`."""
     ring_detours: bool
 
 
 @lru_cache(maxsize=4)
 def _routing(key: IdentityKey) -> _Routing:
-    """Return the cache key of a network's routes; it is itself cached, as it reads every link."""
+    """Return the cache key of a network's routes.
+
+    Building it reads every link, so it is cached in turn, by the identity of the network object.
+    """
     network = key.network
     costs = _link_costs(network)
     return _Routing(network, network.ends.tobytes(), costs.tobytes(), network.ring_detours)
@@ -79,7 +85,8 @@ def reservation_routes(
     `count` is `protocols.routes`. With `auto`, the routes are those of the penalty method, and
     those that tie for the shortest length. `is_large` reduces both searches, to save time.
     """
-    # A reservation needs two communication qubits at each repeater.
+    # A reservation needs two communication qubits at each repeater, one for each of its links.
+    # `network.communication` has the number of these qubits at each node.
     banned = frozenset(np.flatnonzero(network.communication < 2).tolist()) - {source, target}
 
     if count != "auto":
@@ -115,6 +122,7 @@ def _diverse_routes(
     for cost in _link_costs(network):
         max_hops = 0
         for round_number in range(rounds):
+            # The search minimises `graph.length`. Its last argument bans no links.
             graph.length = cost.tolist()
             cheapest = graph.shortest(source, target, banned, frozenset())
             if cheapest is None:
@@ -145,7 +153,7 @@ def _penalise(cost: FloatArray, network: Network, path: Path, source: int, targe
         return
 
     is_used_repeater = np.zeros(len(network.names), dtype=bool)
-    is_used_repeater[network.ends[list(path)]] = True
+    is_used_repeater[network.ends[list(path)]] = True  # `ends` has the nodes, (links, 2).
     is_used_repeater[[source, target]] = False
     used_ends = is_used_repeater[network.ends].sum(axis=1)  # Per link: 0, 1 or 2.
 
@@ -159,8 +167,9 @@ def _penalise(cost: FloatArray, network: Network, path: Path, source: int, targe
 def _link_costs(network: Network) -> FloatArray:
     """Return four additive costs of each link, (4, links): length, noise, mean wait and hops.
 
-    Swaps multiply the Werner parameters w = (4 F - 1) / 3 of the links, so the noise is -ln w, plus
-    that of one swap. Each link counts with its highest fidelity F and its highest rate.
+    A link has several settings, which trade fidelity for rate, and counts with its highest fidelity
+    F and its highest rate. Swaps multiply the Werner parameters w = (4 F - 1) / 3 of the links, and
+    each swap adds a factor exp(-swap_noise). The additive noise is therefore swap_noise - ln w.
     """
     fidelity = np.array([max(setting.fidelity for setting in link) for link in network.settings])
     rate = np.array([max(setting.rate for setting in link) for link in network.settings])

@@ -6,7 +6,8 @@ holds the expert in each of c slots of G GPUs, and an expert in several slots ha
 
 For a pair of GPUs, the best swap shifts the load that comes closest to making their times equal.
 A swap must respect the pins, which restrict an expert to some GPUs. If the serving engine has a
-rule for choosing among replicas, the swap must also leave every replica's share unchanged.
+rule for choosing among replicas (`batch.rule`), a replica's share of its expert's tokens depends on
+where the replicas are. The swap must then also leave every share unchanged.
 """
 
 import numpy as np
@@ -44,6 +45,7 @@ def descend(batch: PackingBatch, placed: IntArray, rounds: int, steps: int) -> I
         improves = gain > 0
         state.apply(heavy[improves], light[improves], swap[improves])
 
+    # The pairs below are flattened from [active row, partner].
     partners = min(batch.gpus - 1, max(PARTNER_SLOTS // batch.slots, 2))
     for _ in range(steps):
         ranking = state.lightest_first(active_rows)
@@ -64,7 +66,7 @@ def descend(batch: PackingBatch, placed: IntArray, rounds: int, steps: int) -> I
 
 
 class _SwapState:
-    """Mutable placements with their loads. GPU g of row i has the index i G + g.
+    """Mutable placements of E experts, with their loads. GPU g of row i has the index i G + g.
 
     Attributes
     ----------
@@ -87,7 +89,8 @@ class _SwapState:
         self.slot_load = batch.slot_loads(placed).reshape(self.placed.shape)
         self.load = self.slot_load.sum(axis=1)
         self.speed = batch.speed.ravel()
-        self.has_expert = holdings(self.placed, batch.weights.shape[1])
+        expert_count = batch.weights.shape[1]
+        self.has_expert = holdings(self.placed, expert_count)
 
         self.is_barred = None
         if batch.allowed is not None:
@@ -109,12 +112,14 @@ class _SwapState:
         """
         # A replica that must not go to the other GPU gets an infinite load. The signs make the
         # shifted load, outgoing minus incoming, infinite for every swap that involves it.
-        outgoing = self.slot_load[heavy]
+        outgoing = self.slot_load[heavy]  # [m, c], as are `incoming` and the masks below.
         incoming = self.slot_load[light]
         if self.ranges is not None:
+            # The ranges number the GPUs within their row, hence the remainder.
             outgoing[out_of_range(self.ranges[heavy], light % self.batch.gpus)] = np.inf
             incoming[out_of_range(self.ranges[light], heavy % self.batch.gpus)] = -np.inf
-        # Under a replica rule, joining another replica of the same expert can change shares too.
+        # A replica may not join another of its expert if they must be on `distinct` GPUs. Nor may
+        # it under a replica rule, where that can change the shares.
         if self.batch.distinct or self.ranges is not None:
             outgoing[self.has_expert[light[:, None], self.placed[heavy]]] = np.inf
             incoming[self.has_expert[heavy[:, None], self.placed[light]]] = -np.inf
@@ -122,7 +127,8 @@ class _SwapState:
             outgoing[self.is_barred[light[:, None], self.placed[heavy]]] = np.inf
             incoming[self.is_barred[heavy[:, None], self.placed[light]]] = -np.inf
 
-        # Shifting the ideal load would make both GPUs finish together. `deviation` is [m, c, c].
+        # Shifting the `ideal` load would make both GPUs finish together. `deviation` is the load
+        # that a swap shifts beyond it, as [pair, heavy slot, light slot].
         heavy_load, heavy_speed = self.load[heavy], self.speed[heavy]
         light_load, light_speed = self.load[light], self.speed[light]
         ideal = (heavy_load * light_speed - light_load * heavy_speed) / (heavy_speed + light_speed)

@@ -9,7 +9,7 @@ each window. The relaxation has two kinds of subproblem, whose optima add up to 
 - A group earns a window's multiplier for each start that it makes in that window. Its starts must
   not collide on its pools (`LongestPaths`).
 
-In the shapes of arrays, there are A alternatives, W windows and H slots in all.
+In the shapes of arrays, there are A alternatives, W windows and H time slots in all.
 """
 
 import math
@@ -53,11 +53,21 @@ class DualNode:
 
 
 class LagrangianRelaxation:
-    """Minimises the Lagrangian bound of a node by proximal subgradient steps."""
+    """Minimises the Lagrangian bound of a node by proximal subgradient steps.
+
+    Parameters
+    ----------
+    windows
+        Its `table` has the `demand` and the `value` of each alternative. Its `count` and `first`
+        are the number of each demand's windows, and the index of the first one.
+    automata
+        For each group, the automaton whose paths are its sequences of starts without collisions.
+    """
 
     def __init__(self, windows: WindowModel, automata: list[Automaton]) -> None:
         self.windows = windows
         self.paths = [LongestPaths(windows, automaton) for automaton in automata]
+        # `kind` is -1 for the alternatives that a group's automaton ignores.
         self.uses_group = np.stack([paths.kind >= 0 for paths in self.paths])
         """(groups, A): whether an alternative uses a group, and so pays its multipliers."""
 
@@ -70,6 +80,7 @@ class LagrangianRelaxation:
 
         # Steps are measured in the mean value of a start. Each start in a window lowers its
         # multiplier by one step, so demands whose windows have room for many get shorter steps.
+        # A protocol's `length` and each demand's `period` are in slots.
         mean_length = np.mean([shape.length for shape in windows.shapes])
         undamped_length = UNDAMPED_STARTS * mean_length
         damping = np.sqrt(np.minimum(1.0, undamped_length / windows.view.period))
@@ -112,7 +123,8 @@ class LagrangianRelaxation:
     def surplus(self, multipliers: FloatArray, allowed: Flags) -> tuple[FloatArray, FloatArray]:
         """Return each alternative's reduced value, and each demand's *surplus*, the best of these.
 
-        The reduced value is the value less the payments, or -inf if no start is allowed.
+        `allowed` (A, H) says in which slots each alternative may start. The reduced value is the
+        value less the payments, or -inf if no start is allowed.
         """
         table = self.windows.table
         # Sum over the windows of each demand, which are consecutive: (groups, demands).
@@ -129,8 +141,8 @@ class LagrangianRelaxation:
 
         `size` is the first step size, as a fraction of the mean value of a start.
         """
-        allowed = self.windows.allowed(node.fixings)
-        required = self.windows.required(node.fixings)
+        allowed = self.windows.allowed(node.fixings)  # (A, H): the starts that remain possible.
+        required = self.windows.required(node.fixings)  # Demands mandatory or fixed as admitted.
         min_surplus = np.where(required, -np.inf, 0.0)  # Rejecting an optional demand gains zero.
 
         multipliers = best_multipliers = node.multipliers
@@ -147,6 +159,7 @@ class LagrangianRelaxation:
             starts = np.stack([paths.solve(row, allowed, temperature) for paths, row in groups])
             _, surplus = self.surplus(multipliers, allowed)
             bound = float(np.maximum(min_surplus, surplus).sum())
+            # After `solve`, entry 0 of `to_go` is the most that the group can earn.
             bound += sum(paths.to_go.item(0) for paths in self.paths)
             if bound < best_bound:
                 best_bound = bound

@@ -59,7 +59,8 @@ def _shares(log_odds: float) -> FloatArray:
 class Surrogate:
     """The cutting planes and the basis of potentials that have been collected so far.
 
-    `label` gives the class of each edge. In L_k, an edge of class k has the rate 1 / class_cost[k].
+    `label` gives the class of each edge, 0 or 1. `class_cost[k]` is the total cost of the edges of
+    class k, so in L_k each of them has the rate 1 / class_cost[k], which spends a budget of 1.
     """
 
     def __init__(self, view: NetworkView, label: IntArray) -> None:
@@ -69,11 +70,13 @@ class Surrogate:
         # The incidence matrix of each class, shape (its edges, n).
         self._class_incidence = [incidence(view.nodes, view.ends[label == k]).T for k in (0, 1)]
 
-        # A unit current across one edge of each class, shape (n, 2).
+        # A unit current across one edge of each class, shape (n, 2). The edges of a class are
+        # symmetric, so they all have the same resistance.
         representatives = [label.argmin(), label.argmax()]  # The first edges of classes 0 and 1.
         self._currents = incidence(view.nodes, view.ends[representatives]).toarray()
 
-        # Each eigenspace X has one row of `_cuts`, with tr(X^T L_k X) for both classes.
+        # A cutting plane comes from a basis X of an eigenspace. Its row of `_cuts` holds
+        # tr(X^T L_k X) for k = 0 and 1, so `_cuts @ (s, 1 - s)` gives all planes' values at s.
         self._eigenspaces: list[FloatArray] = []
         self._cuts = np.zeros((0, 2))
         self._potential_basis = np.zeros((view.nodes, 0))
@@ -97,7 +100,7 @@ class Surrogate:
         """Return whether all cutting planes lie above lambda_2 of `matrix`, the split's L."""
         lowest_cut = float((self._cuts @ _shares(log_odds)).min(initial=np.inf))
         threshold = lowest_cut * (1 - CUT_TOLERANCE)
-        return exceeds_lambda_2(matrix, threshold)
+        return exceeds_lambda_2(matrix, threshold)  # Whether threshold > lambda_2.
 
     def _add_cut(self, matrix: Any, rate: FloatArray) -> None:
         """Add the cutting plane (Kelley 1960) that is exact at `rate`, whose Laplacian is `matrix`.
@@ -179,7 +182,8 @@ class Surrogate:
     def proof(self, low: float, high: float) -> Proof:
         """Return a certificate for the full graph, from two log-odds that bracket the optimum.
 
-        The merit may have a kink between them, so the certificate mixes both sides.
+        The merit may have a kink between them, so the certificate mixes both sides. Its `value` of
+        0 is a placeholder for the bound, which is computed later.
         """
         left, right = self.evaluate(low), self.evaluate(high)
         left_weight, right_weight = _cancelling_weights(left.slope, right.slope)
@@ -197,17 +201,18 @@ class Surrogate:
         class_weight = np.bincount(classes, [left_weight, right_weight], minlength=2)
         theta = class_weight / np.bincount(self.label)
 
-        # The certificate proves merit <= (A + beta^2 B) / (2 beta rho) for all rates. Here rho is
-        # the mean resistance at the `reference` rates. A and B are linear in the rates, with
-        # A >= lambda_2 and B >= rho^2 / R. The bound is tight at the reference if beta is its
-        # merit. "selected" has the verifier use sparse factors instead of a dense inverse.
+        # Let rho be that mean at the `reference` rates. The certificate gives two linear functions
+        # of the rates: A >= lambda_2 from the points, and B >= rho^2 / R from the tangent at the
+        # reference. For any beta > 0, the inequality of arithmetic and geometric means yields
+        #     merit <= sqrt(A B) / rho <= (A + beta^2 B) / (2 beta rho).
+        # This is tight at the reference if beta is the merit there.
         return MessagesCertificate(
             value=0.0,
             points=points,
             theta=theta[self.label],
             reference=self.rate(low),
             beta=left.merit,
-            inverse="selected",
+            inverse="selected",  # Verify it with sparse factors instead of a dense inverse.
         )
 
 
