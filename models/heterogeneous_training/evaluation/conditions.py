@@ -1,8 +1,12 @@
 """The conditions under which a plan runs, and whether measured runs cover them.
 
-Two kinds of runs may do so. The user's *trials* are stored with a digest of their precision and
-hardware. The runs behind the *shipped* constants, the calibration that comes with the planner,
-lack some fine-tuning options, and were slowest on certain GPUs and links.
+A prediction is more certain if similar runs have been measured. There are two kinds of such runs:
+
+- The user's own *trials* are stored with a digest (hash) of their precision and hardware.
+- Published runs gave the *shipped* constants, the calibration that comes with the planner. They
+  lack some fine-tuning options, and were slowest on certain GPUs and links.
+
+An `Iteration` is the simulation of a plan, and its `view` is the instance that the plan is for.
 """
 
 from planner.models.base.instance import digest
@@ -34,7 +38,10 @@ def clusters_with_shipped_constants(iteration: Iteration) -> list[int]:
 
 
 def trains_in_fp16(view: View, iteration: Iteration | None = None) -> bool:
-    """Return whether the launch file trains in fp16 on the GPUs of a plan, or else on all GPUs."""
+    """Return whether the exported launch file trains in fp16 instead of bf16.
+
+    This depends on the clusters of the plan or, without one, on all that have nodes (`view.alive`).
+    """
     used = used_clusters(iteration) if iteration else view.alive
     # The launch files of Hugging Face's Trainer and of Megatron-LM can switch to fp16. They do so
     # if one of the GPUs lacks bf16.
@@ -45,15 +52,17 @@ def trains_in_fp16(view: View, iteration: Iteration | None = None) -> bool:
 def conditions_of(iteration: Iteration) -> str:
     """Return a digest of the precision, hardware and use of context parallelism of a plan.
 
-    Trials store it as `MeasuredOn.conditions`, and narrow the range of plans with the same digest.
+    A trial is stored with this digest, and narrows the error range of all plans that share it.
     """
     view = iteration.view
     used = used_clusters(iteration)
+    # A cluster's system is a string that identifies its framework, GPU and calibration.
     conditions = {system_of(view, index) for index in used}
 
     # The network matters only to a plan that leaves an NVLink domain.
     for index in used:
-        if len(used) > 1 or gpu_count(iteration) > view.network.width[index]:
+        gpus_per_domain = view.network.width[index]
+        if len(used) > 1 or gpu_count(iteration) > gpus_per_domain:
             cluster = view.clusters[index]
             for nic in cluster.nics:
                 conditions.add(f"{nic.protocol} {nic.count * nic.bandwidth:.3g}")
@@ -69,6 +78,7 @@ def has_similar_trial(iteration: Iteration) -> bool:
     """Return whether the plan itself has run, or another plan under the same conditions."""
     if iteration.is_measured:
         return True
+    # `scaling` corrects the prediction by the trials of other plans, and lists their digests.
     trial_conditions = iteration.scaling.conditions
     return bool(trial_conditions) and conditions_of(iteration) in trial_conditions
 
@@ -100,8 +110,11 @@ def _uses_tcp(iteration: Iteration) -> bool:
     network = iteration.view.network
     transports = iteration.transports
     for cluster in used_clusters(iteration):
+        # The path between two nodes of the cluster, on its fastest fabric; `None` without one.
         hop = network.hop((cluster,))
         is_tcp = hop is not None and network.nics[cluster][hop.fabric].protocol == "tcp"
         if is_tcp and transports.leaves_node(cluster):
             return True
+
+    # `reductions` has the transports between the clusters that share a stage, and `SOCKET` is TCP.
     return SOCKET in transports.reductions

@@ -1,4 +1,9 @@
-"""Leaf-spine fabrics and fat-trees as a user writes them."""
+"""Input schema of leaf-spine fabrics and fat-trees.
+
+A *host* is one NIC, so a *server* with several NICs has several hosts, which are also called its
+ports. On *rails*, the k-th NICs of several servers share a leaf. With *planes*, each NIC is itself
+divided among several copies of its leaf. The docstrings of the fields become the user's reference.
+"""
 
 import math
 from collections.abc import Mapping
@@ -57,7 +62,8 @@ class FailedLink(Record):
 
 def named_ends(link: object) -> object:
     """Return the pair `[leaf, spine]` as the fields of a `FailedLink`, and other values as is."""
-    # A pair that was read without the topology's `kind` has the fields of a graph's link.
+    # A pair that was parsed before the topology's `kind` was known arrives as a link of a general
+    # graph, whose two ends are called `a` and `b`.
     if isinstance(link, dict) and link.keys() == {"a", "b"}:
         link = link["a"], link["b"]
     if isinstance(link, list | tuple) and len(link) == 2:
@@ -95,9 +101,10 @@ class Planes(Record):
 class Rails(Record):
     """Rail-optimised wiring: each host is a GPU, and GPU g of every server is on rail g.
 
-    Hosts are numbered server by server. `count` consecutive leaves, one per rail, serve
-    `hosts_per_leaf` servers; with `hosts`, the k-th hosts of these leaves form one server.
-    With `hosts` and `servers`, any wiring is allowed. Intra-server traffic uses no NIC.
+    Hosts are numbered server by server. Each group of `count` consecutive leaves, one per rail,
+    serves `hosts_per_leaf` servers. If `hosts` names the hosts, the k-th hosts of a group's leaves
+    form one server. If `servers` is given too, it says which hosts form a server, and any wiring is
+    allowed. Intra-server traffic uses no NIC.
     """
 
     count: Count
@@ -184,14 +191,15 @@ class LeafSpine(Record):
         return self.rails is not None and self.hosts is not None and bool(self.servers)
 
     def rail_groups(self) -> list[list[tuple[str, ...]]]:
-        """Return the named `hosts` of each leaf, for each group of leaves with one per rail."""
+        """Return the names in `hosts` as [group][rail][host]; a group has one leaf per rail."""
         count = self.rails.count if self.rails else 1
-        below = [(self.hosts or {}).get(leaf, ()) for leaf in self.leaf_names()]
-        return [below[first : first + count] for first in range(0, len(below), count)]
+        by_leaf = [(self.hosts or {}).get(leaf, ()) for leaf in self.leaf_names()]
+        return [by_leaf[first : first + count] for first in range(0, len(by_leaf), count)]
 
     def host_names(self) -> Naming:
         """Return the names of the hosts, in leaf order; on rails server by server."""
         if self.hosts is None:
+            # Given a number, `Naming` generates the names from the prefix: `host0`, `host1`, ...
             return Naming((self.hosts_per_leaf or 0) * len(self.leaf_names()), "host")
 
         if self.rails is not None and not self.servers:

@@ -12,7 +12,7 @@ for the all-ones matrix, the relaxation is
 
 The spectral set is a scaled Fantope (Vu, Cho, Lei and Rohe, NeurIPS 2013). The alternating
 direction method of multipliers (ADMM) projects onto the two sets in turn. Its multipliers for the
-entry constraints give an upper bound on the tokens that stay, which `proofs/locality/` computes.
+entry constraints are the certificate of an upper bound on the tokens that stay.
 Any multipliers give a valid bound, so single precision and approximate eigenvectors will do.
 
 The constants are tuning values.
@@ -64,14 +64,14 @@ class SdpRelaxation:
         """[m n, k] the leading eigenvectors of the last step, if they are tracked."""
 
     def advance(self, iterations: int, run: Run) -> Window:
-        """Run some more iterations, and return the window with the resulting multipliers."""
-        weights = chain_matrix(self.counts)
-        order = len(weights)
+        """Run some more iterations, and return the multipliers as the window's certificate."""
+        weights = chain_matrix(self.counts)  # C, a symmetric matrix.
+        order = len(weights)  # m n.
         parts = self.level.parts
 
-        # The penalty is the norm of C over the norm of a partition's Y, which is m n / sqrt(P).
+        # ADMM's penalty parameter is |C| / |Y|, where a partition has |Y| = m n / sqrt(P).
         penalty = float(np.linalg.norm(weights)) * parts**0.5 / order
-        if penalty == 0:
+        if penalty == 0:  # There are no tokens, and any positive penalty will do.
             penalty = 1.0
         if has_low_rank(self.level):
             penalty *= LOW_RANK_PENALTY_FACTOR
@@ -98,6 +98,7 @@ class SdpRelaxation:
         # With two parts, Y - J / 2 is semidefinite with the diagonal 1/2, so no entry is below
         # -1/2. Then Y >= 0 is redundant, and only the multipliers of the diagonal are stored.
         stored = dual.diagonal() if parts == 2 else dual[np.triu_indices(order)]
+        # Round to integer multiples of `unit`, which is 1 if all multipliers are zero.
         unit = float(np.abs(stored).max()) / MAX_STORED_MULTIPLIER or 1.0
         multipliers = np.rint(stored / unit).astype(np.int64)
         return Window(layers=len(self.counts) + 1, multipliers=multipliers, scale=unit * penalty)
@@ -121,6 +122,7 @@ class SdpRelaxation:
 
         order = len(matrix)
         parts = self.level.parts
+        # The eigenvalues must lie from 0 to m n / P, and sum to P - 1 times that limit.
         values = _project_capped_simplex(values, order / parts, parts - 1).astype("float32")
         is_used = values > 0
 
@@ -130,6 +132,7 @@ class SdpRelaxation:
         if has_low_rank(self.level) and 4 * tracked_count <= order:
             self.tracked_vectors = vectors[:, -tracked_count:].copy()
 
+        # Rebuild Y - J / P from its eigenpairs, and add J / P.
         used_vectors = vectors[:, is_used]
         return np.asarray((used_vectors * values[is_used]) @ used_vectors.T + 1 / parts)
 

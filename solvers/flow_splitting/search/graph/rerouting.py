@@ -70,7 +70,7 @@ class SinglePathRouting:
 
     @property
     def crossing(self) -> list[int]:
-        """The flows that leave their node, the largest first."""
+        """The flows that need a path, as their source and target differ; the largest first."""
         return self._flows.largest_first
 
     def copy(self) -> "SinglePathRouting":
@@ -121,7 +121,7 @@ class SinglePathRouting:
 
         If the run stops, the remaining flows take plain shortest paths.
         """
-        # `pins.hops` maps each pinned flow to the path that the user has prescribed for it.
+        # A flow is pinned if the user has prescribed its nodes. Such flows are the keys of `hops`.
         pinned = () if self._flows.pins is None else self._flows.pins.hops
         for flow in self.crossing:
             if flow in pinned:
@@ -136,11 +136,13 @@ class SinglePathRouting:
 
     def _place_on_shortest_paths(self, flows: IntArray) -> None:
         """Put flows without a path on shortest paths under the lengths 1 / rate, all at once."""
+        # There is one shortest-path tree per distinct source, and `tree` is that of each flow.
         sources, tree = np.unique(self._flows.source[flows], return_inverse=True)
         _, trees = shortest_trees(self._network, sources, 1 / self._rate)
         path_end = tree * self._network.nodes + self._flows.target[flows]  # Flat [tree, node].
         paths = trees.paths(path_end)
 
+        # `paths.arcs` concatenates all paths, and `paths.owner` is the path of each entry.
         size = self._flows.size[flows][paths.owner]
         self._load += sum_by(paths.arcs, size, len(self._rate))
         for flow, path in zip(flows.tolist(), paths.lists(), strict=True):
@@ -170,7 +172,7 @@ class SinglePathRouting:
         """Return the least bottleneck utilisation with the flow added, and a path that has it."""
         utilisation = (self._load + self._flows.size[flow]) / self._rate
 
-        # A pinned flow can only choose among parallel arcs.
+        # A pinned flow can only choose among parallel arcs, and takes the least utilised per hop.
         pins = self._flows.pins
         if pins is not None and flow in pins.hops:
             arcs = pins.shortest(flow, utilisation)
@@ -229,7 +231,7 @@ class SinglePathRouting:
 
     def plan(self) -> ExplicitPathsPlan:
         """Return the paths of all flows as a plan."""
-        flows = self._flows.crosses
+        flows = self._flows.crosses  # The flows of `crossing`, in the order of their indices.
         paths = Paths.from_lists([self.paths[flow] for flow in flows.tolist()])
         return paths.plan(flows, self._flows.size[flows])
 

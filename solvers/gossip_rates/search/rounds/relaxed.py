@@ -4,10 +4,10 @@ Workers exchange in synchronous rounds, and a schedule gives each of some matchi
 rounds. The heuristic has three steps:
 
 1. Start with uniform rounds from an edge colouring.
-2. Optimise the edge rates without Edmonds' odd-set constraints. The dual bound of this relaxation
-   is valid for every schedule.
-3. Decompose these rates into matchings by peeling, first quickly and then more finely. A
-   decomposition may need more rounds than there are, so it is repaired to fit the limits.
+2. Optimise the edge rates without Edmonds' odd-set constraints, by which 2k + 1 workers have at
+   most k exchanges in a round. The dual bound of this relaxation is valid for every schedule.
+3. Decompose these rates by *peeling*: subtract one matching after another, first in large steps and
+   then in small ones. The shares may add up to more than 1, so they are repaired to fit the limits.
 
 The best feasible schedule of all these steps is returned.
 """
@@ -43,7 +43,7 @@ RATES_SHARE = 0.5
 RATES_GAP = 0.01
 """Relative gap of the relaxation; the decomposition loses more than this anyway."""
 FINE_LEVELS = 32
-"""Resolution of the decompositions after the quick one."""
+"""A small peeling step removes about 1 / `FINE_LEVELS` of the highest load that remains."""
 EXACT_EDGES = 2_000
 """Edges up to which maximum-weight matchings are affordable; beyond, all matchings are greedy."""
 EXACT_SHARE, EXACT_SECONDS = 0.7, 20.0
@@ -60,10 +60,12 @@ def solve(instance: GossipRates, run: Run, *, is_final: bool = True) -> Answer:
     view = instance.view
     # The search leaves time for two evaluations of a plan before the time limit.
     deadline = run.part(recheck=2 * verification_seconds(view))
+    # The first bound is a cheap one, from an embedding of the nodes by their distances.
     best = Answer(certificate=distance_certificate(view), notes=unevaluated_note(view))
     best = keep_better(view, best, equal_rounds(view), run)
 
-    # Repairs need a schedule of just the minimum rates, which also leads to a first feasible plan.
+    # The user may require a minimum rate of each edge. Repairs then need a schedule of just these
+    # rates. If there is no plan yet, `first_rounds` fills that schedule up with uniform rounds.
     minimum = None
     if view.min_rate.any():
         minimum = _minimum_schedule(view, deadline)
@@ -84,7 +86,7 @@ def solve(instance: GossipRates, run: Run, *, is_final: bool = True) -> Answer:
 
         # Peel again in shorter steps than `quick_rounds` takes. The first pass uses greedy
         # matchings. The second uses maximum-weight ones for as long as `exact_run` has time left.
-        demand = rate * view.duration
+        demand = rate * view.duration  # The share of the rounds in which each edge is active.
         if deadline.stopping() is None:
             plan = peel_coarsely(view, demand, FINE_LEVELS, deadline).plan()
             best = keep_better(view, best, repair_rounds(view, plan, minimum), run)
@@ -103,7 +105,8 @@ def solve(instance: GossipRates, run: Run, *, is_final: bool = True) -> Answer:
 def _minimum_schedule(view: NetworkView, run: Run) -> MatchingPlan:
     """Schedule the minimum rates: greedily, or by column generation if that does not fit."""
     schedule = quick_rounds(view, view.min_rate, run)
-    if schedule.share.sum() > 1 and (view.min_rate > 0).sum() <= EXACT_EDGES:
+    needs_too_many_rounds = schedule.share.sum() > 1
+    if needs_too_many_rounds and (view.min_rate > 0).sum() <= EXACT_EDGES:
         demand = view.min_rate * view.duration
         return decompose_rates(view, demand, run.part(RATES_SHARE), target_share=1.0)
     return schedule
@@ -111,12 +114,14 @@ def _minimum_schedule(view: NetworkView, run: Run) -> MatchingPlan:
 
 def _solve_relaxation(instance: GossipRates, run: Run) -> Answer:
     """Return rates within all limits but the odd sets; an empty answer if no method applies."""
+    # Without `is_matching`, the rates need not come from a schedule of matchings.
     relaxed = with_view(instance, replace(instance.view, is_matching=False))
     # A run without a time limit may still be stopped after `cutoff` seconds, so share those too.
     cutoff = run.budget.cutoff
     max_seconds = None if cutoff is None else RATES_SHARE * cutoff
     rates_run = run.part(RATES_SHARE, max_seconds)
 
+    # Try the solver for large graphs first. `refuses` gives `None` if a solver applies.
     if unfolding.refuses(relaxed) is None:
         return unfolding.solve(relaxed, rates_run, RATES_GAP)
     if newton.refuses(relaxed) is None:
