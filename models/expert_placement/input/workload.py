@@ -23,7 +23,7 @@ from planner.models.expert_placement.input.routing import Routing
 from planner.models.expert_placement.input.synthetic import synthetic_loads
 
 HELD_OUT_SHARE = 0.2
-"""Default fraction of a recording that is held out."""
+"""Fraction of a recording that is held out, unless the user sets `workload.held_back`."""
 MIN_LENGTH_TO_SPLIT = {"tokens": 100, "steps": 5}
 """Minimum length of a recording for part of it to be held out by default. Tuning values."""
 MAX_TOP_K = 64
@@ -48,6 +48,8 @@ def read_routing(fields: Fields, model: Model) -> tuple[Routing, TemporalSplit |
     else:
         recording = _read_counts(fields, model, notes)
 
+    # `risk` adds standard deviations to each expert's mean load. The objective `step_load` has no
+    # use for that, since it models the load of each step and not just the mean.
     if fields.objective == "step_load" and fields.workload.risk:
         notes.append("`workload.risk` is ignored: `step_load` accounts for varying loads.")
     return recording, _split_in_time(recording), notes
@@ -57,13 +59,15 @@ def _split_in_time(recording: Routing) -> TemporalSplit | None:
     """Hold out the share `workload.held_back` from the end; `None` if nothing is held out."""
     fields = recording.fields
     is_trace = recording.trace is not None
-    length = len(recording.records)
+    length = len(recording.records)  # The tokens of a trace, or else the steps.
+    # Transitions that the user gives are totals over the whole recording, so they cannot be split.
     can_split = length > 1 and recording.given_transitions is None
 
     share = fields.workload.held_back
     if share is None:
         if fields.objective == "step_load":
-            # This objective holds steps out only for a trial, and its real plan uses all of them.
+            # Under this objective, only a second plan for testing is made without the held-out
+            # steps. The real plan uses all steps, so even a short recording loses nothing.
             is_long_enough = recording.step_count > 1
         else:
             is_long_enough = length >= MIN_LENGTH_TO_SPLIT["tokens" if is_trace else "steps"]
@@ -96,6 +100,7 @@ def moe_rows(
     dense = sorted(set(model.dense_layers or ()))
 
     # First try to read the rows as all decoder layers, and then as the MoE layers only.
+    # `model.layers` counts the MoE layers, and is `None` if the array is to determine that number.
     may_have_dense = bool(dense) and dense[-1] < row_count and len(dense) < row_count
     if may_have_dense and dense_must_be_empty:
         may_have_dense = not (array[:, dense] > 0).any()
@@ -137,6 +142,7 @@ def _read_trace(fields: Fields, model: Model, notes: list[str]) -> Routing:
         message = f"ids of type {array.dtype} cannot represent {model.experts} experts"
         raise InvalidFieldError("routing-value", path, message, "Record the trace with 16 bits.")
 
+    # The id -1 is padding, which stands for no expert. A token's first choice is its primary one.
     ids = np.atleast_3d(ids_of(array, path, model.experts))
     trace = moe_rows(ids, model, path, dense_must_be_empty=True)
     choices = np.ascontiguousarray(np.moveaxis(trace, 2, 0))  # [k, tokens, L]
@@ -180,7 +186,11 @@ def _normalise_choices(choices: NDArray[Any]) -> int:
 
 
 def _read_counts(fields: Fields, model: Model, notes: list[str]) -> Routing:
-    """Read `workload.loads` and `workload.transitions`, or generate synthetic loads."""
+    """Read `workload.loads` and `workload.transitions`, or generate synthetic loads.
+
+    Each of the three sources sets `steps`, the tokens as [step, layer, expert]. Synthetic loads are
+    used only if nothing was recorded (`is_synthetic`).
+    """
     workload = fields.workload
     layers = model.layers
     experts = model.experts
@@ -216,7 +226,7 @@ def _read_counts(fields: Fields, model: Model, notes: list[str]) -> Routing:
         sized_model = model.model_copy(update={"layers": layers})
         steps = np.array(array, ndmin=3, copy=None)
         steps = moe_rows(steps, sized_model, path, dense_must_be_empty=True)
-        if workload.cumulative:
+        if workload.cumulative:  # The loads are readings of counters that keep running.
             steps = _differences(steps)
 
         has_tokens = steps.any(axis=(1, 2))

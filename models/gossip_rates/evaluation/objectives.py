@@ -3,6 +3,9 @@
 L is the Laplacian weighted by the rates, lambda_2 its second smallest eigenvalue, and R_max the
 largest effective resistance of an edge. Accelerated gossip sustains sqrt(lambda_2 / R_max) gradient
 rounds per unit of time (DADAO; Nabli and Oyallon 2023).
+
+The graph has n nodes and m edges. `view.ends` (m, 2) has the nodes of each edge, and `view.cost`
+(m,) the cost of one exchange on it.
 """
 
 from dataclasses import dataclass
@@ -77,6 +80,7 @@ def spectral_values(
     kept_rate = rate[kept]
     connectivity, _ = fiedler(view.nodes, ends, kept_rate)
 
+    # Resistances need a factorisation of L, which is costly if its factors fill in heavily.
     is_sparse = len(ends) <= SPARSE_EDGES_PER_NODE * view.nodes
     max_nodes = MAX_SPARSE_NODES if is_sparse else MAX_DENSE_NODES
     is_cheap = view.nodes <= max_nodes and not has_heavy_fill(view.nodes, ends)
@@ -93,7 +97,7 @@ def spectral_values(
 
 
 def total_resistance(view: NetworkView, rate: FloatArray) -> float | None:
-    """Return n tr L^+, the sum of the resistances of all pairs.
+    """Return the sum of the resistances of all pairs: n tr L^+, with the pseudoinverse L^+.
 
     `None` if the network is disconnected, or too costly to factorise.
     """
@@ -110,6 +114,8 @@ def matching_rates(view: NetworkView, plan: MatchingPlan) -> FloatArray:
 
     An edge's rate is the share of the rounds that contain it, divided by the duration of a round.
     """
+    # Matching k has the edges plan.edge[start[k] : start[k + 1]], and each gets its share. A round
+    # lasts as long as the slowest exchange of the network.
     share = np.repeat(plan.share, np.diff(plan.start))
     rate: FloatArray = np.bincount(plan.edge, share, view.edges) / view.duration.max()
     return rate

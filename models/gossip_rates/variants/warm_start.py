@@ -1,8 +1,11 @@
 """Warm start: maps a plan and its certificate to a changed graph by node and edge names.
 
 A study of link or node failures tries the mapped pair before it solves again. `IndexMap` matches
-the nodes and edges of the two graphs. This module reindexes the plan with it, and
-`certificate_map` does the same for the certificate.
+the two graphs: its `old_node` and `old_edge` give the old index of each new node and edge, or -1
+for one that was added. Its `view` is the new graph.
+
+A `RatesPlan` gives each edge a rate of exchanges. A `MatchingPlan` runs in rounds, and gives each
+of some matchings a share of them. A certificate embeds the nodes as points, to prove a bound.
 """
 
 import numpy as np
@@ -52,19 +55,21 @@ def _rescale_to_default_budget(
 ) -> RatesPlan:
     """Return the rates scaled to their previous total cost, if the user gave no budget.
 
-    The default total of 1 is only a normalisation. Under an explicit budget the rates stay as they
-    are, even if they violate it.
+    `before` is the plan on the old graph, and `after` its mapping to the new one. The default total
+    of 1 is only a normalisation. Under an explicit budget the rates stay as they are, even if they
+    violate it.
     """
     # The view has a total that the budget lacks only if the default was filled in.
     both_use_default = all(
         instance.budget.total is None and instance.view.total is not None for instance in (old, new)
     )
     new_cost = float(new.view.cost @ after.rate)
+    # Under the `SYNCHRONOUS` objectives, a plan holds averaging weights and not rates.
     if not both_use_default or new.objective in SYNCHRONOUS or new_cost <= 0:
         return after
 
     factor = float(old.view.cost @ before.rate) / new_cost
-    if abs(factor - 1) <= COMBINATORIAL:
+    if abs(factor - 1) <= COMBINATORIAL:  # The costs differ only by rounding error.
         return after
     return after.model_copy(update={"rate": after.rate * factor, "calls": after.calls * factor})
 
@@ -74,6 +79,8 @@ def _plan_fits(view: NetworkView, plan: GossipPlan) -> bool:
     if isinstance(plan, MatchingPlan):
         return not any(matching_violations(view, plan))
 
+    # `dropped` lists the indices of the edges that the plan removes from the network. `calls` is
+    # either empty, or divides each edge's rate between the two ends that may initiate an exchange.
     is_known_edge = (plan.dropped >= 0) & (plan.dropped < view.edges)
     shapes_match = plan.rate.shape == (view.edges,) and len(plan.calls) in (0, view.edges)
     return shapes_match and bool(is_known_edge.all())
@@ -82,7 +89,7 @@ def _plan_fits(view: NetworkView, plan: GossipPlan) -> bool:
 def _map_matchings(mapping: IndexMap, plan: MatchingPlan) -> MatchingPlan:
     """Return the same matchings with the same shares, without the removed edges."""
     edge = new_indices(mapping.old_edge, mapping.old_edge_count)[plan.edge]
-    survives = edge >= 0
+    survives = edge >= 0  # A removed edge has the new index -1.
 
     # Matching k has the edges plan.edge[start[k] : start[k + 1]]; recount them without the removed.
     matching_of = np.repeat(np.arange(len(plan.share)), np.diff(plan.start))
@@ -94,13 +101,12 @@ def _map_matchings(mapping: IndexMap, plan: MatchingPlan) -> MatchingPlan:
 def _map_rates(mapping: IndexMap, plan: RatesPlan) -> RatesPlan:
     """Return the plan in the new order of the edges, with a rate of zero on added ones."""
     rate = reindex(mapping.old_edge, plan.rate)
-    # `dropped` lists the indices of the edges that the plan removes from the network.
     dropped = np.flatnonzero(np.isin(mapping.old_edge, plan.dropped))
 
     calls = plan.calls
     if len(calls):
-        # If workers have clocks, `calls` is the part of an edge's rate that its lower-numbered end
-        # initiates. Where renumbering has swapped the two ends, it becomes the rest of the rate.
+        # `calls` is the part of an edge's rate that its lower-numbered end initiates. Where
+        # renumbering has swapped the two ends, it becomes the rest of the rate.
         old_first, old_second = mapping.old_node[mapping.view.ends].T
         calls = reindex(mapping.old_edge, calls)
         calls = np.where(old_first > old_second, rate - calls, calls)

@@ -1,8 +1,9 @@
 """The data of the period bound: a relaxed assignment of pipeline stages to slots of GPUs.
 
-Each cluster is divided into *slots*, which have the GPUs of one stage. A `Relaxation` says how many
-slots there are, and what a stage costs in each at best. The package `slots` builds it, and the
-package `period` derives the bound from it.
+The *period* of a pipeline is the time per micro-batch of its slowest stage, and the period bound is
+a lower bound on the iteration time that follows from it. Each cluster is divided into *slots*,
+which have the GPUs of one stage. A `Relaxation` says how many slots there are, and what a stage
+costs in each at best.
 
 Unless noted, arrays are `[type of slot, cluster, variant, position, configuration]`, or broadcast
 to that. Clusters are sorted from fastest to slowest. A *variant* is a stage's TP degree and
@@ -57,6 +58,7 @@ class LayerWeighting(_Arrays):
 
     Where layers differ, counting them is too coarse. If a dense layer weighs 1 and an MoE layer 3,
     say, the stages must be able to hold a total weight of 14 for 2 dense and 4 MoE layers.
+    The four times, from `work` to `excess`, are in seconds per unit of weight.
     """
 
     model_weight: FloatArray
@@ -87,9 +89,11 @@ class Relaxation(_Arrays):
     """
 
     stages: IntArray
+    """The number of pipeline stages, p."""
     batches: IntArray
+    """The number of micro-batches, m."""
     chunks: IntArray
-    """The number of stages p, of micro-batches m, and of chunks per stage v."""
+    """The number v of chunks (virtual stages) per stage; 1 in the plain 1F1B schedule."""
     extra_warmup: IntArray
     """The most forward passes that a stage may add to its warm-up."""
     weightings: tuple[LayerWeighting, ...]
@@ -102,8 +106,9 @@ class Relaxation(_Arrays):
     stage_counts: IntArray
     """The number of stages at each position. The first stage is a position of its own."""
     min_downstream: IntArray
+    """The fewest stages that follow a stage at each position."""
     max_downstream: IntArray
-    """The range of the number of stages that follow a stage at each position."""
+    """The most stages that follow it."""
     min_layers: IntArray
     """The fewest layers that a stage at each position may have."""
 
@@ -123,8 +128,10 @@ class Relaxation(_Arrays):
     min_round_trip: FloatArray
     """A lower bound on the round trip R."""
     round_trips: FloatArray
+    """The round trips on a critical path of plain 1F1B: 1 or 2."""
     periods: FloatArray
-    """Plain 1F1B takes at least `round_trips` times R plus `periods` times the largest load."""
+    """The periods on that path. With the period q, an iteration takes at least
+    `round_trips` R + `periods` q."""
     forward_share: FloatArray
     """Minimum share of the forward pass in any load, apart from the embedding's."""
     backward_share: FloatArray
@@ -133,9 +140,14 @@ class Relaxation(_Arrays):
     """Maximum work of the embedding."""
     output_work: FloatArray
     """Minimum work of the output layer and the loss."""
+
+    # Later stages wait for the first chunks of earlier ones. If those stages have the total load P
+    # and all layers are equal, their first chunks take at least P / v. Three fields correct this.
     lead_share: FloatArray
+    """The work of the lightest kind of layer over that of the heaviest, or 1 if v = 1. The first
+    chunks take at least `lead_share` P / v."""
     lead_deficit: FloatArray
-    """If some stages have the total load P, equal chunks would take P/v for the first chunk of
-    each. Unequal ones take at least `lead_share` P/v, and at least P/v - `lead_deficit`."""
+    """The time that the model saves by not having only the heaviest kind of layer. The first chunks
+    also take at least P / v - `lead_deficit`."""
     empty_chunk: FloatArray
     """The time that the model's first chunk saves if it holds only the embedding."""

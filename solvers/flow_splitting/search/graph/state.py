@@ -46,15 +46,17 @@ MAX_SEPARATE_FLOWS = 5_000
 """Splittable flows of a Clos network above which they are routed by switch pair; a tuning value."""
 
 StepPlan = AggregatedArcsPlan | ExplicitPathsPlan
+"""The traffic of each source on each arc, or a path for each subflow (part of a flow)."""
 
 
 class GraphState(StepState[StepPlan]):
     """The best plan and bound of the only step of `view`, and the solutions that stages share."""
 
     single_paths: SinglePathRouting
-    """The best unsplit routing, set by the first stage of `exact_paths`."""
+    """The best routing with one path per flow; set only by the method `exact_paths`."""
 
     def __init__(self, view: View, run: Run) -> None:
+        # The step starts with the strongest lower bound that needs no search.
         super().__init__(view, view.steps[0], simple_proofs(view)[0], run)
         assert view.network is not None
         self.network: ArcNetwork = view.network
@@ -65,10 +67,10 @@ class GraphState(StepState[StepPlan]):
         self.master: PathMaster | None = None
         """The restricted master LP, once column generation has run."""
         self.equal_splits: EqualSplitRouting | None = None
-        """The working solution of `equal_paths`."""
+        """The routing with subflows of equal size that the method `equal_paths` improves."""
 
     def subflow_counts(self, solution: StepPlan) -> tuple[float, ...]:
-        """Return the secondary objectives; a plan without paths loses every tie."""
+        """Return the counts of subflows that break ties; a plan without paths loses every tie."""
         if isinstance(solution, AggregatedArcsPlan):
             return (math.inf,)
         return count_subflows(solution.flow)
@@ -81,7 +83,8 @@ class GraphState(StepState[StepPlan]):
     def submit_lengths(self, length: FloatArray) -> None:
         """Submit the lower bound that any non-negative length[arc] proves.
 
-        It is the flows' sum of size * distance, over the arcs' sum of length * rate.
+        With d_f the distance between the ends of flow f under these lengths, the bound is
+        (sum_f size_f d_f) / (sum_a length_a rate_a), where a runs over the arcs.
         """
         value = arc_metric_bound(self.view, self.step, length)
         self.submit_proof(ArcMetricProof(value=value, length=length))
@@ -97,7 +100,7 @@ class GraphState(StepState[StepPlan]):
             # Lengths of 1 on the busiest cut, and of 0 elsewhere, prove the bound of that cut.
             self.submit_lengths(clos.cut)
 
-            is_splittable = self.view.splitting == "free"
+            is_splittable = self.view.splitting == "free"  # Subflows may have any size.
             flows_between_switches = len(clos.pair)
             by_pair = by_pair or (is_splittable and flows_between_switches > MAX_SEPARATE_FLOWS)
             self.clos_routing = ClosRouting(clos, self.bound, run, by_pair=by_pair)
@@ -109,7 +112,10 @@ GraphStages = Sequence[Callable[[GraphState], None]]
 
 @cached_per_view
 def clos_of(view: View) -> Clos | None:
-    """Return the graph of a one-step view as a Clos network, if it is one and no path is fixed."""
+    """Return the graph of a one-step view as a Clos network, if it is one.
+
+    The result is also `None` without traffic, or if the user has fixed some paths (`view.pins`).
+    """
     flows = view.steps[0].flows
     if view.network is None or view.pins is not None or not _has_traffic(flows):
         return None
@@ -155,7 +161,7 @@ def solve_steps(
     stages_for
         Returns the stages of a step. They run in order, until its plan is within `gap`.
     subflow_stages
-        Stages for the secondary objectives, which follow even if the gap is closed.
+        Stages that reduce the number of subflows, and follow even if the gap is closed.
     gap
         The relative gap between plan and bound at which a step counts as solved.
     """
@@ -198,7 +204,10 @@ def in_any_step(refuses: Callable[[View], str | None]) -> Callable[[FlowSplittin
 
 
 def _step_views(view: View) -> Iterator[View]:
-    """Yield a view of each step alone, which states the form of plan that the step needs."""
+    """Yield a view of each step alone, which states the form of plan that the step needs.
+
+    `AllPairs` traffic is an all-to-all whose flows are not listed one by one.
+    """
     if view.hosts is None:
         yield view
         return
@@ -206,7 +215,7 @@ def _step_views(view: View) -> Iterator[View]:
     for step in view.steps:
         plan_form = view.plan_form
         if isinstance(step.traffic, AllPairs):
-            plan_form = "amounts"  # The flows are not listed, so only the arc loads matter.
+            plan_form = "amounts"  # Only the arc loads matter.
         elif len(view.steps) > 1:
             plan_form = "paths"  # Only plans of paths can be joined across steps.
 
@@ -217,7 +226,8 @@ def _step_between_nodes(view: View, step: Step) -> Step:
     """Return one run of a step as flows between the graph's nodes, with a minimum time.
 
     The time of the busiest NIC does not depend on the routing, so a search may end as soon as the
-    links are no slower. It is passed on as `scale_up_time`, which no step can undercut.
+    links are no slower. That time is stored in the field `scale_up_time`, normally the time within
+    servers, because this field is a lower bound on the step's time under any routing.
     """
     min_time = nic_time(view, step) or 0.0
     return Step(step.label, repeat=1, traffic=step.between_nodes, scale_up_time=min_time)
