@@ -6,7 +6,8 @@ may be arrays, one entry per layout.
 
 The "head" is the output layer, and the "tables" are the embedding and the head. FSDP shards the
 weights, and gathers one "unit" of them at a time, such as a layer. It then reduces the unit's
-gradient to a shard, while the backward pass goes on with the next unit.
+gradient to a shard, while the backward pass goes on with the next unit. ZeRO-3 frees a gathered
+unit after each pass, whereas ZeRO-2 keeps it until its backward pass.
 """
 
 import numpy as np
@@ -31,6 +32,18 @@ def in_layer(step: TrainingStep, widths: Widths, layer: State) -> list[tuple[Mom
     Memory changes linearly along the layers, so only the ends matter. The layer is taken to be
     the last one, in its forward and in its backward pass, and then to be the first one, in its
     backward pass.
+
+    Parameters
+    ----------
+    step
+        The sizes of the whole model. `all_kept` is the activations that all layers keep for the
+        backward pass, and `autograd_bytes` the size of one parameter's gradient. With
+        `tables_share_unit`, the head is neither reduced nor freed until the backward pass ends.
+    widths
+        The dimensions of the layer.
+    layer
+        Its number of `trained` parameters, the bytes of its `gathered` weights, and the sharded
+        `memory` that it takes on this GPU.
     """
     whole = whole_layer(step.setting, widths)
     in_backward = backward_bytes(step.setting, widths, whole)  # Activations at the pass's peak.
@@ -57,7 +70,8 @@ def _backward_temporaries(
     in_block = MATRIX_SHARE * layer_gradient
 
     # After that block, FSDP holds the whole layer's gradient, but the block's share of the
-    # activations is freed. `whole` lists the tensors that the layer saves, by kind.
+    # activations is freed. `whole` has the bytes that the layer saves, by kind of tensor, and all
+    # kinds but `feed_forward` remain.
     block_activations = in_backward - sum(whole) + whole.feed_forward
     after_block = _unreduced_gradient(step, layer) - block_activations
     temporaries = np.maximum(in_block, after_block)
@@ -74,10 +88,15 @@ def _last_layer_forward(step: TrainingStep, layer: State, kept: Values) -> Memor
     # layer before still exists.
     gathered = step.gathered_layer(layer)
     gather_buffers = 2 * gathered
+
+    # `weight_copies` is the gathered or 16-bit copies of weights that exist between the passes.
+    # Only under ZeRO-3 do they depend on the moment, so the caller gives that amount.
     buffers = step.weight_copies(under_zero3=gathered) + gather_buffers
     if step.tables_share_unit:
         buffers = buffers + step.gathered_embedding
 
+    # `gradient_bytes` is those `computed` in this pass, unless all gradients exist already, as they
+    # do after an earlier micro-batch.
     return Memory(
         gradients=step.gradient_bytes(computed=0.0),
         activations=step.all_kept - kept,
@@ -135,9 +154,9 @@ def _first_layer_backward(
 
 def at_embedding(step: TrainingStep) -> Memory:
     """Return the memory beyond the resident state at the end of the backward pass."""
-    if step.is_tied:
+    if step.is_tied:  # The head uses the embedding's matrix.
         table_gradients = 3  # Those of the head and of the embedding, and their sum.
-    elif step.has_root_unit:
+    elif step.has_root_unit:  # FSDP wraps only the layers, so both tables are in its root unit.
         table_gradients = 2  # The head's gradient is not reduced yet.
     else:
         table_gradients = 1

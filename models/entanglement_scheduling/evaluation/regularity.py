@@ -1,13 +1,14 @@
 """Jitter and response times of a periodic schedule, and the check of its time windows.
 
 Repetition k of a demand with period p must run within its window, the slots from release + k p up
-to release + (k + 1) p. The release is 0, unless time is cyclic (`view.wraps`). The offset of a
+to release + (k + 1) p. The release is 0, unless time is cyclic (`view.wraps`), which lets a
+repetition wrap round the end of the hyperperiod, after which the schedule repeats. The offset of a
 repetition's start or end is its slot minus k p, so a strictly periodic demand has equal offsets,
 and jitter is the difference between consecutive ones.
 
 A timetable has r rows, one per admitted demand, and lists all m repetitions row after row. `first`
 (r,) is the index of each row's first repetition, so `reduceat(values, first)` reduces by row.
-`array_form` passes the starts of many plans at once, (plans, m), so the code uses the last axis.
+A caller may pass the starts of many plans at once, (plans, m), so the code uses the last axis.
 """
 
 from collections.abc import Iterator
@@ -55,6 +56,8 @@ class Regularity:
 
 def regularity(view: View, timetable: Timetable) -> Regularity:
     """Return the timing statistics of each admitted demand."""
+    # `row` and `repetition` (m,) are each repetition's row and its number k. The timetable's
+    # `period` and `count` (r,) are each row's p and its number of repetitions.
     row = timetable.row
     period = timetable.period[row]
     periodic_start = timetable.repetition * period
@@ -107,6 +110,7 @@ def window_violations(view: View, timetable: Timetable) -> Iterator[Violation]:
             )
 
         jitter = int(timing.start_jitter[row])
+        # `spec.jitter` is the demand's limit in slots, if it has one.
         if spec.jitter is not None and jitter > spec.jitter:
             yield Violation(
                 code="jitter-exceeded",

@@ -24,6 +24,7 @@ EXPLAINED = 4
 Row = tuple[str, str]
 """A label and its text; an empty label continues the row above."""
 ServingPlan = EntanglementPlan | ReservationPlan
+"""A periodic timetable of operations, or standing reservations of qubits along routes."""
 
 
 def listed(view: View, demands: Sequence[int]) -> str:
@@ -36,21 +37,24 @@ def listed(view: View, demands: Sequence[int]) -> str:
 
 def rejection_rows(view: View, plan: ServingPlan, rejected: Sequence[int]) -> list[Row]:
     """Return rows that say why the first demands are rejected, and that name the others."""
-    use = mean_use(view, plan)
-    view = in_mode_of(view, plan)
+    use = mean_use(view, plan)  # The mean qubits that each demand holds in each pool of qubits.
+    # The instance may leave the kind of plan open, so state it for the analysis of the causes.
+    plan_view = in_mode_of(view, plan)
 
     by_cause: dict[str, list[int]] = {}
     for demand in rejected[:EXPLAINED]:
-        by_cause.setdefault(cause_of(view, use, demand), []).append(demand)
+        by_cause.setdefault(cause_of(plan_view, use, demand), []).append(demand)
 
-    texts = [f"{listed(view, demands)}: {cause}" for cause, demands in by_cause.items()]
+    texts = [f"{listed(plan_view, demands)}: {cause}" for cause, demands in by_cause.items()]
     if others := rejected[EXPLAINED:]:
-        texts.append(f"also {listed(view, others)}")
+        texts.append(f"also {listed(plan_view, others)}")
     return [("rejected" if index == 0 else "", text) for index, text in enumerate(texts)]
 
 
 def margins(view: View, plan: EntanglementPlan, metrics: Mapping[str, Any]) -> str:
     """Return the smallest surplus of an admitted demand in rate, and in delivered fidelity."""
+    # `plan.demand` lists the admitted demands, and both metrics have an entry for each of them.
+    # `view.rate` is the rate that each demand asks for.
     rate_surplus = metrics["delivered_rate"] / view.rate[plan.demand] - 1
     slowest = view.described(plan.demand[rate_surplus.argmin()])
 
@@ -72,6 +76,8 @@ def allocation_rows(metrics: Mapping[str, Any]) -> Iterator[Row]:
 
 def unused_budget_rows(metrics: Mapping[str, Any]) -> Iterator[Row]:
     """Yield rows that say where to put the qubits of a budget that the plan does not need."""
+    # Both metrics exist only with a qubit budget. `full_allocation` divides all of it among the
+    # nodes: first the qubits that the plan needs, and then the rest in proportion to their use.
     needed = metrics.get("qubits_needed", 0)
     budget = sum(metrics.get("full_allocation", ()))
     if needed < budget:
@@ -81,5 +87,6 @@ def unused_budget_rows(metrics: Mapping[str, Any]) -> Iterator[Row]:
 
 
 def _by_node(metrics: Mapping[str, Any], name: str) -> str:
+    """Return a metric with one count per node as text; `routers` has the names of the nodes."""
     counts = zip(metrics["routers"], metrics[name], strict=True)
     return ", ".join(f"{count:,} at {node}" for node, count in counts)

@@ -1,8 +1,8 @@
 """Vectorised surrogate of a run's time and memory, as functions of the calibration constants.
 
-The regression in `constants` needs finite differences, so the surrogate evaluates many sets of
-constants at once. The costs of the layers come from the evaluator's formulas. Only the simulation
-of the pipeline schedule is replaced by a closed form, whose offset the regression corrects.
+Fitting the constants to measured runs needs finite differences, so the surrogate evaluates many
+sets of constants at once. The costs of the layers come from the evaluator's formulas. Only the
+simulation of the pipeline schedule is replaced by a closed form, whose offset the fit corrects.
 
 A *part* of the model is a kind of layer, the embedding, or the output layer. In the shapes below,
 the axis `set` runs over the sets of constants.
@@ -43,13 +43,17 @@ class RunSurrogate:
         view = iteration.view
         stages = len(iteration.stages)
         self._iteration = iteration
+
+        # The index 0 stands for the only cluster, or for the first stage, whose layout (degrees of
+        # parallelism) all stages share. A ring is a collective's latency and seconds per byte.
         self._calibration = view.constants[0]
         self._layout = iteration.layouts[0]
         rings = view.prices.rings(self._layout, iteration.places[0], iteration.sharing[0])
         self._rings = rings or NO_RINGS
 
         # How often each stage holds each part, as [stage, part]. The kinds of layer come first, and
-        # `EMBEDDING` and `OUTPUT` index the last two columns. `spans` has each chunk's layers.
+        # `EMBEDDING` and `OUTPUT` index the last two columns. `spans` has the range of layers of
+        # each chunk (virtual stage), and the chunks go to the stages in turn.
         kind_of_layer = view.prices.kinds
         kind_count = kind_of_layer.max() + 1
         self._part_counts = np.zeros((stages, kind_count + 2))
@@ -61,6 +65,7 @@ class RunSurrogate:
         # Values at the run's own constants; the arrays are columns, to broadcast over the sets.
         self._stage_memory = np.array([[stage.memory] for stage in iteration.stages])
         self._output_buffers = view.prices.costs(0, self._layout, self._rings).output.buffers
+        # `busy` is the seconds for which one transfer occupies the link to the next stage.
         self._transfer_times = np.array(
             [[boundary.busy] for boundary in iteration.boundaries[: stages - 1]]
         )
@@ -85,14 +90,15 @@ class RunSurrogate:
         zero = np.zeros_like(link_slowdown)  # Adding it gives a scalar cost one entry per set.
 
         # Seconds of each stage per micro-batch, as [stage, set]. A stage has `interleave` chunks
-        # (virtual stages) with two passes each, and every pass adds the overhead `handoff`.
+        # with two passes each, and every pass adds the overhead `handoff`.
         work = self._part_counts @ [zero + part.forward + part.backward for part in parts]
         work += 2 * layout.interleave * costs.handoff
 
         # The first stage has the last backward pass, so its gradient sync and update come last.
         closing = self._part_counts[0] @ [zero + part.sync + part.update for part in parts]
 
-        # Each tensor rank sends its slice of the `sent` bytes, and `send_time` is in s/GB.
+        # A transfer between stages has `sent` bytes, of which each tensor-parallel rank sends its
+        # slice. `send_time` is the overhead of that, in s/GB.
         send_overhead = costs.sent / layout.tensor * calibration.send_time / 1e9
         seconds = self._schedule_time(work, send_overhead) + closing + costs.sync_latency
 
@@ -104,7 +110,7 @@ class RunSurrogate:
         return Estimate(seconds, allocated, reserved_bytes(allocated, calibration))
 
     def _schedule_time(self, work: FloatArray, send_overhead: FloatArray) -> FloatArray:
-        """Return the seconds of all passes: micro-batches x slowest stage + pipeline bubble.
+        """Return the seconds of all passes: m max(work) + bubble, for m = `iteration.batches`.
 
         `work` is `[stage, set]`, and `send_overhead` the seconds that each transfer adds.
         """

@@ -1,8 +1,12 @@
 """Lower bounds on the times of sends and gradient rings, for the pooled relaxation.
 
-The relaxation merges similar clusters into pools, and the *kind* of a stage is its pool, TP degree
-and recomputation. `PoolTransfers` finds the best rate between every two clusters, over NICs or
-NVLink. `PoolLinks` then reduces the resulting times to bounds for each kind.
+The relaxation merges similar clusters into pools, so it knows only that a pipeline stage's
+data-parallel replicas are somewhere in a pool. The *kind* of a stage is its pool, tensor-parallel
+(TP) degree and recomputation.
+
+`PoolTransfers` finds the best rate between every two clusters, over NICs or NVLink, and the times
+at that rate. `PoolLinks` then replaces the axes of the clusters by those of the kinds: it takes the
+best case among the clusters that a kind may use.
 """
 
 from itertools import product
@@ -40,12 +44,13 @@ class PoolTransfers:
                 self._trunk[a, b] = hop.trunk
                 self._latency[a, b] = hop.latency
 
-        self._tensors = np.array(view.tensors)
-        self._domain_gpus = np.array(network.width)
+        self._tensors = np.array(view.tensors)  # The possible TP degrees.
+        self._domain_gpus = np.array(network.width)  # By cluster, the GPUs of an NVLink domain.
         self._node_gpus = np.array([cluster.gpus_per_node for cluster in view.clusters])
 
         # The best rate within an NVLink domain, as `[cluster, cluster]`; 0 between two clusters.
-        # GPUs that are dies of one package have links of their own, which may be faster.
+        # `network.inside` is each cluster's rate between GPUs. Those that are dies of one package
+        # have links of their own, which may be faster, and which the smallest ring would use.
         package_rates = [network.inside_rate(cluster, 1, 1) for cluster in range(cluster_count)]
         self._nvlink_rate = np.diag(np.maximum(network.inside, package_rates))
 
@@ -60,7 +65,8 @@ class PoolTransfers:
         rate = np.maximum(nic_rate, nvlink_rate)
         latency = np.where(nvlink_rate > 0, 0, self._latency)
 
-        # Clusters may be profiled with different output sizes, and the smallest counts.
+        # The bytes of each layer's output. Clusters may have profiles (axis 1) that report
+        # different sizes, and the smallest keeps the bound valid.
         sizes = self._links.outputs(micro_batch).min(axis=1)  # [sending TP, layer]
 
         # The times have a fifth axis, for the layer whose output is sent.
@@ -72,6 +78,7 @@ class PoolTransfers:
         """Return the bytes per second at which each of `data` replicas sends over the network."""
         # The replicas on a node share its NICs, and all replicas share the trunk.
         replicas_per_node = np.minimum(data, self._node_gpus[:, None] / self._tensors)
+        # Spread [cluster, TP] over the sending axes, and then over the receiving ones.
         senders_per_node = replicas_per_node[:, None, :, None]
         receivers_per_node = replicas_per_node[None, :, None, :]
 
@@ -101,6 +108,8 @@ class PoolTransfers:
 
         # Each hop of a ring gets the best rate that it may have, as `[cluster, next cluster, TP]`.
         rate = self._nic_ring_rate()
+        # With `may_mix`, a stage may have replicas in several clusters. Unless its collectives must
+        # be one flat ring, it may then reduce hierarchically, which can be faster.
         if view.training.collectives != "flat" and view.may_mix:
             rate = np.maximum(rate, self._hierarchical_ring_rate(rate, data))
 
@@ -110,7 +119,8 @@ class PoolTransfers:
 
         # A ring sends the share 1 - 1 / `data` of all bytes over each hop.
         per_byte = _transfer_seconds(1 - 1 / data, rate)
-        by_tensor = self._links.ring_bounds(per_byte)  # [kind, TP degree]; each takes its own.
+        by_tensor = self._links.ring_bounds(per_byte)  # [kind, TP]
+        # `tensor_of` is the index of each kind's own TP degree.
         return np.asarray(by_tensor[np.arange(len(pools.kinds)), pools.tensor_of])
 
     def _nic_ring_rate(self) -> FloatArray:
@@ -121,7 +131,7 @@ class PoolTransfers:
         # all its nodes.
         domain_gpus = self._domain_gpus
         smaller_domain = np.minimum(domain_gpus[:, None], domain_gpus)
-        rings_per_domain = np.minimum(self._tensors, smaller_domain[..., None])
+        rings_per_domain = np.minimum(self._tensors, smaller_domain[..., None])  # Adds the TP axis.
         max_nodes_per_domain = (domain_gpus // self._node_gpus).max()
         return np.asarray(node_rate[..., 0] / rings_per_domain * max_nodes_per_domain)
 
