@@ -34,19 +34,20 @@ class Method:
 
     name: str
     proves: Proves
-    """`exact`: proves optimality, given enough time. `bounded`: also returns a bound. Others return
-    only a plan."""
+    """`exact` proves optimality, given enough time. `bounded` returns a plan and a bound on the
+    optimum. `heuristic` and `baseline` return only a plan."""
     summary: str
-    """One line, `Algorithm: details`. Answers quote the first part, with the solvers that ran."""
+    """One line of the form `Algorithm: details`. Answers quote the part before the colon."""
     entry: str
-    """`package.module:function` with the signature `(instance, run) -> Answer`."""
+    """The function that solves, `(instance, run) -> Answer`. The `Run` holds the limits and
+    options, and its `stopping` says when the method must end."""
     isolated: bool = False
     """Whether it calls native code that may not return, and so runs in the worker process."""
     is_quick: Callable[[Any], bool] = lambda instance: True
     """Whether it takes well under a second on this instance, or polls `Run.stopping` often. If not,
     it runs in the worker process whenever there is a time limit."""
     opening: str | None = None
-    """`package.module:function` `(instance, run) -> Answer | None`: reports an initial solution.
+    """The function that reports an initial solution, `(instance, run) -> Answer | None`.
     That is kept if the worker has no plan at the time limit. If it is provably optimal it is
     returned, and the worker is not started."""
     always_opens: bool = False
@@ -61,18 +62,21 @@ class Method:
     """Whether `auto` continues with it, from the best plan so far, when an earlier method has left
     a gap and time. Such methods run in order."""
     tie_break: str | None = None
-    """`package.module:function` `(instance, answer, run) -> Answer`, with which `auto` may exchange
-    the method's plan for an equally good one that is easier to deploy."""
+    """The function with which `auto` may exchange the method's plan for an equally good one that is
+    easier to deploy, `(instance, answer, run) -> Answer`."""
     wins_on: str | None = None
-    """Name of the shipped instance on which it beats all other methods; `None` for baselines and
-    for the reference formulation."""
+    """Name of an example instance, shipped with the planner, on which it beats all other methods.
+    Baselines have none, and nor does the problem's reference formulation."""
     instead: str | None = None
-    """The method that this name is an alias of; `auto` means the one that it starts with."""
+    """For an alias, the method that runs in its place. The value `auto` stands for whichever method
+    `auto` would start with on the instance."""
     duplicates_auto: bool = False
-    """Whether it answers the same question as `auto`, although `auto` never selects it."""
+    """Whether it is only another way to do what `auto` does. `auto` never selects such a method,
+    and `planner methods` does not list it."""
     replans: bool = False
-    """Whether it repairs `Run.previous`, which it receives even if infeasible. `auto` only suggests
-    it, because fewer changes may worsen the objectives."""
+    """Whether it repairs an earlier plan (`Run.previous`) with few changes, and so receives that
+    plan even if it is infeasible. `auto` suggests such a method but does not run it, because
+    keeping the changes few may worsen the objectives."""
     uses_seed: bool = False
     """Whether the objective depends on the seed; a study repeats only such methods per seed."""
     options: Mapping[str, str] = field(default_factory=dict)
@@ -85,6 +89,7 @@ class Method:
         """Whether `planner methods` shows it: a baseline, or an answer that `auto` cannot give."""
         if self.instead is not None or self.duplicates_auto:
             return False
+        # `auto` can start with a method that has its own `fits`, and continue with one that follows.
         is_part_of_auto = self.fits is not _never_fits or self.follows is not None
         return self.proves == "baseline" or not is_part_of_auto
 

@@ -6,7 +6,8 @@ a pair) waits. This module then applies the formulas of `physics` operation by o
 without noise and once with it. Waits are in units of the memory's depolarising time.
 
 A herald is the signal that a generation has succeeded. It may come well before the end of the slots
-that the generation has reserved.
+that the generation has reserved. A state (`Bell`) is the probabilities of the four Bell states, of
+which the first is the fidelity.
 """
 
 import math
@@ -45,11 +46,13 @@ def assess(
 ) -> Quality | tuple[ProtocolDefect, ...]:
     """Validate a protocol between two nodes, and compute its fidelity and success probability.
 
-    Each half depolarises from its herald (without `herald_wait`, from the end of its generation)
-    until the start of the operation that measures it. The two halves of the final pair depolarise
-    until the protocol ends. The time constant is `storage_time` in a storage qubit, and
-    `communication_time` in a communication qubit. The times of the heralds are independent, so
-    propagating mean states is exact.
+    The parameters below are fields of `network.physics`. Each half depolarises until the start of
+    the operation that measures it or, in the final pair, until the protocol ends. It begins to do
+    so at its herald if `herald_wait` is set, and otherwise at the end of its generation.
+
+    The time constant is `storage_time` in a storage qubit, and `communication_time` in a
+    communication qubit. The times of the heralds are independent, so propagating mean states is
+    exact.
 
     A generation succeeds with probability 1 - exp(-rate * duration), and a swap with
     `swap_success`. The success of a distillation depends on the states of its inputs.
@@ -75,6 +78,8 @@ def _propagate(network: Network, trace: ProtocolTrace, *, waiting: bool) -> tupl
     states: list[Bell] = []  # The output of each operation so far.
     success = 1.0
     for step in trace.steps:
+        # `step.waits` has, for each input pair, the waits of its two halves. An operation's
+        # `inputs` are the indices of the operations that made these pairs.
         waits = step.waits if waiting else (NO_WAIT,) * len(step.waits)
         match step.operation:
             case Link() as link:
@@ -101,8 +106,11 @@ def _propagate(network: Network, trace: ProtocolTrace, *, waiting: bool) -> tupl
 
 def _generate(network: Network, link: Link) -> tuple[Bell, float]:
     """Return the mean state at the end of a generation, and its success probability."""
+    # A generation runs one link in one of its settings (a rate and a fidelity) for some slots.
     setting = network.settings[link.link][link.setting]
     seconds = link.duration * network.physics.slot
+
+    # `loss` is the wait that depolarises as much as the random time after the herald does.
     decay = sum(_herald_decays(network, link))
     loss = physics.herald_loss(setting.rate, seconds, decay)
     return physics.depolarise(physics.werner(setting.fidelity), loss), link_success(network, link)
@@ -146,7 +154,9 @@ def _distil(
     first_waits, second_waits = ((one + noise, other + noise) for one, other in waits)
 
     if operation.scheme == "epl":
-        # EPL needs the single-click form of its inputs, which `states` does not keep.
+        # Extreme photon loss (EPL) distillation takes pairs from single-click generation, which
+        # are a mixture of a Bell state and a "bright" product state. They are not Bell-diagonal,
+        # so `states` cannot hold them, and they are rebuilt from their generations.
         first_pair = physics.wait_bright(_single_click_pair(network, steps[first]), *first_waits)
         second_pair = physics.wait_bright(_single_click_pair(network, steps[second]), *second_waits)
         return physics.epl(first_pair, second_pair)
@@ -156,7 +166,7 @@ def _distil(
 
 
 def _single_click_pair(network: Network, step: Step) -> physics.BrightPair:
-    """Return the fresh pair of a link operation whose setting has a bright-state population."""
+    """Return the pair at the end of a generation, with the weight `bright` of the bright state."""
     if not isinstance(step.operation, Link):
         raise TypeError("epl distils raw pairs only")
     setting = network.settings[step.operation.link][step.operation.setting]

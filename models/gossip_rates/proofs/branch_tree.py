@@ -23,12 +23,12 @@ from planner.models.gossip_rates.view import NetworkView
 LEAF = -1
 """Marks a leaf in `BranchTree.branch`."""
 NO_EMBEDDING = -1
-"""Marks an infeasible leaf or an inner node in `BranchTree.place`."""
+"""Marks an infeasible leaf or a branching in `BranchTree.place`; neither has an embedding."""
 
 
 @dataclass(frozen=True, slots=True)
 class Subproblem:
-    """A node of the tree: masks of the edges that branching has fixed, shape (m,)."""
+    """A set of selections in the tree: masks of the edges that branching has fixed, shape (m,)."""
 
     included: np.ndarray
     excluded: np.ndarray
@@ -55,7 +55,10 @@ class Subproblem:
 
 
 def root_subproblem(view: NetworkView) -> Subproblem:
-    """Return the root, which includes the mandatory edges and excludes the forbidden ones."""
+    """Return the root, which includes the mandatory edges and excludes the forbidden ones.
+
+    `view.max_edges` is k, and an edge is `usable` unless its maximum rate is zero.
+    """
     assert view.max_edges is not None, "choices have a number of edges"
     is_mandatory = (view.min_rate > 0) & view.usable
     return Subproblem(included=is_mandatory, excluded=~view.usable, count=view.max_edges)
@@ -66,12 +69,16 @@ def is_infeasible(view: NetworkView, subproblem: Subproblem) -> bool:
     if subproblem.count < 0 or component_count(view.nodes, view.ends[~subproblem.excluded]) > 1:
         return True
 
+    # Each further edge joins at most two components of the included edges.
     edges_needed = component_count(view.nodes, view.ends[subproblem.included]) - 1
     return edges_needed > subproblem.count
 
 
 def component_count(nodes: int, ends: IntArray) -> int:
-    """Count connected components by union-find, which beats SciPy on small graphs."""
+    """Count connected components by union-find, which beats SciPy on small graphs.
+
+    Each row of `ends` has the two nodes of an edge.
+    """
     parent = list(range(nodes))
     count = nodes
     for i, j in ends.tolist():
@@ -115,7 +122,10 @@ def subproblem_bound(subproblem: Subproblem, contribution: FloatArray, size: int
 
 @dataclass(frozen=True, slots=True)
 class BranchTree:
-    """The tree in preorder; the child that includes an edge precedes the one that excludes it."""
+    """The tree, with one entry of `branch` and of `place` for each subproblem.
+
+    The entries are in preorder, and the child that includes an edge precedes the one without it.
+    """
 
     branch: IntArray
     """The edge that is decided next, or `LEAF`."""
@@ -157,7 +167,7 @@ def tree_bound(view: NetworkView, tree: BranchTree) -> float | None:
 
 
 def branch_certificate_bound(view: NetworkView, proof: CasesCertificate) -> float | None:
-    """Return the bound that the certificate proves, or `None` if it proves none."""
+    """Return the bound that a certificate with a `BranchTree` proves; `None` if it is invalid."""
     if view.objective != "edge_selection" or view.max_edges is None:
         return None
     return tree_bound(view, BranchTree(proof.branch, proof.place, proof.points))

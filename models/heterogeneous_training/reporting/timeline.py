@@ -21,7 +21,9 @@ class _Bar(NamedTuple):
     """An activity in the chart, from `start` to `end` in seconds."""
 
     lane: int
+    """The row of the chart."""
     group: int
+    """The kind of activity, as an index into `GROUPS`."""
     start: float
     end: float
     label: str
@@ -32,6 +34,7 @@ def timeline(instance: HeterogeneousTraining, plan: AnyPlan) -> Timeline:
 
     Raises `CapabilityError` where the time comes from a closed formula, and not from a schedule.
     """
+    # With `sailor_network`, even a pipeline is timed by a formula, that of the Sailor simulator.
     if not isinstance(plan, PipelinePlan) or instance.sailor_network:
         raise CapabilityError(
             "this instance is evaluated by a closed form and has no schedule; export `table`"
@@ -39,7 +42,8 @@ def timeline(instance: HeterogeneousTraining, plan: AnyPlan) -> Timeline:
     iteration = Iteration(instance.view, plan)
     stages = len(plan.stages)
 
-    # Lane 2 s is stage s, and lane 2 s + 1 the boundary after it.
+    # Lane 2 s is stage s, and lane 2 s + 1 the boundary after it. The last boundary leads back to
+    # stage 0. Only interleaving uses it, where each stage has several chunks of layers.
     names = []
     bars: list[_Bar] = []
     for index in range(stages):
@@ -48,6 +52,7 @@ def timeline(instance: HeterogeneousTraining, plan: AnyPlan) -> Timeline:
         bars += _bars_of_stage(iteration, index)
 
     lane, group, starts, ends, labels = zip(*bars, strict=True)
+    # Drop the lanes without bars, and number the others consecutively.
     used_lanes, renumbered = np.unique(lane, return_inverse=True)
     return Timeline(
         lanes=[names[number] for number in used_lanes],
@@ -68,6 +73,8 @@ def _bars_of_stage(iteration: Iteration, index: int) -> Iterator[_Bar]:
     stages = len(iteration.stages)
     lane = 2 * index
 
+    # A pass computes micro-batch number `batch` from `start` to `end`. Its result leaves for the
+    # neighbouring stage at the time `sent`, and is there at `arrival`.
     for each in stage.passes:
         # Activations cross the boundary after the stage, and gradients the one before it.
         if each.is_forward:

@@ -1,7 +1,7 @@
 """Lower bounds for partial pipelines whose time is given by the Sailor simulator's closed form.
 
 An iteration has m micro-batches. The first stages of a pipeline, its *prefix*, are summarised by
-four terms of the formula, in an array `prefix[term, prefix]`. The remaining stages are the
+four terms of the formula, in an array `prefix[term, plan]`. The remaining stages are the
 *suffix*. A *state* is the placement of a stage on GPUs, and a stage *closes* with its gradient
 synchronisation and optimizer step.
 """
@@ -29,8 +29,11 @@ _LOAD_SUM, _WITH_PEAK, _CLOSING, _LAST_LOAD = range(4)
 class SailorPaths(OverlappingPaths):
     """Bounds and exact times under Sailor's closed form.
 
-    The *load* of a stage is its compute and its sends for one micro-batch. An iteration takes the
-    sum of the loads, m - 1 times the largest load, and the longest synchronisation and update.
+    The *load* of a stage is its compute (`work`) and its sends for one micro-batch. With sums and
+    maxima over the stages, an iteration takes
+
+        sum(load) + (m - 1) max(load) + max(sync) + max(update).
+
     Here `busy` is the load that a boundary adds to the stage before it, and `delay` the load that
     it adds to the next stage. The rows of `prefix` are:
 
@@ -49,13 +52,18 @@ class SailorPaths(OverlappingPaths):
         extended = self._add_load(prefix, candidates.work)
         extended[_CLOSING] = np.maximum(extended[_CLOSING], candidates.sync + candidates.update)
 
+        # The layers from the candidate's `end` on add at least this work to the sum of the loads.
         remaining = self.tables.least_costs.remaining_work[candidates.end]
         return extended[_WITH_PEAK] + extended[_CLOSING] + remaining, extended
 
     def boundary(self, stage: int, edges: Edges, end: IntArray) -> tuple[FloatArray, FloatArray]:
-        """Return the loads that a boundary at layer `end` adds to `stage` and to the next stage."""
+        """Return the loads that a boundary before layer `end` adds to `stage` and to the next.
+
+        Each edge joins the state of `stage` (`source`) to that of the next stage (`target`).
+        """
         pairs, pair_of_edge = distinct_pairs(edges.source, edges.target)
         sends = np.array([self._sends(source, target) for source, target in pairs])
+        # The axes are [pair of states, forward or back, end].
         sends = sends.reshape(len(pairs), 2, self.tables.view.layers + 1)
 
         # Sailor sizes the send back by the output of the next stage's first layer.
@@ -81,11 +89,16 @@ class SailorPaths(OverlappingPaths):
     def bound(
         self, prefix: FloatArray, suffix: Suffixes, later_spans: FloatArray
     ) -> tuple[FloatArray, FloatArray]:
-        """Return the closed form for each suffix after its prefix; spans are not used."""
+        """Return the closed form for each suffix after its prefix, and `later_spans` unchanged.
+
+        Only the base class needs `later_spans`. The arrays of `suffix` are `[stage, plan]`, and its
+        `busy` and `delay` are those of the boundary after each stage.
+        """
         stages = suffix.stages
 
         # Each `delay` moves to the next stage. That of the last stage is 0, and wraps round.
         loads = stages.work + suffix.busy + np.roll(suffix.delay, 1, axis=0)
+        # The prefix holds the part of the first stage's load that comes from the boundary before it.
         peak = np.maximum(loads.max(axis=0), loads[0] + prefix[_LAST_LOAD])
         with_peak = np.maximum(prefix[_WITH_PEAK], prefix[_LOAD_SUM] + (self.batches - 1) * peak)
 
@@ -93,7 +106,7 @@ class SailorPaths(OverlappingPaths):
         return with_peak + loads.sum(axis=0) + closing, later_spans
 
     def steps(self, plans: int, schedules: int) -> float:
-        """Estimate the effort of `times` for `plans` plans."""
+        """Estimate the effort of `times` for `plans` plans; their `schedules` do not affect it."""
         return plans * self.stage_count
 
     def times(self, plans: Suffixes, tick: Callable[[], None]) -> FloatArray:
@@ -117,6 +130,7 @@ class SailorPaths(OverlappingPaths):
         """
         tables = self.tables
         placements = tables.placements
+        # States of the same `shape` have the same send times, so they share an entry of the cache.
         key = placements.shape(source), placements.shape(target), tables.config.micro_batch
 
         if key not in placements.sailor_times:
