@@ -94,7 +94,8 @@ class Forecast(NamedTuple):
         factors = np.concatenate([fit.factors for fit in fits])
         independent = np.concatenate([fit.independent for fit in fits])
 
-        # One more factor changes the skew of the loads, and one for each group scales that group.
+        # Drift adds factors [L, E]. One changes the skew: it is proportional to each expert's
+        # deviation from its layer's average. One for each group scales the loads of that group.
         drift_factors = [SKEW_DRIFT * drift * (mean - mean.mean(axis=1, keepdims=True))]
         if groups > 1:
             experts = mean.shape[1]
@@ -123,7 +124,10 @@ class Forecast(NamedTuple):
 
 
 def _fit_recording(steps: FloatArray, rank: int) -> Forecast:
-    """Return the distribution of the `steps` [n, T, E] of n layers, which are overwritten."""
+    """Fit a forecast without drift to the tokens `steps` [n, T, E] of n layers.
+
+    The array `steps` is overwritten.
+    """
     step_count = steps.shape[1]
     step_tokens = steps.sum(axis=2, keepdims=True)  # [n, T, 1]
     total = _safe_divisor(step_tokens.sum(axis=1, keepdims=True))  # [n, 1, 1]
@@ -149,7 +153,8 @@ def _fit_recording(steps: FloatArray, rank: int) -> Forecast:
             basis = _orthonormal(factors @ deviations.swapaxes(1, 2))
             factors = on_grid(basis @ deviations)
 
-    # The variance that the factors do not explain is treated as independent.
+    # The variance of each expert is the diagonal [n, E] of D^T D, and the factors explain that of
+    # F^T F. The rest is treated as independent.
     variance = np.einsum("nte,nte->ne", deviations, deviations)
     explained = np.einsum("nte,nte->ne", factors, factors)
     independent = np.maximum(variance - explained, 0.0) + EXTRA_VARIANCE * variance
@@ -162,8 +167,9 @@ def _orthonormal(rows: FloatArray) -> FloatArray:
     """Apply modified Gram-Schmidt to `rows` [n, rank, T]; dependent rows become zero."""
     negligible_norm = 1e-9 * np.abs(rows).max(axis=(1, 2), keepdims=True)
     for index in range(rows.shape[1]):
-        row = rows[:, index, None]
+        row = rows[:, index, None]  # A view [n, 1, T], so `rows` is changed in place.
         norm = np.sqrt((row**2).sum(axis=2, keepdims=True))
+        # Dividing by infinity sets a dependent row to zero.
         row /= np.where(norm > negligible_norm, norm, np.inf)
 
         later_rows = rows[:, index + 1 :]

@@ -3,7 +3,7 @@
 A standing reservation holds the same number of memories (communication qubits) at both ends of each
 link, or hop, of a route. A link generates an entangled pair after an exponential time, and a
 repeater swaps as soon as it has a pair on both sides. Pairs are Werner states, whose parameter
-w = (4F - 1) / 3 decays while they wait.
+w = (4F - 1) / 3, for the fidelity F, decays while they wait.
 
 A span is a run of consecutive hops. `predict` splits the route recursively into two spans, and
 `_swap` joins them again:
@@ -13,8 +13,8 @@ A span is a run of consecutive hops. `predict` splits the route recursively into
    succeeds. The mean and variance of the total time give the joined span's gamma distribution.
 3. The Werner parameters are multiplied, and decay for the time that the pairs have waited.
 
-Two corrections shorten the rounds: *pooling* of the memories (`_other_waiting_memories`), and links
-that *work ahead* (`_expected_saving`). All times are in seconds.
+Two corrections shorten the rounds. By *pooling*, a pair may be swapped with that of any waiting
+memory. And idle links *work ahead*, on the next pair. All times are in seconds.
 """
 
 import math
@@ -92,7 +92,8 @@ def predict(hops: Sequence[Hop], memories: int, hardware: Hardware) -> Delivery:
     """Return what a route delivers with `memories` communication qubits at each end of each hop.
 
     Hops run from the source to the target, and swaps nest as in the simulator SeQUeNCe. Pairs are
-    not distilled. Under `hardware.expiry` they do not decay, but are lost if they wait too long.
+    not distilled. They decay with the time constant `hardware.communication_time`. If
+    `hardware.expiry` is set, they instead keep their fidelity, and are lost after that time.
     """
     span = _span(hops, memories, hardware)
     survival = _survival(span, hardware.communication_time) if hardware.expiry else 1
@@ -137,7 +138,7 @@ def _swap(left: _Span, right: _Span, memories: int, hardware: Hardware) -> _Span
     success = hardware.swap_success
 
     # A swap takes `SWAP_MESSAGES` messages in turn: the repeater asks both ends, has their replies,
-    # and sends them the outcome.
+    # and sends them the outcome. It takes no less than the operation itself, `hardware.swap`.
     delay = max(left.delay, right.delay)
     swap_time = max(hardware.swap, SWAP_MESSAGES * delay)
 
@@ -156,7 +157,8 @@ def _swap(left: _Span, right: _Span, memories: int, hardware: Hardware) -> _Span
     mean, shape = _time_until_success(both_ready + swap_time, unpooled_variance, success)
 
     # The pairs decay while they are idle. Then the repeater's two qubits wait 2 `delay` for the
-    # ends' replies, and the two outer qubits wait `swap_time` for the outcome.
+    # ends' replies, and the two outer qubits wait `swap_time` for the outcome. Each qubit that
+    # waits for a time t multiplies the Werner parameter by exp(-t / lifetime).
     idle_time = _idle_time(left, right, savings, both_ready, swap_time, success)
     lifetime = depolarising_time(hardware)
     decay = _idle_decay(idle_time, lifetime, other_memories)
@@ -166,6 +168,7 @@ def _swap(left: _Span, right: _Span, memories: int, hardware: Hardware) -> _Span
     return _Span(
         mean=mean,
         shape=shape,
+        # `swap_error` is the probability that the swap depolarises the pair completely.
         werner=left.werner * right.werner * decay * (1 - hardware.swap_error),
         delay=left.delay + right.delay,
         storage_time=left.storage_time + right.storage_time + idle_time + swap_time,

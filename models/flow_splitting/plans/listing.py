@@ -4,7 +4,8 @@ An explicit plan lists its subflows already. An aggregated plan gives the traffi
 leaves on each spine, and its subflows follow from McNaughton's wrap-around rule. A rule plan gives
 each flow one spine by a formula. A lane is one of the parallel links between a leaf and a spine.
 
-Exports, the fluid simulation and the checks of pins and budgets all work on this common form.
+A step is a set of concurrent flows, and a subflow is the part of a flow that takes one path.
+Exports, simulations and checks all work on this common form.
 """
 
 from dataclasses import dataclass
@@ -62,6 +63,8 @@ class ListedSubflows:
     up_lane: IntArray
     down_lane: IntArray
     core: IntArray | None = None
+    """Which of its spine's core switches each subflow takes. Only a `TieredPlan`, the explicit plan
+    for a fat-tree or a multi-plane fabric, has this column."""
 
     def routed(self, routes: Routes) -> Routed:
         """Return the subflows with their paths encoded as route numbers."""
@@ -94,7 +97,7 @@ def list_subflows(view: View, plan: FabricPlan) -> list[ListedSubflows]:
         )
 
     fabric = view.fabric
-    steps = [listed_flows(step) for step in view.steps]
+    steps = [listed_flows(step) for step in view.steps]  # The flows of each step.
     if isinstance(plan, ExplicitPlan):
         _check_indices(plan, steps, fabric)
         return [_from_explicit(plan, step, flows) for step, flows in enumerate(steps)]
@@ -108,6 +111,7 @@ def list_subflows(view: View, plan: FabricPlan) -> list[ListedSubflows]:
 
 def listed_flows(step: Step) -> Flows:
     """Return the flows of a step; raises `CapabilityError` if they are too many to list."""
+    # `AllPairs` describes an all-to-all without listing its flows.
     traffic = step.traffic
     if isinstance(traffic, AllPairs) and len(traffic) > LISTABLE:
         message = (
@@ -125,6 +129,7 @@ def _check_indices(plan: ExplicitPlan, steps: list[Flows], fabric: Fabric) -> No
     columns = [(plan.step, len(steps), "steps"), (plan.spine, fabric.spines, "spines")]
     columns += [(lane, fabric.lanes, "parallel links") for lane in lanes]
     if isinstance(plan, TieredPlan):
+        # Only a fat-tree has `fabric.core`, the rates by [pod, spine, core, plane].
         cores = 1 if fabric.core is None else fabric.core.shape[2]
         columns.append((plan.core, cores, "cores"))
     for column, count, noun in columns:
@@ -165,8 +170,9 @@ def _from_aggregated(
 ) -> ListedSubflows:
     """Split the flows by McNaughton's wrap-around rule, exactly as the evaluator does.
 
-    The flows of a pair of leaves are consecutive intervals of an axis, and the plan's entries for
-    that pair partition the same axis. A flow is cut wherever an entry ends inside it.
+    An *entry* is the amount that the plan gives a pair of leaves on one path. The pair's flows are
+    laid end to end as intervals of an axis, in proportion to their sizes, and so are its entries.
+    A flow is cut wherever an entry ends inside it, at the fraction `cuts.share` of the flow.
     """
     entries = step_entries(plan, step, flows, fabric)
     cuts = cuts_of(flows, entries, fabric.leaves)
@@ -218,6 +224,7 @@ def step_entries(plan: AggregatedPlan, step: int, traffic: Traffic, fabric: Fabr
             "the plan names leaves or spines that do not exist; evaluate it first"
         )
 
+    # Pairs are numbered as in the flattened matrix of demands, [source leaf, target leaf].
     pair = plan.source[rows] * fabric.leaves + plan.target[rows]
     demand = leaf_demand(traffic, fabric.leaves).ravel()
     served = np.bincount(pair, plan.size[rows], len(demand))
@@ -226,7 +233,7 @@ def step_entries(plan: AggregatedPlan, step: int, traffic: Traffic, fabric: Fabr
         raise CapabilityError(message)
 
     order = np.argsort(pair, kind="stable")
-    lane = np.zeros(len(rows), dtype=np.int64)
+    lane = np.zeros(len(rows), dtype=np.int64)  # A placeholder, which `with_lanes` replaces.
     spine, size = plan.spine[rows][order], plan.size[rows][order]
     return with_lanes(fabric, Entries(pair[order], spine, size, lane, lane))
 
@@ -236,7 +243,7 @@ def _from_rule(rule: Rule, flows: Flows, fabric: Fabric) -> ListedSubflows:
     if reason is not None:
         raise CapabilityError(f"the rule `{rule.rule}` does not fit the workload: {reason}")
 
-    flow = flows.crosses
+    flow = flows.crosses  # The indices of the flows that leave their leaf.
     spine = rule_spines(rule, fabric, flows)
     lane = np.zeros(len(flow), dtype=np.int64)
     return ListedSubflows(flows, flow, spine, flows.size[flow], up_lane=lane, down_lane=lane)

@@ -55,7 +55,7 @@ class ScoredPlacement(NamedTuple):
 
 
 def rivals(view: View, test_view: View, method: str) -> Iterator[Rival]:
-    """Yield the baselines for a load objective; `method` is the method that made the plan."""
+    """Yield the baselines for an objective that balances loads; `method` has made the plan."""
     # The current placement is a baseline only if every expert still has a replica in it.
     # `view.held` [L, G, experts] says whether a GPU holds an expert in that placement.
     current = view.current
@@ -70,8 +70,9 @@ def rivals(view: View, test_view: View, method: str) -> Iterator[Rival]:
 
     yield engine_eplb(test_view)
 
-    # If the engine's EPLB keeps groups on nodes but the plan need not, give EPLB that freedom too.
+    # `view.groups` is the number of groups that the plan must keep on one node each, or 0.
     plan_must_keep_groups = view.groups > 0
+    # If the engine's EPLB keeps groups on nodes but the plan need not, give EPLB that freedom too.
     if _engine_is_hierarchical(view) and not plan_must_keep_groups:
         placed = eplb_placement(test_view, test_view.profile.loads)
         yield Rival(Baseline(name="global EPLB"), placed, None)
@@ -85,6 +86,7 @@ def engine_eplb(view: View) -> Rival:
     placed = eplb_placement(view, view.profile.loads)
     baseline = Baseline(name="EPLB", short="EPLB", method="eplb")
     if _is_vllm_ascend(view):
+        # `shares_of` divides each expert's tokens by the engine's rule for choosing a replica.
         return Rival(baseline, placed, shares_of(view, placed))
 
     # SGLang and vLLM split tokens evenly among the replicas that their own EPLB places.
@@ -93,6 +95,7 @@ def engine_eplb(view: View) -> Rival:
 
 def _hierarchical_eplb(view: View) -> Rival:
     """Return EPLB's placement with every group of experts on one node, and evenly split tokens."""
+    # `node_groups` is the model's number of groups if they divide evenly over the nodes, or else 0.
     with_groups_on_nodes = replace(view, groups=view.node_groups)
     placed = eplb_placement(with_groups_on_nodes, view.profile.loads)
     baseline = Baseline(name="hierarchical EPLB", short="EPLB", method="eplb")
@@ -131,8 +134,9 @@ def baseline_placement(
 def scored_placement(view: View, plan: Placement) -> ScoredPlacement:
     """Return the test view, with a placement that was made without its held-out steps.
 
-    Under the objective `step_load`, the plan itself is made from all steps, so it carries a second
-    placement for this purpose. If no steps are held out, the plan's own placement is returned.
+    Under the objective `step_load`, the plan itself is made from all steps. It therefore carries a
+    second placement, made from the earlier steps only, which `scored_pair` returns with the test
+    view. If no steps are held out, the plan's own placement is returned.
     """
     test_view, test_plan = scored_pair(view, plan) or (view, plan)
 
@@ -151,8 +155,10 @@ def score(name: str, view: View, placed: IntArray, shares: FloatArray | None) ->
     if name == "layer_time":
         return layer_times(view, routing, placed, shares).mean
     if name == "peak_activation":
+        # `layer_costs` is each layer's value of the view's own objective.
         return float(layer_costs(view, routing, placed, shares).sum())
 
+    # A GPU's load is its tokens divided by its relative `speed`.
     mean_load = routing.loads.sum() / view.speed.sum()
     peak_load = peaks_by_step(view, routing, placed, shares).sum()
     return float(peak_load / (mean_load or 1.0))

@@ -37,10 +37,14 @@ class LeafSpineHash:
     """
 
     fabric: Fabric
+    """Its `up` and `down` are the link rates by [leaf, spine, lane]; 0 for a link that is down."""
     step: Step
+    """The flows that run concurrently."""
     pairs: LeafPairs
+    """The `source` leaf, the `target` leaf and the `count` of flows of each pair."""
     uplinks: Uplinks
-    """The kind of each pair, and the uplinks that each kind can use."""
+    """The `kind` of each pair, and the table `link`, whose row for a kind starts with the uplinks
+    that it can use. `choices` is their number."""
     subflows: PerFlow
     """The number of equal subflows: one number for all flows, or one for each."""
     is_weighted: bool = False
@@ -49,8 +53,8 @@ class LeafSpineHash:
     @functools.cached_property
     def probability(self) -> FloatArray:
         """The probability[kind of pair, uplink] that a subflow takes an uplink."""
-        # Each kind's row of the table is a permutation of all uplinks, of which the first
-        # `choices[kind]` are usable. The row [0, 2, 1] with 2 choices gives the weights [1, 0, 1].
+        # Each row of the table is a permutation of all uplinks. For example, the row [0, 2, 1] with
+        # 2 choices makes the uplinks 0 and 2 usable, which gives the weights [1, 0, 1].
         table = self.uplinks.link
         is_usable = np.arange(table.shape[1]) < self.uplinks.choices[:, None]
         weight = np.zeros(table.shape)
@@ -77,7 +81,7 @@ class LeafSpineHash:
 
     @property
     def is_dense(self) -> bool:
-        """Whether there are so many pairs that the two directions may be sampled independently.
+        """Whether there are so many pairs that uplinks and downlinks may be drawn independently.
 
         Exact counts of equal subflows take one multinomial distribution per pair. Independent
         directions take one per leaf, direction and kind, and are an approximation.
@@ -132,7 +136,8 @@ class LeafSpineHash:
         if self.fabric.lanes == 1:
             return spine, up_lane, up_lane
 
-        # The spine hashes again, over its working lanes to the target. These are numbered first.
+        # The spine hashes again, over its working lanes to the target. Working lanes have the
+        # lowest numbers, so a number below their count selects one.
         lane_count = (self.fabric.down > 0).sum(axis=2)  # Working lanes by [leaf, spine].
         working_lanes = lane_count[self.pairs.target[pair], spine]
         down_lane = (rng.random(len(pair)) * working_lanes).astype(np.int64)
@@ -168,6 +173,8 @@ def _draw_counts(hashed: LeafSpineHash, draws: int, rng: np.random.Generator) ->
     kinds, uplinks = probability.shape
     subflows_of_pair = pairs.count * hashed.subflows
 
+    # The subflows by [draw, leaf, uplink]. Those that arrive at a leaf are counted by the uplink on
+    # which they left their source, since that determines the spine.
     up_count = np.zeros((draws, fabric.leaves, uplinks), dtype=np.int64)
     down_count = np.zeros_like(up_count)
     directions = (up_count, pairs.source), (down_count, pairs.target)
