@@ -87,6 +87,7 @@ def solve_cpsat(
     if model.proto.has_floating_point_objective():
         raise ValueError("CP-SAT needs a whole-number objective; scale and round its coefficients")
 
+    # Note the kind of program and the solver, so that the answer can name them.
     record("constraint program", "cpsat", "OR-Tools")
     relay = _CallbackRelay(_ScaledObjective(model, scale), on_solution, on_bound)
     return _solve(model, relay, run, options or {}, blank)
@@ -107,14 +108,15 @@ def _solve(
     with _stop_watcher(run, solver.stop_search):
         code = solver.solve(model, _callback(relay))
 
+    # `verdict` translates CP-SAT's code, or raises `BackendError` with the detail if it is an error.
     error_detail = model.validate() if code == cp_model.MODEL_INVALID else tail.text
     status, _ = verdict("cpsat", code.name, error_detail)
-    blank = replace(blank, log=tail.text)
+    logged = replace(blank, log=tail.text)
     if status is Status.INFEASIBLE:
-        return replace(blank, status=status)
+        return replace(logged, status=status)
 
     reason = _stopped_by(solver.response_proto, solver.parameters, run)
-    return _outcome(solver.response_proto, status, relay, replace(blank, stopped_by=reason), run)
+    return _outcome(solver.response_proto, status, relay, replace(logged, stopped_by=reason), run)
 
 
 class _ScaledObjective:
@@ -184,6 +186,7 @@ def _set_parameters(parameters: Any, run: Run, options: Mapping[str, Any]) -> No
     settings: dict[str, Any] = {
         "num_workers": workers,
         "random_seed": run.seed % 2**31,
+        # The run's gap is relative to the bound, and CP-SAT's to the objective.
         "relative_gap_limit": gap_of_objective(run.budget.gap),
         "absolute_gap_limit": 0.0,
         "log_search_progress": True,
@@ -216,13 +219,17 @@ def _gets_ctrl_c() -> bool:
 def _outcome(
     response: Any, status: Status, relay: _CallbackRelay, blank: Outcome, run: Run
 ) -> Outcome:
-    """Add the solution and the bound to `blank`, which has the reason for an early stop."""
+    """Return `blank` with the solution and the bound of CP-SAT's response.
+
+    `blank.stopped_by` is the presumed reason for an early stop. It is kept only if the search did
+    stop early.
+    """
     if status is Status.UNKNOWN:
         # Without a solution the response says 0, whether or not that is a bound.
         return replace(blank, bound=relay.best_bound)
 
     values = _values(response)
-    if not relay.objective.exists:
+    if not relay.objective.exists:  # Without an objective, any solution is optimal.
         return replace(blank, status=Status.OPTIMAL, stopped_by=None, values=values)
 
     objective = relay.objective.value(response.objective_value)
@@ -251,6 +258,7 @@ def _stopped_by(response: Any, parameters: Any, run: Run) -> StopReason:
 
     # CP-SAT stops a little before its own limits, which may be shorter than that of the run.
     # Any earlier stop is taken for a Ctrl-C that CP-SAT caught.
+    # Deterministic time is CP-SAT's measure of work, which has a limit of its own.
     wall_threshold = _NEAR_LIMIT * parameters.max_time_in_seconds - _EARLY_SECONDS
     work_threshold = _NEAR_LIMIT * parameters.max_deterministic_time
     if response.wall_time >= wall_threshold or response.deterministic_time >= work_threshold:

@@ -3,6 +3,10 @@
 A `Cluster` is a set of identical nodes, with one entry of `nics` for each network (fabric) that
 they attach to. `Scattered` is an alternative to clusters: single devices, with matrices of the
 latency and bandwidth between them. The docstrings of the fields become the user's reference.
+
+The times of layers are either measured by the user (*profiled*), or predicted from a `model` by a
+cost model, whose constants are a `Calibration`. A new solve takes cost model 2. The simpler cost
+model 1 remains, so that files which state `cost_model: 1` keep their predictions.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -48,8 +52,8 @@ __all__ = [
 
 _USEFUL_PEAK_SHARE = 0.05
 _USEFUL_MEMORY_SHARE = 0.1
-"""Old GPUs are worth giving up FlashAttention for only if they have this share of all FLOP/s, or
-this share of all memory. Both are tuning values."""
+"""A job that uses *old* GPUs, which lack bf16, must do without FlashAttention. That pays only if
+they have the first share of all FLOP/s, or the second of all memory. Both are tuning values."""
 
 
 class Gpu(Record):
@@ -58,7 +62,7 @@ class Gpu(Record):
     name: Text = "gpu"
     """Name used by layer profiles."""
     memory: Size
-    """Capacity; see `limits.memory_share`."""
+    """Memory capacity, of which a plan may use the fraction `limits.memory_share`."""
     peak: Compute | None = None
     """Peak dense 16-bit FLOP/s; not needed for profiled layers."""
     peak_8bit: Compute | None = None
@@ -70,10 +74,12 @@ class Gpu(Record):
     link_bandwidth: Rate = 300e9
     """Bandwidth to the other GPUs of its node, per direction."""
     link: LinkKind = "switch"
-    """With `mesh` and `pcie`, `link_bandwidth` is an upper limit, and results warn of that. With
-    `measured` it is the bus bandwidth of nccl-tests, and the default `link_efficiency` is 1."""
+    """How the GPUs of a node are connected. With `mesh` and `pcie`, `link_bandwidth` is an upper
+    limit, and results warn of that. With `measured`, it is the bus bandwidth of nccl-tests, and the
+    calibration's `link_efficiency` is 1 by default."""
     package: Package | None = None
-    """If the GPU is one die of a package: a group inside the package gets its bandwidth."""
+    """For a GPU that is one die of a package, as in an MI250X. GPUs that communicate only within
+    the package do so at its bandwidth."""
 
 
 class Cluster(NamedRecord):
@@ -92,11 +98,13 @@ class Cluster(NamedRecord):
     nics: tuple[Nic, ...] = Field(default=(), max_length=32)
     """One entry per fabric."""
     switches: Mapping[Name, tuple[Switch, ...]] = {}
-    """The oversubscribed leaves and pods by fabric, as derived from `cluster.fabrics`."""
+    """For each fabric, the leaf switches and pods whose uplinks are oversubscribed, as derived from
+    `cluster.fabrics`."""
     calibration: Annotated[Calibration, named("calibrations", Calibration)] | None = None
-    """Constants, or `a100`, `a100_one_node`, `h100` or `ideal`. If not given: `ideal` for profiled
-    layers, and for a `model` those shipped for the GPU and the framework. Cost model 1 takes `h100`
-    above 500 TFLOP/s, else `a100`."""
+    """The constants of the cost model, or the name of a set: `a100`, `a100_one_node`, `h100` or
+    `ideal`. By default, profiled layers take `ideal`, and a `model` takes the constants shipped for
+    the GPU and the framework. With `cost_model: 1`, a `model` instead takes `h100` for a GPU above
+    500 TFLOP/s, and otherwise `a100`."""
     speed: Factor = 1.0
     """Relative speed, by which layer times are divided; for example 0.8 for stragglers."""
     hosts: tuple[Name, ...] = ()
@@ -118,6 +126,7 @@ class Cluster(NamedRecord):
 
     def default_calibration(self) -> Calibration:
         """Return the constants of cost model 1 where `calibration` is not given."""
+        # `edition` is the version of the built-in tables with which this record was validated.
         return default_calibration(self.gpu.peak, self.gpu.link, self.edition)
 
     def constants(self, framework: Framework | None) -> Calibration:

@@ -69,10 +69,12 @@ def missing_inputs(instance: HierarchicalSharding, number: int) -> Iterator[Plan
     view = instance.view
     schedule = view.schedules[number]
 
-    # `path` is the section in which the user describes the step.
+    # `path` is the section in which the user describes the step: a `batch` from which the schedules
+    # are derived, a list of `schedules`, or fixed values directly under `training`.
     path = "training"
     if instance.training.batch is not None:
         path = "training.batch"
+        # The caveats say how far the batch's estimated values are validated on this GPU.
         for caveat in instance.training.batch.caveats:
             yield PlanWarning(code="estimate-uncertain", field="job.step_time", message=caveat)
     elif instance.training.schedules:
@@ -88,6 +90,7 @@ def missing_inputs(instance: HierarchicalSharding, number: int) -> Iterator[Plan
             f"so a real step takes longer. Set {fields}.",
         )
 
+    # `view.memory` is the limit in bytes per device, or `None` if memory is unlimited.
     if view.memory is not None and not schedule.activations:
         yield PlanWarning(
             code="activation-memory-missing",
@@ -104,7 +107,7 @@ def recomputation_notes(instance: HierarchicalSharding, number: int) -> tuple[st
         return ()
 
     chosen = batch.recomputation_of(number)
-    if chosen.activations == 1:  # All activations are kept.
+    if chosen.activations == 1:  # This is the fraction that is kept, so nothing is recomputed.
         return ()
     return (
         f"The plan needs {chosen.name} recomputation. The exports `fsdp2` and `megatron-fsdp` "
@@ -117,22 +120,25 @@ def framework_costs(
 ) -> Iterator[PlanWarning]:
     """Yield warnings that no framework runs a plan, or that one needs more memory or traffic.
 
-    `shares` is the plan, and `terms` are its bytes per device by kind, such as `gradients`.
+    `shares` is the plan, as groups of layers with one sharding each. `terms` are its bytes per
+    device by kind, such as `gradients`.
     """
     if has_no_framework(view, shares):
         yield NO_FRAMEWORK
     if view.counts_framework_memory:
-        # Under `policy.as_exported`, the plan's memory already includes the framework's overhead,
-        # and plans that would send more are excluded. Neither warning below can apply.
+        # The user has set `policy.as_exported`, so the plan's memory already includes the
+        # framework's overhead, and plans that would send more are excluded.
         return
 
+    # The extra bytes of each framework that the user allows and that can run the plan.
     overhead_by_framework = overheads(view, shares, terms)
     planned = sum(terms.values())
     for name, extra in overhead_by_framework.items():
         if extra and not peak_memory.fits(view, planned, extra):
             yield out_of_memory(view, name, planned, extra)
 
-    # DeepSpeed's `BF16_Optimizer` all-reduces the gradients that the plan reduce-scatters.
+    # At ZeRO stage 1 with gradients wider than the parameters, DeepSpeed uses its `BF16_Optimizer`.
+    # That all-reduces the gradients which the plan reduce-scatters.
     is_deepspeed = any(name.startswith("deepspeed") for name in overhead_by_framework)
     if is_deepspeed and peak_memory.uses_bf16_optimizer(view, shares[0].sharding):
         yield SENDS_MORE
@@ -141,7 +147,9 @@ def framework_costs(
 def out_of_memory(view: View, framework: str, planned: float, extra: float) -> PlanWarning:
     """Return the warning that `planned` bytes plus a framework's `extra` exceed the limit."""
     assert view.memory is not None
-    needed = planned - view.reserve + extra  # The framework may use the reserve.
+    # `planned` includes `view.reserve`, the bytes set aside for whatever is not modelled. The
+    # framework may use those for its `extra`.
+    needed = planned - view.reserve + extra
 
     # Suggest the settings under which the next search leaves enough memory for this framework.
     changes = []

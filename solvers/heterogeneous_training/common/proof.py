@@ -32,10 +32,14 @@ CHECK_STEPS = 10 * STEPS_PER_SECOND
 _SHORT_SHARE = 0.2
 """The share of that effort for a bound that leaves a gap; a tuning value."""
 _BISECTIONS = 3
+"""The attempts at weaker values, if the search's own bound takes too long to verify."""
 
 
 class WorkBoundIncumbent(Incumbent[Plan]):
-    """An incumbent that reports its plans with the work bound, which is cheap to verify."""
+    """The best plan of a search, which is reported with the bound of a `WorkCertificate`.
+
+    The search may stop at the relative `gap`, and `tolerance` is the relative rounding error.
+    """
 
     def __init__(
         self, work_bound: float, run: Run, gap: float = 0.0, tolerance: float = 0.0
@@ -74,8 +78,9 @@ def certify_bound(
     if bound <= verified:
         return answer
 
-    # The enumeration runs twice: here, and later in the verifier. So an attempt gets a quarter of
-    # the remaining time, and all attempts together get half. `MAX_STEPS` is the verifier's limit.
+    # The enumeration runs twice: here, and later in the verifier. So all attempts here get half of
+    # the remaining time (`proof_run`). One attempt gets at most a quarter of that remaining time,
+    # and at most half of `MAX_STEPS`, the effort at which the verifier gives up.
     max_steps: float = CHECK_STEPS
     seconds_left = run.remaining()
     if seconds_left is not None:
@@ -93,6 +98,8 @@ def certify_bound(
     too_hard = bound  # The lowest value whose enumeration did not finish.
     with contextlib.suppress(StoppedError):
         for share in shares:
+            # The enumeration raises `SpentError` when it has used these steps, and `StoppedError`
+            # when `proof_run` ends.
             effort = Effort(share * max_steps, proof_run.check)
             try:
                 # Only the effort matters here. A faster plan would be a defect of the search,
@@ -101,6 +108,7 @@ def certify_bound(
             except SpentError:
                 too_hard = value
             else:
+                # A certificate without a value claims that no plan exists.
                 claim = value if value < math.inf else None
                 certificate = ExhaustionCertificate(value=claim, steps=effort.steps)
                 answer = replace(answer, certificate=certificate, infeasible=claim is None)
@@ -109,7 +117,8 @@ def certify_bound(
                     return answer
             value = (verified + too_hard) / 2
 
-    # `bound` itself could not be certified, so it is only reported by the solver.
+    # `bound` itself could not be certified, so it is only reported by the solver. On clusters, it
+    # holds only for placements that fill one cluster after another, which `SCOPE` tells the user.
     answer = replace(
         answer,
         solver="the dynamic program",

@@ -3,10 +3,10 @@
 A selection is a mask over the m edges, each of which runs at its maximum rate. A subproblem
 includes some edges, excludes others, and may select `count` more of the undecided ones.
 
-Bounds come from embeddings, which place the graph's nodes at centred points x. By the Rayleigh
-quotient, lambda_2 is at most the sum over the selected edges (i, j) of their contributions, rate *
-|x_i - x_j|^2 / sum |x|^2. A subproblem's bound thus adds the contributions of its included edges
-and of its `count` best undecided ones.
+Bounds come from embeddings, which place the graph's vertices at centred points x. The contribution
+of an edge e = (i, j) is c_e = rate_e |x_i - x_j|^2 / sum_v |x_v|^2. By the Rayleigh quotient,
+lambda_2 <= sum_e c_e over the selected edges. A subproblem's bound thus adds the contributions of
+its included edges and of its `count` best undecided ones.
 
 A subproblem is bounded first by its parent's embedding, then by the dual of its own SDP relaxation.
 Reduced-cost fixing decides the edges whose other branch would be pruned. The search tree, with an
@@ -46,7 +46,11 @@ SEARCH_TIME_SHARE = 0.9
 
 @dataclass(slots=True)
 class EdgeBranchAndBound:
-    """The search state. Submit a first selection, then call `make_root` and `explore`."""
+    """The search state. Submit a first selection, then call `make_root` and `explore`.
+
+    A `Node` of the search tree has a subproblem, its bound, and the index in `embeddings` of the
+    embedding that proves it. Once it has branched, it also has the `edge` and its two `children`.
+    """
 
     view: NetworkView
     run: Run
@@ -75,9 +79,11 @@ class EdgeBranchAndBound:
         That search prefers edges with a high `share`, such as their fractions in the relaxation.
         """
         subproblem = root_subproblem(self.view)
+        # The bound 0 is a placeholder until the embedding is stored.
         root = Node(subproblem, self._store(points), 0.0)
         root.bound = self.active_bound = self._bound(subproblem, root.embedding)
         if not self.should_stop():
+            # The local searches start from two rankings of the edges, and submit their selections.
             multi_start(self, subproblem, [share * self.view.max_rate, self.contributions[0]])
         return root
 
@@ -167,6 +173,7 @@ class EdgeBranchAndBound:
             self._close_leaf(node)
             return
 
+        # The SDP gives each edge a fraction, `share`, and its dual may give an embedding, `points`.
         relaxation = solve_relaxation(self.view, subproblem, self.cutoff, stop=self.should_stop)
         if relaxation is not None and relaxation.points is not None:
             embedding = self._store(relaxation.points)
@@ -245,7 +252,7 @@ class EdgeBranchAndBound:
         """Split a node on one edge; `share` holds the fractions of its relaxation, if solved."""
         undecided = np.flatnonzero(node.subproblem.undecided)
         if not len(undecided) or node.subproblem.count <= 0:
-            self._push(node)
+            self._push(node)  # One selection is left, so its next expansion closes it as a leaf.
             return
 
         if share is None:
