@@ -3,6 +3,10 @@
 A phase lists transfers between servers, which are divided here into flows between their ports. A
 port, or host, is one NIC, and rail k connects port k of every server. A step also records the
 number of connections per flow, which ECMP hashes independently.
+
+A phase is identified by its name. `data` (the data-parallel ring) and `experts` (their all-to-all)
+are generated from the job's sizes, as are the rings and all-to-alls that `training.other` names.
+`training.flows` maps the names of further phases to transfers that are listed one by one.
 """
 
 import numpy as np
@@ -27,17 +31,20 @@ def training_steps(workload: Workload, topology: LeafSpine | Graph) -> tuple[Ste
     leaf = host_switches(topology)
 
     steps = []
+    # The job runs on `training.nodes` servers, or on all if that is not given.
     for phase in phases(training, training.nodes or len(servers)):
+        # `topology.domains` lists the NVLink domains that span several servers.
         if topology.domains and _is_ring_collective(training, phase.name):
             # NCCL runs one copy of a ring per NIC, and the copies leave an NVLink domain through
             # different servers. A hop between two domains is therefore spread over these servers.
             domain_of_server = host_domains(topology)[ports[:, 0]]
             phase = spread_rings(phase, domain_of_server)
 
+        # With the option `across_rails`, an all-to-all also joins ports on different rails.
         crosses_rails = bool(training.across_rails) and _is_all_to_all(training, phase.name)
         flows = _flows_between_ports(phase, ports, leaf, crosses_rails=crosses_rails)
         connections = _training_connections(workload, training, phase.name)
-        steps.append(Step(phase.name, 1, flows, connections=connections))
+        steps.append(Step(phase.name, repeat=1, traffic=flows, connections=connections))
     return tuple(steps)
 
 
@@ -66,6 +73,7 @@ def _is_ring_collective(training: TrainingTraffic, name: str) -> bool:
 
 def _training_connections(workload: Workload, training: TrainingTraffic, name: str) -> int:
     """Return the connections of each flow in the named phase."""
+    # NCCL duplicates every ring, so a flow of a ring has two connections.
     if _is_generated_ring(training, name):
         return RING_CONNECTIONS
 
@@ -100,4 +108,4 @@ def _flows_between_ports(
     source = sending_ports.repeat(flows_per_port)
     target = np.tile(receiving_ports, flows_per_port).ravel()
     sizes = np.repeat(bytes_per_flow, active_ports * flows_per_port)
-    return Flows(leaf[source], leaf[target], sizes, source, target)
+    return Flows(leaf[source], leaf[target], sizes, source_host=source, target_host=target)

@@ -1,7 +1,9 @@
 """Attaches certificates to plans, and builds the answers for infeasible instances.
 
 A uniform plan shards all layers alike, and a mixed plan gives each layer its own sharding. The
-policy is the user's restrictions on the plans, such as the allowed frameworks.
+policy is the user's restrictions on the plans, such as the allowed frameworks, and `view.mixed`
+says whether it allows mixed plans. A schedule is a micro-batch size with a choice of recomputation.
+Functions named `why_...` return the reason why something is impossible, or `None` if it is not.
 
 Every method reports the strongest bound available: the enumerated uniform optimum or, if mixed
 plans are allowed, the Lagrangian bound. Failing that, it reports the all-reduce bound, by which no
@@ -47,7 +49,7 @@ from planner.solvers.hierarchical_sharding.common.uniform_optimum import (
 from planner.solvers.hierarchical_sharding.search.relaxation import tighten_lowest_bound
 
 DP_SOLVER_NAME = "tables over totals"
-"""Reported as the solver if there are too many plans to verify the optimum."""
+"""The name under which answers report the dynamic program, if its optimum cannot be verified."""
 
 
 def memory_infeasibility(view: View) -> Answer | None:
@@ -80,8 +82,8 @@ def why_no_exact_search(view: View) -> str | None:
 def smallest_allowed(view: View) -> float | None:
     """Return the least memory of any plan that the policy allows, or `None` without plans.
 
-    For mixed plans a limit on communicators counts within each layer only, which may leave the
-    value too small, never too large.
+    The user may limit the number of process groups (communicators). For mixed plans, that limit is
+    applied to each layer alone, so the result is then only a lower bound.
     """
     if view.mixed:
         return min_allowed_memory(view)
@@ -89,7 +91,8 @@ def smallest_allowed(view: View) -> float | None:
     optimum = find_optimum(view)
     if optimum is None or not len(optimum.front):
         return None
-    return float(optimum.front.memory[0])  # The Pareto front is sorted by memory.
+    # `front` is the Pareto front of the uniform plans in memory and time, sorted by memory.
+    return float(optimum.front.memory[0])
 
 
 def excluded_by_policy(view: View) -> Answer | None:
@@ -141,8 +144,9 @@ def lagrangian_certificate(view: View, run: Run) -> ShardingCertificate | None:
     if branches is None:
         return None
 
-    # Each branch fixes a schedule and the buffer sizes, and the lowest of their bounds holds for
-    # all mixed plans. `uniform_bound` covers the frameworks that cannot shard layers differently.
+    # The mixed plans are divided into branches, each with one schedule and fixed sizes of the
+    # communication buffers. The lowest bound of any branch holds for them all. Frameworks that run
+    # only uniform plans have the separate `uniform_bound`. If both are infinite, no plan exists.
     weakest = tighten_lowest_bound(branches, run)
     if min(weakest.bound, branches.uniform_bound) == float("inf"):
         return None
@@ -166,15 +170,21 @@ def fallback_answer(instance: HierarchicalSharding, run: Run) -> Answer:
 
 
 def smallest_plan(view: View) -> MixedPlan:
-    """Return the allowed mixed plan of least memory; every class must have an option."""
+    """Return the allowed mixed plan of least memory.
+
+    A class is a set of identical layers, and its options are the shardings that the policy allows
+    it. Every class must have at least one. The *state* is the parameters, gradients and optimizer.
+    """
     # All layers share the communication buffers, so their sizes are chosen first.
     options = all_options(view)
+    # The least bytes of state under each choice of buffer sizes.
     state_by_buffers = min_state_bytes(view, options)
     buffers = min(state_by_buffers, key=lambda sizes: state_by_buffers[sizes] + sizes.memory(view))
 
     # Each layer class then takes its smallest sharding that needs no larger buffers.
     shares = []
     for choices in options:
+        # `terms` is [sharding, kind of cost], and its column `STATE` has the bytes of state.
         state = np.where(buffers.allows(choices), choices.terms[:, STATE], np.inf)
         sharding = choices.sharding(int(state.argmin()))
         shares.append(Share(layer=choices.layer.name, count=choices.layer.count, sharding=sharding))

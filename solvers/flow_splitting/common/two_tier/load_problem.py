@@ -2,7 +2,7 @@
 
 The LP divides the demand of each pair of leaves among the spines, so as to minimise the largest
 load / rate of a link. It has one variable (column) for each pair and spine whose uplink and
-downlink both work. `formulation/fabric_lp.py` builds it from a `LoadProblem`.
+downlink both work. A link's capacity is its rate, so load / rate is a time.
 """
 
 import functools
@@ -25,20 +25,20 @@ class LoadProblem:
     """
 
     source: IntArray
-    """Leaf[pair] the traffic comes from."""
+    """The leaf that sends, for each pair."""
     target: IntArray
-    """Leaf[pair] the traffic goes to."""
+    """The leaf that receives, for each pair."""
     amount: FloatArray
-    """Amount[pair], above zero."""
+    """The demand of each pair, which is positive."""
     up: FloatArray
-    """Rate[leaf, spine] upwards; 0 where there is no link."""
+    """The rates of the uplinks, as [leaf, spine]; 0 where there is no link."""
     down: FloatArray
-    """Rate[leaf, spine] downwards."""
+    """The rates of the downlinks, also as [leaf, spine]."""
 
     @functools.cached_property
     def choices(self) -> tuple[IntArray, IntArray]:
         """The pair and the spine of every variable of the LP, sorted by pair."""
-        width = np.minimum(self.up[self.source], self.down[self.target])
+        width = np.minimum(self.up[self.source], self.down[self.target])  # [pair, spine]
         pair, spine = np.nonzero(width)
         return pair, spine
 
@@ -50,7 +50,11 @@ class LoadProblem:
         return int(path_widths(self.source, self.target, has_uplink, has_downlink).sum())
 
     def degree(self) -> float:
-        """Return the degree bound: the largest demand over capacity of a leaf or a leaf pair."""
+        """Return the degree bound, a lower bound on the optimum of the LP.
+
+        It is the longest time that a leaf needs to send or to receive on all its links, or that a
+        pair needs on all its paths.
+        """
         leaves = len(self.up)
         sent = sum_by(self.source, self.amount, leaves)
         received = sum_by(self.target, self.amount, leaves)
