@@ -89,7 +89,7 @@ class Method:
         """Whether `planner methods` shows it: a baseline, or an answer that `auto` cannot give."""
         if self.instead is not None or self.duplicates_auto:
             return False
-        # `auto` can start with a method that has its own `fits`, and continue with one that follows.
+        # `auto` may start with a method that sets `fits`, or continue with one that sets `follows`.
         is_part_of_auto = self.fits is not _never_fits or self.follows is not None
         return self.proves == "baseline" or not is_part_of_auto
 

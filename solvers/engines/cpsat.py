@@ -108,7 +108,7 @@ def _solve(
     with _stop_watcher(run, solver.stop_search):
         code = solver.solve(model, _callback(relay))
 
-    # `verdict` translates CP-SAT's code, or raises `BackendError` with the detail if it is an error.
+    # `verdict` translates CP-SAT's code. For an error, it raises `BackendError` with the detail.
     error_detail = model.validate() if code == cp_model.MODEL_INVALID else tail.text
     status, _ = verdict("cpsat", code.name, error_detail)
     logged = replace(blank, log=tail.text)

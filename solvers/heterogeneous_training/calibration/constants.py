@@ -120,7 +120,7 @@ def _expected_errors(samples: Sequence[Sample], held_out_errors: FloatArray) -> 
         members = [index for index, other in enumerate(kinds) if other == kind]
         mean_error = float(np.abs(held_out_errors[members]).mean())
 
-        # The error is never reported below `NOISE`, a few per cent. With few groups, the lower limit
+        # The result is at least `NOISE`, a few per cent. With few groups, the lower limit
         # is instead the expected error of the starting constants, if they state one.
         min_error = NOISE
         if len({runs[index].group for index in members}) < MIN_GROUPS_FOR_ERROR:

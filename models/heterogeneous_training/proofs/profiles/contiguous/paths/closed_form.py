@@ -98,7 +98,7 @@ class SailorPaths(OverlappingPaths):
 
         # Each `delay` moves to the next stage. That of the last stage is 0, and wraps round.
         loads = stages.work + suffix.busy + np.roll(suffix.delay, 1, axis=0)
-        # The prefix holds the part of the first stage's load that comes from the boundary before it.
+        # The prefix holds the load that its last boundary adds to the suffix's first stage.
         peak = np.maximum(loads.max(axis=0), loads[0] + prefix[_LAST_LOAD])
         with_peak = np.maximum(prefix[_WITH_PEAK], prefix[_LOAD_SUM] + (self.batches - 1) * peak)
 
