@@ -21,12 +21,15 @@ USUAL_LOAD = EXPERT_LOADS[0]
 def tolerated_imbalance(iteration: Iteration) -> float:
     """Return the multiple of the mean expert load at which the first GPU reaches its memory limit.
 
-    The GPU has that load in all its layers at once. The result is infinite if even the worst
-    routing fits.
+    `iteration` is the predicted training step of a plan. The GPU has that load in all its layers
+    at once. The result is infinite if even the worst routing fits.
     """
     view = iteration.view
     plan = iteration.plan
     model = view.transformer
+
+    # The highest load that any routing can cause, at the expert-parallel degree `plan.expert`. A
+    # dense model counts as having one expert.
     worst_load = float(
         worst_expert_load(plan.expert, model.experts or 1, model.experts_per_token or 1)
     )
@@ -39,13 +42,15 @@ def tolerated_imbalance(iteration: Iteration) -> float:
     probe_load = min(planned_load if planned_load > 1 else USUAL_LOAD, worst_load)
     training = view.training.model_copy(update={"expert_load": probe_load})
 
-    # A `memory_share` below the default is headroom that the user has set aside for imbalance.
+    # A `memory_share` below the default is headroom that the user has set aside for imbalance,
+    # so the probe may use it. `view.given` is the user's input.
     memory_share = max(view.given.limits.memory_share, Limits().memory_share)
     limits = view.given.limits.model_copy(update={"memory_share": memory_share})
     probe = Iteration(view.with_fields(training=training, limits=limits), plan, simulate=False)
 
-    # A stage needs `memory` bytes at a load of 1, and `headroom` more at the probed load. Extend
-    # that line to `whole_limit`, the memory limit from which no headroom has been subtracted.
+    # A stage needs `memory` bytes at a load of 1, and `headroom` more at `probe_load`, so
+    #     bytes(load) = memory + headroom * (load - 1) / (probe_load - 1).
+    # Solve bytes(load) = `whole_limit`, the memory limit before any headroom is subtracted.
     tolerated = math.inf
     for stage in probe.stages:
         if stage.headroom > 0:
@@ -63,6 +68,7 @@ def routing_warnings(iteration: Iteration, *, is_calibrated: bool) -> Iterator[P
     tolerated = tolerated_imbalance(iteration)
 
     # If the user gives no load, the search chooses one, and may have settled for less than usual.
+    # A tolerated load below 1 means that not even balanced routing fits.
     lacks_headroom = iteration.view.training.chooses_expert_load and 1 <= tolerated < USUAL_LOAD
     if lacks_headroom:
         recomputes_all = all(stage.recompute == "full" for stage in iteration.plan.stages)

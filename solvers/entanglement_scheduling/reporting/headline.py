@@ -8,10 +8,9 @@ of its table, a remark, and labelled rows of details. There is one for each kind
   reservations: shortest routes in order of arrival, which is what a user gets without planning.
 - An allocation of memories for random requests is compared with an even allocation.
 
-A demand's rate counts delivered pairs if `view.counts_pairs`, and otherwise attempts, which may
-fail. Standing reservations need the former. `instance._against_reservations()` names a feature of
-the instance that rules them out, such as a jitter limit, or returns `None`. Rigid tasks are given
-by their qubit usage alone, and have no fidelity.
+`plan.demand` lists the admitted demands, and an `Outcome` has the plan's objective `value` and its
+metrics. A demand's rate counts delivered pairs if `view.counts_pairs`, and otherwise attempts,
+which may fail. Rigid tasks (`view.is_rigid`) are demands that are given by their qubit usage alone.
 """
 
 from collections.abc import Iterator
@@ -52,6 +51,7 @@ NO_BASELINE = (
     "There is no baseline: plain reservations cannot be used here, and the published scheduler "
     "would leave some communication qubits idle."
 )
+"""The remark for a timetable that has no fair baseline; the published scheduler is EDF."""
 NOTABLE_GAP = 1.2
 """Ratio of requested to admitted value above which other protocols are mentioned; tuning value."""
 
@@ -73,7 +73,7 @@ def _allocation(
     """Return the headline of an allocation of memories for random requests."""
     memories = f"{plan.memories.sum():,} memories"
     routers = counted(len(plan.routers), "router")
-    if instance.view.network.spare > 0:
+    if instance.view.network.spare > 0:  # A budget has qubits beyond the nodes' minimums.
         decision = f"Share {memories} among {routers}, {span(plan.memories)} each"
         reason = ""
         baselines = [Baseline(name="an even allocation", method="even")]
@@ -103,7 +103,7 @@ def headline(
     """Return the headline of a timetable; `by_kind` passes other plans to their own functions."""
     view = instance.view
     admitted = len(plan.demand)
-    slots = counted(view.hyperperiod, "slot")
+    slots = counted(view.hyperperiod, "slot")  # One cycle; a slot lasts `view.slot` seconds.
     cycle = slots if view.is_rigid else readable(view.hyperperiod * view.slot, DURATION)
     parts = serving_headline(view, plan, outcome, f"in a cycle of {cycle}")
 
@@ -121,15 +121,18 @@ def headline(
     # EDF ties each demand to fixed qubits, so it can leave qubits idle at a node that has several.
     # With such nodes, EDF is quoted only if plain reservations, which can use all of a node's
     # qubits, are quoted too.
-    has_reservations = view.counts_pairs and not instance._against_reservations()
-    is_edf_fair = view.is_rigid or view.network.communication.max() == 1 or has_reservations
+    # These need rates of delivered pairs. `_against_reservations` names any other feature that
+    # rules them out, such as a jitter limit, or returns `None`.
+    allows_reservations = view.counts_pairs and not instance._against_reservations()
+    is_edf_fair = view.is_rigid or view.network.communication.max() == 1 or allows_reservations
     wants_edf = admitted > 0 and is_comparable and is_edf_fair
 
     # EDF must be quick in the plan's periods, or else be free to choose periods of its own.
     can_run_edf = suits_edf(instance) or may_choose_periods(instance)
     is_too_large = (wants_edf and not can_run_edf) or len(view.demands) > MAX_COMPARED
 
-    # Under a qubit budget, the search has already planned a baseline, which replaces EDF.
+    # Under a qubit budget, the search has already planned an even allocation, which replaces EDF.
+    # EDF is passed on as a function, so that it is planned only when it is needed.
     baselines = []
     edf_baseline = None
     even_value = outcome.baselines.get("even_allocation")
@@ -148,15 +151,19 @@ def headline(
     )
     if not is_edf_fair and not baselines and instance._against_reservations():
         parts = with_remark(parts, NO_BASELINE)
+
+    # This metric counts the demands that miss their fidelity after decoherence in the memories.
     if below_fidelity := outcome.metrics.get("below_fidelity"):
         subject = "it" if len(view.demands) == 1 else f"{below_fidelity:,}"
         missed = f"{subject} will miss the minimum fidelity"
         parts = replace(parts, decision=f"{parts.decision}, though {missed}")
-    return with_comparison(view, plan, parts, outcome, "reservations", edf_baseline)
+    return with_comparison(
+        view, plan, parts, outcome, other_mode="reservations", edf_baseline=edf_baseline
+    )
 
 
 def _edf_baseline(instance: EntanglementScheduling) -> Baseline:
-    """Return earliest deadline first: as published where rates count attempts, otherwise tuned."""
+    """Return the EDF baseline: as published if rates count attempts, else with tuned periods."""
     if not instance.view.counts_pairs:
         return Baseline(name=EDF, method="rcpsp_np_edf", plan=lambda: edf_plan(instance))
     best = in_best_periods(instance)
@@ -174,7 +181,7 @@ def _caveats(view: View, admitted: int, outcome: Outcome) -> Iterator[str]:
     may_admit_more = outcome.bound_scope and not view.is_rigid and admitted < len(view.demands)
     if may_admit_more:
         restriction = "uses one of the protocols that the planner tried"
-        if view.instance.limits.periods:
+        if view.instance.limits.periods:  # The period of each demand has been fixed.
             restriction = f"repeats at the interval chosen here, and {restriction}"
         yield f"The bound assumes that each demand {restriction}."
     if may_admit_more and demand_values(view).sum() > NOTABLE_GAP * outcome.value:
@@ -193,6 +200,7 @@ def figures(instance: EntanglementScheduling, plan: Plan, outcome: Outcome) -> F
     return Figures(
         plan=description,
         figures=[outcome.objective, "admitted", "goodput"],
+        # The first figure ranks the plans, and `second` is shown beside it.
         second=None if outcome.objective == "demands" else "admitted",
         headings={"admitted": "demands"},
     )

@@ -1,7 +1,7 @@
-"""The LP of splittable flows in one step on two tiers, as sparse arrays for HiGHS.
+"""The LP of splittable flows on a leaf-spine fabric, as sparse arrays for HiGHS.
 
 Sets
-    f   flows between leaves, of size D[f]; the searches merge those of a pair of leaves
+    f   flows between leaves, of size D[f] (`problem.amount`); one for each pair of leaves
     k   spines with working links to both leaves of a flow
     e   uplinks and downlinks, of rate c[e]; parallel links count as one
 
@@ -12,7 +12,7 @@ Variables
 Objective
     minimise step_time
 
-Constraints, numbered as in `program.py`
+Constraints
     (1) assignment   sum over k of share[f, k] = 1                                     for each f
     (2) capacity     sum over (f, k) on e of D[f] share[f, k] / (c[e] R) <= step_time  for each e
 
@@ -42,7 +42,7 @@ class FabricLp:
     lower_bound: float
     """Lower limit of the last variable, in units of `reference`."""
     reference: float
-    """The time that scales the loads."""
+    """The reference time R."""
     links: IntArray
     """Which link each capacity row stands for: uplinks [leaf, spine] flat, then downlinks."""
 
@@ -60,14 +60,17 @@ class _Rows(NamedTuple):
 def build_fabric_lp(
     problem: LoadProblem, reference: float, *, lower_bound: float = 0.0
 ) -> FabricLp:
-    """Assemble the LP. Its columns are the shares in the order of `problem.choices`, then the time.
+    """Assemble the LP. Its columns are the shares, and then the step time.
 
     Parameters
     ----------
+    problem
+        Its `source` and `target` are the leaves of each flow, and `up` and `down` the link rates
+        by [leaf, spine]. `choices` is two arrays: the flow and the spine of each share.
     reference
-        A time above zero in the order of magnitude of the optimum.
+        R, a time above zero in the order of magnitude of the optimum.
     lower_bound
-        Times below this are as good as this one (the NIC bound, say).
+        A time that the step takes in any case, such as that of the busiest NIC.
     """
     from scipy.sparse import csr_matrix
 
@@ -98,10 +101,11 @@ def assignment_rows(problem: LoadProblem) -> _Rows:
 def capacity_rows(problem: LoadProblem, reference: float) -> tuple[_Rows, IntArray]:
     """(2) No link is busy for longer than the step; also return the link of each row."""
     flow, spine = problem.choices
-    shares = len(flow)
+    share_count = len(flow)
     spines = problem.up.shape[1]
 
-    # Only the links that some flow can use get a row.
+    # Number the two links of each share as in `FabricLp.links`. Only these links get a row. `row`
+    # and `busy_time` have an entry for the uplink of every share, and then for every downlink.
     up_link = problem.source[flow] * spines + spine
     down_link = problem.up.size + problem.target[flow] * spines + spine
     links, row = np.unique(np.concatenate([up_link, down_link]), return_inverse=True)
@@ -112,7 +116,9 @@ def capacity_rows(problem: LoadProblem, reference: float) -> tuple[_Rows, IntArr
     # its two links, and the step time is in every row.
     rows = _Rows(
         row=np.concatenate([row, np.arange(len(links))]),
-        column=np.concatenate([np.tile(np.arange(shares), 2), np.full(len(links), shares)]),
+        column=np.concatenate(
+            [np.tile(np.arange(share_count), 2), np.full(len(links), share_count)]
+        ),
         value=np.concatenate([busy_time, np.full(len(links), -1.0)]),
         lower=np.full(len(links), -np.inf),
         upper=np.zeros(len(links)),

@@ -51,7 +51,7 @@ def mandatory_reasons(view: View) -> tuple[Reason, ...]:
     if not blamed:
         blamed = mandatory[-1:]
 
-    # The other mandatory demands each hold their smallest candidate.
+    # The other mandatory demands each hold the memories (nodes,) of their smallest candidate.
     held = memories_held(view, ())  # Zero at every node.
     for j in set(mandatory) - set(blamed):
         held += candidates_of(view, j)[0].held
@@ -59,9 +59,10 @@ def mandatory_reasons(view: View) -> tuple[Reason, ...]:
 
 
 def with_reservation_reasons(view: View, reasons: tuple[Reason, ...]) -> tuple[Reason, ...]:
-    """Extend the `reasons` of an infeasible timetable by those of reservations, if allowed.
+    """Add to the `reasons` why no timetable exists the reasons why reservations fail too.
 
-    The reasons of reservations come first if each mandatory demand could have a reservation alone.
+    A timetable is the other kind of plan, in which demands take turns on the qubits. The added
+    reasons come first if each mandatory demand could have a reservation alone.
     """
     if not view.instance._allows_reservations:
         return reasons
@@ -91,6 +92,7 @@ def _split_rate(view: View, demand: int, held: IntArray) -> float:
     # The planner tries only some splits, so suggest the rate only if one of those fits.
     total = rounded_down(sum(rates))
     candidates = candidates_at(view, demand, total)
+    # `affords` tests whether the nodes can provide these numbers of qubits.
     fits = any(view.network.affords(held + candidate.held) for candidate in candidates)
     return total if fits else 0.0
 
@@ -98,7 +100,7 @@ def _split_rate(view: View, demand: int, held: IntArray) -> float:
 def lower_targets(view: View, demand: int, held: IntArray) -> str:
     """Return sentences on the rate and on the fidelity at which a demand fits the free qubits.
 
-    Each sentence begins with a space. The text is empty if lowering one target does not help.
+    Each sentence begins with a space. The text is empty if lowering neither alone helps.
     """
     # The largest reservation that fits on each route.
     largest = []
@@ -108,19 +110,20 @@ def lower_targets(view: View, demand: int, held: IntArray) -> str:
             largest.append((route, memories))
 
     text = ""
-    rate = max((route.rate(memories) for route, memories in largest), default=0)
-    if rate:
-        rate = max(rounded_down(rate), _split_rate(view, demand, held))
+    rate_on_one_route = max((route.rate(memories) for route, memories in largest), default=0)
+    if rate_on_one_route:
+        rate = max(rounded_down(rate_on_one_route), _split_rate(view, demand, held))
         text += f" It fits at {rate:g} pairs per second."
 
-    # The variants of a route differ in their link settings and direction.
+    # Find the highest fidelity at the demand's rate. The variants of a route differ in their link
+    # settings and direction. A promise is the predicted rate and fidelity, less safety margins.
     fidelity = 0.0
     for route, memories in largest:
         for variant in route.variants:
             promise = predicted(view, variant, memories).promised()
             if promise.rate >= view.demands[demand].rate:
                 fidelity = max(fidelity, promise.fidelity)
-    if fidelity > SEPARABLE_FIDELITY:
+    if fidelity > SEPARABLE_FIDELITY:  # Otherwise the pairs would not be entangled.
         text += f" It fits with `min_fidelity` {rounded_down(fidelity):g}."
     return text
 
@@ -169,8 +172,9 @@ def rejection(view: View, demand: int, held: IntArray, hint: str = "") -> Reason
     tried = f"Standing reservations on {counted(len(routes), 'candidate route')}"
     reason = partial(Reason, code="reservation-rejected", where=view.described(demand))
 
-    # If no number of qubits admits the demand, `missing` is `None`, and a target is at fault. That
-    # is the rate if the largest reservation on some route has the fidelity, and else the fidelity.
+    # If no number of qubits admits the demand, `missing` is `None`, and the demand asks too much.
+    # Its rate is blamed if the largest reservation on some route has the fidelity, and otherwise
+    # its fidelity. `spec.field` is the demand's path in the input.
     if not routes:
         field = "topology.links"
         message = "No links join its nodes."

@@ -2,16 +2,17 @@
 
 An *alternative* is one protocol of one demand. An admitted demand must start one alternative once
 in each of its *windows*, which last one period. Sets of alternatives are bit masks, in which bit a
-stands for alternative a.
+stands for alternative a. A *pool* is the communication or the storage qubits of one network node.
 
-The Lagrangian relaxation has a multiplier for each window. A partial schedule is valued thus:
+The Lagrangian relaxation schedules each *group* of pools separately, and has a multiplier for each
+group and window. A partial schedule is valued thus:
 
 1. An alternative pays the multipliers of all its windows in advance, which leaves its
    `reduced_value`. A demand that has not started counts with the best of these, its `surplus`.
 2. Each start gets the multiplier of its window back, as its `gain`. A demand that has started
    in all its windows therefore counts with its full value.
-3. The bound adds the most that later starts can gain: a longest path in the automaton of each
-   group of pools.
+3. The bound adds the most that later starts can gain. For each group, that is a longest path in
+   an automaton whose paths are the conflict-free sequences of starts.
 
 For example, an alternative of value 10 whose two windows have the multipliers 3 and 4 counts 3
 before its first start, then 6, and finally 10.
@@ -28,27 +29,33 @@ from planner.solvers.entanglement_scheduling.search.bounds.sequences.relaxation 
 
 
 class BeamTables:
-    """The values and permitted starts under the multipliers and fixings of one search node."""
+    """The values and permitted starts at one node of a branch-and-bound tree.
+
+    The node has `multipliers[group, window]`. Its `fixings` admit or reject some demands.
+    """
 
     def __init__(
         self, relaxation: LagrangianRelaxation, node: DualNode, rng: np.random.Generator
     ) -> None:
         windows = relaxation.windows
         self.shape = windows.shape.tolist()
+        """Per alternative, the index of its shape, which says when it holds which qubits."""
 
-        demand = windows.table.demand
-        period = windows.view.period[demand]
-        allowed = windows.allowed(node.fixings)
-        required = windows.required(node.fixings)
+        demand = windows.table.demand  # [alternative]
+        period = windows.view.period[demand]  # [alternative], in slots.
+        allowed = windows.allowed(node.fixings)  # [alternative, slot]: whether it may start.
+        required = windows.required(node.fixings)  # [demand]: whether it must be admitted.
 
-        # These arrays are indexed by [alternative, slot].
+        # These arrays are indexed by [alternative, slot]. An alternative's `slack` is its period
+        # minus its length.
         offset_in_window = np.arange(allowed.shape[1]) % period[:, None]
         is_first_slot = offset_in_window == 0
         is_last_start = offset_in_window == windows.slack[:, None]
         self.gain = _start_gains(relaxation, node, allowed)
         self.earlier_gains = _gains_of_earlier_windows(self.gain, is_first_slot)
 
-        # An optional demand can be rejected, so its surplus is at least zero.
+        # An optional demand can be rejected, so its surplus is at least zero. The reduced value of
+        # an alternative without any allowed start is minus infinity.
         reduced_value, best_reduced = relaxation.surplus(node.multipliers, allowed)
         surplus = np.where(required, best_reduced, np.maximum(best_reduced, 0.0))
         self.initial_value = float(surplus.sum())
@@ -66,7 +73,7 @@ class BeamTables:
         self.certain = self.required & bits_of(is_only_alternative)
         """The alternatives that every schedule must run."""
         self.possible = bits_of(np.isfinite(reduced_value))
-        """The alternatives that have a start in each of their windows."""
+        """The alternatives that have an allowed start."""
 
         self.allowed = [bits_of(flags) for flags in allowed.T]
         """Per slot, the alternatives that may start in it."""
@@ -85,6 +92,7 @@ def _start_gains(relaxation: LagrangianRelaxation, node: DualNode, allowed: Flag
     groups = zip(relaxation.paths, node.multipliers, relaxation.uses_group, strict=True)
     for paths, multipliers, uses_group in groups:
         paths.solve(multipliers, allowed)
+        # `uses_group` is a mask of alternatives, and `window[alternative, slot]` a window's index.
         gain += np.where(uses_group[:, None], multipliers[relaxation.windows.window], 0.0)
     return gain
 
@@ -108,10 +116,14 @@ def _signatures(
     """
     windows = relaxation.windows
     demand = windows.table.demand
+
+    # Each group gives every alternative a kind; those of one kind behave alike on its pools.
     kinds = [paths.kind for paths in relaxation.paths]
 
-    # Alternatives are equivalent if their columns of `traits` are equal.
+    # Alternatives are equivalent if their columns of `traits[trait, alternative]` are equal.
     traits = np.stack([windows.view.period[demand], windows.table.value, required[demand], *kinds])
-    _, job_class = np.unique(traits, axis=1, return_inverse=True)
-    signatures: list[int] = rng.integers(1 << 40, size=len(demand))[job_class.ravel()].tolist()
+    _, equivalence_class = np.unique(traits, axis=1, return_inverse=True)
+    signatures: list[int] = rng.integers(1 << 40, size=len(demand))[
+        equivalence_class.ravel()
+    ].tolist()
     return signatures
