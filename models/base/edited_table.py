@@ -16,6 +16,7 @@ from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.errors import InputError, refuse
 from planner.models.base.measures import Unit, unit_name
 
+# For each error code: its meaning, an example and the fix.
 INPUT_ERRORS = {
     "plan-table": (
         "A plan table lacks a column or a row, or a cell is not valid in its column.",
@@ -63,7 +64,7 @@ class EditedTable:
         self._rows = rows
         self._lines = lines
         self.unread = dict(enumerate(headings))
-        """The headings of the columns that no reader has asked for, by position."""
+        """The headings of the columns that have not been read so far, by position."""
 
         self._position: dict[str, int] = {}
         self._unit: dict[str, str | None] = {}
@@ -99,7 +100,8 @@ class EditedTable:
     def numbers(self, name: str, unit: Unit = "1", *, empty: float | None = None) -> FloatArray:
         """Return a column of finite numbers, whose heading must name `unit` or no unit.
 
-        An empty cell gets the value `empty`, or is an error if that is `None`.
+        The unit `1` is that of a pure number. An empty cell, which pandas gives as `nan`, gets the
+        value `empty`, or is an error if that is `None`.
         """
         texts = self.texts(name)
         if self._unit[name] not in (None, unit_name(unit)):
@@ -133,12 +135,12 @@ class EditedTable:
 
     def positions(self, name: str, known: Iterable[object]) -> IntArray:
         """Return the position of each cell of a column among the `known` names."""
-        position = {str(known_name): index for index, known_name in enumerate(known)}
+        index_of = {str(known_name): index for index, known_name in enumerate(known)}
         texts = self.texts(name)
         for row, text in enumerate(texts):
-            if text not in position:
-                raise self.unknown(row, name, text, position)
-        return np.array([position[text] for text in texts], dtype=np.int64)
+            if text not in index_of:
+                raise self.unknown(row, name, text, index_of)
+        return np.array([index_of[text] for text in texts], dtype=np.int64)
 
     def row_of_each(self, name: str, known: Sequence[str]) -> IntArray:
         """Return the row of each of the `known` names; each must occur once in column `name`."""
@@ -171,6 +173,7 @@ def _text(cell: Any) -> str:
 
 
 def _number(text: str) -> float | None:
+    """Return the finite number that a text spells, or else `None`."""
     try:
         number = float(text)
     except ValueError:

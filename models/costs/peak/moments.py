@@ -6,8 +6,9 @@ optimizer step, or while the model is loaded. `peak_memory` lists the bytes at e
 and takes the largest total. The buffers are those of PyTorch 2.13 under Hugging Face's Trainer;
 `tests/peers/test_trainer_memory.py` measures them.
 
-Values may be arrays, with one entry per layout. `only_if(condition, value)` is `value` where the
-condition holds, and otherwise 0.
+A `Memory` is a tuple of bytes by use, such as weights and activations. A `layout` is a choice of
+parallelism and sharding, and its `recipe` has the training options. Values may be arrays, with one
+entry per layout. `only_if(condition, value)` is `value` where the condition holds, and otherwise 0.
 """
 
 import numpy as np
@@ -34,9 +35,11 @@ def peak_memory(step: TrainingStep) -> tuple[Memory, Moment]:
 
 def _moments(step: TrainingStep) -> list[tuple[Moment, Memory]]:
     """Return each moment at which memory can peak, with all that the GPU holds then."""
+    # The state is the GPU's weights, gradients and optimizer state.
     state = step.state._replace(weights=step.state.weights + _other_model_bytes(step))
     buffers = _framework_buffers(step)
 
+    # List what the forward and backward passes hold, with each distinct kind of layer taken once.
     in_passes: list[tuple[Moment, Memory]] = [("loss", memory) for memory in at_loss(step)]
     for widths, layer in zip(step.widths.kinds, step.layer_states, strict=True):
         in_passes += in_layer(step, widths, layer)
@@ -60,11 +63,18 @@ def _moments(step: TrainingStep) -> list[tuple[Moment, Memory]]:
 
 
 def _other_model_bytes(step: TrainingStep) -> Values:
-    """Return the bytes of a frozen encoder and of a separate reference model."""
+    """Return the bytes of a frozen vision encoder and of a separate reference model.
+
+    Direct preference optimisation (DPO) compares the trained model with a frozen reference model.
+    The parameter counts `frozen_encoder` and `reference_parameters` are 0 if there is no such part.
+    """
     layout = step.layout
+
+    # A weight of the reference model has `autograd_bytes`, and FSDP divides it among the shards.
     per_parameter = step.autograd_bytes / (layout.shards if layout.uses_fsdp else 1)
     if layout.uses_trainer_fsdp and step.is_zero2:
-        # The reference model has no backward pass that would free its gathered weights.
+        # Under ZeRO-2, gathered 16-bit weights (`COMPUTED_BYTES` each) stay until the backward
+        # pass. The reference model has no backward pass that would free them.
         per_parameter = per_parameter + COMPUTED_BYTES
 
     encoder = COMPUTED_BYTES * layout.recipe.frozen_encoder
@@ -72,14 +82,21 @@ def _other_model_bytes(step: TrainingStep) -> Values:
 
 
 def _framework_buffers(step: TrainingStep) -> Buffers:
-    """Return the communication buckets, and the temporary copies of the optimizer."""
+    """Return the communication buckets, and the temporary copies of the optimizer.
+
+    The part `resident` stays throughout the step. The parts `backward` and `update` are added in
+    the backward pass and in the optimizer step.
+    """
     layout = step.layout
     recipe = layout.recipe
+
+    # The number of parameters that this GPU updates; none if the optimizer is offloaded.
     updated_on_gpu = only_if(
         recipe.offload == "none", step.trained_parameters / layout.optimizer_shards
     )
 
     # PyTorch's `foreach` version of AdamW needs a temporary copy of one of its two state tensors.
+    # That tensor has at most 32 bits (`MASTER_BYTES`) for each updated parameter.
     is_foreach = recipe.optimizer == "adamw" and not recipe.fused_optimizer
     one_tensor = np.minimum(step.state.optimizer / 2, MASTER_BYTES * updated_on_gpu)
     optimizer_copy = only_if(is_foreach, one_tensor)

@@ -2,9 +2,8 @@
 
 A step is a set of concurrent flows. A plan pins the route of some flows, and the switches hash the
 others. A hashed flow is divided equally among its queue pairs (RDMA connections), which are its
-subflows. One *sample* draws a path for every such subflow (`ecmp_step.py`).
-
-Stored results are verified with these samples, so the numbers of samples must never change.
+subflows. One *sample* draws a path for every such subflow. The time of a plan is a mean over its
+samples. Verifying a stored result draws them again, so their number must never change.
 """
 
 from collections.abc import Iterator
@@ -28,14 +27,18 @@ MAX_SUBFLOWS, MAX_PATHS = 4_000_000, 10_000_000
 
 def all_hashed(view: View, queue_pairs: int) -> ExplicitPlan:
     """Return plain ECMP as a plan: every flow that leaves its leaf is hashed."""
+    # The plan has a row for each flow in `crosses`, the indices of those that leave their leaf.
     steps = [step.flows for step in view.steps]
-    step = np.repeat(np.arange(len(steps)), [len(flows.crosses) for flows in steps])
+    step_of_row = np.repeat(np.arange(len(steps)), [len(flows.crosses) for flows in steps])
+
+    # A lane is one of the parallel links between a leaf and a spine. Without any, the plan's
+    # columns for lanes are empty.
     has_parallel_links = view.fabric is not None and view.fabric.lanes > 1
-    lane = np.zeros(len(step) if has_parallel_links else 0, dtype=np.int64)
+    lane = np.zeros(len(step_of_row) if has_parallel_links else 0, dtype=np.int64)
     return ExplicitPlan(
-        step=step,
+        step=step_of_row,
         flow=np.concatenate([flows.crosses for flows in steps]),
-        spine=np.full(len(step), HASHED),
+        spine=np.full(len(step_of_row), HASHED),  # A marker in place of the index of a spine.
         size=np.concatenate([flows.size[flows.crosses] for flows in steps]),
         up_lane=lane,
         down_lane=lane,
@@ -46,7 +49,7 @@ def all_hashed(view: View, queue_pairs: int) -> ExplicitPlan:
 def sample_count(view: View, plan: ExplicitPlan) -> int:
     """Return the number of samples that define the time of a plan; 0 if it is too large to draw."""
     assert view.fabric is not None
-    routes = Routes(view.fabric)
+    routes = Routes(view.fabric)  # Numbers the paths between two leaves, and the links.
     leaves = view.fabric.leaves
 
     # Estimate the hashed subflows. A flow has `queue_pairs` for each connection that NCCL opens.
@@ -62,7 +65,8 @@ def sample_count(view: View, plan: ExplicitPlan) -> int:
     if subflows > MAX_SUBFLOWS or groups * routes.count > MAX_PATHS:
         return 0
 
-    work_per_sample = subflows + len(view.steps) * len(routes.rate)
+    link_count = len(routes.rate)
+    work_per_sample = subflows + len(view.steps) * link_count
     return min(max(SAMPLING_WORK // work_per_sample, MIN_SAMPLES), MAX_SAMPLES)
 
 
@@ -74,6 +78,8 @@ def forwarding(view: View, plan: ExplicitPlan) -> Iterator[Forwarding]:
     if view.fabric is None or not (view.may_hash and sample_count(view, plan)):
         raise CapabilityError("the hashed flows do not fit the instance; evaluate the plan first")
 
+    # Hashed traffic follows the pinned next hops of all steps where it meets them. Each step draws
+    # from its own `stream` of random numbers.
     hops = next_hops(view, plan)
     for step, pinned in enumerate(list_subflows(view, pinned_part(plan))):
         subflows = plan.queue_pairs * view.steps[step].connections
@@ -82,6 +88,6 @@ def forwarding(view: View, plan: ExplicitPlan) -> Iterator[Forwarding]:
 
 
 def link_times(view: View, plan: ExplicitPlan) -> FloatArray:
-    """Return the busiest link's time[sample, step]."""
+    """Return the time of the busiest link, by [sample, step]."""
     samples = sample_count(view, plan)
     return np.column_stack([step.times(samples) for step in forwarding(view, plan)])

@@ -39,14 +39,17 @@ def figures(instance: ExpertPlacement, plan: Placement, outcome: Outcome) -> Fig
     """Return the plan's figures, the deciding one first, and the conditions for comparing them."""
     view = instance.view
     summary = counted(outcome.metrics["redundant_experts"], "replica")
-    if view.current is not None:
+    if view.current is not None:  # Experts are placed already, so the plan has to move some.
         summary += f", {counted(outcome.metrics['moves'], 'move')}"
 
     conditions = [Condition(name="gpus", value=view.gpus, reason=_GPUS_DIFFER)]
-    if not instance.balances:
+    is_load_objective = instance.balances
+    if not is_load_objective:
         names = [outcome.objective, "memory_per_gpu"]
         return Figures(plan=summary, figures=names, conditions=conditions)
 
+    # `test_view` is the instance with any held-out steps, and `placed` a placement that was made
+    # without them. `shares` says how each expert's tokens are divided among its replicas.
     test_view, placed, shares = scored_placement(view, plan)
     measured = []
     for name in figure_names(outcome):
@@ -70,7 +73,7 @@ def figures(instance: ExpertPlacement, plan: Placement, outcome: Outcome) -> Fig
         plan=summary,
         figures=[*measured, "memory_per_gpu"],
         convert=objective_to_figure if is_proportional else None,
-        second=measured[1].name if is_timed else None,
+        second=measured[1].name if is_timed else None,  # Shown beside the deciding figure.
         figure_bound=partial(_figure_bound, test_view),
         headings=_HEADINGS,
         conditions=conditions,
@@ -79,6 +82,7 @@ def figures(instance: ExpertPlacement, plan: Placement, outcome: Outcome) -> Fig
 
 def _figure_bound(test_view: View, name: str) -> float | None:
     """Return a lower bound on a figure, on the steps on which the plans are compared."""
+    # The held-out steps are `evaluation`, and those that were planned on are `profile`.
     routing = test_view.evaluation or test_view.profile
     if name == "layer_time":
         return min_layer_time(test_view, routing)
@@ -98,9 +102,11 @@ def figure_names(outcome: Outcome) -> list[str]:
 def peaks_sum_to_objective(view: View, test_view: View) -> bool:
     """Return whether the per-step peak loads that are compared add up to the objective.
 
-    They do not if they come from the held-out steps of `test_view`, if the objective includes a
-    price on moves, or if the objective does not take a peak in each step.
+    The figure `max_to_mean`, for example, is then proportional to the objective.
     """
-    if test_view.evaluation is not None or view.price:
+    is_scored_on_held_out_steps = test_view.evaluation is not None
+    if is_scored_on_held_out_steps or view.price:  # The objective adds `price` for each move.
         return False
+
+    # The objective must take a peak in each step: it sums over the steps, or there is only one.
     return view.sums_steps or view.profile.step_count == 1

@@ -98,8 +98,8 @@ class _ObjectiveConstraints(NamedTuple):
 
 def weights_model(view: NetworkView) -> RateModel:
     """Return the program of `fdla` or `fmmc`; its variables are the weights and the radius."""
-    used = np.flatnonzero(view.usable)
-    ends = view.ends[used]
+    used = np.flatnonzero(view.usable)  # The edges that are not forbidden.
+    ends = view.ends[used]  # The two nodes of each, shape (m, 2).
     m = len(used)
 
     # `upper` is L + (r - 1) P >= 0, so no eigenvalue of P - L is above r. `lower` is
@@ -117,7 +117,8 @@ def weights_model(view: NetworkView) -> RateModel:
             VariableBounds(np.arange(m), sign=1.0, limit=np.zeros(m), variable_count=m + 1)
         )
 
-        # The row of a node is 1 - (the sum of the weights of its edges) > 0.
+        # The row of a node is 1 - (the sum of the weights of its edges) > 0. For the variables z,
+        # `LinearRows(matrix, constant)` requires constant + matrix @ z > 0.
         matrix = np.zeros((view.nodes, m + 1))
         for end in ends.T:
             matrix[end, np.arange(m)] = -1.0
@@ -125,7 +126,7 @@ def weights_model(view: NetworkView) -> RateModel:
         names = tuple(("node", node) for node in range(view.nodes))
         cones.append(node_limits)
 
-    # Start at half of the maximum-degree weights, with r safely above their radius. That radius
+    # Start with the weight 1 / (2 max degree) on every edge, and r safely above the radius, which
     # leaves out the last eigenvalue, 1, which belongs to the all-ones vector.
     degree = np.bincount(ends.ravel(), minlength=view.nodes)
     weight = np.full(m, 0.5 / float(degree.max()))
@@ -165,6 +166,7 @@ def rates_model(
         used = np.tile(used, 2)
     min_rate, max_rate = view.min_rate[used], view.max_rate[used]
 
+    # Each row is one budget, weight @ rate <= 1. Without clocks, `view.clock` is `None`.
     rows = [BudgetRow(row.name, row.weight[used]) for row in limit_rows(view, sets)]
     if view.clock is not None:
         # A maximum rate limits the sum of an edge's two call rates, so it becomes a row.
@@ -174,7 +176,8 @@ def rates_model(
         return None
 
     # A rate is fixed if its two limits coincide, or if the minimum rates saturate one of its
-    # budgets. Such constraints have no interior, so a basis of directions replaces them.
+    # budgets. Such constraints have no interior. They are dropped, and the solver instead moves
+    # only in the directions that keep these rates fixed (`_direction_basis`).
     is_fixed = max_rate - min_rate <= SATURATION_TOLERANCE * max_rate
     for row in rows:
         if row.weight @ min_rate >= 1 - SATURATION_TOLERANCE:
@@ -187,7 +190,8 @@ def rates_model(
     start, eigenvalue, resistance, trace = _objective_constraints(view, used, interior)
     variable_count = len(start)
 
-    # The limits of an edge scale with tau too: tau * min_rate <= x <= tau * max_rate.
+    # The limits of an edge scale with tau too: tau * min_rate <= x <= tau * max_rate. In
+    # `VariableBounds`, the sign 1 gives a lower bound and -1 an upper bound.
     adjustable = np.flatnonzero(~is_fixed)
     capped = np.flatnonzero(~is_fixed & (max_rate < NO_LIMIT))
     lower_bounds = VariableBounds(
@@ -198,6 +202,7 @@ def rates_model(
     )
     budgets = _scaled_budgets(rows, variable_count)
 
+    # Minimise tau. A cone's `size` is 0 if it has no constraints.
     cones: list[Cone | None] = [eigenvalue, resistance, trace, lower_bounds, upper_bounds, budgets]
     program = ConicProgram(
         objective=np.append(np.zeros(variable_count - 1), 1.0),
@@ -225,7 +230,8 @@ def _objective_constraints(
     smallest tau that satisfies the constraints.
     """
     ends = view.ends[used]
-    if components(view.nodes, ends[interior > 0]).max() > 0:
+    is_disconnected = components(view.nodes, ends[interior > 0]).max() > 0
+    if is_disconnected:
         raise CapabilityError(NO_INTERIOR)
 
     if view.objective == "total_resistance":
