@@ -42,6 +42,9 @@ class StartSlots(ArrayForm):
     Demands that the given plan rejects get the candidate protocol with the least load on its
     busiest pool of qubits. Each demand with a protocol is one row of a template timetable, in which
     all repetitions start in slot 0. Scoring shifts the template by the starts of each plan.
+
+    For each row, the template has its `demand` and its `count` of repetitions. For each entry of
+    the vector, it has the `row`, the `repetition` within that row, and the `start` and `end` slots.
     """
 
     quantity = "first slot of each repetition; -1 leaves it out, and so rejects its demand"
@@ -76,6 +79,7 @@ class StartSlots(ArrayForm):
         self._template = template
         # Each row's first entry in the vector; `reduceat` with these indices reduces by row.
         self._first = np.cumsum(template.count) - template.count
+        # By row, the limit on the jitter; by demand, whether it must be admitted.
         self._max_jitter = np.array(
             [np.inf if spec.jitter is None else spec.jitter for spec in specs]
         )
@@ -96,9 +100,11 @@ class StartSlots(ArrayForm):
 
         labels = zip(template.row.tolist(), template.repetition.tolist(), strict=True)
         self.axes = {"repetition": [(specs[row].name, number) for row, number in labels]}
-        # In cyclic time, a demand's last period may reach into the second hyperperiod.
+        # The range of an entry. If a timetable may wrap around, a demand's last period may reach
+        # into the second hyperperiod.
         self.limits = (-1, 2 * view.hyperperiod - 1)
-        # A plan's largest array is its table of pools by slots, or its list of qubit reservations.
+        # The entries of the largest array that scoring needs for one plan. That is its table of
+        # pools by slots, or its list of the intervals in which a qubit is held.
         self.work_size = max(len(view.pools) * view.hyperperiod, len(template.held.pool))
 
     def _add_lightest_protocols(self) -> None:
@@ -125,6 +131,7 @@ class StartSlots(ArrayForm):
 
         # Every admitted demand must run within its periods, and within its jitter limit.
         timing = regularity(view, replace(template, start=plans, end=ends))
+        # `timing.start_jitter` is (plans, rows), and `timing.excess` is (plans, repetitions).
         # `excess` is the slots by which each repetition leaves its period; take each row's worst.
         in_periods = np.maximum.reduceat(timing.excess, self._first, axis=1) <= 0
         is_served = self._is_valid & in_periods & (timing.start_jitter <= self._max_jitter)
@@ -136,7 +143,8 @@ class StartSlots(ArrayForm):
         feasible &= (peak <= view.capacity).all(axis=1)
 
         # Under a qubit budget, each node's capacity includes all spare qubits, since any one node
-        # could get them. The nodes' peaks must therefore also fit the budget together.
+        # could get them. The nodes' peaks must therefore also fit the budget together, which
+        # `affords` tests for each plan. `COMMUNICATION_POOLS` selects one pool per node.
         if view.network.spare:
             feasible &= view.network.affords(peak[:, COMMUNICATION_POOLS])
 
@@ -172,7 +180,10 @@ class StartSlots(ArrayForm):
         return starts
 
     def from_native(self, given: Any) -> Any:
-        """Read the starts in a table of `Result.to_frame`; a demand without rows is rejected."""
+        """Return the vector of starts in a table of `Result.to_frame`; other input is unchanged.
+
+        A demand that does not occur in the table is rejected.
+        """
         if "start [slots]" not in list(getattr(given, "columns", ())):
             return given
 
@@ -222,7 +233,7 @@ class StartSlots(ArrayForm):
         if self._view.is_rigid:
             return SchedulePlan(demand=demand, start=start)
 
-        protocols = tuple(self._protocols[admitted] for admitted in demand)
+        protocols = tuple(self._protocols[number] for number in demand)
         index = np.arange(len(demand))
         return SchedulePlan(demand=demand, start=start, protocol=index, protocols=protocols)
 
@@ -232,7 +243,7 @@ class StartSlots(ArrayForm):
             raise CapabilityError(f"plans of the kind `{plan.kind}` need `evaluate` here")
 
         parsed = parse_plan(self._view, plan)
-        if parsed.rows is None:
+        if parsed.rows is None:  # `rows` is the timetable, which a malformed plan lacks.
             raise CapabilityError(
                 f"the plan does not fit the instance: {parsed.violations[0].where}"
             )

@@ -24,12 +24,14 @@ def time_metrics(
     profile. A metric is left out if the instance lacks a size or a rate that it needs.
     """
     metrics: dict[str, Metric] = {}
-    compute_times = None
+    compute_times = None  # Seconds [L] for the whole profile, if they can be estimated.
 
     tokens_per_pass = view.fields.workload.tokens_per_pass
     if tokens_per_pass and not missing_fields(view):
         # Time one forward pass by a roofline model, and scale it up to all tokens of the profile.
-        placed = plan.by_gpu(view)
+        # `pass_times.experts` [L] is the time of each layer's experts. `pass_times.mean` is that
+        # of the average layer, including its dispatch and combine.
+        placed = plan.by_gpu(view)  # The expert in each slot, [L, G, slots].
         pass_times = layer_times(view, view.profile, placed, shares_of(view, placed, plan.shares))
         metrics["layer_compute_time"] = float(pass_times.experts.mean())
         if view.fields.has_all_to_all:
@@ -52,7 +54,7 @@ def time_metrics(
 
 def _profile_tokens(view: View, load: FloatArray) -> FloatArray | int:
     """Return the number of tokens in the profile; without a trace, for each layer [L]."""
-    if view.profile.trace is not None:
+    if view.profile.trace is not None:  # A trace lists the experts of each token, one per row.
         return len(view.profile.trace)
 
     # The loads count a token once for each of its experts.
@@ -62,7 +64,8 @@ def _profile_tokens(view: View, load: FloatArray) -> FloatArray | int:
 def _is_timed_by_flops(view: View) -> bool:
     """Return whether compute times are to be estimated from FLOPs alone.
 
-    This reproduces older stored results, which lack the flag `timed_by_pass`.
+    Earlier releases did so, and their stored results must still evaluate to the same metrics. Such
+    results lack the flag `timed_by_pass`, which a new solve sets.
     """
     model = view.model
     has_flop_count = view.fields.topology.gpu_compute and model.hidden and model.intermediate
@@ -77,7 +80,8 @@ def _arithmetic_times(view: View, load: FloatArray) -> FloatArray:
     assert model.hidden is not None
     assert model.intermediate is not None
 
-    # An expert has three weight matrices, and a token costs two FLOP per weight.
+    # An expert has three matrices of hidden x intermediate weights, and a token costs two FLOP per
+    # weight. `gpu_compute` is the FLOP/s of a GPU whose relative `speed` [G] is 1.
     seconds_per_token = 6 * model.hidden * model.intermediate / gpu_compute
 
     # Each GPU also runs the shared experts on its own tokens. It has 1 / G of the tokens, which is
@@ -97,14 +101,16 @@ def _transfer_times(view: View, traffic: FloatArray) -> FloatArray | None:
 
     # An exchange takes the time of the busiest GPU within a node, plus that of the busiest node.
     # The times are for tokens of one byte, and are scaled at the end.
-    same_node = view.node[:, None] == view.node
+    same_node = view.node[:, None] == view.node  # [G, G]; `view.node` is the node of each GPU.
     exchange_times = _busiest_port(np.where(same_node, traffic, 0.0)) / topology.gpu_bandwidth
     if topology.node_bandwidth:
         is_in_node = np.eye(view.nodes)[view.node]  # [G, nodes]
+        # Sum the senders and the receivers by node, which gives [exchanges, nodes, nodes].
         node_traffic = is_in_node.T @ np.where(same_node, 0.0, traffic) @ is_in_node
         exchange_times += _busiest_port(node_traffic) / topology.node_bandwidth
 
-    if len(exchange_times) < view.layers:
+    goes_layer_to_layer = len(exchange_times) < view.layers
+    if goes_layer_to_layer:
         # There is one exchange before each layer but the first.
         times = np.append(0.0, exchange_times)
     else:
@@ -114,5 +120,8 @@ def _transfer_times(view: View, traffic: FloatArray) -> FloatArray | None:
 
 
 def _busiest_port(traffic: FloatArray) -> FloatArray:
-    """Return, for each exchange, the most tokens that one GPU or node sends or receives."""
+    """Return, for each exchange, the most tokens that one GPU or node sends or receives.
+
+    `traffic` is indexed by [exchange, sender, receiver].
+    """
     return np.asarray(np.maximum(traffic.sum(axis=1), traffic.sum(axis=2)).max(axis=1))

@@ -5,7 +5,8 @@ with the earliest deadline. PTS-CEDF is clairvoyant EDF (Ekelin 2006): it delays
 would make the most critical one, whose latest start comes first, miss that start.
 
 Repetition k of a task is released in slot k * period, and its deadline is the next release. Both
-schedulers cover one hyperperiod, and call `tick` regularly, which raises if the time is up.
+schedulers cover one hyperperiod, and call `tick` regularly, which raises if the time is up. They
+return the start slots by `task.index`, which is the number of the task's demand in the workload.
 """
 
 import heapq
@@ -21,9 +22,9 @@ def np_edf(tasks: Sequence[PeriodicTask], tick: Tick) -> dict[int, list[int]] | 
     horizon = hyperperiod(tasks)
     starts: dict[int, list[int]] = {task.index: [] for task in tasks}
 
-    # Heaps of (release, deadline, task) before the release, and (deadline, rank, task) after it.
-    # The rank breaks ties between deadlines, by label and then by arrival.
-    future = [(0, task.period, index) for index, task in enumerate(tasks)]
+    # Heaps of (release, deadline, position in `tasks`) before the release, and (deadline, rank,
+    # position) after it. A task's rank is a fixed key that breaks ties between deadlines.
+    future = [(0, task.period, position) for position, task in enumerate(tasks)]
     heapq.heapify(future)
     ready: list[tuple[int, tuple[str, int], int]] = []
 
@@ -34,26 +35,26 @@ def np_edf(tasks: Sequence[PeriodicTask], tick: Tick) -> dict[int, list[int]] | 
             next_release, _, _ = future[0]
             now = max(now, next_release)
         while future and future[0][0] <= now:
-            _, deadline, index = heapq.heappop(future)
-            heapq.heappush(ready, (deadline, tasks[index].rank, index))
+            _, deadline, position = heapq.heappop(future)
+            heapq.heappush(ready, (deadline, tasks[position].rank, position))
 
-        deadline, _, index = heapq.heappop(ready)
-        task = tasks[index]
+        deadline, _, position = heapq.heappop(ready)
+        task = tasks[position]
         if now + task.length > deadline:
             return None
 
         starts[task.index].append(now)
         now += task.length
         if deadline < horizon:
-            heapq.heappush(future, (deadline, deadline + task.period, index))
+            heapq.heappush(future, (deadline, deadline + task.period, position))
     return starts
 
 
 @dataclass(slots=True, eq=False)
 class PendingJob:
-    """The next repetition of a task, for look-ahead.
+    """The next repetition of a task, in clairvoyant EDF.
 
-    Only `rcpsp_cedf.py`, which shares this record, reads `earliest` and `delays`.
+    The fields `earliest` and `delays` serve another variant of that scheduler, and are unused here.
     """
 
     task: PeriodicTask
@@ -63,8 +64,8 @@ class PendingJob:
     earliest: int
     """Slot before which it is known not to start."""
     critical: int
-    """Its key in the critical queue, which orders the jobs by urgency. At first this is the latest
-    start. A job that is delayed, and would have ended after that slot, takes that end instead."""
+    """The slot by which jobs are ordered for urgency; the lowest is the most critical. At first it
+    is `latest`. If a delayed job would have ended after `latest`, it becomes that end."""
     delays: int = 0
     """How often it was delayed."""
 
@@ -87,12 +88,12 @@ def pending_job(task: PeriodicTask, repetition: int) -> PendingJob:
 
 
 def criticality(job: PendingJob) -> tuple[int, tuple[str, int]]:
-    """Return the sort key of the critical queue."""
+    """Return the key that sorts the most critical job first."""
     return job.critical, job.task.rank
 
 
 def cedf(tasks: Sequence[PeriodicTask], tick: Tick) -> dict[int, list[int]] | None:
-    """Return the starts with look-ahead, or `None` where a repetition misses its deadline."""
+    """Return the starts of clairvoyant EDF, or `None` where a repetition misses its deadline."""
     horizon = hyperperiod(tasks)
     queue = {task.index: pending_job(task, 0) for task in tasks}
     starts: dict[int, list[int]] = {task.index: [] for task in tasks}
@@ -106,12 +107,12 @@ def cedf(tasks: Sequence[PeriodicTask], tick: Tick) -> dict[int, list[int]] | No
         finish = now + current.task.length
 
         # Delay the job if running it would make the most critical one miss its latest start.
-        critical = min(queue.values(), key=criticality)
-        if critical is not current and now <= critical.latest < finish:
-            # It is released again when the critical job would end if that started now.
+        most_critical = min(queue.values(), key=criticality)
+        if most_critical is not current and now <= most_critical.latest < finish:
             if finish > current.latest:
                 current.critical = finish
-            current.release = now + critical.task.length
+            # It is released again when the most critical job would end if that started now.
+            current.release = now + most_critical.task.length
             continue
 
         if now > current.latest:

@@ -19,7 +19,7 @@ _LAYER_COUPLING_OBJECTIVES = ("affinity", "max_link")
 
 def linear_assignment(costs: FloatArray) -> IntArray:
     """Return the column of each row in a minimum-cost linear assignment."""
-    # This import takes longer than the method `quick`, which seldom needs it.
+    # The import is deferred, since it takes longer than a quick solve, which seldom needs it.
     from scipy.optimize import linear_sum_assignment
 
     _, columns = linear_sum_assignment(costs)
@@ -74,13 +74,14 @@ def _are_classes_interchangeable(view: View) -> bool:
     classes = view.gpu_classes
     has_equal_sizes = len({len(gpus) for gpus in classes}) == 1
     has_equal_speeds = np.ptp(view.speed) == 0
-    has_pins = view.allowed is not None
+    has_pins = view.allowed is not None  # Pins restrict experts to particular GPUs.
     if not has_equal_sizes or not has_equal_speeds or has_pins:
         return False
     if view.fields.objective not in _LAYER_COUPLING_OBJECTIVES:
         # Of the other objectives, only `distance` depends on where a GPU is in the network.
         return view.fields.objective != "distance"
 
+    # `view.distance` [G, G] is the cost of sending a token from one GPU to another.
     # All distances between classes must be equal, and so must those within classes. The GPUs of a
     # class are interchangeable, so its first GPU stands for all of them, and its first and last
     # stand for every pair within it.
@@ -94,10 +95,11 @@ def _are_classes_interchangeable(view: View) -> bool:
 
 def relabelled(view: View, placed: IntArray) -> IntArray:
     """Return the equivalent of `placed` [L, G, c] with the fewest moves from the current one."""
-    if view.current is None:
+    if view.current is None:  # There is no current placement.
         return placed
 
     # `overlap` [L, G, G] counts the experts that a GPU of `placed` shares with a current GPU.
+    # `holdings` and `view.held` are their masks [L, G, experts] of which GPU holds which expert.
     overlap = holdings(placed, view.experts).astype(np.float64) @ view.held.swapaxes(1, 2)
     symmetry = Symmetry.of(view)
     result = np.empty_like(placed)
@@ -111,16 +113,19 @@ def relabelled(view: View, placed: IntArray) -> IntArray:
     # A serving engine may have a rule (`planning_rule`) for the replica to which each GPU sends its
     # tokens. That choice depends on the order of the GPUs, so relabelling can raise a layer's cost.
     if view.planning_rule is not None:
+        # Such a layer keeps its old labels. The costs [L] are for the recorded routing, `profile`.
         max_costs = layer_costs(view, view.profile, placed) * (1 + 1e-14)  # Allows for rounding.
         is_worse = layer_costs(view, view.profile, result) > max_costs
         result[is_worse] = placed[is_worse]
 
     # Fewer moves in all can mean more on one GPU. A layer keeps its old labels if the new ones
-    # make a GPU fetch more than both the limit and the most that any GPU fetched before.
+    # make a GPU fetch more than both the limit and the most that any GPU fetched before. `moves`
+    # counts them by [L, G].
     gpu_limit = view.fields.limits.moves_per_gpu
     if gpu_limit is not None:
         tolerated_moves = moves(view, placed).max(axis=1, initial=gpu_limit)
         is_over_limit = moves(view, result).max(axis=1) > tolerated_moves
         result[is_over_limit] = placed[is_over_limit]
 
+    # Within a GPU, each expert that stays keeps its current slot.
     return preserve_slots(result, view.current)

@@ -11,7 +11,8 @@ choice of all parallelism degrees except the number of stages. The search
    returns its best pooled pipelines;
 3. assigns the replicas of these pipelines to clusters first-fit, and evaluates the resulting plans.
 
-It looks only for plans below `search.target`, the best time so far less the requested gap.
+`search.objective` is the iteration time of the best plan so far. Only plans below `search.target`,
+which is that time less the requested gap, are sought. A step of effort is about a microsecond.
 """
 
 import contextlib
@@ -48,19 +49,21 @@ from planner.solvers.heterogeneous_training.search.profiles.state import (
 _FEW_CLUSTERS = 4
 _FEW_GPUS = 64
 
-# Shares of a time limit, with and without a search of contiguous placements to follow.
+# The shares of a time limit that this search may use, with and without the exact search to follow.
 _SHARED_DEADLINE = 0.4
 _SOLE_DEADLINE = 0.65
 
 # A first round on a sample of the families.
 _SAMPLED_FAMILIES = 12
 _FIRST_WIDTH = 20
-_FIRST_CUTOFF_RATIO = 2.5  # To the lowest bound of the sample.
+_FIRST_CUTOFF_RATIO = 2.5
+"""The first round ignores pipelines that take over this many times the sample's lowest bound."""
 
 _WIDTHS = (200, 3_000, 30_000)
 """The beam width of each later round: the partial pipelines that are kept per stage."""
 
-# Limits on effort. Verification repeats this search, so these are half of its own limits.
+# Limits on effort. Verifying the bound repeats this search, so these are half of the limits that
+# apply to verification.
 _VERIFIABLE_STEPS = MAX_STEPS / 2
 """Limit on the whole search."""
 _UNTIMED_BEAM_STEPS = CHECK_STEPS / 2
@@ -78,7 +81,7 @@ class _FamilyProgress:
     bound: float
     """Lower bound on the family's iteration time, in seconds."""
     table_steps: int
-    """The effort of opening the family, in steps of about a microsecond."""
+    """The effort of opening the family."""
     label_steps: int = 0
     """The effort of the last beam search."""
     width: float = 0
@@ -88,11 +91,11 @@ class _FamilyProgress:
 def suits_contiguous_search(view: View) -> bool:
     """Return whether the exact search over contiguous placements should follow the pooled one.
 
-    A contiguous placement visits each cluster at most once, and takes consecutive GPUs. Pools blur
-    the differences between clusters and the details of 1F1B. The exact search does not, but it only
-    finishes with few clusters, and under Sailor's network model with few GPUs.
+    A contiguous placement visits each cluster at most once, and takes consecutive GPUs. That search
+    is more accurate than pools are, but it finishes only with few clusters. Under the network model
+    of the planner Sailor, it also needs few GPUs.
     """
-    if len(view.alive) > _FEW_CLUSTERS:
+    if len(view.alive) > _FEW_CLUSTERS:  # `alive` lists the clusters that have GPUs.
         return False
     uses_sailor_model = bool(view.sailor_fits)  # The instance gives Sailor's bandwidth curves.
     return not uses_sailor_model or view.gpus <= _FEW_GPUS
@@ -126,15 +129,16 @@ def solve_pooled_relaxation(search: ProfileSearch) -> None:
             opened.append(_FamilyProgress(prefixes, prefixes.root_bound, table_steps))
             unopened.remove((family, data_degrees))
 
+    # The search ends early if the run is stopped, or if its effort is spent.
     with contextlib.suppress(StoppedError, SpentError):
-        # A sample of families gives a plan at once, and with it a cutoff for the others.
+        # A sample of families gives a plan at once, and with it a target for the others.
         open_families(stride=max(1, len(unopened) // _SAMPLED_FAMILIES))
         sample_bound = min((family.bound for family in opened), default=0)
         _beam_round(search, opened, _FIRST_WIDTH, _FIRST_CUTOFF_RATIO * sample_bound)
 
         open_families(stride=1)
 
-        if search.available_seconds is None:
+        if search.available_seconds is None:  # The run has no time limit.
             effort.max_steps = min(effort.max_steps, effort.steps + _UNTIMED_BEAM_STEPS)
         for width in _WIDTHS:
             search.bound = _lowest_bound(search, opened)
@@ -152,10 +156,12 @@ def _store_bounds(
     search: ProfileSearch, opened: list[_FamilyProgress], *, are_all_opened: bool
 ) -> None:
     """Store each family's bound in the search, and certify a bound for all plans."""
+    # `group_of` gives the key of the families that are bounded together.
     search.pooled_bounds = {
         group_of(search.view, family.prefixes.family): family.bound for family in opened
     }
 
+    # A certificate's value is `None` if the bound is infinite, that is, if no plan exists.
     if not are_all_opened:  # Only the weaker bound from total work covers the other families.
         search.bound = work_bound(search.instance)
         search.certificate = WorkCertificate(
@@ -182,7 +188,10 @@ def _estimated_time(family: _FamilyProgress) -> float:
     """
     prefixes = family.prefixes
     layers = prefixes.pools.view.layers
-    stages = float(prefixes.supply.max())  # At most one for each GPU that a replica can have.
+
+    # Assume one stage per GPU. `supply` has the GPUs that one DP replica can get from each of
+    # several sets of clusters.
+    stages = float(prefixes.supply.max())
     imbalance = stages / (_IMBALANCE_DIVISOR * layers)
     return prefixes.root_bound * (1 + imbalance)
 
@@ -206,7 +215,8 @@ def _beam_round(
         # and `max_seconds` did not hide any plans below the target.
         was_exact = outcome.is_complete and cutoff == search.target
         family.width = math.inf if was_exact else width
-        family.bound = max(family.bound, outcome.bound / (1 + TIE / 4))  # Rounded down.
+        # The bound is lowered by a tiny margin, which allows for rounding errors.
+        family.bound = max(family.bound, outcome.bound / (1 + TIE / 4))
 
         for pipeline in outcome.pipelines:
             if pipeline.seconds < search.target:
