@@ -13,6 +13,7 @@ from pydantic_core import core_schema
 
 from planner.models.base.field_errors import field_error
 
+# For each error code: its meaning, an example and the fix.
 INPUT_ERRORS = {
     "array-shape": (
         "An array of a plan or certificate has rows of different lengths, or too many dimensions.",
@@ -49,7 +50,7 @@ class Column:
         """Validate a value, and return it as a read-only array."""
         try:
             array = np.asarray(value)
-            if array.size == 0:
+            if array.size == 0:  # An empty list shows neither its type nor its number of axes.
                 array = array.astype(self.kind).reshape((0,) * self.axes)
         except ValueError:
             raise field_error("array-shape", "the rows have different lengths", _FIX) from None
@@ -60,8 +61,8 @@ class Column:
             )
 
         # In numpy's codes, `i` and `u` are signed and unsigned integers, and `f` are floats.
-        accepted_kinds = "iu" if self.kind is np.int64 else "iuf"
-        if array.dtype.kind not in accepted_kinds:
+        accepted_codes = "iu" if self.kind is np.int64 else "iuf"
+        if array.dtype.kind not in accepted_codes:
             wanted = "integers" if self.kind is np.int64 else "numbers"
             raise field_error("array-type", f"all entries of this array must be {wanted}", _FIX)
 

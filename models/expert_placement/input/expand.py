@@ -34,13 +34,13 @@ from planner.models.expert_placement.input.engine_support import FAMILIES
 from planner.models.expert_placement.input.fields import MAX_SIZE
 from planner.models.expert_placement.input.model_sizes import moe_sizes, named_sizes
 
-# The shares of the data-sheet rates that expert kernels reach. Both are fitted to InferSim's FP8
-# grouped GEMMs on H800.
+# The shares of the data-sheet rates that expert kernels reach. Both are fitted to the timings of
+# FP8 grouped GEMMs on H800 from the simulator InferSim.
 MEMORY_EFFICIENCY = 0.83
 COMPUTE_EFFICIENCY = 0.615
 
-_OTHER_COSTS = ("distance", "intra_node_cost")
-"""Fields of `topology` with which the user sets the unit of costs."""
+_COST_UNIT_FIELDS = ("distance", "intra_node_cost")
+"""Fields of `topology` that set the unit of costs. A derived cost would not be in that unit."""
 
 
 def expand(
@@ -57,15 +57,16 @@ def expand(
         precision = {"bytes_per_weight": job.parameter_bytes}
         given_model = given.get("model")
         if isinstance(given_model, str):
-            # A bare name must become a mapping to take a further field.
+            # A bare name must become a mapping to take a further field. An entry of `rewritten`
+            # replaces the user's value, whereas `fields` are merged with it.
             expansion.rewritten["model"] = {"name": given_model, **precision}
         else:
             expansion.fields.setdefault("model", {}).update(precision)
         expansion.sources["model.bytes_per_weight"] = "job.parameter_bytes"
         expansion.uses.add("job.parameter_bytes")
 
-    # Violations name `limits.redundant_experts` as their constraint, whichever field sets the
-    # slots. Messages should name the field that does.
+    # Errors about too few expert slots are reported under `limits.redundant_experts`. Point them to
+    # the field that sets the slots. `given_at` returns the input at a path, or `None`.
     has_slots = given_at(given, "limits.slots_per_gpu") is not None
     slots_field = "limits.slots_per_gpu" if has_slots else "limits.extra_slots"
     expansion.sources["limits.redundant_experts"] = slots_field
@@ -83,6 +84,8 @@ def _add_topology(expansion: Expansion, cluster: Cluster, given: Mapping[str, An
             fix = "Remove it, and select `nodes` or `hosts` of the cluster."
             raise ExpansionError(f"topology.{key}", message, fix, code="one-of")
 
+    # `gpu_bandwidth` is the rate of a GPU within its node, and `node_bandwidth` that of a node to
+    # the others. Each is `None` if there is no such link. `quantity` writes a value with its unit.
     links = interconnect(cluster)
     topology: dict[str, Any] = {"gpus": cluster.gpus, "nodes": cluster.gpus // links.gpus_per_node}
 
@@ -94,14 +97,15 @@ def _add_topology(expansion: Expansion, cluster: Cluster, given: Mapping[str, An
         topology["node_bandwidth"] = quantity(links.node_bandwidth, RATE)
         # The cost of a token is its time on the link, in units of that within a node.
         slowdown = gpu_bandwidth * links.gpus_per_node / links.node_bandwidth
-        if all(given_at(given, f"topology.{key}") is None for key in _OTHER_COSTS):
+        if all(given_at(given, f"topology.{key}") is None for key in _COST_UNIT_FIELDS):
             topology["inter_node_cost"] = max(1.0, round(slowdown, 2))
 
-    # A plan whose weights exceed `gpu_memory` is not exported. Version 1 does not derive it.
+    # A plan whose weights exceed `gpu_memory` is not exported. Files of schema version 1 are
+    # left without this limit, so that their plans can still be exported.
     if given.get("schema_version") != 1:
         topology["gpu_memory"] = quantity(min(pool.gpu.memory for pool in links.pools), SIZE)
 
-    # The time of a forward pass needs the rates of the expert kernels, which take precedence.
+    # To time a forward pass, the rates of the expert kernels replace the general compute rate.
     topology |= _compute_rates(links.pools)
     has_data_sheet = all(pool.gpu.peak and pool.gpu.memory_bandwidth for pool in links.pools)
     if has_data_sheet and given_at(given, "workload.tokens_per_pass") is not None:
@@ -109,6 +113,8 @@ def _add_topology(expansion: Expansion, cluster: Cluster, given: Mapping[str, An
 
     expansion.fields["topology"] = topology
     expansion.notes += links.notes
+
+    # `size_path` names the input field that sets the number of a pool's nodes.
     size_source = size_path(cluster, links.pools[0]) if len(links.pools) == 1 else "cluster"
     expansion.sources |= {
         "topology": "cluster",
@@ -120,7 +126,8 @@ def _add_topology(expansion: Expansion, cluster: Cluster, given: Mapping[str, An
 
 def _compute_rates(pools: tuple[Pool, ...]) -> dict[str, Any]:
     """Return `gpu_compute` of the fastest kind of GPU, and all GPUs' `speeds` relative to it."""
-    # A single kind of GPU needs no known peak rate.
+    # A single kind of GPU needs no known `peak` FLOP/s. A pool's own `speed` is a further factor
+    # that the user gives, such as 0.8 for stragglers.
     if len({pool.gpu for pool in pools}) == 1 and pools[0].gpu.peak is None:
         fields = {}
         speeds = [pool.speed for pool in pools]
@@ -180,7 +187,8 @@ def _add_model(expansion: Expansion, model: Transformer) -> None:
 
     # A name from the catalog tells exports how an engine treats the model. Keep the model's name
     # if its sizes are unchanged, and otherwise look for a known model with the same layers.
-    with contextlib.suppress(PydanticCustomError):  # The name may be that of a dense `base`.
+    # The look-up fails if the model was derived from a dense one, and still bears that name.
+    with contextlib.suppress(PydanticCustomError):
         if named_sizes(model.name) == sizes:
             fields["name"] = model.name
     if "name" not in fields:
@@ -200,7 +208,7 @@ def _catalog_name(model: Transformer) -> str | None:
     sizes = moe_sizes(model)
 
     matches = []
-    for family in FAMILIES.values():
+    for family in FAMILIES.values():  # The families of models whose engine support is known.
         for name in family.models:
             # An entry with the key `moe` describes only the experts, so it cannot be compared.
             if name not in catalog or "moe" in catalog[name] or named_sizes(name) != sizes:
@@ -219,5 +227,5 @@ def _catalog_name(model: Transformer) -> str | None:
 
 
 def _layer_tensors(model: Transformer) -> list[Tensor]:
-    """Return the weights without the vocabulary, which fine-tuning may extend."""
+    """Return the layers' weights, without the vocabulary's, which fine-tuning may extend."""
     return [tensor for tensor in model.tensors() if tensor.layers]

@@ -1,4 +1,9 @@
-"""Input records of a workload: flows, demand matrices, collectives, jobs and subflow budgets."""
+"""Input records of a workload: flows, demand matrices, collectives, jobs and subflow budgets.
+
+The network is either a *fabric* of leaf and spine switches, whose *hosts* are NICs, or a general
+*graph*. A *step* is a set of concurrent flows. A plan may split a flow into *subflows* that take
+different paths. A `Sidecar` is a data file that the input refers to.
+"""
 
 import functools
 import itertools
@@ -72,6 +77,7 @@ class Demands(Record):
 
     @functools.cached_property
     def _has_rates(self) -> bool:
+        """Whether any amount is a rate. One that is written as a rate is parsed to `PerSecond`."""
         amounts = itertools.chain([self.uniform], *(self.matrix or ()))
         return (
             self._rate_column is not None
@@ -86,7 +92,8 @@ class Collective(Record):
     operation: Literal["all_reduce", "all_gather", "reduce_scatter", "all_to_all"]
     """The collective operation."""
     algorithm: Literal["ring", "halving_doubling", "direct", "double_binary_tree"] = "direct"
-    """With `schema_version: 2` the default is NCCL's `ring`. An `all_to_all` is always `direct`;
+    """The algorithm that turns the operation into flows. The default is NCCL's `ring` with
+    `schema_version: 2`, and otherwise `direct`. An `all_to_all` is always `direct`;
     `halving_doubling` needs a power-of-two number of ranks; `double_binary_tree` is for
     `all_reduce` only."""
     size: Size
@@ -105,9 +112,9 @@ class Collective(Record):
     step: Index | None = None
     """Plan only this step of the algorithm, counted from 0; all steps if not given."""
     per_nic: bool | None = None
-    """NCCL's traffic on servers with k NICs: k rings or trees with 1/k of the bytes each, port j
-    to port j, and no traffic within a server on the fabric. On unless a ring or tree has a
-    `stride`. If false, there is a single ring or tree."""
+    """Whether servers with k NICs run k rings or trees, as in NCCL, instead of a single one. Each
+    carries 1/k of the bytes, from port j to port j, and traffic within a server stays off the
+    fabric. On unless a ring or tree has a `stride`."""
 
 
 def nccl_algorithm(operation: object) -> Literal["ring", "direct"]:
@@ -173,12 +180,14 @@ class Workload(Record):
     """`free`: subflows of any size. `equal`: subflows of equal size, on different paths. `whole`:
     unsplittable flows (single-path routing)."""
     routes: Literal["per_flow", "per_target", "per_target_or_ecmp"] = "per_flow"
-    """`per_target`: a switch has one next hop for each target NIC, in all steps and jobs, so that
-    the plan can be loaded as routes. Flows are then unsplittable, whatever `splitting` is.
-    `per_target_or_ecmp` may also leave targets to ECMP; the time is then a mean over hashes."""
+    """`per_flow`: each flow has its own paths. `per_target`: a switch has one next hop for each
+    target NIC, in all steps and jobs, so that the plan can be loaded as routes. Flows are then
+    unsplittable, whatever `splitting` is. `per_target_or_ecmp` may also leave targets to ECMP; the
+    time is then a mean over hashes."""
     chooses_ports: bool = True
-    """With `planes`, and `routes: per_flow` or `pin`: whether the plan chooses the NIC's port of
-    each subflow too. If not, `planes.striped` applies, as it does to the other `routes`."""
+    """Whether the plan also chooses the NIC port of each subflow, on a fabric with `planes`
+    (parallel copies, one per port). This needs `routes: per_flow` or a `pin`. In all other cases,
+    `planes.striped` says whether each flow is divided equally among the ports."""
     flows: tuple[Flow, ...] = ()
     """Single messages."""
     flow_table: Sidecar | None = None
@@ -198,17 +207,21 @@ class Workload(Record):
     fluid: bool = False
     """Whether to simulate flow completion times under max-min fair sharing."""
     software_overhead: Duration = 0.0
-    """Start-up time of every step in addition to link latency; affects only `alpha_beta_time`."""
+    """Start-up time of every step in addition to link latency. It affects only the metric
+    `alpha_beta_time`, which is the transfer time plus the start-up time."""
     startup: Startup | None = None
     """Start-up costs of a `collective`, which affect only `alpha_beta_time`. They are on by
-    default, except in version 1 beside `latency` or `software_overhead`."""
+    default. The exception is a file with `schema_version: 1` that gives `latency` or
+    `software_overhead`, since such files reproduce simulations."""
     gpus_per_nic: Annotated[float, Field(gt=0, le=1024)] = 1.0
     """Ranks of a collective that share each host, unless it has a `stride` above 1. With
     `schema_version: 2`, it is derived from the `cluster`."""
-    # A `Correction` is switched on by a new solve, and is unset in results of earlier releases.
+    # A `Correction` is a switch for an improved formula. A new solve turns it on. In stored results
+    # of earlier releases it is `None`, so that they still evaluate to the same times.
     counts_connections: Correction = None
-    """Whether the rings listed in `training.flows` have NCCL's two connections, and hashed queue
-    pairs on one path each get a fair share in the fluid simulation."""
+    """Whether NCCL's connections are counted one by one. Each flow of a ring in `training.flows`
+    then has two connections instead of one. In the `fluid` simulation, queue pairs that ECMP hashes
+    to the same path then each get a fair share, instead of one share together."""
 
     def ranks_per_host(self, collective: Collective) -> float:
         """Return how many GPUs of a collective send through each of its NICs."""

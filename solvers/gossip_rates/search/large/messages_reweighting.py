@@ -49,16 +49,26 @@ class _Iterate(NamedTuple):
     rate: FloatArray
     resistance: FloatArray
     call_share: FloatArray
+    """The share of each rate that the edge's first end initiates, if workers have limits on the
+    exchanges that they initiate."""
 
 
 class MessagesReweighting(Reweighting):
-    """Maximises sqrt(lambda_2 / max_e R_e), by updating the rates and the weights theta."""
+    """Maximises sqrt(lambda_2 / max_e R_e), by updating the rates and the weights theta.
+
+    The base class holds the current `rate` of each edge and the count of `steps`, and its
+    `allocator` fits rates into the budgets. `_submit` keeps the rates of the highest merit.
+    """
 
     def __init__(self, view: NetworkView) -> None:
         super().__init__(view)
+
+        # The embedding's `points` approximate eigenvectors of lambda_2. Its method `iterate`
+        # improves them, and returns the stretch of each edge.
         self._embedding = Embedding(view, self.rate)
         self._theta = np.full(view.edges, 1 / view.edges)
         self._unevaluated: _Iterate | None = None
+        """The last step's rates, until `update_best` has evaluated them."""
 
     def approximate_step(self) -> None:
         """Take a cheap step with resistances that are estimated locally; it gives no bound."""
@@ -108,11 +118,16 @@ class MessagesReweighting(Reweighting):
         for tilt in TILTS:
             gradient = (tilt * stretch / connectivity + sensitivity / mean_resistance / tilt) / 2
 
-            # The certificate states stretch + beta^2 sensitivity, which is dual_scale * gradient.
+            # A certificate writes the linear function as stretch + beta^2 sensitivity. With these
+            # two values, that is equal to dual_scale * gradient.
             beta = merit / tilt
             dual_scale = 2 * connectivity / tilt
+
+            # This maximises `gradient @ w` within the budgets. It returns the certificate's dual
+            # variables if the bound is the best so far, and otherwise `None`.
             if fields := self._tighten_bound(merit, gradient, dual_scale):
                 fields |= {"points": self._embedding.points, "theta": theta, "reference": rate}
+                # "selected" tells verification to find the resistances by selected inversion.
                 self.proof = MessagesCertificate(beta=beta, inverse="selected", **fields)
 
     def _update_rates_and_theta(
@@ -149,7 +164,8 @@ class MessagesReweighting(Reweighting):
         # An edge whose rate is about to rise will lose resistance, so its weight is damped.
         theta = self._theta * (resistance / mean_resistance) ** LAWSON_EXPONENT / rise_factor
 
-        # No weight may reach zero, from where it could never rise.
+        # No weight may reach zero, from where it could never rise. The minimum decays as
+        # 1 / steps^2, with the constant offset `DECAY_STEP`.
         min_theta = 1 / (self.view.edges * (DECAY_STEP + self.steps) ** 2)
         theta = np.maximum(theta / theta.sum(), min_theta)
         return np.asarray(theta / theta.sum())
@@ -193,8 +209,8 @@ class MessagesReweighting(Reweighting):
         connectivity = self._connectivity(rate)
         self._submit(rate, math.sqrt(connectivity / float(resistance.max())), call_share)
 
-        # Raising rates cannot lower lambda_2, and scaling them into the budgets scales the merit by
-        # the same factor.
+        # Raising rates cannot lower lambda_2. Multiplying them by `scale`, the largest factor that
+        # the budgets allow, multiplies the merit by it too.
         clipped_shares = np.geomspace(*CLIPPED_SHARE_RANGE, CLIPPING_LEVELS)
         for level in np.quantile(resistance, 1 - clipped_shares):
             raised = rate + np.maximum(1 / level - 1 / resistance, 0.0)

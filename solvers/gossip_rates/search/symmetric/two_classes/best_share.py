@@ -3,7 +3,9 @@
 All edges of a class share one rate, so the only decision is the share s of the total budget that
 class 0 gets. The search represents this split by its log-odds, log(s / (1 - s)).
 
-Most objectives maximise a "merit" that is concave in s, but costly to compute on a large graph.
+Most objectives maximise a "merit", such as the Laplacian's second eigenvalue lambda_2. It is
+concave in s, but costly to compute on a large graph.
+
 Kelley's cutting-plane method keeps a cheap `Surrogate` that never underestimates it. It alternates
 between making the surrogate exact at the current split and maximising it, until the split stops
 moving. The total resistance is smooth, and is minimised directly by the secant method.
@@ -38,13 +40,15 @@ MIN_DECLINE = 1e-9
 
 
 def best_share(view: NetworkView, label: IntArray, deadline: Part) -> tuple[FloatArray, Proof]:
-    """Return the best rates of a total cost of 1, shape (m,), and a certificate for all rates.
+    """Return the best rate of each edge at a total cost of 1, and a certificate of a bound.
 
-    `label` gives the class of each edge. The caller computes the certificate's `value`. Raises
+    `label` gives the class of each edge, 0 or 1. The bound also covers rates that differ within a
+    class. The certificate's `value` is a placeholder, which the caller replaces. Raises
     `ArithmeticError` if the eigenspace of lambda_2 cannot be separated from the next.
     """
+    # Start with equal rates. `class_cost` is the cost of a rate of 1 on all edges of each class.
     surrogate = Surrogate(view, label)
-    log_odds = math.log(surrogate.class_cost[0] / surrogate.class_cost[1])  # Equal rates.
+    log_odds = math.log(surrogate.class_cost[0] / surrogate.class_cost[1])
     if view.objective == "total_resistance":
         return _min_total_resistance(surrogate, log_odds, deadline)
 
@@ -55,6 +59,7 @@ def best_share(view: NetworkView, label: IntArray, deadline: Part) -> tuple[Floa
 
         low, high = _bracket_maximum(surrogate, log_odds)
         if abs(low - log_odds) < CONVERGENCE_TOLERANCE:
+            # The merit may have a kink at its maximum, so the certificate mixes both sides.
             return surrogate.rate(low), surrogate.proof(low, high)
         log_odds = low
         if deadline.is_late():
@@ -89,6 +94,8 @@ def _min_total_resistance(
     view = surrogate.view
     step = previous_imbalance = 0.0
     for _ in range(MAX_REFINEMENTS):
+        # An edge's sensitivity is proportional to the fall of the total resistance with its rate.
+        # `TOWARDS_CLASS_0` is (1, -1), so the imbalance is log(gain of class 0 / gain of class 1).
         _, sensitivity = complex_step_sensitivities(view.nodes, view.ends, surrogate.rate(log_odds))
         gain_per_cost = np.bincount(surrogate.label, sensitivity) / surrogate.class_cost
         imbalance = float(np.log(gain_per_cost) @ TOWARDS_CLASS_0)
@@ -106,5 +113,6 @@ def _min_total_resistance(
         previous_imbalance = imbalance
         log_odds += step
 
+    # This certificate consists of the rates from which the bound is computed.
     rate = surrogate.rate(log_odds)
-    return rate, ReferenceCertificate(value=0.0, reference=rate)
+    return rate, ReferenceCertificate(value=0.0, reference=rate)  # The value is a placeholder.
