@@ -1,4 +1,9 @@
-"""Validation of the topology: node names, links, sizes and the qubit budget."""
+"""Validation of the topology: node names, links, sizes and the qubit budget.
+
+A topology is either a `Graph`, which lists its nodes and links, or `Generated` from the name of a
+standard network, its `kind`. A qubit budget is a total of communication qubits that the planner
+divides among the nodes. Each node's own `communication_qubits` is then its minimum.
+"""
 
 from collections import Counter
 from collections.abc import Iterator
@@ -7,6 +12,7 @@ from planner.models.base.errors import Issue
 from planner.models.entanglement_scheduling.input.fields import Fields
 from planner.models.entanglement_scheduling.input.topology import Generated, Graph
 
+# For each error code: its meaning, an example and the fix.
 INPUT_ERRORS = {
     "link-loop": ("A link joins a node to itself.", "`{a: x, b: x}`", "Name two nodes."),
     "qubit-budget": (
@@ -30,12 +36,14 @@ def find_budget_issues(instance: Fields) -> Iterator[Issue]:
     if (budget := instance.topology.qubit_budget) is None:
         return
 
+    # A node without a number of its own has the graph's default.
     graph = instance.topology.graph()
     least = sum(node.communication_qubits or graph.communication_qubits for node in graph.nodes)
+
     fix = "Leave `qubit_budget` out, and give each node its `communication_qubits`."
-    if instance.workload.kind == "tasks":
+    if instance.workload.kind == "tasks":  # The input fixes when each task holds which qubits.
         message = "rigid tasks name their qubits, so there is nothing to allocate"
-    elif instance.limits.wrap:
+    elif instance.limits.wrap:  # A protocol may run on from the end of the cycle into its start.
         message = "with `limits.wrap`, a node may need more qubits than it uses at once"
     elif budget < least:
         message = f"the nodes' `communication_qubits` add up to {least}, more than {budget}"
@@ -70,7 +78,8 @@ def _graph_issues(graph: Graph) -> Iterator[Issue]:
 
 def _size_issues(graph: Generated) -> Iterator[Issue]:
     """Yield an error if `size` is given for a network of fixed size."""
-    if graph.size is not None and graph.kind in ("h", "symmetric"):
+    has_fixed_size = graph.kind in ("h", "symmetric")
+    if graph.size is not None and has_fixed_size:
         message = f"the network `{graph.kind}` has a fixed size"
         fix = "Leave `size` out."
         yield Issue(code="family-size", loc=("topology", "size"), message=message, fix=fix)

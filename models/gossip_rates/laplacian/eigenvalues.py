@@ -61,7 +61,8 @@ def fiedler(nodes: int, ends: IntArray, rate: FloatArray) -> tuple[float, FloatA
     Both are zero if the edges of positive rate leave the graph disconnected.
     """
     used = rate > 0
-    if components(nodes, ends[used]).max() > 0:
+    is_disconnected = components(nodes, ends[used]).max() > 0
+    if is_disconnected:
         return 0.0, np.zeros(nodes)
 
     if nodes <= DENSE_SOLVE_NODES:
@@ -89,6 +90,7 @@ def lowest_vectors(
     """
     from scipy.sparse.linalg import ArpackNoConvergence, LinearOperator, eigsh
 
+    # The solvers work on rates of at most 1, and their eigenvalues are scaled back.
     scale = float(rate.max())
 
     # Where a factorisation is expensive, try the Chebyshev filter first. If the graph has many
@@ -137,8 +139,9 @@ def lowest_pairs(
 ) -> tuple[FloatArray, FloatArray] | None:
     """Return the smallest positive eigenvalues and their vectors (n, count), without factorising.
 
-    `matrix` is the sparse Laplacian of a connected network. Each of the `probes` allows a sharper
-    filter than the one before. Returns `None` if the iteration converges with none of them.
+    `matrix` is the sparse Laplacian of a connected network. `probes` has a number for each attempt:
+    the Lanczos steps that estimate the filter's cutoff, which also limit the filter's degree.
+    Returns `None` if no attempt converges.
     """
     for probe in probes:
         eigenpairs = _chebyshev_lanczos(matrix, count, tolerance, probe)
@@ -242,8 +245,8 @@ def _filter_cutoff(matrix: Any, start: FloatArray, count: int, steps: int) -> fl
 def bracket_fiedler(matrix: Any, vector: FloatArray) -> tuple[float, FloatArray] | None:
     """Return lambda_2 of a connected graph and an approximate eigenvector, by spectrum slicing.
 
-    Inverse iteration starts from `vector`, shape (n,). `None` if a factorisation pivots off the
-    diagonal, which invalidates the inertia count.
+    Inverse iteration starts from `vector`, shape (n,). The result is `None` if a factorisation
+    pivots off the diagonal, since its negative pivots then do not count eigenvalues.
     """
     from scipy import sparse
 
@@ -280,6 +283,7 @@ def bracket_fiedler(matrix: Any, vector: FloatArray) -> tuple[float, FloatArray]
 
 
 def _centred_unit(vector: FloatArray) -> FloatArray:
+    """Return the vector less its mean, scaled to length 1."""
     vector = vector - vector.mean()
     result: FloatArray = vector / np.linalg.norm(vector)
     return result

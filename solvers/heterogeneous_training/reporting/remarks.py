@@ -2,8 +2,11 @@
 
 Each function returns its sentences, or an empty string if it has nothing to say. An `Outcome` holds
 the plan's step time as `value`, its metrics, and the step times of the baselines that have already
-been solved. A *pool* is a cluster of identical nodes. A *spread* stage takes its GPUs from several
-nodes in turn, in order to use more NICs.
+been solved. An `Iteration` is the simulation of one step of a plan.
+
+A *pool* is a set of identical nodes; the code also calls it a cluster. A *spread* stage takes its
+GPUs from several nodes in turn, in order to use more NICs. `plan.spread` names the pools whose
+stages do so.
 """
 
 import math
@@ -27,7 +30,10 @@ NO_BASELINE = "The plan is one of the usual layouts, so there is no separate bas
 
 
 def no_baseline_remark(instance: HeterogeneousTraining, plan: PipelinePlan) -> str:
-    """Return why the table has no baseline, and that pools which stay idle gained nothing."""
+    """Return why the answer compares the plan with no baseline.
+
+    If the plan uses only one of several pools, the remark says that the others gained nothing.
+    """
     used_pools = {host.cluster for stage in plan.stages for host in stage.hosts}
     has_idle_pool = any(pool.nodes and pool.name not in used_pools for pool in instance.clusters)
     if len(used_pools) > 1 or not has_idle_pool:
@@ -49,7 +55,8 @@ def weak_bound_remark(plan: PipelinePlan, outcome: Outcome) -> str:
 
 
 def measurement_remark(outcome: Outcome) -> str:
-    """Return how trial runs have changed the predicted time."""
+    """Return how trial runs have changed the predicted time, which they multiply by `ratio`."""
+    # The source is "measured" if this plan was run, "scaled" if only others were, or else absent.
     source = outcome.metrics.get("time_source")
     ratio = outcome.metrics.get("time_ratio")
     if source == "measured":
@@ -62,9 +69,9 @@ def measurement_remark(outcome: Outcome) -> str:
 def flash_attention_remark(instance: HeterogeneousTraining, outcome: Outcome) -> str:
     """Return why GPUs without FlashAttention stay idle, or why the job does not use it.
 
-    With `attention_by_gpu`, only the newer GPUs can run it, and the job is solved twice: with it on
-    those GPUs alone, and without it on all. The faster variant gives the plan, and the step time of
-    the other, if known, is in `outcome.baselines`.
+    The flag `attention_by_gpu` is set if only the newer GPUs can run FlashAttention. The job is
+    then solved twice: with it on those GPUs alone, and without it on all. The faster variant gives
+    the plan and `job.flash_attention`. The other's step time, if known, is in `outcome.baselines`.
     """
     job = instance.view.training
     if not job.attention_by_gpu:
@@ -77,7 +84,7 @@ def flash_attention_remark(instance: HeterogeneousTraining, outcome: Outcome) ->
     if not job.flash_attention:
         remark = f"FlashAttention is off, because the {old_gpus} cannot run it."
         time_on_newer_gpus = outcome.baselines.get(WITH_FLASH_ATTENTION) or math.inf
-        expected_error = outcome.metrics.get("expected_error") or 0
+        expected_error = outcome.metrics.get("expected_error") or 0  # A share of the step time.
         if time_on_newer_gpus < (1 + expected_error) * outcome.value:
             remark += " Their gain is within the expected error, so consider leaving them out."
         return remark
@@ -91,15 +98,17 @@ def flash_attention_remark(instance: HeterogeneousTraining, outcome: Outcome) ->
 def spreading_detail(iteration: Iteration) -> str:
     """Return over how many nodes the stages of each pool are spread, and why."""
     view = iteration.view
+
+    # The nodes that the stages occupy, by the index of their pool.
     nodes = used_nodes(view, iteration.places)
     pools = [f"{len(nodes[view.index[name]])} nodes of `{name}`" for name in iteration.plan.spread]
     if not pools:
         return ""
 
-    senders = len(border_nodes(iteration))
+    nodes_at_borders = len(border_nodes(iteration))  # These send or receive between pools.
     return (
         f"Stages are spread over {joined(pools)}, so that the traffic between pools uses the NICs "
-        f"of {senders} nodes."
+        f"of {nodes_at_borders} nodes."
     )
 
 
@@ -109,6 +118,7 @@ def slow_link_detail(iteration: Iteration, step_time: float) -> str:
     if not links:
         return ""
 
+    # A link has the names of its two pools, and the `seconds` for which it sends in a step.
     share = f"{100 * max(link.seconds for link in links) / step_time:.0f} % of the step"
     # An interleaved pipeline crosses a link in both directions.
     pairs = dict.fromkeys(tuple(sorted((link.sender, link.receiver))) for link in links)
@@ -123,6 +133,7 @@ def slow_link_detail(iteration: Iteration, step_time: float) -> str:
 
 def socket_detail(iteration: Iteration) -> str:
     """Return which transfers use TCP sockets in a job that also has RDMA."""
+    # `sends` and `reductions` are the sets of NCCL networks that carry each kind of traffic.
     transports = iteration.transports
     networks_by_traffic = {"activations": transports.sends, "gradients": transports.reductions}
     over_tcp = [traffic for traffic, networks in networks_by_traffic.items() if SOCKET in networks]

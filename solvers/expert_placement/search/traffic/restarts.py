@@ -2,8 +2,9 @@
 
 Both objectives count the tokens that go from an expert on one GPU to an expert of the next layer
 on another: `affinity` in total, and `max_link` for the costliest pair of GPUs. A `LayerChain` has
-the token counts, the distances, the load caps, and the pins that restrict experts to some GPUs.
-A solution `gpu_of` [layers, experts] gives the GPU of each expert.
+the token `counts`, the load `caps` of each layer, and the *pins* `allowed` [layers, experts, GPUs];
+the last two are `None` if there are none. A solution `gpu_of` [layers, experts] gives the GPU of
+each expert. Idle dummy experts fill any empty slots, so a layer has `view.width` of both.
 
 A *start* is a new solution, constructed by graduated assignment (annealing) and taken to a local
 optimum by descent. A *round* is one iterated local search: it repeatedly perturbs a solution by a
@@ -49,7 +50,7 @@ RESTART_EFFORT = 0.5
 SMALL_ROUND_EFFORT = 0.35
 """The `effort` for the further rounds of a small model."""
 FIRST_ROUND_TIME_SHARE = 1 / 3
-"""Share of the time left for the first round. The lower bounds gain more from the time."""
+"""Share of the time left for the first round. The rest is better spent on lower bounds."""
 AGREEING_RESTARTS = 4
 """Restarts that must end at the best cost for the search to end before its time limit."""
 
@@ -87,8 +88,8 @@ def multi_start_search(
     """
     rng = run.rng("chain")
     start = _best_start(view, chain, feasible, effort, SWEEPS, rng, run)
-    start = min(start, feasible, key=_objective(view, chain))
-    return _run_round(view, chain, start, effort, rng, run.part(FIRST_ROUND_TIME_SHARE))
+    initial = min(start, feasible, key=_objective(view, chain))
+    return _run_round(view, chain, initial, effort, rng, run.part(FIRST_ROUND_TIME_SHARE))
 
 
 def further_rounds(view: View, chain: LayerChain, best: IntArray, run: Run) -> Iterator[IntArray]:
@@ -110,10 +111,10 @@ def further_rounds(view: View, chain: LayerChain, best: IntArray, run: Run) -> I
     for round_number in itertools.count():
         is_restart = round_number % 2 == 0 and (is_small or not has_improved)
         if is_restart:
-            start = _best_start(view, chain, best, RESTART_EFFORT, sweeps, rng, run)
+            initial = _best_start(view, chain, best, RESTART_EFFORT, sweeps, rng, run)
         else:
-            start = best.copy()
-        result = _run_round(view, chain, start, round_effort, rng, run)
+            initial = best.copy()
+        result = _run_round(view, chain, initial, round_effort, rng, run)
 
         cost = cost_of(result)
         is_tie = math.isclose(cost, best_cost, rel_tol=1e-12)
@@ -141,7 +142,7 @@ def _kicks_to_recover(view: View) -> int:
 
 
 def _is_small(view: View) -> bool:
-    """Return whether a full round has at least half of the kicks that it needs to recover."""
+    """Return whether a model is so small that `KICKS` is at least half of what recovery needs."""
     return _kicks_to_recover(view) / 2 <= KICKS
 
 
@@ -166,7 +167,7 @@ def _best_start(
     A layer that cannot be repaired for the load cap is taken from the solution `feasible`.
     """
     size = _size(view)
-    has_equal_nodes = np.ptp(np.bincount(view.node)) == 0
+    has_equal_nodes = np.ptp(np.bincount(view.node)) == 0  # `view.node` is the node of each GPU.
     is_hierarchical = 1 < view.nodes < view.gpus and has_equal_nodes
 
     # Two kinds of start take turns below. If they differ, each gets at least one attempt.
@@ -231,7 +232,7 @@ def _repair_pins(view: View, chain: LayerChain, gpu_of: IntArray) -> IntArray:
 
     # `misplaced[g, h]` sums the loads of the experts on GPU g that may not be on GPU h. One token
     # is added to each load, so that idle experts count too.
-    loads = slot_weights(view) + 1
+    loads = slot_weights(view) + 1  # [layers, experts]
     misplaced = np.zeros((view.gpus, view.gpus))
     np.add.at(misplaced, gpu_of, np.where(chain.allowed, 0.0, loads[:, :, None]))
 
@@ -239,7 +240,8 @@ def _repair_pins(view: View, chain: LayerChain, gpu_of: IntArray) -> IntArray:
     labels = Symmetry.of(replace(view, allowed=None)).best_labels(misplaced)
     gpu_of = labels[gpu_of]
 
-    # Then give each layer in turn its cheapest assignment within the pins.
+    # Then give each layer in turn its cheapest assignment within the pins. `costs` is the traffic
+    # cost by [expert, GPU], with the adjacent layers fixed.
     for layer, allowed in enumerate(chain.allowed):
         costs = chain.expert_costs(gpu_of, layer, np.arange(view.width), np.arange(view.gpus))
         gpu_of[layer] = balanced_assignment(costs, allowed)
@@ -259,6 +261,7 @@ def _hierarchical_start(
     view: View, chain: LayerChain, sweeps: int, rng: np.random.Generator, run: Run
 ) -> IntArray:
     """Return a solution that assigns the experts to equal nodes, and then to each node's GPUs."""
+    # Each node first stands for one GPU. A `uniform` chain has equal distances between its GPUs.
     node_chain = LayerChain.uniform(chain.counts, view.nodes)
     node_of = node_chain.descend(node_chain.anneal(sweeps, rng, run), run)
 

@@ -29,7 +29,7 @@ def exceeds_lambda_2(matrix: Any, value: float) -> bool:
 
 
 def _shifted_factors(matrix: Any, shift: float) -> Any:
-    """Return the sparse LU factors of matrix - shift I."""
+    """Return SuperLU's factors of matrix - shift I, for which it prefers diagonal pivots."""
     from scipy import sparse
 
     return sparse_lu(matrix - shift * sparse.eye_array(matrix.shape[0], format="csc"))
@@ -46,8 +46,8 @@ def _is_above_lambda_2(factors: Any) -> bool:
 def second_eigenspace(matrix: Any, start: FloatArray) -> FloatArray:
     """Return a basis of the eigenspace of lambda_2, shape (n, r), of Frobenius norm 1.
 
-    All of the eigenspace is needed, since only that is invariant under the graph's symmetries.
-    `start` is an approximate unit eigenvector.
+    r is the multiplicity of lambda_2. All of the eigenspace is needed, since only that is invariant
+    under the graph's symmetries. `start` is an approximate unit eigenvector.
     """
     factors = _factors_just_below_lambda_2(matrix, start)
 
@@ -70,7 +70,7 @@ def _factors_just_below_lambda_2(matrix: Any, start: FloatArray) -> Any:
     if not _is_above_lambda_2(factors):
         return factors
 
-    # The eigenvector `start` was too rough, so compute lambda_2 accurately.
+    # The eigenvector `start` was too rough, so compute lambda_2 accurately by spectrum slicing.
     eigenpair = bracket_fiedler(matrix, start)
     if eigenpair is None:
         raise ArithmeticError("the second eigenvalue cannot be enclosed")
@@ -91,6 +91,7 @@ def _inverse_iteration(matrix: Any, factors: Any, block: FloatArray) -> FloatArr
         previous = space
         space = block @ rotation[:, is_lowest]
 
+        # Stop when the new vectors lie in the span of the previous ones.
         outside_previous = space - previous @ (previous.T @ space)
         if np.linalg.norm(outside_previous) < CONVERGENCE_TOLERANCE:
             break
