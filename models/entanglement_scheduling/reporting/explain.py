@@ -1,6 +1,8 @@
 """Explanation of a result: binding constraints from the duals, and why demands were rejected.
 
-A *pool* is the communication qubits or the storage qubits of one node.
+A plan admits some demands for entangled pairs, and a *certificate* proves a bound on the value of
+any plan. A *pool* is the communication qubits or the storage qubits of one node. A `Reason` has a
+message, the input field that it concerns (`constraint`), and the items concerned (`where`).
 """
 
 import numpy as np
@@ -26,6 +28,7 @@ from planner.models.entanglement_scheduling.reporting.requests import explain_al
 from planner.models.entanglement_scheduling.reporting.reservations import explain_reservations
 from planner.models.entanglement_scheduling.view import View
 
+# For each code of a reason: its meaning and an example.
 REASONS = {
     "schedule-outdated": (
         "A schedule stored by an earlier version misses a rate (`planner explain`).",
@@ -51,10 +54,14 @@ def explain(
     plan: EntanglementPlan,
     certificate: EntanglementCertificate | None,
 ) -> list[Reason]:
-    """Return the binding constraints of the bound, and the reason for each rejection."""
+    """Return the binding constraints of the bound, and the reason for each rejection.
+
+    This function explains timetables; `by_kind` passes other plans to their own functions.
+    """
     view = instance.view
 
-    # If a stored schedule misses a rate, that is the only thing reported.
+    # If a stored schedule misses a rate, that is the only thing reported. The rivals are the
+    # admitted demands that hold the qubits which rejected ones need.
     reasons = _outdated_reasons(view, plan) or [
         *_binding_constraints(view, certificate),
         *rejection_reasons(view, plan),
@@ -79,25 +86,33 @@ def _without_repeats(reasons: list[Reason]) -> list[Reason]:
 
 def _busiest(view: View, plan: EntanglementPlan) -> list[Reason]:
     """Return the qubits that would run out first, for a plan that no constraint limits."""
-    rows = parse_plan(view, plan).rows
-    if rows is None or not len(rows.demand):
+    # The timetable is `None` for a malformed plan. Its `demand` lists the admitted demands.
+    timetable = parse_plan(view, plan).rows
+    if timetable is None or not len(timetable.demand):
         return []
 
-    share = mean_use(view, plan).sum(axis=0) / np.maximum(with_allocation(view, rows).capacity, 1)
+    # The qubits of each pool: those held on average, and those that it has. The latter include any
+    # that the plan allocates to it from a qubit budget.
+    held = mean_use(view, plan).sum(axis=0)  # Summed over the demands.
+    capacity = with_allocation(view, timetable).capacity
+    share = held / np.maximum(capacity, 1)
     pool = int(share.argmax())
     message = f"The highest load is {100 * share[pool]:.0f} %, on {pool_words(view, pool)}."
 
     # Under `latency`, more qubits may still shorten the protocols of the demands that are served.
-    if len(rows.demand) == len(view.demands) and view.instance.objective != "latency":
+    if len(timetable.demand) == len(view.demands) and view.instance.objective != "latency":
         message = f"Every demand is served, so more qubits would gain nothing. {message}"
     field = pool_field(view, pool)
     return [Reason(code="busiest", constraint=field, where=view.pools[pool], message=message)]
 
 
 def _outdated_reasons(view: View, plan: EntanglementPlan) -> list[Reason]:
-    """Return the rates that a stored schedule misses, which its stored metrics do not show."""
-    rows = parse_plan(view, plan).rows
-    if rows is None:
+    """Return the requested rates that a schedule misses.
+
+    A schedule that an earlier version stored may miss one without its stored metrics showing it.
+    """
+    timetable = parse_plan(view, plan).rows
+    if timetable is None:
         return []
 
     return [
@@ -107,7 +122,7 @@ def _outdated_reasons(view: View, plan: EntanglementPlan) -> list[Reason]:
             where="stored schedule",
             message=f"{missed.where}.",
         )
-        for missed in rate_violations(view, rows)
+        for missed in rate_violations(view, timetable)
     ]
 
 
@@ -117,6 +132,7 @@ def _binding_constraints(view: View, certificate: EntanglementCertificate | None
     A certificate's `price` holds its dual variables. Its entries beyond the instance's pools, nodes
     or demands have no name to show, and are skipped.
     """
+    # This bound is a knapsack problem on the time of a single pool.
     if isinstance(certificate, KnapsackCertificate) and certificate.pool < len(view.pools):
         pool = certificate.pool
         qubits = pool_words(view, pool)
@@ -126,6 +142,7 @@ def _binding_constraints(view: View, certificate: EntanglementCertificate | None
     if isinstance(certificate, BranchingCertificate):
         return _binding_in_tree(view, certificate)
 
+    # This bound has a dual variable for each node.
     if isinstance(certificate, NodeUseCertificate):
         nodes = _largest_duals(certificate.price, len(view.network.names))
         if nodes:
@@ -133,6 +150,7 @@ def _binding_constraints(view: View, certificate: EntanglementCertificate | None
             message = "The communication qubits of these nodes limit any protocol on any route."
             return [_binding("topology.communication_qubits", names, message)]
 
+    # This bound has a dual variable for each pool, in units of the objective per qubit.
     if isinstance(certificate, UtilisationCertificate):
         duals = certificate.price
         pools = _largest_duals(duals, len(view.pools))
@@ -165,9 +183,9 @@ def _binding_in_tree(view: View, certificate: BranchingCertificate) -> list[Reas
     """
     reasons = []
     binds = np.atleast_2d(certificate.price) > 0  # (leaves, pools)
-    binding_leaves = binds.sum(axis=0)[: len(view.pools)]
-    most_often = np.argsort(-binding_leaves, kind="stable")[:_SHOWN].tolist()
-    pools = [pool for pool in most_often if binding_leaves[pool] > 0]
+    leaves_by_pool = binds.sum(axis=0)[: len(view.pools)]
+    most_often = np.argsort(-leaves_by_pool, kind="stable")[:_SHOWN].tolist()
+    pools = [pool for pool in most_often if leaves_by_pool[pool] > 0]
     if pools:
         qubits = ", ".join(pool_words(view, pool) for pool in pools)
         message = f"No better set of demands fits into the time of {qubits}."

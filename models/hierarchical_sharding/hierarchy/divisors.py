@@ -6,7 +6,7 @@ node and replicates across the nodes.
 
 All such vectors are numbered, so that costs can be tabulated by index. Index 0 is full replication,
 and the last index is full sharding. A plan has the vectors s_p, s_q, s_g and s_o for the
-parameters, their secondary copy (hpZ), the gradients and the optimizer state.
+parameters, their secondary copy (as in ZeRO++), the gradients and the optimizer state.
 """
 
 import functools
@@ -35,7 +35,9 @@ class DegreeVectors:
     """Every vector s with s_l dividing the fanout n_l, numbered in mixed radix.
 
     Vector number i has the digit `i // stride[l] % len(divisors(n_l))` at level l. The digit d
-    stands for the degree `digits[l][d]`.
+    stands for the degree `digits[l][d]`. With the fanouts (4, 2), the possible degrees are
+    (1, 2, 4) and (1, 2), and the strides are 1 and 3. Number 4 has the digits 1 and 1, and so is
+    the vector (2, 2).
     """
 
     def __init__(self, fanout: Sequence[int]) -> None:
@@ -82,7 +84,9 @@ class DegreeVectors:
     @functools.cached_property
     def is_block(self) -> NDArray[np.bool_]:
         """Whether the groups of each vector consist of consecutive ranks."""
-        # Beyond the first level that is only partly spanned, every degree must be 1.
+        # Beyond the first level that is only partly spanned, every degree must be 1. With the
+        # fanouts (8, 4), the vector (8, 2) is a block, but (4, 2) skips half of each node. The
+        # three arrays below are (vectors, levels).
         is_partial = self.table != np.array(self.fanout)
         partial_levels_below = np.cumsum(is_partial, axis=1) - is_partial
         skips_ranks = (partial_levels_below > 0) & (self.table > 1)
@@ -90,10 +94,11 @@ class DegreeVectors:
         return result
 
     def has_rings_apart(self, plans: "PlanBatch") -> NDArray[np.bool_]:
-        """Return for each plan whether its rings inside and between shard groups share no level.
+        """Return for each plan whether its two kinds of ring collective use different levels.
 
-        Such rings use different links, and so can run concurrently. That is the case if parameters
-        and gradients are, at each level, either replicated or fully sharded.
+        One kind runs among the GPUs that share a sharded state, and the other among the replicas of
+        a shard. On different levels they use different links, and so can run concurrently. That is
+        the case if parameters and gradients are, at each level, replicated or fully sharded.
         """
         splits_no_level = ((self.table == 1) | (self.table == self.fanout)).all(axis=1)
         return np.asarray(splits_no_level[plans.parameters] & splits_no_level[plans.gradients])

@@ -6,6 +6,10 @@ and every target must be reachable.
 
 The next hops towards one target form a directed acyclic graph (DAG), along which its traffic is
 propagated. `ecmp_loads` gives only the total load of each arc, and `ecmp_plan` that of each source.
+
+An arc leads from its `tail` to its `head`. `Flows` has the arrays `source`, `target` and `size`,
+and `crosses` lists the flows whose two ends differ. `sum_by(index, values, n)` adds up the values
+by their index, into an array of length n.
 """
 
 from collections.abc import Callable, Iterator
@@ -96,7 +100,7 @@ def best_igp(
 
 def ecmp_plan(network: ArcNetwork, flows: Flows, cost: FloatArray) -> AggregatedArcsPlan:
     """Return the traffic of each source on each arc under ECMP with cost[arc]."""
-    amount = np.zeros((len(network.rate), network.nodes))
+    amount = np.zeros((len(network.rate), network.nodes))  # By [arc, source].
     for targets, shares in _next_hop_shares(network, flows, cost):
         for target, share in zip(targets, shares, strict=True):
             to_target = flows.crosses[flows.target[flows.crosses] == target]
@@ -110,6 +114,7 @@ def _next_hop_shares(
     network: ArcNetwork, flows: Flows, cost: FloatArray
 ) -> Iterator[tuple[IntArray, FloatArray]]:
     """Yield batches of targets, with each arc's share[target, arc] of the traffic at its tail."""
+    # Distances from a target in the reversed network are distances to it in the real one.
     reverse = replace(network, tail=network.head, head=network.tail)
     all_targets = np.unique(flows.target[flows.crosses])
     batch_size = 1 + MAX_BATCH_ENTRIES // (network.nodes + len(cost))
@@ -147,6 +152,6 @@ def _add_target(
         is_ready = in_degree[network.tail[waiting]] == 0
         arc, waiting = waiting[is_ready], waiting[~is_ready]
 
-        sent = inflow[network.tail[arc]] * share[arc, None]
+        sent = inflow[network.tail[arc]] * share[arc, None]  # By [ready arc, source].
         np.add.at(inflow, network.head[arc], sent)
         amount[arc[:, None], sources] += sent

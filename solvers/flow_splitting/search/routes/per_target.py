@@ -1,13 +1,13 @@
 """Destination-based routing: mod-k or edge colouring, breakout local search, then CP-SAT.
 
-A switch has one next hop per target, in all steps of the workload. The objective is the sum over
-the steps of their repeats times the time of their busiest link. Since the routes couple the steps,
-all steps are searched together.
+A workload is a sequence of *steps*, each a set of concurrent flows. Step k runs repeat[k] times,
+and takes the time t[k] of its busiest link. The objective is the sum of repeat[k] * t[k]. A switch
+has the same next hop for a target in every step, so all steps are searched together.
 
 A *group* is the traffic of all steps from one leaf to one target, and takes one *route*, which is
 the number of a path. The search proceeds for as long as the time exceeds its lower bound:
 
-1. Routes follow from the index of the target (mod-k), or from an edge colouring.
+1. Routes follow from the target's index modulo the number of spines (mod-k), or from an edge colouring.
 2. Local search moves groups off the links that exceed a goal time.
 3. CP-SAT solves small instances exactly.
 """
@@ -38,7 +38,7 @@ def solve_per_target(search: DestinationRoutingSearch) -> Answer:
 
 
 def run_heuristics(search: DestinationRoutingSearch) -> Answer:
-    """Run the heuristics for as long as a gap and time remain."""
+    """Try edge colouring and then local search, for as long as a gap and time remain."""
     for stage in (_start_coloured, tighten_each_step):
         if search.has_gap() and search.run.stopping() is None:
             stage(search)
@@ -47,7 +47,8 @@ def run_heuristics(search: DestinationRoutingSearch) -> Answer:
 
 
 def _start_coloured(search: DestinationRoutingSearch) -> None:
-    """Choose by an equitable edge colouring of the step in which a group sends most."""
+    """Route by equitable edge colouring, each group within the step in which it sends most."""
+    # `size` is the bytes by [group, step], and `first_flow[group]` a flow that stands for a group.
     heaviest_step = (search.size * search.repeat).argmax(axis=1)
     search.submit_start(coloured_routes(search.routes, search.first_flow, heaviest_step))
 
@@ -58,14 +59,17 @@ def close_gap(search: DestinationRoutingSearch) -> Answer:
         return solve_by_cpsat(search)
 
     reason = search.run.stopping()
-    # A run without a time limit is limited by rounds instead.
+    # A run without a time limit is limited by rounds of local search instead.
     if reason is None and search.rounds_left == 0:
         reason = "time"
     return replace(search.answer(), stopped_by=reason if search.has_gap() else None)
 
 
 def prefer_routes(instance: FlowSplitting, answer: Answer, run: Run) -> Answer:
-    """Replace unsplit flows by routes per target, if a short search finds some as fast."""
+    """Replace an answer's paths per flow by routes per target, if some as fast are found quickly.
+
+    Routes per target can be loaded into the switches' forwarding tables.
+    """
     view = instance.view
     plan = answer.plan
 
@@ -73,14 +77,17 @@ def prefer_routes(instance: FlowSplitting, answer: Answer, run: Run) -> Answer:
     if not isinstance(plan, FabricPlan) or is_mod_k(plan) or instance.topology.kind != "leaf_spine":
         return answer
 
-    # Other paths could delay single flows or jobs, whose times are reported too.
+    # Keep the plan if the user has pinned flows to paths, or gives only totals between leaves
+    # (`demands`). Also keep it if the times of single jobs or flows (`fluid`) are reported, since
+    # other paths could delay those.
     workload = instance.workload
     if view.pins or workload.jobs or workload.fluid or workload.demands:
         return answer
-    if sum(len(step.traffic) for step in view.steps) > QUICK_FLOWS:
+    flow_count = sum(len(step.traffic) for step in view.steps)
+    if flow_count > QUICK_FLOWS:
         return answer
 
-    # A flow is split if it has a subflow with a number above 0.
+    # Routes per target cannot split a flow. The subflows of each flow are numbered from 0.
     is_split = any(subflows.number_in_flow().any() for subflows in list_subflows(view, plan))
     if is_split:
         return answer

@@ -29,6 +29,9 @@ class ConcaveCone(ScalarCone):
     the term -(y / s) ds, so the right-hand side of the Newton system gains -J^T (y / s) residual.
     """
 
+    # The base class holds s, y and ds as `slack`, `dual` and `dslack`. `size` is the number of
+    # constraints, and `mu` the barrier parameter.
+
     edges: int
     """Number of rates at the start of z."""
 
@@ -53,20 +56,21 @@ class ConcaveCone(ScalarCone):
         return super().rhs(mu) - self.adjoint_times(self.dual / self.slack * residual)
 
     def set_direction(self, dz: FloatArray, mu: float) -> tuple[float, float]:
-        """Derive ds and dy from dz and the residual; return the longest steps."""
+        """Derive ds and dy from dz and the residual; return the longest primal and dual steps."""
         self.dslack = self.jacobian_times(dz) + self.function_value - self.slack
         return self._set_dual_direction(mu)
 
     def take_step(self, primal: float, dual: float) -> None:
-        """Move the multipliers and the slacks."""
+        """Move the slacks by the step length `primal`, and the multipliers by `dual`."""
         super().take_step(primal, dual)
         self.slack = self.slack + primal * self.dslack
 
 
 class ResistanceCone(ConcaveCone):
-    """R_e < z[limit_index] for every edge e. The derivative of R_e by the rate k is -G_ek^2.
+    """A common limit on the resistances: R_e < z[limit_index] for every edge e.
 
-    z has two auxiliary variables: this common limit, and a last one that does not occur here.
+    The derivative of R_e by the rate k is -G_ek^2. z has two auxiliary variables: the limit, and a
+    last one that does not occur here. `ends` (m, 2) holds the nodes of each edge.
     """
 
     def __init__(self, nodes: int, ends: IntArray, limit_index: int) -> None:
@@ -100,7 +104,7 @@ class ResistanceCone(ConcaveCone):
         rates k and l is thus 2 G_ke G_el G_kl. Summing it with the weights y_e gives the curvature.
         """
         m = self.size
-        gram = edge_gram(self.inverse, self.ends)
+        gram = edge_gram(self.inverse, self.ends)  # G
         self.jacobian = gram * gram  # For the rates; the column of the limit is all ones.
 
         # G diag(y) G and J^T diag(y / s) J are both computed as F F^T, which costs half as much as
