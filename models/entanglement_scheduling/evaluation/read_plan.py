@@ -1,8 +1,9 @@
 """Parsing of a plan into a timetable, with the checks that the plan is well formed.
 
-A plan has one row per admitted demand. Its columns are arrays: the demands, their protocols, and
-the start slot of each repetition. `parse_plan` works in three steps, and stops at the first that
-finds a violation:
+An admitted demand repeats its protocol once per period, and the whole timetable repeats after the
+*hyperperiod*. A plan has one row per admitted demand. Its columns are arrays: `demand`, `protocol`
+(indices into the list `protocols`), and the `start` slot of every repetition, row after row.
+`parse_plan` works in three steps, and stops at the first that finds a violation:
 
 1. Check the indices and lengths of the columns.
 2. Find each row's shape (when it holds which qubits) and quality (fidelity and success
@@ -31,6 +32,7 @@ from planner.models.entanglement_scheduling.protocols.occupation import shape_of
 from planner.models.entanglement_scheduling.protocols.quality import Quality, assess
 from planner.models.entanglement_scheduling.view import View
 
+# For each code of a violation: its meaning and an example.
 VIOLATIONS = {
     "demand-unknown": ("The plan admits a demand that does not exist.", "`demand: [9]` of 5"),
     "demand-repeated": ("A demand is admitted twice.", "`demand: [2, 2]`"),
@@ -53,9 +55,8 @@ class ParsedPlan:
 def parse_plan(view: View, plan: EntanglementPlan) -> ParsedPlan:
     """Return the timetable of a plan, with the protocol and quality of each admitted demand.
 
-    Violations have the codes `plan-shape`, `demand-unknown`, `demand-repeated`, `start-range`,
-    `pieces-missing`, `pieces-overlapping` and those of `protocols.validity`. Raises
-    `CapabilityError` for other kinds of plan.
+    A malformed plan or an invalid protocol gives violations instead. Raises `CapabilityError` for
+    the kinds of plan that have no timetable.
     """
     if isinstance(plan, AllocationPlan):
         raise CapabilityError("random requests have no demands or timetable; export `sequence`")
@@ -96,7 +97,7 @@ def _column_violations(view: View, plan: EntanglementPlan) -> Iterator[Violation
         return
 
     if (np.diff(demand) < 0).any():
-        yield _shape_violation("demand", "the demands are not in ascending order")
+        yield _malformed_column("demand", "the demands are not in ascending order")
     repeated = demand[1:][np.diff(demand) == 0]
     if len(repeated):
         where = f"{view.demands[int(repeated[0])].name} is admitted twice"
@@ -105,17 +106,17 @@ def _column_violations(view: View, plan: EntanglementPlan) -> Iterator[Violation
     # A plan has the column `protocol` exactly if its workload does not consist of rigid tasks.
     if view.is_rigid != (plan.protocol is None):
         rule = "is the task's own" if view.is_rigid else "has to be given"
-        yield _shape_violation("protocol", f"the protocol of every row {rule}")
+        yield _malformed_column("protocol", f"the protocol of every row {rule}")
     if plan.protocol is not None:
         if len(plan.protocol) != len(demand):
             where = f"{len(plan.protocol)} protocols for {len(demand)} rows"
-            yield _shape_violation("protocol", where)
+            yield _malformed_column("protocol", where)
         is_unknown = (plan.protocol < 0) | (plan.protocol >= len(plan.protocols))
         if is_unknown.any():
             where = f"there is no protocol {int(plan.protocol[is_unknown][0])}"
-            yield _shape_violation("protocol", where)
+            yield _malformed_column("protocol", where)
 
-    # In cyclic time, a demand's last period may reach into the second hyperperiod.
+    # If a timetable may wrap around, a demand's last period may reach into the second hyperperiod.
     out_of_range = plan.start[(plan.start < 0) | (plan.start >= 2 * view.hyperperiod)]
     if len(out_of_range):
         start = int(out_of_range[0])
@@ -135,7 +136,7 @@ def _assess_protocols(
         protocol = plan.protocols[index]
         demand = view.demands[int(plan.demand[row])]
         source, target = demand.source, demand.target
-        assert source is not None
+        assert source is not None  # Only rigid tasks lack end nodes.
         assert target is not None
 
         key = (index, source, target)
@@ -150,10 +151,10 @@ def _assess_protocols(
 
         if view.counts_pairs:
             # The rate counts delivered pairs, and an attempt may fail. Each period therefore runs
-            # as many parallel attempts (lanes) as the rate needs at this success probability. The
-            # limit here is only the size of the largest pool of qubits. If the lanes overload a
-            # smaller pool, the later check of the capacities reports that pool by name.
-            lanes = demand.request.lanes(quality.success, demand.period, int(view.capacity.max()))
+            # as many parallel attempts (lanes) as the rate needs at this success probability. No
+            # node could run more than `max_lanes`; a later check finds overloads of smaller nodes.
+            max_lanes = int(view.capacity.max())
+            lanes = demand.request.lanes(quality.success, demand.period, max_lanes)
             if lanes is None:
                 where = (
                     f"{demand.name} needs more lanes of protocols[{index}] than a node has qubits"
@@ -170,15 +171,15 @@ def _timetable(
     view: View, plan: EntanglementPlan, shapes: tuple[Shape, ...]
 ) -> Timetable | Violation:
     """Place each row's shape at its starts, or return a violation if the starts do not match."""
-    if isinstance(plan, PreemptedPlan):
+    if isinstance(plan, PreemptedPlan):  # Its protocols may pause, and each piece has a start.
         return preempted_timetable(view, plan, shapes)
 
     repetitions = int((view.hyperperiod // view.period[plan.demand]).sum())
     if len(plan.start) != repetitions:
-        return _shape_violation("start", f"{len(plan.start)} starts for {repetitions} repetitions")
+        return _malformed_column("start", f"{len(plan.start)} starts for {repetitions} repetitions")
     return build_timetable(view, plan.demand, shapes, plan.start)
 
 
-def _shape_violation(column: str, where: str) -> Violation:
+def _malformed_column(column: str, where: str) -> Violation:
     """Return the violation of a malformed column; `plan-shape` does not refer to a `Shape`."""
     return Violation(code="plan-shape", constraint=f"plan.{column}", where=where)

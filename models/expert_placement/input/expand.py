@@ -100,8 +100,8 @@ def _add_topology(expansion: Expansion, cluster: Cluster, given: Mapping[str, An
         if all(given_at(given, f"topology.{key}") is None for key in _COST_UNIT_FIELDS):
             topology["inter_node_cost"] = max(1.0, round(slowdown, 2))
 
-    # A plan whose weights exceed `gpu_memory` is not exported. Files of schema version 1 are
-    # left without this limit, so that their plans can still be exported.
+    # A plan whose weights exceed `gpu_memory` is not exported. Files of schema version 1 do not
+    # get this limit from the cluster, so it does not block their exports.
     if given.get("schema_version") != 1:
         topology["gpu_memory"] = quantity(min(pool.gpu.memory for pool in links.pools), SIZE)
 

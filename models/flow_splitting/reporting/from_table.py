@@ -1,4 +1,7 @@
-"""Parses a plan from its table, which a user may have edited: the inverse of `table.py`.
+"""Parses a plan from its table, which a user may have edited.
+
+A plan routes the flows of each *step*, a set of concurrent flows, and may split them into subflows.
+`table.positions(column, names)` converts each cell of a column to its index among the names.
 
 The columns determine the kind of plan. On a graph, `path` gives a plan of paths, and otherwise the
 rows are amounts per source and link. On a fabric:
@@ -45,19 +48,21 @@ _CORE = re.compile(r"/core(\d{1,9})$")
 def from_table(instance: FlowSplitting, table: EditedTable) -> FlowPlan:
     """Return the plan of a table, inferring its kind from the columns.
 
-    `from` and `to` are ignored, as they follow from `flow`. A rule's table gives an explicit plan.
+    `from` and `to` are ignored, as they follow from `flow`. A plan that was stored as a routing
+    rule comes back with one row per subflow.
     """
     view = instance.view
-    labels = Labels(instance)
+    labels = Labels(instance)  # Its `ends` are the names of the leaves, or of a graph's nodes.
     size = table.numbers("size", size_unit(instance))
     step_labels = [step.label for step in view.steps]
     step = np.zeros(len(table), dtype=np.int64)
     if len(view.steps) > 1:
         step = table.positions("step", step_labels)
-    if view.network is not None:
+    if view.network is not None:  # The topology is a graph, not a fabric.
         return _on_graph(instance, view.network, table, labels, step)
 
-    # Striped flows use all planes equally, so on two tiers their table has spines and no paths.
+    # Planes are parallel copies of the fabric, and striped flows use all of them equally. On two
+    # tiers, their table therefore has spines and no paths.
     has_two_tiers = instance.topology.kind == "leaf_spine"
     if view.is_striped and has_two_tiers and "path" in table and len(table):
         fix = "Solve again, or set `planes.striped: false` to score these paths."
@@ -77,6 +82,7 @@ def from_table(instance: FlowSplitting, table: EditedTable) -> FlowPlan:
         if column in table:
             subflows[field] = table.integers(column)
 
+    # `may_hash` says that the instance lets a plan leave flows to ECMP.
     if "queue pairs" in table or (view.may_hash and HASHED_NAME in table.texts("spine")):
         # `HASHED` is -1, so the shift maps the first name to it and the spines to 0, 1, ...
         subflows["spine"] = table.positions("spine", [HASHED_NAME, *labels.spines]) + HASHED
@@ -127,12 +133,12 @@ def _flow_indices(instance: FlowSplitting, table: EditedTable, step: IntArray) -
     """Return the number of each row's flow within its step."""
     steps = instance.view.steps
     traffic = steps[0].traffic
-    if isinstance(traffic, Flows) and traffic.names is not None:
+    if isinstance(traffic, Flows) and traffic.names is not None:  # The flows go by name.
         return table.positions("flow", traffic.names)
 
     flow = table.integers("flow")
-    flows_per_step = np.array([len(step.traffic) for step in steps])
-    count = flows_per_step[step]
+    flows_per_step = np.array([len(each_step.traffic) for each_step in steps])
+    count = flows_per_step[step]  # For each row, the number of flows in its step.
     unknown = np.flatnonzero((flow < 0) | (flow >= count))
     if len(unknown):
         row = int(unknown[0])
@@ -212,6 +218,8 @@ def _on_graph(
     paths = []
     for row, hops in enumerate(_hops(table)):
         paths.append([arc_of(row, "path", ends) for ends in pairwise(hops)])
+
+    # The arcs of all paths are stored in one list, in which path i begins at `path_start[i]`.
     subflows = ExplicitPathsPlan(
         flow=_flow_indices(instance, table, step),
         size=size,

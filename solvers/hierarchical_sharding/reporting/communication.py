@@ -1,8 +1,11 @@
 """Table of the collectives of an optimizer step, with their bytes, times and process groups.
 
-The rows are the collectives that the evaluator counts for a plan. Each runs in many process groups
-at once, which together partition the ranks. Collectives with the same partition refer to the same
-entry of `CollectiveTable.groups`. A child unit of a level is one of its members, such as a node.
+A plan shards each *class* of identical layers over the *levels* of a machine, such as the GPUs of a
+node and the nodes of a rack. A *child unit* of a level is one of its members, such as a node.
+
+The rows are the collectives that the plan runs. Each runs in many process groups at once, which
+together partition the ranks. Collectives with the same partition refer to the same entry of
+`CollectiveTable.groups`.
 """
 
 from collections.abc import Sequence
@@ -44,15 +47,16 @@ class CollectiveRow:
     """`all_gather`, `reduce_scatter` or `all_reduce`."""
     when: str
     times: int
-    """How often per step the layers run it: micro-batches, or once."""
+    """Its repetitions per step: the number of micro-batches, or 1."""
     calls: int
-    """Calls per step: times, layers and buckets multiplied."""
+    """Calls per step: `times` * `layers` * the buckets into which each layer splits it."""
     group: int
-    """Index into `CollectiveTable.groups`."""
+    """The index of its partition of the ranks in `CollectiveTable.groups`."""
     group_size: int
     groups: int
     """How many groups run it at once."""
     bits: int
+    """Bits per transmitted value."""
     buffer_bytes: float
     """Full (gathered) 16-bit buffer of one layer."""
     device_bytes: tuple[float, ...]
@@ -91,18 +95,23 @@ def collective_table(instance: HierarchicalSharding, plan: ShardingPlan) -> Coll
     The times of the rows add up to the communication time of the plan.
     """
     view = instance.view
+
+    # A share is `count` layers of one class with the same sharding. Adding it to the accumulator
+    # records its collectives, each as one `CollectiveCall` with the costs of a single layer.
     accumulator = CostAccumulator(view)
     layers = {layer.name: layer for layer in view.layers}
     for share in shares_of(view, plan):
         accumulator.add(layers[share.layer], share.count, share.sharding)
 
     calls = sorted(accumulator.total.calls, key=lambda call: list(WHEN).index(call.collective))
-    indices, groups = _groups(calls)
+    indices, partitions = _partitions(calls)
+
+    # A schedule is a choice of micro-batch size and recomputation.
     microbatches = view.schedules[plan.schedule].microbatches
     rows = [
         _row(call, partition, microbatches) for call, partition in zip(calls, indices, strict=True)
     ]
-    return CollectiveTable(tuple(rows), groups)
+    return CollectiveTable(tuple(rows), partitions)
 
 
 def _row(call: CollectiveCall, partition: int, microbatches: int) -> CollectiveRow:
@@ -115,7 +124,7 @@ def _row(call: CollectiveCall, partition: int, microbatches: int) -> CollectiveR
         operation=call.operation,
         when=WHEN[call.collective],
         times=times,
-        # `buckets` is the number of calls into which one layer's collective is split.
+        # One layer's collective is split into `buckets` calls, and takes at least one.
         calls=times * call.layers * max(call.layer.buckets, 1),
         group=partition,
         group_size=len(call.label) // groups,
@@ -129,7 +138,7 @@ def _row(call: CollectiveCall, partition: int, microbatches: int) -> CollectiveR
     )
 
 
-def _groups(calls: Sequence[CollectiveCall]) -> tuple[list[int], tuple[RankPartition, ...]]:
+def _partitions(calls: Sequence[CollectiveCall]) -> tuple[list[int], tuple[RankPartition, ...]]:
     """Return the index of each call's partition, and the distinct partitions."""
     index_of_key: dict[bytes, int] = {}
     distinct_ranks: list[IntArray] = []
@@ -137,7 +146,7 @@ def _groups(calls: Sequence[CollectiveCall]) -> tuple[list[int], tuple[RankParti
     indices = []
     for call in calls:
         # The same groups may be numbered in another order, so they are sorted by their first rank.
-        ranks = rank_lists(call.label)
+        ranks = rank_lists(call.label)  # Shape (groups, group size).
         ranks = ranks[np.argsort(ranks[:, 0])]
         key = f"{ranks.shape}".encode() + ranks.tobytes()
 

@@ -7,7 +7,7 @@ has the same next hop for a target in every step, so all steps are searched toge
 A *group* is the traffic of all steps from one leaf to one target, and takes one *route*, which is
 the number of a path. The search proceeds for as long as the time exceeds its lower bound:
 
-1. Routes follow from the target's index modulo the number of spines (mod-k), or from an edge colouring.
+1. Routes follow from the target's index modulo k spines (mod-k), or from an edge colouring.
 2. Local search moves groups off the links that exceed a goal time.
 3. CP-SAT solves small instances exactly.
 """
