@@ -1,9 +1,12 @@
 """The effective bandwidth and latency between the pools, nodes and GPUs of a job.
 
 A pool is a set of identical nodes, a fabric is a switched network, and a trunk is a shared link
-between two pools. `route_between` finds the fastest fabric between two pools. `interconnect`
-reduces a whole cluster to a few rates, for problems that assume identical nodes. An "achieved" rate
-includes the efficiency of the link, and "notes" tell the user what was approximated.
+between two pools. A `Network` is the NICs of one node on one fabric, taken together as one rate. An
+NVLink domain is a set of GPUs that are joined by NVLink, and may span several nodes.
+
+`route_between` finds the fastest fabric between two pools. `interconnect` reduces a whole cluster
+to a few rates, for problems that assume identical nodes. An "achieved" rate includes the efficiency
+of the link, and "notes" tell the user what was approximated.
 """
 
 import itertools
@@ -74,6 +77,7 @@ def network_notes(networks: Sequence[Network]) -> list[str]:
     notes = [note for network in networks for note in network.notes]
     for network in networks:
         nic = network.nic
+        # An efficiency is either one number, or depends on the size of a transfer.
         has_efficiency_curves = not isinstance(nic.efficiency, float)
         if has_efficiency_curves:
             notes.append(
@@ -84,7 +88,10 @@ def network_notes(networks: Sequence[Network]) -> list[str]:
 
 
 def links_between(cluster: Cluster, one: Pool, other: Pool, fabric: str) -> list[Link]:
-    """Return the entries of `links` that apply to two pools on a fabric."""
+    """Return the entries of `links` that apply to two pools on a fabric.
+
+    A link that names no fabric applies to all.
+    """
     ends = {one.name, other.name}
     return [
         link for link in cluster.links if {link.a, link.b} == ends and link.fabric in (None, fabric)
@@ -94,6 +101,7 @@ def links_between(cluster: Cluster, one: Pool, other: Pool, fabric: str) -> list
 def route_between(cluster: Cluster, one: Pool, other: Pool) -> Route | None:
     """Return the fastest path between two pools; `None` if they share no working fabric."""
     routes = []
+    # Each entry of a pool's `nics` stands for `count` NICs per node on one fabric.
     for nic, other_nic in itertools.product(one.nics, other.nics):
         if nic.fabric != other_nic.fabric or not nic.count or not other_nic.count:
             continue

@@ -60,13 +60,14 @@ class _PackingSearch:
         self.slots = view.slots
         self.max_load = max_load
         self.distinct_gpus = view.fields.limits.distinct_gpus
+        """Whether the replicas of an expert must be on different GPUs."""
         self.steps = 0
 
     def fits(self, experts: tuple[int, ...], gpus: tuple[_Gpu, ...]) -> bool:
         """Return whether the experts can fill the GPUs; raises `SpentError` after `MAX_STEPS`."""
         order = sorted(experts, key=lambda expert: -self.weights[expert])
         weights = self.weights[order].tolist()
-        may_hold = self.pins[:, order].tolist()
+        may_hold = self.pins[:, order].tolist()  # By [pin class][position in `order`].
         choose = (
             itertools.combinations
             if self.distinct_gpus
@@ -84,6 +85,7 @@ class _PackingSearch:
                 return not open_gpus
 
             # Prune if the GPUs cannot take the remaining load. No slot takes more than `heaviest`.
+            # `ROUND_DOWN` is just below 1, so that rounding errors prune no feasible packing.
             heaviest = remaining[0]
             usable_capacity = math.fsum(
                 min(capacity, free_slots * heaviest) for capacity, free_slots, _ in open_gpus
@@ -133,17 +135,21 @@ class _PackingSearch:
 
 
 def can_pack(view: View, layer: int, max_load: float) -> bool | None:
-    """Return whether a layer can be packed with a peak up to `max_load`.
+    """Return whether a layer can be packed with a peak load of at most `max_load`.
 
     `None` means that the layer is too large or unsupported, or that the search gave up.
     """
     # Unless groups stay on nodes, the whole layer is packed as if it were one node.
+    # `view.groups` is the number of groups that must do so, and otherwise 0.
     nodes = view.nodes if view.groups else 1
 
     # Under `split: uneven` the plan chooses the replicas' shares, which no search here enumerates.
-    has_free_shares = view.fields.split == "uneven" and view.width > view.experts
-    if has_free_shares or view.width > MAX_SLOTS * nodes:
+    layer_slots = view.width
+    has_free_shares = view.fields.split == "uneven" and layer_slots > view.experts
+    if has_free_shares or layer_slots > MAX_SLOTS * nodes:
         return None
+
+    # The search under a replica rule lists each expert's possible sets of GPUs, which must be few.
     if view.planning_rule and not can_enumerate(view):
         return None
 
@@ -154,6 +160,8 @@ def can_pack(view: View, layer: int, max_load: float) -> bool | None:
     pins = None
     pin_class = np.zeros(view.gpus, dtype=np.int64)
     if view.allowed is not None and view.planning_rule is None:
+        # `allowed[layer]` [G, E] says which GPU may hold which expert. Its distinct rows are the
+        # pin classes.
         padding = ((0, 0), (0, len(weights) - view.experts))
         pins, pin_class = distinct_rows(np.pad(view.allowed[layer], padding, constant_values=True))
 
@@ -164,7 +172,7 @@ def can_pack(view: View, layer: int, max_load: float) -> bool | None:
         # Pins can make nodes differ, and then it matters which node gets which set of groups.
         has_several_pin_classes = bool(pin_class.any())
         groups = group_assignments(view, in_every_order=has_several_pin_classes)
-        if groups is None:
+        if groups is None:  # The assignments cannot be listed.
             return None
         assignments = experts_of(view, groups)
 
@@ -209,12 +217,12 @@ def _some_assignment_fits(
 
 def is_lower_bound(view: View, layer: int, peak: float) -> bool:
     """Return whether exhaustive search proves `peak` a lower bound, up to a relative 1e-13."""
-    # If the objective sums the peaks of several time steps, `peak` stands for that sum. List the
-    # placements with a smaller sum; `None` means that this search does not apply or is too large.
+    # If the objective sums the peaks of several recorded batches, `peak` stands for that sum. List
+    # the placements with a smaller sum; `None` means that this is unsupported or too large.
     if view.sums_steps:
         better_placements = placements_below(view, layer, peak)
         if better_placements is not None:
             return len(better_placements) == 0
 
-    # The peak of the total load is also a lower bound on the sum of the steps' peaks.
+    # The peak of the total load is also a lower bound on the sum of the batches' peaks.
     return can_pack(view, layer, peak * (1 - 1e-13)) is False

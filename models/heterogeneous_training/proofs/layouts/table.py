@@ -1,14 +1,16 @@
 """Pruning of parallelism configurations by two lower bounds on their iteration time.
 
-A *family* is a set of configurations that differ only in their numbers of stages and chunks. The
-families of one *style* share their categorical choices, and are evaluated together as arrays.
+A *family* is a set of configurations that differ only in their numbers of pipeline stages and
+interleaved chunks. The families of one *style* share their categorical choices, such as sharding,
+and are evaluated together. `Families` and `Configurations` are tables with an array per column.
 
 1. `FamilyTable` gives every family the cheap *work bound*: total work over total GPU capacity.
 2. `below` selects the families whose work bound beats a cutoff, and `configurations` expands them.
-3. `prune` applies the *period bound* (see `period`), which tests whether the stages could hold all
+3. `prune` applies the *period bound*, which tests whether the stages could hold all
    layers within the cutoff. `bisect` turns this test into a bound on the time.
 
 A configuration that survives both bounds is *open*; `open_configurations` runs all three steps.
+Trial runs correct each predicted time by a *factor*, which is at least `corrections.least_factor`.
 """
 
 import copy
@@ -82,11 +84,12 @@ class FamilyTable:
     def __init__(self, view: View, tick: Tick) -> None:
         self.view = view
         self.best_case = BestCaseModel(view)
+        """Computes costs of stages that no placement on GPUs can beat."""
         self.single_cluster_bounds = dict.fromkeys(self.best_case.clusters, math.inf)
 
-        # Other modules keep their results here; this class does not read them.
+        # Caches for other modules, which this class does not read.
         self.closest: tuple[float, Degrees] | None = None
-        """The result of `infeasibility.closest`."""
+        """The smallest shortfall of memory, and the configuration that has it."""
         self.shortlists: dict[float, tuple[Configurations, float]] = {}
         """By cutoff: the configurations that may hold runners-up, and a bound on all others."""
         self.partitions: dict[Hashable, tuple[float, IntArray, int]] = {}
@@ -110,7 +113,7 @@ class FamilyTable:
         self.work = np.concatenate([[], *works])
         self.shortfall = np.concatenate([[], *shortfalls])
 
-        # Measured runs multiply each predicted time by a *factor*. The smallest is valid for all.
+        # With the smallest factor, the bounds hold for every configuration.
         self.bounds = np.concatenate([[], *bounds]) * view.corrections.least_factor
 
     def _priced_batches(self, tick: Tick) -> Iterator[tuple[Style, Families, BestCaseCosts]]:
@@ -118,9 +121,11 @@ class FamilyTable:
         view = self.view
         cost_bytes = 0
         for style, families in candidates(view):
+            # A variant is a TP degree and recomputation that a single stage may choose. Keep the
+            # families that can run in some variant. The masks are [variant, family].
             runnable_by_variant = [is_runnable(view, x) for x in variants(view, style, families)]
             families = families.take(np.any(runnable_by_variant, axis=0))
-            family_count = len(families.data)
+            family_count = len(families.data)  # Any column has one entry per family.
 
             for start in range(0, family_count, _FAMILIES_AT_ONCE):
                 tick()
@@ -134,8 +139,11 @@ class FamilyTable:
 
     @functools.cached_property
     def for_all_placements(self) -> "FamilyTable":
-        """The table whose period bound also covers stages that are spread over nodes."""
-        if not self.view.search.spread_stages:
+        """The table whose period bound also covers stages that are spread over nodes.
+
+        Such a stage takes its GPUs from several nodes in turn, in order to use more NICs.
+        """
+        if not self.view.search.spread_stages:  # No plan may have such stages.
             return self
 
         # Spreading can only speed up transfers, which the work bound ignores.
@@ -195,7 +203,10 @@ class FamilyTable:
             yield configs.take(slice(start, start + size))
 
     def costs(self, family_rows: IntArray) -> ConfigurationCosts:
-        """Return the best-case costs of some families, of any styles and with repetitions."""
+        """Return the best-case costs of some families, of any styles and with repetitions.
+
+        The last axis of every array in the result follows `family_rows`.
+        """
         distinct_rows, inverse = np.unique(family_rows, return_inverse=True)
         style_indices = self.families.style[distinct_rows]
         all_styles = styles(self.view)
@@ -208,11 +219,13 @@ class FamilyTable:
             families = self.families.take(rows)
             style_costs = self._costs_of_style(style_index, style, families, rows)
 
-            sent = style_costs.sent.min(axis=STAGE_CHOICES)  # The fewest bytes per send.
+            # The fewest bytes per send of each family, over the axes of what a stage can choose.
+            sent = style_costs.sent.min(axis=STAGE_CHOICES)
             costs.append(style_costs)
             boundaries.append(
                 self.best_case.sends.boundary_times(families, sent, style.is_interleaved)
             )
+            # A block is the fewest GPUs that split no TP, CP, EP or HSDP shard group.
             blocks.append(block_gpus(variants(self.view, style, families)[0]))
 
         def in_requested_order(*arrays_by_style: FloatArray) -> FloatArray:

@@ -1,6 +1,6 @@
 """Candidate paths for each pair of nodes that exchanges traffic.
 
-On a small graph the candidates are all simple paths, so that a search over them is exact. Otherwise
+On a small graph every simple path is a candidate, so that a search over them is exact. Otherwise
 they are the paths that column generation found for the flow LP.
 """
 
@@ -35,23 +35,24 @@ class PathSet:
     def __init__(self, network: ArcNetwork, flows: Flows) -> None:
         self.network = network
 
-        # A pair is identified by the key source * nodes + target.
+        # A pair is identified by the key source * nodes + target. `flows.crosses` lists the flows
+        # whose two ends differ.
         key = flows.source[flows.crosses] * network.nodes + flows.target[flows.crosses]
         self._pair_keys, pair = np.unique(key, return_inverse=True)
         self.pair: IntArray = np.full(len(flows), -1, dtype=np.int64)
-        """Pair[flow]; -1 where a flow stays at its node."""
+        """The index of each flow's pair; -1 if a flow stays at its node."""
         self.pair[flows.crosses] = pair
 
         self.paths: list[list[Path]] = [[] for _ in self._pair_keys]
         """The candidates of each pair."""
         self.is_complete = False
-        """Whether the candidates are all simple paths."""
+        """Whether every simple path is a candidate."""
 
     def __len__(self) -> int:
         return len(self.paths)
 
     def add(self, pair: IntArray, paths: Paths) -> None:
-        """Add each new path to the candidates of its pair[path], up to `MAX_LP_PATHS`."""
+        """Add path i to the candidates of `pair[i]`, if it is new and they are not yet full."""
         for pair_number, path in zip(pair.tolist(), paths.lists(), strict=True):
             candidates = self.paths[pair_number]
             if len(candidates) < MAX_LP_PATHS and path not in candidates:
@@ -65,8 +66,8 @@ class PathSet:
         return candidates.index(path)
 
     def add_master(self, master: PathMaster) -> None:
-        """Add the paths of a restricted master LP, those with the most traffic first."""
-        flow, paths = flow_paths(master, MAX_LP_PATHS)
+        """Add the paths that column generation has found, those with the most traffic first."""
+        flow, paths = flow_paths(master, MAX_LP_PATHS)  # Path i belongs to `flow[i]`.
         self.add(self.pair[flow], paths)
 
     def complete(self) -> None:

@@ -1,10 +1,14 @@
 """Lower bounds on the sends and gradient rings of stages of which only the pool is known.
 
-A stage of a *pool* has all its replicas in the pool's `members`, and at least one in the clusters
-`slowest`. If the pool spans *regions* (sets of well-linked clusters), so do the replicas. A send or
-a ring waits for its slowest replica, so it takes at least the best time that these facts allow.
+To bound many placements at once, a relaxation does not place the data-parallel replicas of a
+pipeline stage on GPUs. It chooses only a *pool* of clusters for the stage, which says that
 
-The *kind* of a stage is its pool, TP degree and recomputation.
+- all replicas are in the pool's `members`;
+- at least one is in `slowest`, the members with the pool's slowest grade of GPU;
+- if the pool `spans_regions`, they lie in several *regions* (sets of well-linked clusters).
+
+A send or a ring ends only when all replicas have finished, so it takes at least the best time that
+these facts allow. The *kind* of a stage is its pool, TP degree and recomputation.
 """
 
 from itertools import product
@@ -22,23 +26,30 @@ class PoolLinks:
     def __init__(self, pools: Pools) -> None:
         self.view = pools.view
         self.pools = pools.pools
+        """The list of all pools."""
         self.region = pools.region
+        """The region of each cluster."""
         self.tensor_of = pools.tensor_of
+        """For each kind, the index of its TP degree in `view.tensors`."""
         self.usable_clusters = list(pools.tier)
+        """The clusters that can run the model, which are the keys of the mapping `tier`."""
 
         self._pool_of = np.array([self.pools.index(kind.pool) for kind in pools.kinds])
+        """For each kind, the index of its pool."""
         self._ring_hops = [self._ring_hop_sets(pool) for pool in self.pools]
 
     def outputs(self, micro_batch: int) -> FloatArray:
         """Return the bytes that each layer outputs, as `[TP degree, profile, layer]`.
 
-        Clusters may report different outputs, and the axis `profile` has each distinct report. A
-        TP degree that no cluster can run has zeros.
+        The layers are profiled on each cluster, and the measured sizes may differ. The axis
+        `profile` lists the distinct measurements, so that a caller can take the minimum over them.
+        A TP degree that no cluster can run has zeros.
         """
         view = self.view
 
         by_tensor = []
         for tensor in view.tensors:
+            # The sizes are read from the costs without recomputation ("none").
             profiles = {
                 tuple(view.layer_costs(cluster, tensor, micro_batch, "none").output)
                 for cluster in self.usable_clusters
@@ -46,7 +57,7 @@ class PoolLinks:
             }
             by_tensor.append(list(profiles) or [(0.0,) * view.layers])
 
-        # Shorter lists are repeated, so that the array is rectangular.
+        # Pad shorter lists by repeating their profiles, which changes no minimum.
         length = max(map(len, by_tensor))
         return np.array([(outputs * length)[:length] for outputs in by_tensor])
 
@@ -61,24 +72,28 @@ class PoolLinks:
            is on some member of the other stage's pool.
         3. So the boundary takes at least the fastest send between the set and those members.
         """
+        # `bounds` has the axes of `seconds`, with pools in place of clusters.
         bounds = np.zeros((len(self.pools), len(self.pools), *seconds.shape[2:]))
         for partner, partner_pool in enumerate(self.pools):
-            # For each cluster, the fastest send to and from any member of the partner's pool.
+            # For each cluster, the fastest send to and from any member of the partner's pool. Both
+            # arrays are `[cluster, sending TP degree, receiving TP degree, layer]`.
             members = list(partner_pool.members)
             to_partner = seconds[:, members].min(axis=1)
             from_partner = seconds[members].min(axis=0)
 
             for own, own_pool in enumerate(self.pools):
                 for occupied in self._occupied_sets(own_pool):
+                    # The replica in `occupied` bounds the sends of its stage in both directions.
                     as_sender = to_partner[occupied].min(axis=0)
                     as_receiver = from_partner[occupied].min(axis=0)
                     bounds[own, partner] = np.maximum(bounds[own, partner], as_sender)
                     bounds[partner, own] = np.maximum(bounds[partner, own], as_receiver)
 
-        # Look up each pair of kinds by its two pools and its two TP degrees.
-        pool_of = self._pool_of
-        tensor_of = self.tensor_of
-        return np.asarray(bounds[pool_of[:, None], pool_of, tensor_of[:, None], tensor_of])
+        # The sender's indices are columns and the receiver's are rows, so together they broadcast
+        # to `[sending kind, receiving kind]`. The axis of the layers remains.
+        sending_pool, receiving_pool = self._pool_of[:, None], self._pool_of
+        sending_tensor, receiving_tensor = self.tensor_of[:, None], self.tensor_of
+        return np.asarray(bounds[sending_pool, receiving_pool, sending_tensor, receiving_tensor])
 
     def _occupied_sets(self, pool: Pool) -> list[list[int]]:
         """Return sets of clusters such that any stage of the pool has a replica in each set."""
@@ -93,6 +108,7 @@ class PoolLinks:
 
         A set is an array of two rows: the sending and the receiving clusters.
         """
+        # Unless `may_mix`, all replicas of a stage are in one cluster.
         hops = [(a, b) for a, b in product(pool.members, repeat=2) if self.view.may_mix or a == b]
 
         # A ring visits every replica, so it touches `slowest`, and crosses between their regions.
