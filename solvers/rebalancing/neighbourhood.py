@@ -7,7 +7,7 @@ exponentially with the GPU's load. Two kinds of change lead to a neighbouring pl
 - A *swap* exchanges two replicas on different GPUs.
 - A *replacement* gives one slot to another expert, and so changes two replica counts.
 
-The *moves* of a change are the replicas that GPUs have to fetch. `scoring` finds the best changes.
+The *moves* of a change are the replicas that GPUs have to fetch.
 """
 
 from collections.abc import Callable
@@ -67,7 +67,8 @@ class Neighbourhood:
     slots
         [L, G, c] expert in each slot; at first a copy of `start`.
     bound
-        The objective of that placement.
+        The objective of that placement. It has the `terms` [L, G], and by slot [L, G, c] the mean
+        `load`, the `shares` of the experts' tokens, and a vector `replica` of load statistics.
     moves_left
         Moves that all layers together may still make. The caller keeps it up to date.
     moved
@@ -81,7 +82,7 @@ class Neighbourhood:
         self.slots = start.copy()
         self.bound = ChernoffBound(forecast, self.slots, rules.shares(start), rules.speed)
         self.moves_left = np.inf
-        self.expert_count = forecast.mean.shape[1]
+        self.expert_count = forecast.mean.shape[1]  # The experts' mean loads are [L, E].
         self.min_charged_moves = _min_charged_moves(forecast)
 
         # Access codes [L, G, E]. `_access` also bars the experts that a GPU has at present.
@@ -94,8 +95,10 @@ class Neighbourhood:
 
     def swap(self, layers: IntArray, changes: np.ndarray) -> None:
         """Make swaps [n] that have no GPU in common, assuming that replicas keep their shares."""
-        gpus, slots = np.divmod(changes["slots"], self.slots.shape[2])
-        slot_pairs = (layers[:, None], gpus, slots)
+        # `slot_pairs` picks the two slots [n, 2] of each swap from an array [L, G, c], and
+        # reversing that second axis exchanges them.
+        gpus, slots_in_gpu = np.divmod(changes["slots"], self.slots.shape[2])
+        slot_pairs = (layers[:, None], gpus, slots_in_gpu)
         for array in self.slots, self.bound.shares, self.bound.load, self.bound.replica:
             array[slot_pairs] = array[slot_pairs][:, ::-1]
         self._refresh(layers.repeat(2), gpus.ravel())
@@ -177,7 +180,10 @@ class Neighbourhood:
         return access
 
     def headroom(self, layers: IntArray) -> FloatArray:
-        """Return [n, G]: the mean load that each GPU can still take under its cap."""
+        """Return [n, G]: the mean load that each GPU can still take under its cap.
+
+        Without caps, the result is a single infinity, which broadcasts to that shape.
+        """
         if self.rules.max_time is None:
             return np.array(np.inf)
         caps = self.rules.max_time[layers, None] * self.rules.speed
@@ -195,7 +201,7 @@ def _min_charged_moves(forecast: Forecast) -> float:
 
     The charge must be positive, since gains are divided by it. A low one makes such changes early.
     """
-    loads_vary = forecast.independent.any()
+    loads_vary = forecast.independent.any()  # This is each expert's own variance, [L, E].
     if loads_vary:
         return 1.0  # This takes fewer rounds, and balances future steps equally well.
     return FREE_MOVE

@@ -16,6 +16,7 @@ from planner.models.base.arrays import IntArray
 from planner.models.expert_placement.input.array_checks import InvalidFieldError
 from planner.models.expert_placement.input.fields import Fields, Topology
 
+# For each error code: its meaning, an example and the fix.
 INPUT_ERRORS = {
     "expert-pin": (
         "A pin names no expert, GPU or node, or two patterns pin an expert differently.",
@@ -39,14 +40,15 @@ def allowed_gpus(
     if not fields.pin:
         return None
 
-    # For each pin, find its GPUs, and an index of its experts into arrays [layers, experts].
+    # Find the GPUs of each pin, as `gpu_masks` [pins, all GPUs]. Its `selections` entry is an index
+    # that picks its experts from an array [layers, experts].
     keys = sorted(fields.pin, key=_is_full_name)
     gpu_masks = np.array([_gpu_mask(fields.topology, key, fields.pin[key]) for key in keys])
     selections = [np.ix_(*_matches(key, layers, experts)) for key in keys]
 
     # Assign a pin to each expert. The full names sort last, so they are assigned first.
     has_full_name = np.zeros((layers, experts), dtype=bool)
-    pin_of = np.full((layers, experts), -1)
+    pin_of = np.full((layers, experts), -1)  # An index into `keys`; -1 stands for no pin.
     for pin in reversed(range(len(keys))):
         key = keys[pin]
         selected = selections[pin]
@@ -55,6 +57,7 @@ def allowed_gpus(
             pin_of[selected] = pin
             continue
 
+        # A pattern skips the experts that have a full name, and must agree with earlier patterns.
         pattern_applies = ~has_full_name[selected]
         previous_pins = pin_of[selected]
         for other in np.unique(previous_pins[pattern_applies & (previous_pins >= 0)]):
@@ -66,7 +69,8 @@ def allowed_gpus(
 
     # An expert without a pin has the index -1, which selects a last mask that allows all GPUs.
     working_masks = np.vstack([gpu_masks[:, working], np.ones(len(working), dtype=bool)])
-    allowed = np.ascontiguousarray(working_masks[pin_of].swapaxes(1, 2))
+    mask_by_expert = working_masks[pin_of]  # [layers, experts, working GPUs]
+    allowed = np.ascontiguousarray(mask_by_expert.swapaxes(1, 2))
     return None if allowed.all() else allowed
 
 

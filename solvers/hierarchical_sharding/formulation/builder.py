@@ -1,9 +1,10 @@
-"""Offers the ILPs to `planner.formulate`, to which users can add their own constraints.
+"""Builds the sharding ILPs for `planner.formulate`, so that users can add their own constraints.
 
-If all layers are sharded alike (uniform), the ILP of `uniform_ilp` has one binary variable per plan
-that fits in memory. If each layer has its own sharding (mixed), the knapsack of `mixed_ilp` counts
-the layers of each class that take each sharding, under one fixed schedule (micro-batch size and
-recomputation).
+If all layers are sharded alike (uniform), the ILP has one binary variable per plan that fits in
+memory. If each layer has its own sharding (mixed), it is a knapsack under one fixed *schedule*
+(micro-batch size and recomputation). For each *class* of identical layers, the knapsack counts how
+many take each sharding. A sharding gives the degrees by which each of the `_STATES` is divided at
+each level of the machine. `view.memory` is the bytes per device, or `None` without a limit.
 
 This module enumerates and prices the columns of either program, names their variables after the
 shardings, and decodes a solution into a plan.
@@ -51,7 +52,9 @@ from planner.solvers.hierarchical_sharding.formulation.mixed_ilp import build_kn
 from planner.solvers.hierarchical_sharding.formulation.uniform_ilp import build_selection
 
 _NO_BUFFERS = BufferSizes(0.0, 0.0)
+"""Empty all-gather and reduce-scatter buffers."""
 _STATES = ("parameters", "secondary", "gradients", "optimizer")
+"""The parts of the model state; `secondary` is a second copy of the parameters, as in ZeRO++."""
 _MAX_COUNTED = 2_000_000
 """Up to this many uniform plans, counting those that fit takes under a second."""
 
@@ -74,7 +77,7 @@ def _why_no_uniform_model(view: View) -> str | None:
 
 
 def _why_no_mixed_model(view: View) -> str | None:
-    if not per_layer_frameworks(view):
+    if not per_layer_frameworks(view):  # The allowed frameworks that can shard layers differently.
         return "the frameworks of the policy shard all layers alike; allow another one"
     if all(_leaves_no_memory(view, schedule) for schedule in view.schedules):
         return "activations and reserve alone exceed `limits.memory`"
@@ -98,6 +101,7 @@ def _build(instance: HierarchicalSharding, around: ShardingPlan | None = None) -
 
 def _uniform_model(view: View) -> Formulation:
     """Return the ILP that selects one of the uniform plans that fit."""
+    # `points` is a table with the time and the memory of each plan; `NO_POINTS` is an empty one.
     space = PlanSpace(view)
     points = join_points(NO_POINTS, *(batch.fitting(view.memory) for batch in space.points()))
 
@@ -115,6 +119,7 @@ def _uniform_model(view: View) -> Formulation:
     program = build_selection((points.time / time_unit).tolist())
 
     # Besides the variables, users get the shard counts and the memory as linear expressions.
+    # `program.z` has the binary variable of each plan, and `of_chosen(values)` is sum(z * values).
     variable_of = dict(zip(plans, program.z, strict=True))
     chosen = {(plan.sharding, plan.schedule): variable_of[plan] for plan in plans}
     shards = {
@@ -148,12 +153,14 @@ def _mixed_model(view: View, around: ShardingPlan | None) -> Formulation:
     distinct_options = []
     classes = []
     for layer in view.layers:
-        # A dominated sharding may become optimal under a constraint that the user adds.
+        # Dominated ones are kept, since a constraint that the user adds may make them optimal.
+        # An option is a sharding under one framework, with its costs.
         options = class_options(view, layer, prune=False)
         # Several frameworks may run the same sharding, which needs only one column.
         row_of_sharding = {options.sharding(row): row for row in range(len(options))}
         rows = np.array(list(row_of_sharding.values()), dtype=np.int64)
 
+        # Each option's process groups matter only if their number is limited (`communicators`).
         groups = []
         if view.communicators is not None:
             groups = [process_groups(options, row) for row in rows]
@@ -161,13 +168,15 @@ def _mixed_model(view: View, around: ShardingPlan | None) -> Formulation:
         distinct_options.append(options.take(rows))
         classes.append(class_columns(options, rows, groups))
 
-    # The buffer sizes are variables here, so the branch reserves no memory for them.
+    # A branch fixes the schedule and the buffer sizes. The ILP has variables for those sizes, so
+    # its branch reserves no memory for them.
     branch = initial_branch(schedule, _NO_BUFFERS)
     time_unit = total_time(view, branch, _average_terms(classes)) or 1.0
     program = build_knapsack(
         view, branch, classes, time_unit, integer=True, buffer_options=distinct_options
     )
 
+    # `program.x[class][sharding]` is the number of the class's layers that take that sharding.
     layer_counts = {}
     for layer, class_shardings, variables in zip(view.layers, shardings, program.x, strict=True):
         for sharding, variable in zip(class_shardings, variables, strict=True):
@@ -196,7 +205,11 @@ def _mixed_model(view: View, around: ShardingPlan | None) -> Formulation:
 
 
 def _average_terms(classes: Sequence[ClassColumns]) -> FloatArray:
-    """Return the total times and bytes if every layer had the mean costs of its class."""
+    """Return the total times and bytes if every layer had the mean costs of its class.
+
+    A class's `terms` are [option, term]. The terms are the seconds of communication in the forward
+    pass, in the backward pass and once per step, and the bytes of state.
+    """
     total = np.zeros(TERMS)
     for columns in classes:
         if len(columns.terms):
@@ -211,7 +224,8 @@ def _restrictions(view: View, schedule: int) -> str:
         text += f" with the schedule `{view.schedules[schedule].name}`"
 
     frameworks = per_layer_frameworks(view)
-    if "any" not in view.frameworks and len(frameworks) < len(view.frameworks):
+    allows_every_plan = "any" in view.frameworks
+    if not allows_every_plan and len(frameworks) < len(view.frameworks):
         text += f" under {', '.join(frameworks)}"
     return text
 
@@ -223,9 +237,9 @@ def _variable_suffix(key: Any) -> str:
 
     states = {"p": key.parameters, "s": key.secondary, "g": key.gradients, "o": key.optimizer}
     words = [letter + "x".join(map(str, shards)) for letter, shards in states.items()]
-    if key.keep:
+    if key.keep:  # Gathered parameters are kept for the backward pass.
         words.append("keep")
-    if key.bits != Precisions():
+    if key.bits != Precisions():  # The bit widths are not the default ones.
         words.append("b" + ".".join(map(str, key.bits.model_dump().values())))
     return "_".join(words)
 

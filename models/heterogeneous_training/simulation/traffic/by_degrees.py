@@ -25,24 +25,32 @@ def traffic_by_degrees(
 ) -> TrainingTraffic | None:
     """Return the job by its degrees; `None` if stages or groups do not line up with the nodes.
 
-    Stages that lie within the same node count as one.
+    Each of the `nodes` maps the index of a pipeline stage to the GPUs that it has on that node.
     """
-    node_counts = Counter(stage for node in nodes for stage in node)
-    gpu_counts = {gpus for node in nodes for gpus in node.values()}
-    nodes_per_stage = max(node_counts.values())
-    node_gpus = max(gpu_counts)  # The GPUs that a stage has on one node.
+    node_count_by_stage = Counter(stage for node in nodes for stage in node)
+    nodes_per_stage = max(node_count_by_stage.values())
+
+    # A piece is the part of one stage on one node. Below, `node_gpus` is the size of a full piece.
+    piece_sizes = {gpus for node in nodes for gpus in node.values()}
+    node_gpus = max(piece_sizes)
 
     # Stages that span nodes must all have the same shape, and must not share nodes.
-    stages_are_alike = len(set(node_counts.values())) == 1 and len(gpu_counts) == 1
+    stages_are_alike = len(set(node_count_by_stage.values())) == 1 and len(piece_sizes) == 1
     stages_share_nodes = any(len(node) > 1 for node in nodes)
     if nodes_per_stage > 1 and (stages_share_nodes or not stages_are_alike):
         return None
 
+    # For each stage, what one GPU sends in each of its process groups and to the next stage.
     stage_count = len(iteration.places)
     stages = [gpu_traffic_with_domains(iteration, index, node_gpus) for index in range(stage_count)]
-    fields: dict[str, Any] = {"nodes": len(nodes), "pipeline": len(nodes) // nodes_per_stage}
-    if len(nodes) > nodes_per_stage:
-        sending_nodes = nodes[:-nodes_per_stage]  # All but those of the last stage.
+
+    # The network sees a pipeline of *segments*. A segment is one stage if stages span several
+    # nodes, and otherwise one node with all the stages on it.
+    nodes_per_segment = nodes_per_stage
+    segment_count = len(nodes) // nodes_per_segment
+    fields: dict[str, Any] = {"nodes": len(nodes), "pipeline": segment_count}
+    if len(nodes) > nodes_per_segment:
+        sending_nodes = nodes[:-nodes_per_segment]  # All but those of the last segment.
         fields |= _pipeline_fields(iteration, stages, sending_nodes, ports)
     if nodes_per_stage == 1:  # No process group leaves its node.
         return TrainingTraffic.model_construct(**fields, other=())
@@ -92,12 +100,14 @@ def _pipeline_fields(
     iteration: Iteration, stages: list[StageTraffic], sending_nodes: list[NodeGpus], ports: int
 ) -> dict[str, Any]:
     """Return the fields of `TrainingTraffic` that describe the sends between stages."""
-    # Only a node's last stage sends to the next node. Profiled outputs may differ between stages,
-    # and the largest counts.
+    # Only a node's last stage sends to the next node. Each of its GPUs sends `output` bytes per
+    # micro-batch and chunk of layers; an interleaved stage has several chunks.
     node_outputs = []
-    for node in sending_nodes:
-        last_stage = max(node)
-        node_outputs.append(stages[last_stage].output * node[last_stage])
+    for gpus_by_stage in sending_nodes:
+        last_stage = max(gpus_by_stage)
+        node_outputs.append(stages[last_stage].output * gpus_by_stage[last_stage])
+
+    # The result has one size for all nodes, so take the largest, over all micro-batches.
     chunk_size = float(max(node_outputs) * iteration.batches / ports)
 
     chunks = iteration.plan.interleave
@@ -110,24 +120,30 @@ def _pipeline_fields(
 def between_nodes(name: str, sent_by_stage: list[Sent], node_gpus: int, ports: int) -> Exchange:
     """Return the traffic of one kind of process group as an exchange between whole nodes.
 
-    For example, with 8 GPUs per node, take rings of 8 members whose ranks are 2 apart. Each spans
-    16 ranks, and so is a ring of 2 consecutive nodes. Two such rings leave each node.
+    `sent_by_stage` has the group's shape and the bytes per GPU in each stage. With 8 GPUs per node:
+
+    - A ring of 8 members that are 2 ranks apart spans 16 ranks, and visits 2 consecutive nodes. Two
+      such rings leave each node.
+    - A ring of 2 members that are 16 ranks apart spans 32 ranks, or 4 nodes. It visits every second
+      one, so `node_stride` is 2 and its group has 2 nodes. Eight such rings leave each node.
     """
     members, stride, _ = sent_by_stage[0]
-    rank_span = members * stride
+    spanned_nodes = members * stride // node_gpus
     node_stride = max(stride // node_gpus, 1)
 
     if name == "experts":
-        sending_gpus = node_gpus
+        sending_gpus = node_gpus  # In an all-to-all, every GPU sends to other nodes.
     else:
         # A node has members of this many rings, and each leaves it once.
         sending_gpus = min(stride, node_gpus)
     sizes = tuple(float(sent.size * sending_gpus / ports) for sent in sent_by_stage)
 
+    # `TrainingTraffic` uses the name "data" for its own ring through consecutive nodes, so a
+    # data-parallel ring that is listed as an exchange gets another name.
     return Exchange.model_construct(
         name="shards" if name == "data" else name,
         pattern="all_to_all" if name == "experts" else "ring",
-        group=rank_span // node_gpus // node_stride,
+        group=spanned_nodes // node_stride,
         stride=node_stride,
         size=sizes if len(set(sizes)) > 1 else sizes[0],
     )

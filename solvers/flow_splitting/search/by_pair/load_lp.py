@@ -1,8 +1,12 @@
-"""Solves the flow LP of `formulation/fabric_lp.py` with HiGHS, and decodes amounts and duals.
+"""Solves the flow LP of a leaf-spine fabric with HiGHS, and decodes amounts and duals.
 
 The LP divides the demand of each pair of leaves among the spines, and minimises the largest load
 over rate of a link. Its columns are the share of each usable (pair, spine), and last the time. Its
 rows are one assignment constraint per pair, and then one capacity constraint per link.
+
+A `LoadProblem` has the `source` leaf, `target` leaf and `amount` of each pair, and the link rates
+`up` and `down` by [leaf, spine]. Its `choices` are the pair and the spine of each share, sorted by
+pair. `sum_by(index, values, n)` adds up the values by their index, into an array of length n.
 """
 
 from collections.abc import Mapping
@@ -35,9 +39,12 @@ class LoadSolution:
     amounts: SpineAmounts
     """Amounts per pair and spine; each pair's amounts sum to what it sends."""
     up_length: FloatArray
-    """Non-negative dual length[leaf, spine] of the uplinks; rate * length sums to about one."""
+    """The dual variable, or *length*, of each uplink by [leaf, spine]. Lengths are non-negative,
+    and rate * length sums to about one over all links."""
     down_length: FloatArray
+    """The same for the downlinks."""
     backends: Mapping[str, str] = field(default_factory=dict)
+    """The solvers that were used, with their versions."""
 
 
 def solve_load_lp(
@@ -54,12 +61,13 @@ def solve_load_lp(
     problem
         Every pair needs a spine with both links up.
     lower_bound
-        A time below which nothing is gained.
+        A time that the traffic takes in any case, so that the LP need not go below it.
     vertex
         Whether to return a basic solution, unless the LP is too large for that.
     """
     from planner.solvers.engines.highs import solve_lp
 
+    # The LP's unit of time is `degree()`, a simple bound from the demands and rates of the leaves.
     program = build_fabric_lp(problem, reference=problem.degree(), lower_bound=lower_bound)
 
     # Only the last column, the time, has a cost and a positive lower limit.
@@ -128,6 +136,7 @@ def _link_lengths(
     length = np.zeros(len(rate))
     if duals is not None:
         # HiGHS gives a binding upper limit a negative dual. Each row is load over rate.
+        # `program.links` gives the link of each capacity row, as an index into `rate`.
         capacity_duals = duals[len(problem.amount) :]
         length[program.links] = np.maximum(-capacity_duals, 0.0) / rate[program.links]
 
