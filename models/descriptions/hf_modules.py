@@ -44,7 +44,7 @@ class Projection(NamedTuple):
     inputs: int
     outputs: int
     matrices: int
-    """How many matrices with `targets` it holds."""
+    """How many of the model's matrices it holds, without those that no target selects."""
 
     def joined(self, other: "Projection") -> "Projection":
         """Return the one matrix that makes the outputs of both."""
@@ -85,13 +85,19 @@ def _satisfies(model: Transformer, conditions: Mapping[str, Any]) -> bool:
 
 
 def projections_of(model: Transformer, matrices: list[Tensor]) -> tuple[Projection, ...]:
-    """Return the modules that hold the matrices of one layer."""
+    """Return the modules that hold the matrices of one layer.
+
+    A tensor's `kind` is its block of the layer, such as `attention` or `router`. A family has the
+    module name of each block under `blocks`, that of each matrix under `matrices`, and the
+    `Projection.kind` of its router under `router`.
+    """
     family = family_of(model)
 
     # The gate of the shared experts is too small to be a listed tensor, but can have an adapter.
     has_router = any(tensor.kind == "router" for tensor in matrices)
     if has_router and model.settings and model.settings.router.shared_gate:
-        matrices = [*matrices, Tensor("router.shared_gate", (1, model.hidden), None, "router")]
+        gate = Tensor("router.shared_gate", shape=(1, model.hidden), cut=None, kind="router")
+        matrices = [*matrices, gate]
 
     # Every matrix is an `nn.Linear`, except the routed experts and, in some families, the router.
     special_kinds = {"router.weight": family["router"], "experts": "experts"}
@@ -100,7 +106,7 @@ def projections_of(model: Transformer, matrices: list[Tensor]) -> tuple[Projecti
         # A path joins the module of the block to that of the matrix: `self_attn` and `q_proj`.
         path = f"{family['blocks'][tensor.kind]}.{_entry(family['matrices'], tensor)}"
         source, *targets = _entry(_ROLES, tensor)
-        outputs, inputs = tensor.shape[-2:]
+        outputs, inputs = tensor.shape[-2:]  # Routed experts have a further axis in front.
         projection = Projection(
             path=path,
             kind=_entry(special_kinds, tensor) or "linear",

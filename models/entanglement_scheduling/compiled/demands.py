@@ -6,7 +6,7 @@ given in the input. This module gives both the same form, `DemandSpec`: it repla
 indices, and converts rates and jitter limits to slots.
 
 `limits.rates` says what a rate counts: runs of the protocol (`scheduled`), or pairs that arrive
-(`delivered`).
+(`delivered`). `rate_of(n, slots, slot)` is n / (slots * slot) in Hz, for slots of `slot` seconds.
 """
 
 import math
@@ -41,6 +41,7 @@ class DemandSpec:
     target: int | None
     min_fidelity: float | None
     request: RateRequest
+    """The rate that the user asked for, with any window and confidence that qualify it."""
     rate: float
     """Pairs per second credited to the objective: one per period under `limits.rates: scheduled`,
     otherwise the requested rate."""
@@ -49,6 +50,7 @@ class DemandSpec:
     longest_period: int
     """Longest period that meets the requested rate; for a task, its given period."""
     mandatory: bool
+    """Whether every plan must admit it."""
     weight: float
     jitter: int | None
     """Largest deviation of consecutive starts from the period, in slots; `None` if unlimited."""
@@ -120,7 +122,8 @@ def _periods(instance: Fields, entries: tuple[Demand | Task, ...]) -> list[int]:
     rates = [entry.rate for entry in entries if isinstance(entry, Demand)]
     periods = [period_for(rate, instance.hardware.slot) for rate in rates]
 
-    # Periods are shortened where their least common multiple would exceed the hyperperiod's limit.
+    # The schedule repeats after the least common multiple of the periods, its hyperperiod. Periods
+    # are shortened where that would exceed its limit.
     return fit_periods(periods, instance.limits.hyperperiod)
 
 
@@ -181,7 +184,7 @@ def _jitter_slots(limits: list[float], period: int, slot: float) -> int | None:
 def global_jitter_limit(instance: Fields) -> float | None:
     """Return the jitter limit that applies to every demand, in seconds; `None` if there is none."""
     jitter = instance.limits.jitter
-    if isinstance(jitter, str):
+    if isinstance(jitter, str):  # `zero`, or `windows`: a run may lie anywhere in its period.
         return 0.0 if jitter == "zero" else None
     return jitter
 

@@ -3,8 +3,12 @@
 `memory_reason` explains that the model is too large under any sharding. If only the policy excludes
 the plans that fit, `policy_reasons` relaxes one restriction at a time to find the cause.
 
-A mixed plan gives each layer its own sharding. Throughout, `allowed_minimum` is the least memory in
-bytes of a plan that the policy allows, or `None` if it allows no plan.
+The policy is the user's restrictions on plans, such as the frameworks that must be able to run
+them, or whether a plan may be mixed, with a sharding for each layer. A `View` is the compiled
+instance, and `view.memory` its limit in bytes per device, or `None` if there is no limit.
+
+Throughout, `allowed_minimum` is the least memory in bytes of a plan that the policy allows, or
+`None` if it allows no plan.
 """
 
 import dataclasses
@@ -93,8 +97,8 @@ def policy_reasons(view: View, allowed_minimum: float | None) -> tuple[Reason, .
     if single_causes:
         return single_causes
 
-    # If the fixes are limited to the frameworks that the planner can export to, and none of those
-    # fits either, then the memory limit is the cause.
+    # With `suggests_only_exports`, a fix may name only frameworks for which the planner can write a
+    # configuration (`EXPORTED`). No such fix was found above, so the memory limit is blamed.
     if view.suggests_only_exports and allowed_minimum is not None and view.memory is not None:
         message = (
             "with the framework's own buffers, the smallest plan takes "
@@ -116,6 +120,7 @@ def policy_reasons(view: View, allowed_minimum: float | None) -> tuple[Reason, .
 
 def _quantised(view: View) -> list[str]:
     """Return the collectives that must be quantised, because 16 bits are not allowed for them."""
+    # `view.bits` gives the bit widths that the user allows for a collective.
     return [name for name in COLLECTIVES if 16 not in view.bits(name)]
 
 
@@ -133,6 +138,7 @@ def precision_changes(view: View) -> Iterator[dict[str, int]]:
     widths = {}
     if "gradients" in quantised and view.gradient_bytes != 2:
         widths["model.gradient_bytes"] = 2
+    # `forward` and `backward` are the all-gathers of the weights for these passes.
     if {"forward", "backward"} & set(quantised) and view.parameter_bytes != 2:
         widths["model.parameter_bytes"] = 2
 
@@ -144,7 +150,7 @@ def precision_changes(view: View) -> Iterator[dict[str, int]]:
 
 def _precision_reasons(view: View) -> Iterator[Reason]:
     """Yield each of the `precision_changes` with which a plan fits."""
-    if not view.blames_precision:
+    if not view.blames_precision:  # The instance does not allow this diagnosis.
         return
 
     asked = " and ".join(f"`precision.{name}: {view.bits(name)[0]}`" for name in _quantised(view))
@@ -177,7 +183,8 @@ def _single_relaxations(view: View, allowed_minimum: float | None) -> Iterator[R
     """Yield each restriction whose removal alone lets a plan fit."""
     relaxations = dict(RELAXATIONS)
     if view.suggests_only_exports:
-        # Suggest the frameworks that can be exported to: `any` would merely ignore their buffers.
+        # Suggest real frameworks. Under `any`, a plan could seem to fit only because no
+        # framework's buffers are counted.
         relaxations["policy.frameworks"] = {"frameworks": tuple(EXPORTED)}
 
     for field, change in relaxations.items():

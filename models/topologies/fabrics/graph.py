@@ -1,4 +1,9 @@
-"""General networks: nodes, two-way links and one-way arcs."""
+"""Input records of a general network: nodes, two-way links and one-way arcs.
+
+A graph without `hosts`, such as a WAN, may have traffic between any nodes. In a graph with `hosts`,
+such as a GPU cluster, these nodes are the ports of the servers' NICs, and the others are switches.
+Ports at the same position in different servers form a rail.
+"""
 
 from collections.abc import Mapping
 from typing import Literal
@@ -94,7 +99,7 @@ class Graph(Record):
 
     def working_links(self) -> list[int]:
         """Return the positions in `links` of those that are not down."""
-        parallel: dict[frozenset[str], list[int]] = {}
+        parallel: dict[frozenset[str], list[int]] = {}  # The positions, by unordered pair of nodes.
         for index, link in enumerate(self.links):
             parallel.setdefault(frozenset((link.a, link.b)), []).append(index)
 
@@ -104,7 +109,7 @@ class Graph(Record):
         down: set[int] = set()
         for failed in self.failed_links:
             bundle = parallel.get(frozenset((failed.a, failed.b)), [])
-            # Reversing the stable sort also puts the last of equally fast links first.
+            # Of equally fast links, the last listed fails first, as the stable sort is reversed.
             fastest_first = sorted(bundle, key=rate_of)[::-1]
             down.update(fastest_first[: failed.links])  # Without a count, that is all of them.
 
