@@ -5,7 +5,11 @@ of a ZeRO step, counts their traffic, and adds the bytes of state and buffers pe
 
 A degree vector gives the number of shards at each level of the cluster. A collective moves a state
 between two degree vectors: an all-gather from the `fine` sharding to the `coarse` one, and a
-reduce-scatter the other way.
+reduce-scatter the other way. For example, with the levels GPU and node, (8, 1) shards a state over
+8 GPUs of a node and replicates it across nodes.
+
+`Layers` is a class of identical layers. Its sizes are those of one layer, and its `fanout` is the
+data-parallel degree at each level, which is the finest possible sharding.
 """
 
 from dataclasses import dataclass, field
@@ -36,12 +40,12 @@ class CollectiveCall:
     layers: int
     """How many layers run it, one after the other."""
     collective: str
-    """One of `COLLECTIVES`."""
+    """Its role in the step: `forward`, `backward`, `gradients`, `sync` or `update`."""
     operation: str
     """`all_gather`, `reduce_scatter` or `all_reduce`."""
     bits: int
     payload: float
-    """Bytes of 16-bit payload of one layer."""
+    """Bytes of one layer before quantisation."""
     label: IntArray
     """Group of each device."""
     traffic: Traffic
@@ -69,7 +73,9 @@ class PlanCosts:
     updated: float = 0.0
     """Parameters that the optimizer of one device updates."""
     gather_buffer: float = 0.0
+    """Bytes per device of the all-gather buffer, which all layers share."""
     scatter_buffer: float = 0.0
+    """The same for the reduce-scatter buffer."""
     padding: float = 0.0
     """Parameters added so that every state splits evenly."""
     groups: set[bytes] = field(default_factory=set)
@@ -111,8 +117,9 @@ class CostAccumulator:
         record("sync", "reduce_scatter", coarse=sharding.gradients, fine=sharding.optimizer)
         record("sync", "all_reduce", coarse=sharding.optimizer, fine=fully_sharded)
 
-        # The updated parameters are gathered from the optimizer's shards. Hybrid sharding gathers
-        # replicated ones in two steps: between the shard groups of the gradients, then inside them.
+        # The updated parameters are gathered from the optimizer's shards. With `hybrid_rings`, as
+        # in HSDP, replicated parameters take two steps: first among the devices that hold the same
+        # gradient shard, and then across the gradient shards.
         if self.view.hybrid_rings and sharding.parameters == unsharded:
             record("update", "all_gather", coarse=sharding.gradients, fine=sharding.optimizer)
             record("update", "all_gather", coarse=unsharded, fine=sharding.gradients)
@@ -140,6 +147,7 @@ class CostAccumulator:
         width = view.parameter_bytes if operation == "all_gather" else view.gradient_bytes
         payload = width * layer.parameters / self._shard_count(layer, coarse)
         sent = view.wire_share(bits) * payload  # Bytes after quantisation, with its scales.
+        # A layer's collective is split into `layer.buckets` calls, each of which pays the latency.
         traffic = count_traffic(view.machine, group_of_device, sent, layer.buckets, operation)
 
         # Data is quantised each time that it is sent, which is twice in an all-reduce.
@@ -167,8 +175,8 @@ class CostAccumulator:
 
     def _view_for(self, sharding: Sharding) -> View:
         """Return the instance, with the latencies that apply to the collectives of a sharding."""
-        # The lowest ZeRO stages may send gradient buckets instead of single layers. That changes
-        # the number of calls, which `in_buckets` expresses as another latency.
+        # The ZeRO stages below `bucket_stages` send gradient buckets instead of single layers. That
+        # changes the number of calls, so `in_buckets` scales the latency per call to match.
         sends_buckets = zero_stage(sharding) < self.view.bucket_stages
         return self.view.in_buckets() if sends_buckets else self.view
 
@@ -188,8 +196,8 @@ class CostAccumulator:
         memory["optimizer"] += view.optimizer_bytes * parameters / optimizer_shards
         self.total.updated += parameters / optimizer_shards
 
-        # Parameters that are not kept are gathered in units of `layer.unit`. Two units are in
-        # memory at a time: the current one and the prefetched one.
+        # Parameters that are not kept are gathered in units of up to `layer.unit` parameters. Two
+        # units are in memory at a time: the current one and the prefetched one.
         if sharding.keep:
             memory["kept"] += weight_bytes
         elif self._shard_count(layer, sharding.parameters) > 1:
@@ -209,6 +217,7 @@ class CostAccumulator:
 
     def _group_of_device(self, layer: Layers, coarse: Vector, fine: Vector) -> IntArray:
         """Return each device's group in a collective between two degree vectors, cached."""
+        # The groups depend on a layer only through `experts`, its expert-parallel degree by level.
         if layer.experts not in self._coordinates:
             self._coordinates[layer.experts] = rank_coordinates(self.view.machine, layer)
         key = (layer.experts, coarse, fine)

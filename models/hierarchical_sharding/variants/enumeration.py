@@ -4,6 +4,10 @@ Uniform plans, which shard all layers alike, are enumerated. Mixed plans, with a
 are built layer by layer, keeping the non-dominated partial sums (the knapsack dynamic program of
 Nemhauser and Ullmann, 1969), without any solver. One sum dominates another if none of its costs is
 higher, and it uses a subset of the other's process groups.
+
+`view.layers` lists classes of `count` identical layers, and an *option* is one sharding of a layer.
+`view.memory` and `view.communicators` limit the bytes per device and the distinct process groups;
+`None` means no limit.
 """
 
 from collections.abc import Hashable
@@ -48,8 +52,8 @@ class PartialSums(NamedTuple):
     """Shape (n,). The process groups in use as a bit set; 0 if their number is not limited."""
 
 
-# The columns of `PartialSums.costs`: an option's TERMS costs, of which the last is STATE, and then
-# the two buffers.
+# The columns of `PartialSums.costs`. The first TERMS = 4 add up over the layers: the three times,
+# and the state in column STATE = 3. The two buffers follow.
 _WIDTH = TERMS + 2
 _TIMES = slice(STATE)
 _BYTES = slice(STATE, None)
@@ -59,12 +63,14 @@ _BUFFERS = slice(TERMS, None)
 def optimum(instance: HierarchicalSharding) -> float | None:
     """Return the least time of a plan that fits, or `None` if there is none or too many plans."""
     view = instance.view
-    if max(chain_count(layer.fanout, secondary=True) for layer in view.layers) > MAX_CANDIDATES:
+    most_shardings = max(chain_count(layer.fanout, secondary=True) for layer in view.layers)
+    if most_shardings > MAX_CANDIDATES:
         return None
     if not view.mixed:
         return _uniform_optimum(view)
 
-    # One framework must run all layers, so each is searched separately.
+    # One framework must run all layers, so each is searched separately. `any` allows every
+    # sharding, and so includes the others.
     frameworks = ("any",) if "any" in view.frameworks else view.frameworks
     values = []
     for framework in frameworks:
@@ -84,6 +90,8 @@ def _uniform_optimum(view: View) -> float | None:
     """Return the time of the fastest uniform plan that fits, or `None` if there is none."""
     if not has_uniform_plans(view):
         return None
+    # On the Pareto front of memory and time, the last plan that fits is the fastest. `lower`
+    # reduces its time by the error of `ROUNDINGS` floating-point operations.
     fitting = uniform_front(view).fitting(view.memory)
     return lower(float(fitting.time[-1]), ROUNDINGS) if len(fitting) else None
 
@@ -136,7 +144,8 @@ def _layer_costs(view: View, layer: Layers, bit_of_group: dict[Hashable, int]) -
     """
     options = join_options(layer, list(option_batches(view, layer, costs_only=True)))
 
-    # The all-gather buffer holds two units of parameters: the current one and the prefetched one.
+    # `options.buffers` has a bit flag for each buffer that an option needs. Parameters are gathered
+    # `layer.unit` at a time, and the all-gather buffer holds the current and the prefetched unit.
     gather = np.where(options.buffers & GATHER, 2 * view.parameter_bytes * layer.unit, 0.0)
     scatter = np.where(options.buffers & SCATTER, view.gradient_bytes * layer.unit, 0.0)
 
@@ -151,7 +160,11 @@ def _layer_costs(view: View, layer: Layers, bit_of_group: dict[Hashable, int]) -
 
 
 def _fastest(view: View, schedule: Schedule, sums: PartialSums) -> float | None:
-    """Return the least objective of the sums within the limits on memory and groups."""
+    """Return the least objective of the sums within the limits on memory and groups.
+
+    A `schedule` gives the micro-batches of a step, their activation memory, and the compute seconds
+    of one forward and one backward pass. Compute counts only if the objective is the step time.
+    """
     costs, groups = sums
     fits = np.ones(len(costs), dtype=bool)
     if view.memory is not None:

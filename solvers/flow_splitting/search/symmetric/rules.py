@@ -7,8 +7,9 @@ A rule computes a flow's spine from the indices of its hosts:
     source_index   the index of the sending host on its leaf, modulo the spines
     target_index   the same for the receiving host (destination-mod-k)
 
-Each rule's link loads are counted in closed form and compared with the lower bound of the step. No
-flow is listed, so the work for an all-to-all depends on the number of leaves, not of hosts.
+A step is a set of concurrent flows, and its proof's `value` is a lower bound on its time. Each
+rule's link loads are counted in closed form and compared with that bound. No flow is listed, so the
+work for an all-to-all depends on the number of leaves, not of hosts.
 """
 
 from typing import NamedTuple
@@ -57,6 +58,7 @@ def refuses(instance: FlowSplitting) -> str | None:
 
 def closed_form(instance: FlowSplitting, run: Run) -> Answer:
     """Return a plan with one rule per step; raises `CapabilityError` where none is optimal."""
+    # `precheck` returns any proof of infeasibility, and otherwise raises any refusal as an error.
     if (infeasible := precheck(instance, refuses(instance))) is not None:
         return infeasible
 
@@ -89,6 +91,8 @@ def _optimal_rule(view: View, fabric: Fabric, step: Step, proof: StepProof) -> _
         rule = Rule(rule=name, spines=None if name == "local" else spines)
         reason = why_inapplicable(rule, fabric, step.traffic)
         if reason is None:
+            # A step lasts as long as its busiest link or NIC; `nic_time` is `None` if NICs are
+            # unlimited. `agrees` tests equality up to rounding error.
             link_time = _link_time(rule, fabric, step)
             if link_time is None:
                 reason = "it would use a link that is down"
@@ -103,10 +107,11 @@ def _optimal_rule(view: View, fabric: Fabric, step: Step, proof: StepProof) -> _
 
 def _rules_to_try(view: View, step: Step) -> tuple[str, ...]:
     """Return the names of the rules for a step, in order of preference."""
-    # Only `target_index` has one next hop per target, and so can be loaded into switches as routes.
-    # `per_target` requires that, and for an all-to-all (`AllPairs`) it is preferred.
+    # Of the rules with spines, only `target_index` gives each target host one next hop, and so can
+    # be loaded into switches as routes. `view.per_target` says that the user requires such routes.
     if view.per_target:
         return ("local", "target_index")
+    # An all-to-all may use any rule, and the loadable one is preferred.
     if isinstance(step.traffic, AllPairs):
         return ("local", "target_index", "rotation", "source_index")
     return ("local", "rotation", "source_index")
@@ -114,7 +119,7 @@ def _rules_to_try(view: View, step: Step) -> tuple[str, ...]:
 
 def _spines_in_use(fabric: Fabric) -> int:
     """Return the number of spines, without trailing ones that have no working link."""
-    is_up = (fabric.up_total > 0).any(axis=0)
+    is_up = (fabric.up_total > 0).any(axis=0)  # `up_total` is the uplink rate by [leaf, spine].
     return int(np.flatnonzero(is_up).max(initial=0)) + 1
 
 

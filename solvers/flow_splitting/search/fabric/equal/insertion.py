@@ -3,7 +3,8 @@
 On a two-tier fabric, a target time gives every link the capacity rate * time. A flow of size w is
 split over the fewest paths, k, that each have w / k of capacity free. A path is a spine with an
 uplink lane and a downlink lane, where a lane is one of several parallel links, so two paths may
-share a link. The width of a path is the smaller free capacity of its two links.
+share a link. The width of a path is the smaller free capacity of its two links. `flows.source` and
+`flows.target` are leaves, and `flows.crosses` lists the flows for which these differ.
 
 There are three levels:
 
@@ -11,7 +12,7 @@ There are three levels:
    independent, and are inserted in one vectorised batch.
 2. `squeaky_wheel` repeats the insertion, and flows that did not fit or were split move forward in
    the order (squeaky-wheel optimisation; Joslin and Clements 1999).
-3. `bisect_on_time` bisects on the target, as in MULTIFIT (Coffman, Garey and Johnson 1978).
+3. `bisect_on_time` bisects on the target time, as in MULTIFIT (Coffman, Garey and Johnson 1978).
 """
 
 from collections.abc import Iterator
@@ -79,6 +80,7 @@ def insert_flows(
     """Insert the flows of `order` in that order, updating `residual`.
 
     Returns the subflows, and the flows that did not fit or were not reached before the run stopped.
+    `Routed` holds subflows as the columns `flow`, `route` (the number of a path) and `size`.
     `best_fit` prefers the fullest paths that suffice; otherwise the emptiest are taken.
     """
     placed = [no_subflows()]
@@ -236,20 +238,20 @@ def bisect_on_time(
     if high <= lower_bound * (1 + COMBINATORIAL):  # The bound is met, up to rounding error.
         return
 
-    # A step so large that the work limit allows few rounds also gets fewer targets.
+    # If the flows are so many that the work limit allows few rounds, fewer times are tried too.
     rng = run.rng("equal targets")
-    target = lower_bound
+    target_time = lower_bound
     for _ in range(min(MAX_TARGETS, 2 * rounds_for(fabric, flows))):
-        solution = next(squeaky_wheel(fabric, flows, target, rng, run), None)
+        solution = next(squeaky_wheel(fabric, flows, target_time, rng, run), None)
         if solution is None:
-            low = target
+            low = target_time
         elif (time := max_link_time(fabric, flows, solution)) < high:
             yield solution
             high = time
 
         if high <= low * (1 + BISECTION_TOLERANCE) or run.stopping() is not None:
             return
-        target = (low * high) ** 0.5
+        target_time = (low * high) ** 0.5
 
 
 def squeaky_wheel(
@@ -278,10 +280,14 @@ def squeaky_wheel(
 
 
 def _initial_priority(fabric: Fabric, flows: Flows) -> FloatArray:
-    """Return priority[flow], at most 1: highest for large flows at busy leaves."""
+    """Return priority[flow]: the product of its size and the time of its busier leaf.
+
+    Both factors are divided by their maximum over the flows that need a path.
+    """
     flow = flows.crosses
     sent = np.bincount(flows.source[flow], flows.size[flow], fabric.leaves)
     received = np.bincount(flows.target[flow], flows.size[flow], fabric.leaves)
+    # `up_total` and `down_total` are rates by [leaf, spine], so both times are by leaf.
     send_time = sent / np.maximum(fabric.up_total.sum(axis=1), _TINY)
     receive_time = received / np.maximum(fabric.down_total.sum(axis=1), _TINY)
 
