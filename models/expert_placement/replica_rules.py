@@ -62,7 +62,10 @@ class Replicas:
         self.is_first = _run_starts(label[self.slot])
 
     def first_in(self, place: IntArray) -> NDArray[np.bool_]:
-        """Return whether each replica is its expert's lowest in its `place`, a GPU or a node."""
+        """Return whether each replica has the lowest slot of its expert on its GPU or node.
+
+        `place` gives the GPU of each replica, or else its node.
+        """
         return self.is_first | _run_starts(place)
 
 
@@ -99,7 +102,7 @@ class ReplicaRule(ABC):
     """An engine's choice of a replica for the tokens of each rank."""
 
     ranks: int
-    """The number of GPUs that send tokens."""
+    """The number of GPUs that send tokens. It is G, except in a rule from `within_node`."""
     node: IntArray
     """[G] node of each GPU of the placement, in ascending order."""
 
@@ -124,6 +127,7 @@ class ReplicaRule(ABC):
         probability = np.tile((slots.ravel() >= 0).astype(np.float64), (self.ranks, 1))
         probability[:, replicas.slot] = self.choices(replicas)
 
+        # [ranks, G, c]: each rank sends 1 / ranks of an expert's load. The sum is over the slots.
         tokens = probability.reshape(self.ranks, *slots.shape) * loads[slots] / self.ranks
         return np.asarray(tokens.sum(axis=2))
 
@@ -192,6 +196,7 @@ class Nearest(ReplicaRule):
         serves_node = is_first_on_node & (nodes_of_expert > 1)
 
         # A rank's priority is 2 for the replica of its GPU, 1 for that of its node, and else 0.
+        # These tables are [ranks, replicas], and rank i is GPU i.
         is_gpu_choice = (np.arange(self.ranks)[:, None] == replicas.gpu) & is_first_on_gpu
         is_node_choice = (self.node[:, None] == node) & serves_node
         priority = np.select([is_gpu_choice, is_node_choice], [2, 1], default=0)
@@ -214,7 +219,8 @@ class Nearest(ReplicaRule):
         if has_equal_nodes and count == 2:
             return 1 / count, 1 / count
 
-        # Every replica gets its own rank, and its part of the ranks on nodes without a replica.
+        # Every replica gets its own rank, and its part of the ranks on nodes without a replica. The
+        # replicas occupy at most `count` nodes, which bounds those remote ranks from below.
         min_remote_ranks = max(self.ranks - count * node_size, 0)
         smallest = (1 + min_remote_ranks / count) / self.ranks
 
@@ -263,7 +269,10 @@ class ByRank(ReplicaRule):
         return np.asarray(data_rank + tensor_rank)
 
     def _residues(self, replicas: Replicas) -> IntArray:
-        """Return the key, modulo the replica count, of the ranks that take each replica."""
+        """Return the key, modulo the replica count, of the ranks that take each replica.
+
+        This solves number = (key + shift) mod r for the key, where r is the replica count.
+        """
         replica_number = np.arange(len(replicas.slot)) - run_heads(replicas.is_first)
         shift = replicas.expert if self.tensor_parallel > 1 else 0
         return np.asarray((replica_number - shift) % replicas.count)

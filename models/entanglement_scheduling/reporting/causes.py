@@ -88,6 +88,7 @@ def _needs(view: View, demand: int) -> list[FloatArray]:
         return [_in_communication_pools(each.held) for each in candidates_of(view, demand)]
 
     period = view.demands[demand].period
+    # `busy` gives the qubit-slots that one run of a protocol takes in each pool.
     return [each.shape.busy(len(view.pools)) / period for each in view.candidates_of(demand)]
 
 
@@ -102,7 +103,7 @@ def _contention(view: View, use: FloatArray, needs: list[FloatArray]) -> Content
     `use` is the plan's `mean_use`, and `needs` has the mean qubits of each candidate by pool.
     """
     busy_qubits = use.sum(axis=0)
-    pool_size = np.maximum(view.capacity, 1)
+    pool_size = np.maximum(view.capacity, 1)  # Qubits by pool; the 1 avoids a division by zero.
 
     def utilisation_with(need: FloatArray) -> FloatArray:
         """Return each pool's utilisation with a candidate added, or 0 unless both use the pool."""
@@ -111,7 +112,7 @@ def _contention(view: View, use: FloatArray, needs: list[FloatArray]) -> Content
 
     with_best_candidate = min(map(utilisation_with, needs), key=np.max)
     pool = int(with_best_candidate.argmax())
-    peak = with_best_candidate[pool]
+    peak = with_best_candidate[pool]  # 0 if the candidate shares no pool with the plan.
 
     rivals = []
     if peak:
@@ -142,7 +143,8 @@ def _cause_without_candidates(
     source, _, fidelity = spec.ends_and_fidelity
     nodes = np.array(nodes_on(network, list(path), source))
 
-    # The rates and fidelities that the demand could get in an empty network.
+    # The rates and fidelities that the demand could get in an empty network, each with the change
+    # of settings (`override`) that it needs. The list is empty if no useful pairs would arrive.
     reachable = attainable(view, spec)
 
     qubits = network.communication + network.storage
@@ -151,7 +153,8 @@ def _cause_without_candidates(
         return f"a swap needs two qubits, and {network.names[cannot_swap[0]]} has one"
 
     as_requested = Attainable(spec.requested_rate, fidelity, override="")
-    if reachable != [as_requested]:
+    is_served_alone = reachable == [as_requested]
+    if not is_served_alone:
         return in_words(view, spec, reachable) + _limit_clause(view, path, reachable, demand)
 
     # The demand could be served alone, but only in a period that does not suit the others. Its
@@ -172,6 +175,7 @@ def _limit_clause(
     if any(each.rate == view.demands[demand].requested_rate for each in reachable):
         return ""
 
+    # Each link offers several settings, which trade its rate against its fidelity.
     best_rates = {link: max(each.rate for each in view.network.settings[link]) for link in path}
     slowest_rate, slowest_link = min((rate, link) for link, rate in best_rates.items())
     rounded_rate = float(f"{slowest_rate:.3g}")
@@ -181,9 +185,9 @@ def _limit_clause(
 def _search_was_cut_short(view: View) -> bool:
     """Return whether a search that has rejected a demand stopped before its second stage.
 
-    A search that fits protocols to periods of its own choice has two stages. The first tries only
-    swaps on the shortest routes. If that rejects a demand, the second adds detours and
-    distillation, and sets `protocols.widened`.
+    A search has two stages if it chooses the periods and fits the length of each link generation to
+    them (`view.is_fitted`). The first tries only swaps on the shortest routes. If that rejects a
+    demand, the second adds detours and distillation, and sets `protocols.widened`.
     """
     instance = view.instance
     if instance.protocols.widened:
@@ -198,7 +202,8 @@ def _contention_words(view: View, use: FloatArray, contention: Contention) -> st
     """Return the cause for a demand that could be served alone."""
     node, is_storage = divmod(contention.pool, 2)
 
-    # A budget's spare communication qubits may go to any node, so no single pool is the limit.
+    # Under a qubit budget, `spare` communication qubits remain after each node has its minimum.
+    # They may go to any node, so no single pool is the limit.
     if view.network.spare and use.any() and not is_storage:
         return "the served demands use up `topology.qubit_budget`"
     if not contention.rivals:
@@ -228,7 +233,8 @@ def rival_reasons(view: View, plan: EntanglementPlan | ReservationPlan) -> list[
     view = in_mode_of(view, plan)
 
     reasons: dict[int, Reason] = {}
-    for demand in np.setdiff1d(range(len(view.demands)), plan.demand).tolist():
+    rejected = np.setdiff1d(range(len(view.demands)), plan.demand).tolist()
+    for demand in rejected:
         if not (needs := _needs(view, demand)):
             continue
         pool, _, rivals, _ = _contention(view, use, needs)

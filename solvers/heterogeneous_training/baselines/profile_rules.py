@@ -4,7 +4,9 @@ Under both rules, stages take the GPUs in the order in which the clusters are li
 divides the layers. Users of a rule would choose the parallelism degrees by hand, so it is tried
 with every *configuration* (degrees and number of stages), and its best plan is returned.
 
-A *place* is the set of GPUs of one stage. A *mixed* stage has replicas in several clusters.
+A *place* is the set of GPUs of one stage. It has `data` replicas of `tensor` GPUs each (the DP and
+TP degrees), and a *part* in each cluster that it uses. A *mixed* stage has several parts. A
+configuration lists the TP degrees and kinds of recomputation from which its stages may choose.
 """
 
 import contextlib
@@ -53,10 +55,10 @@ def _split_by_speed(view: View, config: Configuration, places: list[Place]) -> l
     gradient synchronisation. The last cluster takes the remainder, and the stages of a cluster
     split its layers evenly.
     """
-    batches = view.batches(config.data, config.micro_batch)
+    batches = view.batches(config.data, config.micro_batch)  # Micro-batches of one replica.
     speeds_by_cluster: dict[int, list[float]] = {}
     for place in places:
-        cluster = place.parts[0].cluster
+        cluster = place.parts[0].cluster  # No stage is mixed under this rule.
         costs = view.layer_costs(cluster, place.tensor, config.micro_batch, config.recomputes[0])
         seconds = batches * (costs.forward + costs.backward).sum()
         for ring in view.network.rings(place):  # An all-reduce is two passes round a ring.
@@ -78,10 +80,11 @@ def _places_in_listed_order(
     view: View, config: Configuration, tensor: int, may_mix: bool
 ) -> list[Place] | None:
     """Give each stage the next free GPUs, cluster after cluster; `None` if they run out."""
+    # A cluster must hold one replica if stages may be mixed, and otherwise a whole stage.
     min_gpus = tensor if may_mix else tensor * config.data
     usable_clusters = [
         index
-        for index in view.alive
+        for index in view.alive  # The clusters that are available.
         if view.clusters[index].gpus >= min_gpus
         and not view.cannot_run(index, tensor, config.micro_batch)
     ]
@@ -131,6 +134,7 @@ def _plan_in_listed_order(
 def _may_win(search: ProfileSearch, plan: PipelinePlan) -> bool:
     """Return whether a plan fits into memory, and no stage alone outlasts the best plan's time."""
     costs = Iteration(search.view, plan, simulate=False)
+    # `work` is a stage's seconds per micro-batch, and `sync` those of its gradient synchronisation.
     return all(
         stage.memory <= stage.memory_limit
         and costs.batches * stage.work + stage.sync < search.objective
@@ -149,13 +153,15 @@ def _by_rule(instance: HeterogeneousTraining, run: Run, split: Split, *, may_mix
     search = ProfileSearch(instance, run)
     first_plan: PipelinePlan | None = None  # Returned if no plan of the rule is feasible.
     with contextlib.suppress(StoppedError):
+        # This pairs each configuration with a lower bound on its iteration time. `search.objective`
+        # is the time of the best plan so far.
         search.list_configs()
         for lower_bound, config in sorted(search.configs, key=pipeline_length_class):
             if lower_bound >= search.objective:
                 continue
 
             for tensor, recompute in product(config.tensors, config.recomputes):
-                search.tick()
+                search.tick()  # Raises `StoppedError` if the run must stop.
                 variant = config._replace(tensors=(tensor,), recomputes=(recompute,))
                 plan = _plan_in_listed_order(search.view, variant, split, may_mix)
                 first_plan = first_plan or plan

@@ -53,7 +53,7 @@ class Clos:
     """Length[arc]: 1 on the busiest cut around a switch or a pod, else 0."""
 
     def paths(self, rows: IntArray) -> Paths:
-        """Return the paths in some rows of `table`."""
+        """Return the paths in some rows of `table`, as start offsets into one array of arcs."""
         arcs = self.table[rows]
         hop_count = (arcs >= 0).sum(axis=1)
         return Paths(np.append(0, np.cumsum(hop_count)), arcs[arcs >= 0])
@@ -68,6 +68,7 @@ class Clos:
         flow = np.append(flow, np.flatnonzero(is_local))
 
         # List all first, middle and last arcs. A stable sort by path then puts them in order.
+        # `paths.owner` is the path of each entry of `paths.arcs`.
         path = np.arange(len(flow))
         path_of_arc = np.concatenate([path, paths.owner, path])
         arcs = np.concatenate([self.source_arc[flow], paths.arcs, self.target_arc[flow]])
@@ -79,16 +80,16 @@ class Clos:
 
     def plan(self, flow: IntArray, size: FloatArray, paths: Paths) -> ExplicitPathsPlan:
         """Return the plan with size[path] of flow[path] on paths between switches."""
-        flow, paths = self.with_hosts(flow, paths)
-        local_flows = flow[len(size) :]
-        return paths.plan(flow, np.append(size, self.flows.size[local_flows]))
+        all_flows, full_paths = self.with_hosts(flow, paths)
+        local_flows = all_flows[len(size) :]  # These use only access arcs, and are not split.
+        return full_paths.plan(all_flows, np.append(size, self.flows.size[local_flows]))
 
 
 def as_clos(network: ArcNetwork, flows: Flows) -> Clos | None:
     """Return the graph as a Clos network, or `None` if shortest paths are unlikely to suffice.
 
     A Clos network has short paths, and either hosts or tiers with several equal paths per pair.
-    Every flow must have a path.
+    Every flow must have a path. An arc leads from the node tail[arc] to the node head[arc].
     """
     tail, head, nodes = network.tail, network.head, network.nodes
 
@@ -113,14 +114,18 @@ def as_clos(network: ArcNetwork, flows: Flows) -> Clos | None:
     if not len(pair_keys) or len(targets) * len(trunk) > MAX_TABLE_ENTRIES:
         return None
 
-    # Hops[target, node] are the distances from the targets in the reversed graph.
-    trunk = trunk[np.argsort(tail[trunk], kind="stable")]
+    trunk = trunk[np.argsort(tail[trunk], kind="stable")]  # `_shortest_paths` needs this order.
+
+    # Hops[target, node] are the distances to the targets, found from them in the reversed graph.
     hops = distances(replace(network, tail=head, head=tail), targets, np.ones(len(tail)))
     tail_hops, head_hops = hops[:, tail[trunk]], hops[:, head[trunk]]  # By [target, trunk arc].
 
     # In a network of tiers, no arc joins two switches at the same distance from a target.
     has_tiers = not ((tail_hops == head_hops) & np.isfinite(tail_hops)).any()
-    if not (has_hosts or has_tiers) or hops[target_of_pair, pair_source].max() > MAX_HOPS:
+    if not (has_hosts or has_tiers):
+        return None
+    hops_of_pair = hops[target_of_pair, pair_source]
+    if hops_of_pair.max() > MAX_HOPS:
         return None
 
     # Shortest paths consist of the arcs that lead one hop closer to their target. List each such
@@ -220,7 +225,8 @@ def _busiest_cut(network: ArcNetwork, flows: Flows, is_host: NDArray[np.bool_]) 
 
     highest_time = 0.0
     in_cut = is_trunk
-    for group in (np.arange(nodes), _pods(network, flows, is_host)):  # Group[node].
+    # Group[node] first puts each switch into a group of its own, and then each pod.
+    for group in (np.arange(nodes), _pods(network, flows, is_host)):
         is_between_groups = is_trunk & (group[tail] != group[head])
         cut_rate = np.where(is_between_groups, network.rate, 0.0)
         cut_size = np.where(group[source] != group[target], size, 0.0)

@@ -28,7 +28,7 @@ BOUNDARY_FRACTION = 0.9
 BOUNDARY_BONUS = 0.09
 """Increase of that fraction if the predictor could take a full step."""
 RIDGES = (0.0, 1e-15, 1e-13, 1e-11)
-"""Regularisations that are tried until the Cholesky factorisation succeeds."""
+"""Values added to the unit diagonal, in turn, until the Cholesky factorisation succeeds."""
 REFINEMENT_STEPS = 2
 """Steps of iterative refinement, which reduce the error of the ridge and of rounding."""
 
@@ -64,6 +64,7 @@ def follow_central_path(
     """
     cones = program.cones
     z = program.start
+    # `set_point` evaluates a cone's slacks at z, and returns whether z is strictly inside.
     is_inside = [cone.set_point(z) for cone in cones]
     if not all(is_inside):
         raise CapabilityError(NO_INTERIOR)
@@ -86,7 +87,13 @@ def follow_central_path(
 
 
 def _step(program: ConicProgram, z: FloatArray, mu: float, degree: int) -> FloatArray | None:
-    """Return the next iterate, or `None` on numerical breakdown."""
+    """Return the next iterate, or `None` on numerical breakdown.
+
+    The Newton direction that aims at a mean product t solves H dz = sum of cone.rhs(t) - f, where
+    each cone adds its term to the matrix H. A cone's `gap` is its sum of slack * multiplier, and
+    `gap_after` is that sum after a trial step. Slacks move by the primal step length, and
+    multipliers by the dual one.
+    """
     cones = program.cones
     hessian = np.zeros((len(z), len(z)))
     for cone in cones:
@@ -170,11 +177,11 @@ def _factorise(
 
     def solve(rhs: FloatArray) -> FloatArray:
         reduced = rhs if basis is None else basis.T @ rhs
-        reduced = reduced * scale
+        scaled_rhs = reduced * scale
 
-        solution = cho_solve(factors, reduced, check_finite=False)
+        solution = cho_solve(factors, scaled_rhs, check_finite=False)
         for _ in range(REFINEMENT_STEPS):
-            residual = reduced - scaled @ solution
+            residual = scaled_rhs - scaled @ solution
             solution = solution + cho_solve(factors, residual, check_finite=False)
 
         solution = solution * scale
