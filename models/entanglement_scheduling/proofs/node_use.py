@@ -5,19 +5,11 @@ distillations. Its links always contain a route between those ends, and each gen
 communication qubit at both nodes of its link. `node_use_bound` prices that qubit time with one dual
 variable per node. `chain_bound` bounds the sum of the protocols' lengths.
 
-The qubit time of a pair of fidelity F has two lower bounds, of which the higher counts. The first
-is a shortest path. A link offers settings, which trade fidelity against the slots of a generation.
-Let d be the slots of its shortest setting, and d_F those of the shortest with the fidelity F.
+The qubit time of a pair has two lower bounds, of which the higher counts. The first is a shortest
+path. The second counts only the time at the two ends and at the cut vertices, which are the nodes
+that every route passes.
 
-1. A swap never raises the largest probability of a Bell-diagonal state. Where no distillation
-   follows, a link must therefore generate with the fidelity F, which takes at least d_F slots.
-2. A distillation takes two pairs between the same nodes, of any fidelity. Together they cost at
-   least twice as much as the cheaper of their routes, which is 2 d slots for each of its links.
-3. By induction over the operations, the final pair thus costs at least as much as the cheapest
-   route whose links each count min(d_F, 2 d) slots.
-
-The second bound is `least_use`. It counts only the time at the two ends and at the cut vertices,
-which are the nodes that every route passes.
+Time is in slots. A link offers settings, which trade fidelity against the slots of a generation.
 """
 
 import heapq
@@ -73,7 +65,7 @@ def node_use_bound(view: View, duals: FloatArray) -> float | None:
     for demand, value, need in zip(view.demands, values.tolist(), needs, strict=True):
         if not math.isfinite(need):  # No route joins its ends.
             continue
-        gain = value - lower(need, len(duals) + 4) / _slots_per_attempt(view, demand)
+        gain = value - lower(need, len(duals) + 4) / _slots_per_run(view, demand)
         terms.append(gain if demand.mandatory else max(0.0, gain))
 
     # Add a margin for the rounding errors of all terms. Every objective value is a multiple of the
@@ -102,7 +94,7 @@ def chain_bound(view: View) -> float | None:
     return float(total)
 
 
-def _slots_per_attempt(view: View, demand: DemandSpec) -> float:
+def _slots_per_run(view: View, demand: DemandSpec) -> float:
     """Return p_j: the longest mean time between two runs of a protocol that meets a demand."""
     if view.counts_pairs:
         # The rate counts delivered pairs. Each takes at least one run, whatever the period and the
@@ -110,8 +102,8 @@ def _slots_per_attempt(view: View, demand: DemandSpec) -> float:
         # A plan may fall short of the rate by the relative tolerance `RATE_SLACK`.
         return upper((1 + float(RATE_SLACK)) / (demand.rate * view.slot), 8)
 
-    # The planner may have shortened the period to reduce the hyperperiod. The bound is for all
-    # plans, so it uses the longest period that meets the rate.
+    # The rate counts runs, one per period. The planner may have shortened the period, but the bound
+    # is for all plans, so it uses the longest period that meets the rate.
     return max(demand.period, demand.longest_period)
 
 
@@ -142,14 +134,24 @@ def _cheapest_route_cost(view: View, demand: int, duals: FloatArray) -> float:
 def _cut_vertex_cost(view: View, demand: int, duals: FloatArray) -> float:
     """Return the least dual-weighted qubit time at a demand's ends and the cut vertices between."""
     source, target, fidelity = view.demands[demand].ends_and_fidelity
-    # The evaluator always accepts BBPSSW, even if `protocols.distillation` does not list it.
+    # A valid plan may always distil by BBPSSW, even if `protocols.distillation` does not list it.
     schemes = ("bbpssw", *view.instance.protocols.distillation)
-    slots = least_use(view.network, source, target, fidelity, schemes)
-    return math.fsum(float(duals[node]) * count for node, count in slots.items())
+    slots_by_node = least_use(view.network, source, target, fidelity, schemes)
+    return math.fsum(float(duals[node]) * slots for node, slots in slots_by_node.items())
 
 
 def _min_link_slots(settings: LinkSettings, fidelity: float) -> int:
-    """Return min(d_F, 2 d): one generation that has the fidelity, or two of any setting."""
+    """Return the slots that a link contributes to a lower bound on a pair of this fidelity F.
+
+    Let d be the slots of its shortest setting, and d_F those of the shortest with the fidelity F.
+
+    1. A swap never raises the largest probability of a Bell-diagonal state. Where no distillation
+       follows, a link must therefore generate with the fidelity F, which takes at least d_F slots.
+    2. A distillation takes two pairs between the same nodes, of any fidelity. Together they cost at
+       least twice as much as the cheaper of their routes, which is 2 d slots for each of its links.
+    3. By induction over the operations, the final pair thus costs at least as much as the cheapest
+       route whose links each count min(d_F, 2 d) slots.
+    """
     shortest = min(setting.slots for setting in settings)
     sufficient = [setting.slots for setting in settings if reaches(setting.fidelity, fidelity)]
     return min([*sufficient, 2 * shortest])

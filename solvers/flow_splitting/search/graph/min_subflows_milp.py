@@ -8,7 +8,8 @@ whether the path is used:
     subject to  sum over paths of x(flow, path) = 1,   x(flow, path) <= y(flow, path)
                 sum of size * x(flow, path) over the paths through an arc <= utilisation * rate
 
-After the MILP, an LP on the chosen paths recomputes the shares.
+After the MILP, an LP on the chosen paths recomputes the shares. Only the flows that leave their
+node, which `flows.crosses` lists, need a path.
 """
 
 from typing import Any
@@ -44,20 +45,22 @@ def with_fewer_subflows(
     """
     network = master.demand.network
     candidates = PathSet(network, flows)
-    candidates.complete()
+    candidates.complete()  # Enumerates all simple paths, unless they are too many.
     if not candidates.is_complete:
         candidates.add_master(master)
 
     choices = []
     for flow in flows.crosses.tolist():
-        choices += [(flow, path) for path in candidates.paths[int(candidates.pair[flow])]]
+        node_pair = int(candidates.pair[flow])  # Flows with the same ends share their candidates.
+        choices += [(flow, path) for path in candidates.paths[node_pair]]
     if len(choices) > MAX_PATH_CHOICES:
         return plan
 
     program = _FixedChargeMilp(network, flows, choices, utilisation(network, plan))
 
     # Only solutions with fewer subflows than `plan` are allowed.
-    is_chosen = program.choose_paths(min_subflows, len(plan.flow) - 1, run)
+    subflow_count = len(plan.flow)
+    is_chosen = program.choose_paths(min_subflows, subflow_count - 1, run)
     if is_chosen is None:
         return plan
 
@@ -85,6 +88,7 @@ class _FixedChargeMilp:
         self.paths = Paths.from_lists([path for _, path in choices])
         """The path of each choice."""
 
+        # These arrays have one entry for each arc of each choice's path.
         arc, choice = self.paths.arcs, self.paths.owner
         load = flows.size[self.flow[choice]] / network.rate[arc] / max_utilisation
         self.capacity_rows = csr_array(
@@ -132,10 +136,14 @@ class _FixedChargeMilp:
         """Return the best plan on the chosen paths, or `None` if it exceeds the utilisation."""
         flow = self.flow[is_chosen]
         share = self._best_shares(is_chosen, run)
-        if share is None or not np.isin(self.flows.crosses, flow).all():
+        if share is None:
+            return None
+        every_flow_has_path = np.isin(self.flows.crosses, flow).all()
+        if not every_flow_has_path:
             return None
 
-        # A flow below the solver's tolerance may get no share; it still takes its chosen paths.
+        # Drop negligible shares, and scale those of each flow to sum to 1 again. A flow that is
+        # left with no share is divided equally among its chosen paths.
         share = np.where(share > NEGLIGIBLE, share, 0.0)
         share_of_flow = np.bincount(flow, share, len(self.flows))
         share[share_of_flow[flow] == 0] = 1.0
@@ -156,7 +164,7 @@ class _FixedChargeMilp:
         flow_count = len(self.flows.crosses)
         arc_count = len(self.network.rate)
 
-        # The columns are x, then the utilisation.
+        # The columns are x, then the utilisation as a multiple of `max_utilisation`.
         matrix = sparse.block_array(
             [
                 [self.demand_rows[:, is_chosen], None],  # = 1

@@ -8,6 +8,9 @@ LP.
 `SUBFLOW_STAGES` then choose among the optimal routings. On small instances a MILP minimises the
 number of subflows. On a WAN that is overloaded or has latencies, a second LP minimises the traffic
 above the links' rates and the mean latency instead.
+
+A *step* is a set of concurrent flows, and a *stage* is a function that improves the `GraphState` of
+one step: its best plan and its bound. A subflow is the part of a flow that takes one path.
 """
 
 import numpy as np
@@ -42,7 +45,8 @@ def refuses(view: View) -> str | None:
     if view.splitting != "free":
         return "it splits flows freely; use `exact_paths` for unsplittable flows"
 
-    # The tables have a row for each sending node, and one for each flow with a pinned path.
+    # Estimate the memory of the search's tables. They have a row for each sending node, and one for
+    # each flow whose path the user has fixed (`pins.hops` holds these paths by flow).
     flows = view.steps[0].flows  # `in_any_step` passes a view of one step at a time.
     entries = len(np.unique(flows.source)) * max(network.nodes, len(network.rate))
     if flows.pins is not None:
@@ -59,7 +63,7 @@ def solve(instance: FlowSplitting, run: Run) -> Answer:
     if (infeasible := precheck(instance, refuses(instance))) is not None:
         return infeasible
 
-    gap = max(CONTINUOUS, run.budget.gap)
+    gap = max(CONTINUOUS, run.budget.gap)  # No tighter than the tolerance for continuous optima.
     return solve_steps(
         instance.view, run, stages_for=lambda _: FLOW_STAGES, subflow_stages=SUBFLOW_STAGES, gap=gap
     )
@@ -68,7 +72,7 @@ def solve(instance: FlowSplitting, run: Run) -> Answer:
 def split_on_clos(state: GraphState) -> None:
     """Route a Clos network on shortest paths, splitting only the flows on overloaded arcs."""
     routing = state.route_as_clos(state.run)
-    if routing is not None:
+    if routing is not None:  # The graph is a Clos network.
         state.submit_plan(routing.split(is_equal=state.view.splitting == "equal"))
 
 
@@ -77,16 +81,22 @@ def minimise_subflows_by_milp(state: GraphState) -> None:
     view = state.view
     plan = state.best
 
-    # The MILP improves a plan of paths that meets its bound (`is_closed`). It may take candidate
-    # paths from the master LP, which exists only if column generation has run.
-    if state.master is None or not state.is_closed or not isinstance(plan, ExplicitPathsPlan):
+    # The MILP may take candidate paths from the master LP, which only column generation creates.
+    if state.master is None:
         return
 
-    # A WAN (a graph without hosts) has no queue pairs, so its default search spends no time on
-    # saving a few subflows. With overload or latencies (`has_path_costs`), the next stage chooses
-    # among the optimal routings instead.
+    # It improves only a plan that meets its bound, and lists its paths.
+    if not state.is_closed or not isinstance(plan, ExplicitPathsPlan):
+        return
+
+    # A subflow costs a host an RDMA queue pair. A WAN has no hosts, so its default search spends no
+    # time on saving a few subflows.
     is_default_wan_search = view.hosts is None and state.run.budget.is_default_effort
-    if is_default_wan_search or has_path_costs(state):
+    if is_default_wan_search:
+        return
+
+    # With overload or latencies, the next stage chooses among the optimal routings instead.
+    if has_path_costs(state):
         return
 
     # A plan of only the amounts on arcs lists no subflows, and the MILP does not model pins.
@@ -95,7 +105,8 @@ def minimise_subflows_by_milp(state: GraphState) -> None:
 
     # Each subflow is one choice of a path for a flow, and the MILP accepts only so many choices.
     max_subflows = MAX_PATH_CHOICES if state.clos_routing is None else MAX_CLOS_MILP_SUBFLOWS
-    if len(plan.flow) > max_subflows:
+    subflow_count = len(plan.flow)
+    if subflow_count > max_subflows:
         return
 
     # `subflow_bound` is a lower bound on the subflows of any plan with this utilisation. It also
@@ -103,7 +114,7 @@ def minimise_subflows_by_milp(state: GraphState) -> None:
     flows = state.flows
     flows_within_a_node = len(flows) - len(flows.crosses)
     min_subflows = subflow_bound(view, state.objective) - flows_within_a_node
-    if len(plan.flow) > min_subflows:
+    if subflow_count > min_subflows:
         state.submit_plan(with_fewer_subflows(plan, state.master, flows, min_subflows, state.run))
 
 

@@ -2,7 +2,8 @@
 
 In a *contiguous* placement, the pipeline visits each cluster at most once and takes consecutive
 GPUs. Each *configuration* (parallelism degrees and number of stages) has a *stage graph*, whose
-paths are its contiguous plans that may beat a cutoff time.
+paths are its contiguous plans that may beat the *cutoff*: the time of the best plan so far
+(`search.solution`), less the permitted gap.
 
 The beam searches find good plans and so lower the cutoff, which keeps the graphs small enough for
 the exact search. With many clusters, a graph over all their orders is *oversized*: too large to
@@ -74,7 +75,7 @@ def sorted_orders(view: View) -> list[Order]:
         return sample_seconds(view, index)
 
     def bandwidth(index: int) -> float:
-        hop = view.network.hop((index,))
+        hop = view.network.hop((index,))  # The connection between the nodes of this cluster.
         return hop.rate if hop else 0.0
 
     by_speed = sorted(view.alive, key=lambda index: (slowness(index), -bandwidth(index)))
@@ -90,14 +91,17 @@ def affordable_orders(view: View) -> list[Order]:
 def search_configs(search: ProfileSearch, orders: Sequence[Order], effort: float) -> None:
     """Look for plans in these orders of clusters, in the most promising configurations first.
 
-    Once there is a plan, it stops after `effort` steps, or after the second oversized graph.
+    An order of `None` allows all orders. `search.configs` pairs each configuration with a lower
+    bound on its time. Once there is a plan, this stops after `effort` steps, or after the second
+    oversized graph.
     """
     max_steps = search.steps + effort
     max_oversized = search.oversized_graphs + 1
 
     def estimate(entry: tuple[float, Configuration]) -> float:
         # The bounds understate bubbles and transfers, which grow with the number of stages. The
-        # bubble of a pipeline adds about stages / passes of its work.
+        # bubble adds about stages / passes of the work, where a stage runs one pass for each
+        # micro-batch and each of its `interleave` chunks of layers.
         bound, config = entry
         passes = search.view.batches(config.data, config.micro_batch) * config.interleave
         return bound * (1 + config.stages / passes) * _PENALTY_PER_STAGE**config.stages
@@ -114,7 +118,7 @@ def search_configs(search: ProfileSearch, orders: Sequence[Order], effort: float
 
 def list_open_configs(search: ProfileSearch) -> None:
     """List the configurations for the later phases, which do nothing without them."""
-    if search.is_closed:
+    if search.is_closed:  # The best plan is already within the permitted gap of the bound.
         return
 
     # An earlier search, on a relaxation that pools similar clusters, may have found a plan. That
@@ -161,9 +165,9 @@ def perturb_cluster_order(search: ProfileSearch) -> None:
         # Take the plan's clusters and then the unused ones, and move one to a random position.
         used = [view.index[host.cluster] for stage in plan.stages for host in stage.hosts]
         order = list(dict.fromkeys([*used, *view.alive]))
-        target = rng.integers(len(order))
-        source = rng.integers(len(order))
-        order.insert(target, order.pop(source))
+        new_position = rng.integers(len(order))
+        old_position = rng.integers(len(order))
+        order.insert(new_position, order.pop(old_position))
 
         # Search the configurations with the plan's degrees, and up to one stage more or fewer.
         degrees = plan.data, plan.micro_batch, plan.interleave
@@ -227,7 +231,8 @@ def _prove_or_lower_goal(
 ) -> float:
     """Try ever lower goals until one is proved for a configuration, and return that goal.
 
-    The whole pass has `effort` steps, which are spent when `search.steps` reaches `max_steps`.
+    A configuration's lower bound is `initial_bound` until `search.proved` holds a better one. The
+    whole pass has `effort` steps, which are spent when `search.steps` reaches `max_steps`.
     """
     backoff = _FIRST_BACKOFF
     while search.proved.get(config, initial_bound) < goal:

@@ -58,6 +58,10 @@ class SailorBounds(PrefixBounds):
     possible stages (`options`). Maxima do not add up along a path, so it divides the plans into
     *boxes*. A box is a range of the largest load (*peak*) and a range of the longest gradient sync.
     In `StageOptions` and `Boxes`, the sync is called the `tail`.
+
+    A family fixes m, which is `batches`, and the micro-batch size. A stage has the layers from
+    `start` to before `end`, and `tables` has the seconds of its compute (`work`) and its optimizer
+    step (`update`) as `[kind, start, end]`.
     """
 
     def __init__(
@@ -69,6 +73,7 @@ class SailorBounds(PrefixBounds):
     ) -> None:
         self._transfers = transfers
         self._send = transfers.sends(family.micro_batch)
+        """The seconds of a send, as `[sending kind, receiving kind, layer]`."""
         self._min_update = 0.0  # A bound on the longest optimizer step, set by `_first_box`.
         super().__init__(transfers.pools, family, data_degrees, effort)
 
@@ -110,15 +115,16 @@ class SailorBounds(PrefixBounds):
         options = self.options
         updates = self.tables.update[options.kind, options.start, options.end]
 
-        weighted = self.shares * [options.load, options.tail, updates]
+        weighted = self.shares * [options.load, options.tail, updates]  # [term, option]
         weighted_load, weighted_sync, weighted_update = weighted
         total = options.load + (self.batches - 1) * weighted_load + weighted_sync + weighted_update
 
+        # `min_sums` gives each row's least sum over the stages of any plan.
         iteration, peak, sync, update = self.min_sums(np.vstack([total, weighted])).tolist()
         return iteration, peak, sync, update
 
     def _split(self, hull: Boxes, cutoff: float) -> Boxes:
-        """Return a grid over the part of `hull` in which a plan may beat `cutoff`."""
+        """Return a grid over the part of the single box `hull` where a plan may beat `cutoff`."""
         low_peak, high_peak, low_sync, high_sync = (float(limits[0]) for limits in hull)
         further_batches = self.batches - 1
 
@@ -153,8 +159,8 @@ class SailorBounds(PrefixBounds):
     ) -> FloatArray:
         """Return the labels after one of `stages` is prepended to each suffix.
 
-        The suffixes have the labels `times`, and begin with a stage of `next_kind`. `stage_count`
-        includes the new stage.
+        The suffixes have the labels `times`, as `[field of _SuffixTimes, suffix]`, and begin with a
+        stage of `next_kind`. `stage_count` is their length with the new stage.
         """
         suffix = _SuffixTimes(*times)
         table_index = stages.kind, stages.start, stages.end
@@ -186,13 +192,13 @@ class SailorBounds(PrefixBounds):
             return no_send, no_send
 
         # Sailor charges a send once, but may charge the first and the last stage twice.
-        # `send_counts` gives the counts (forward, back) of a stage at a position in the pipeline.
+        # `send_counts` says how often a stage at a position is charged its sends (forward, back).
         count_if_first, _ = sailor.send_counts(stage=0, stages=stage_count)
         is_first_stage = stages.start == 0
         forward_count = np.where(is_first_stage, count_if_first, 1)
 
-        # The count of the next stage depends only on whether it is the last, so its position in
-        # the suffix serves.
+        # The next stage's count depends only on whether it is the last. It is stage 1 of the
+        # extended suffix, which can therefore stand in for the whole pipeline.
         _, backward_count = sailor.send_counts(stage=1, stages=stage_count)
 
         forward = forward_count * self._send[stages.kind, next_kind, stages.end - 1]
@@ -202,7 +208,8 @@ class SailorBounds(PrefixBounds):
     def seconds(self, times: FloatArray, prefix_loads: FloatArray, boxes: Boxes) -> FloatArray:
         """Return Sailor's formula as `[box, label]`; infinite for a label outside the box.
 
-        `prefix_loads` bounds the sum of the loads of the stages before each suffix.
+        `prefix_loads` bounds the sum of the loads of the stages before each suffix. `SLACK` is a
+        factor just above 1, for rounding errors.
         """
         suffix = _SuffixTimes(*times)
         low_peak, high_peak, low_sync, high_sync = (limits[:, None] for limits in boxes)
