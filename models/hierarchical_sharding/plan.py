@@ -2,7 +2,12 @@
 
 The states are the parameters, their optional secondary copy for the backward pass (hpZ of ZeRO++),
 the gradients and the optimizer state. The levels are those of the cluster, such as GPU, node and
-rack. A schedule is a choice of micro-batch size and activation recomputation.
+rack. A schedule is a choice of micro-batch size and activation recomputation. A class is a named
+set of identical layers.
+
+`Precisions` names the collectives of a step. Each micro-batch all-gathers the parameters for its
+`forward` and `backward` pass, and reduce-scatters its `gradients`. Once per step, `sync` reduces
+the gradients between replicas, and `update` all-gathers the updated parameters.
 """
 
 from collections import Counter
@@ -30,8 +35,9 @@ class Precisions(Record):
 class Sharding(Record):
     """The sharding of some layers.
 
-    At level l, a shard group contains s_l consecutive children of the n_l; all other devices hold
-    replicas.
+    Each state has one number of shards per level, innermost first. With the number s, every s
+    consecutive children of the level (such as GPUs of a node) divide the state among them, and the
+    other such groups hold replicas.
     """
 
     parameters: Shards
@@ -83,6 +89,7 @@ def changes(old: ShardingPlan, new: ShardingPlan) -> int | None:
     sharding of each layer of a mixed plan.
     """
     if isinstance(old, MixedPlan) and isinstance(new, MixedPlan):
+        # Subtracting counters keeps only positive counts, so a resharded layer counts once.
         resharded_layers = _layer_counts(new) - _layer_counts(old)
         count = sum(resharded_layers.values())
     elif isinstance(old, UniformPlan) and isinstance(new, UniformPlan):

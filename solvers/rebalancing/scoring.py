@@ -8,8 +8,9 @@ The *growth* of a change is the increase in the objective, and its *moves* are t
 GPUs have to fetch. The lowest growth per move wins: a growth of -0.3 with one move beats -0.4 with
 two. A forbidden change is given infinitely many moves, so that any improvement beats it.
 
-Each function works on n `layers` at once, with one `source` and one `CHANGE` for each. A change
-numbers a layer's slots GPU by GPU: with c = 4, slot 1 of GPU 2 is slot 9.
+Each function works on n `layers` at once, with one `source` and one `CHANGE` for each. A change puts
+two `experts` into two `slots`; a replacement names its own twice. `state.slots` is the expert by
+[layer, GPU, slot], and `flat_slots` merges the last two: with c = 4, slot 1 of GPU 2 is slot 9.
 """
 
 from typing import NamedTuple
@@ -48,7 +49,8 @@ def best_swaps(
     """
     slots_per_gpu = state.slots.shape[2]
 
-    # A replica's vector describes its load, in the form that the scoring functions need.
+    # `state.bound` holds the objective. It describes the load of each replica by a vector, such
+    # that the logarithm of a GPU's term is linear in that vector; see `_score_into_source`.
     source_experts = state.slots[layers, source]
     source_vectors = state.bound.replica[layers, source]
     partner_experts = flat_slots(state.slots[layers[:, None], partners])
@@ -61,7 +63,7 @@ def best_swaps(
     )
     growth += partner_growth
     moves += partner_moves
-    if state.rules.max_time is not None:
+    if state.rules.max_time is not None:  # A cap on each GPU's mean load over its speed.
         moves[_exceeds_cap(state, layers, source, partners)] = np.inf
 
     changes, source_slot, column = _best_entries(state, growth, moves)
@@ -155,11 +157,13 @@ def _exceeds_cap(
     state: Neighbourhood, layers: IntArray, source: IntArray, partners: IntArray
 ) -> BoolArray:
     """Return [n, c, m c]: whether a swap takes the source or the partner beyond its cap."""
-    headroom = state.headroom(layers)
+    headroom = state.headroom(layers)  # [n, G]: the load that a GPU can still take.
     gpu_of_column = partners.repeat(state.slots.shape[2], axis=1)
     partner_headroom = np.take_along_axis(headroom, gpu_of_column, axis=1)[:, None]
     source_headroom = np.take_along_axis(headroom, source[:, None], axis=1)[:, None]
 
+    # `bound.load` is the mean load by [layer, GPU, slot]. A swap shifts the difference between its
+    # two replicas' loads from the source to the partner.
     partner_load = flat_slots(state.bound.load[layers[:, None], partners])
     shifted_load = state.bound.load[layers, source, :, None] - partner_load[:, None]
     return np.asarray((shifted_load > partner_headroom) | (-shifted_load > source_headroom))
@@ -206,7 +210,8 @@ def _score_into_source(
     growth = fast_exp(rest @ vectors.swapaxes(1, 2))
     growth -= state.bound.terms[layers, source, None, None]
 
-    # Fetching the new expert may take a move, and evicting the old one may take a move back.
+    # Fetching the new expert takes 0 or 1 moves, or infinitely many if it is forbidden. `moved` is
+    # 1 for a replica that an earlier change fetched, and evicting it takes that move back.
     moved = state.moved[layers, source, :, None]  # [n, c, 1]
     to_fetch = state.moves_to_receive(layers[:, None], source[:, None], experts)  # [n, k]
     moves = to_fetch[:, None] - moved
@@ -255,10 +260,12 @@ def _best_entries(
 ) -> tuple[np.ndarray, IntArray, IntArray]:
     """Find the lowest growth per move in each of n tables, which are overwritten.
 
-    Returns the changes [n], with only `gain` and `moves` set, and their rows and columns.
+    Returns the changes [n], and their rows and columns. Of a change, only `moves` and `gain` are
+    set; the gain is the decrease in the objective per move.
     """
     if state.moves_left < MAX_MOVES_OF_CHANGE:
         moves[moves > state.moves_left] = np.inf
+    # A change may need no move, or take some back, so the divisor has a positive lower limit.
     growth /= moves.clip(state.min_charged_moves, np.inf)
 
     row, column = np.divmod(growth.reshape(len(growth), -1).argmin(axis=1), growth.shape[2])

@@ -5,9 +5,9 @@ makes a replica's share depend on which of the G GPUs hold the other replicas, s
 interchangeable. The search therefore picks a *replica set* for each expert: its number of replicas
 on each GPU. All replica sets and their shares are enumerated beforehand.
 
-`view.width` is the number of slots of a layer, and all of them must be filled. *Spare* slots are
-those left over when each expert has one. If `view.groups` is set, expert groups stay on nodes, so
-all replicas of an expert are in one node.
+A GPU has `view.slots` slots, and a layer has `view.width` in all, which must all be filled. *Spare*
+slots are those left over when each expert has one. `distinct_gpus` forbids two replicas of an
+expert on one GPU.
 """
 
 import functools
@@ -28,9 +28,18 @@ ROUND_DOWN = 1 - 1e-14
 """Factor on a required load, so that rounding error does not prune a feasible placement."""
 
 
+def _node_count(view: View) -> int:
+    """Return the number of nodes, where all replicas of an expert must lie in one node.
+
+    That is required if groups of experts stay on nodes (`view.groups`). Otherwise all GPUs count as
+    a single node.
+    """
+    return view.nodes if view.groups else 1
+
+
 def max_replicas(view: View) -> int:
     """Return the largest number of replicas that one expert can have."""
-    nodes = view.nodes if view.groups else 1
+    nodes = _node_count(view)
     spare_slots = (view.width - view.experts) // nodes
     replicas_per_gpu = 1 if view.fields.limits.distinct_gpus else view.slots
     return min(spare_slots + 1, view.gpus // nodes * replicas_per_gpu)
@@ -38,7 +47,7 @@ def max_replicas(view: View) -> int:
 
 def can_enumerate(view: View) -> bool:
     """Return whether the replica sets of a layer are few enough to list."""
-    nodes = view.nodes if view.groups else 1
+    nodes = _node_count(view)
     gpus = view.gpus // nodes
     is_one_per_gpu = view.fields.limits.distinct_gpus or view.slots == 1
 
@@ -69,7 +78,7 @@ def replica_sets(view: View, expert: int) -> tuple[IntArray, FloatArray]:
     if view.rule is None:
         return replicas, replicas / replicas.sum(axis=1, keepdims=True)
 
-    # Apply the rule to placements [sets, G, slots] that hold only this expert.
+    # Apply the rule to placements [sets, G, slots] that hold only this expert; -1 is an empty slot.
     placements = np.where(np.arange(view.slots) < replicas[:, :, None], expert, -1)
     return replicas, view.rule.shares(placements).sum(axis=2)
 
@@ -124,8 +133,7 @@ class ReplicaSetSearch:
         self.steps = 0
 
         # With groups on nodes, one node is searched at a time, and all nodes have the same sets.
-        nodes = view.nodes if view.groups else 1
-        gpus = view.gpus // nodes
+        gpus = view.gpus // _node_count(view)
 
         self.sets = []
         """For each expert, the replica counts [sets, GPUs] and loads [sets, GPUs] of its sets."""
@@ -141,7 +149,7 @@ class ReplicaSetSearch:
     def fits(self, experts: tuple[int, ...], gpus: tuple[tuple[float, int], ...]) -> bool:
         """Return whether the experts can fill the GPUs within the load limit.
 
-        Each GPU is given by its speed and its class of pins. This search ignores the pins.
+        Each GPU is a pair of its speed and a second number, which this search ignores.
         """
         order = sorted(experts, key=lambda expert: -self.weights[expert])
         weights = [*self.weights[order], 0.0]  # The 0 stands for "no further expert".
@@ -171,7 +179,8 @@ class ReplicaSetSearch:
             min_slot_load = np.where(spare_slots == 0, self.weights[order[-1]] * ROUND_DOWN, 0.0)
             is_viable &= (capacity_after >= slots_after * min_slot_load[:, None]).all(axis=1)
 
-            # The later experts' load must fit, and no slot takes more than the heaviest of them.
+            # The later experts' load must fit, and no slot takes more than the heaviest of them,
+            # which is the next in the order.
             usable_capacity = np.minimum(capacity_after, slots_after * weights[position + 1])
             later_load = math.fsum(weights[position + 1 :])
             is_viable &= usable_capacity.sum(axis=1) >= later_load * ROUND_DOWN

@@ -2,6 +2,10 @@
 
 A job's nodes form equal pipeline stages, and exchange traffic in phases. In a phase, each group of
 nodes within a stage runs a ring or an all-to-all.
+
+A *server* is a machine of the topology, and a *node* is a server at a position in the job, counted
+from 0. Beside the standard phases, the user may add some as groups (`traffic.other`), or flow by
+flow between positions (`traffic.flows`).
 """
 
 from collections.abc import Iterator, Mapping, Sized
@@ -43,8 +47,9 @@ _LISTED = 20
 def check_training(
     traffic: TrainingTraffic, topology: LeafSpine | Graph | Mapping[str, Sized]
 ) -> Iterator[Issue]:
-    """Yield the errors of `workload.training` on a valid topology, or on servers with ports.
+    """Yield the errors of `workload.training`.
 
+    `topology` is a valid topology, or the ports of each server by its name.
     Each check assumes that the earlier ones have passed.
     """
     servers = topology if isinstance(topology, Mapping) else server_ports(topology)
@@ -53,8 +58,8 @@ def check_training(
         return
 
     names = job_servers(servers, traffic)
-    nodes = traffic.nodes or len(names)
-    ports = len(servers[names[0]])
+    nodes = traffic.nodes or len(names)  # By default, the job takes all its servers.
+    ports = len(servers[names[0]])  # All these servers have equally many.
     # Between two nodes, each port sends to its counterpart or, with `across_rails`, to all ports.
     port_pairs = ports**2 if traffic.across_rails else ports
 
@@ -107,6 +112,8 @@ def _check_flows(traffic: TrainingTraffic, nodes: int) -> Iterator[Issue]:
     """Check the phases that the user lists flow by flow."""
     generated_phases = phases(traffic.model_copy(update={"flows": {}}), nodes)
     taken = {phase.name for phase in generated_phases}
+
+    # `context_ports` limits the ports of the phase `context`, which only the user can add.
     user_phases = {*traffic.flows, *(each.name for each in traffic.other)}
     if traffic.context_ports and "context" not in user_phases:
         message, fix = "no phase is named `context`", "Add it to `other`, or remove this field."
@@ -148,7 +155,8 @@ def _check_groups(traffic: TrainingTraffic, nodes: int, port_pairs: int) -> Iter
     # Collect the sizes and groups of all phases, and check the names of the user's own.
     sizes: dict[Loc, StageSizes]
     sizes = {(*_LOC, "data_size"): traffic.data_size, (*_LOC, "expert_size"): traffic.expert_size}
-    groups = [_Group((*_LOC, "expert_group"), traffic.expert_group, traffic.expert_group - 1)]
+    expert_nodes = traffic.expert_group  # They run an all-to-all.
+    groups = [_Group((*_LOC, "expert_group"), span=expert_nodes, partners=expert_nodes - 1)]
     names = set(_PHASES)
     for at, other in enumerate(traffic.other):
         loc = (*_LOC, "other", at)

@@ -57,6 +57,7 @@ from planner.solvers.flow_splitting.search.symmetric.identical_flows import (
 def refuses(instance: FlowSplitting) -> str | None:
     """Return why equal subflows are not known to be optimal here, or `None`."""
     view = instance.view
+    # The method needs a leaf-spine fabric, and flows that are few enough to list one by one.
     reason = cannot_list(instance)
     if reason is not None or view.fabric is None:
         return reason
@@ -98,6 +99,7 @@ def _why_unsupported(fabric: Fabric, step: Step) -> str | None:
         return _why_some_pair_is_uneven(fabric, pairs, flows.size[order])
 
     # Pairs that share leaves need flows of one size and links of one speed in the whole fabric.
+    # `as_identical_flows` returns the flows with the rates of their links, or why it cannot.
     identical = as_identical_flows(fabric, flows, pairs)
     if isinstance(identical, str):
         return identical
@@ -111,6 +113,7 @@ def _why_some_pair_is_uneven(fabric: Fabric, pairs: LeafPairs, sizes: FloatArray
     if not has_matching_lanes(fabric, pairs):
         return "parallel links differ at the two ends of a spine"
 
+    # Each pair has `count` consecutive flows, from the index `first` on.
     first_size_of_pair = sizes[pairs.first]
     if (sizes != np.repeat(first_size_of_pair, pairs.count)).any():
         return "flows of one pair of leaves differ in size"
@@ -123,11 +126,12 @@ def _why_some_pair_is_uneven(fabric: Fabric, pairs: LeafPairs, sizes: FloatArray
 
 
 def _plan_step(view: View, fabric: Fabric, step: Step) -> Routed:
-    """Return the subflows of one step; nothing is gained by finishing before the NICs."""
+    """Return the subflows of one step, which is a set of concurrent flows."""
     if not crosses_fabric(step.traffic):
         return no_subflows()
 
     flows = step.flows
+    # Nothing is gained by finishing before the busiest NIC. Unlimited NICs have the time `None`.
     min_time = nic_time(view, step) or 0.0
     pairs, order = group_by_pair(flows, fabric.leaves)
     if is_matching(pairs):
@@ -145,8 +149,10 @@ def _route_matchings(
     size = identical.size
     working_slots = identical.uniform.slot
 
-    # `decompose` routes the flows that stay unsplit, and groups the others into r matchings.
-    decomposition = decompose(identical, max(min_time, identical.splittable_time()))
+    # `decompose` routes the flows that stay unsplit, and groups the others into r matchings, which
+    # it calls colours. Its flows are positions in `order`, and its slots in `working_slots`.
+    optimal_time = max(min_time, identical.splittable_time())
+    decomposition = decompose(identical, optimal_time)
     unsplit_flows = order[decomposition.unsplit]
     unsplit_slots = working_slots[decomposition.slot]
     unsplit = on_slots(fabric, unsplit_flows, unsplit_slots, np.full(len(unsplit_flows), size))
@@ -191,7 +197,7 @@ def _route_disjoint_pairs(
     flow_of_subflow, turn = spans(first_turn, subflow_count)
 
     # The subflows take the working slots of their pair round-robin.
-    working_slots_first = np.argsort(rates <= 0, axis=1, kind="stable")
+    working_slots_first = np.argsort(rates <= 0, axis=1, kind="stable")  # Slot[pair, position].
     pair_of_subflow = pair_of_flow[flow_of_subflow]
     slot = working_slots_first[pair_of_subflow, turn % path_count[pair_of_subflow]]
 
