@@ -35,7 +35,7 @@ class Relaxation:
     """The fraction of each option in each group, shape (G, O). Rows add up to one, and at most K
     of them are fractional. `None` if the run was stopped or the LP is infeasible."""
     infeasible: bool = False
-    """Whether the prices prove that nothing fits: `without_costs().bound(prices) > 0`."""
+    """Whether no choice fits: some group has no allowed option, or the prices prove it."""
     backends: Mapping[str, str] = field(default_factory=dict)
     """The version of the LP solver, by its name."""
 
@@ -79,11 +79,12 @@ def best_prices(knapsack: Knapsack, run: Run) -> Relaxation:
     if not every_group_has_option:
         return Relaxation(prices, infeasible=True)
 
-    feasibility = knapsack.without_costs()
+    feasibility = knapsack.without_costs()  # The same options and budgets, with all costs zero.
     shares = None
     outcome = _solve_relaxation(knapsack, run, allow_excess=False)
     if outcome.status is Status.INFEASIBLE:
-        # The duals of the phase-one LP, which minimises the excess, are a Farkas ray.
+        # Minimise the excess over the budgets instead. The duals of this phase-one LP are prices
+        # that prove infeasibility (a Farkas ray).
         outcome = _solve_relaxation(feasibility, run, allow_excess=True)
     elif outcome.values is not None:
         shares = np.zeros(allowed.shape)
@@ -103,12 +104,13 @@ def best_prices(knapsack: Knapsack, run: Run) -> Relaxation:
 def _solve_relaxation(knapsack: Knapsack, run: Run, *, allow_excess: bool) -> Outcome:
     """Solve the LP relaxation, with a fraction x_go per allowed option and a last variable e.
 
+    Option o of group g costs cost_go, and takes use_gok of budget k, whose size is b_k.
         min   sum_go cost_go x_go + e
         s.t.  sum_o x_go = 1                              for each group g (convexity rows)
               sum_go use_gok x_go - b_k e <= b_k          for each budget k
               x, e >= 0
 
-    e is the relative excess over all budgets b, and is fixed at zero unless `allow_excess`.
+    e is the largest relative excess over a budget, and is fixed at zero unless `allow_excess`.
     """
     from scipy import sparse
 

@@ -37,6 +37,7 @@ def collisions(shapes: Sequence[Shape], capacity: IntArray) -> Flags:
     # (pool, q) -> each (shape, begin, end) in which a shape holds at least q qubits of the pool.
     holding: dict[tuple[int, int], list[tuple[int, int, int]]] = {}
     for index, shape in enumerate(shapes):
+        # For q = 1, 2, ..., a pool's `levels` list the intervals with at least q qubits in use.
         for pool, levels in levels_of(shape).items():
             for qubits, spans in enumerate(levels, 1):
                 intervals = holding.setdefault((pool, qubits), [])
@@ -90,20 +91,20 @@ class Automaton:
 
         `gain` is (K, H): what a start of each kind earns in each of the H slots.
         """
-        states = len(self.states)
+        state_count = len(self.states)
         _, horizon = gain.shape
 
-        # `best[slot * states + state]` is the best gain with which a path arrives at that state in
-        # that slot. It has extra slots, because the last edge of a path may end beyond the horizon.
-        best = np.full((horizon + int(self.slots.max())) * states, -np.inf)
+        # `best[slot * state_count + state]` is the best gain with which a path arrives at that
+        # state in that slot. It has extra slots, since a last edge may end beyond the horizon.
+        best = np.full((horizon + int(self.slots.max())) * state_count, -np.inf)
         best[0] = 0.0
 
         # Extend the paths of each slot by all edges. `from_now` is the part of `best` from that
         # slot on, in which an edge leads from the index `source` to the index `arrival`.
-        arrival = self.slots * states + self.target
+        arrival = self.slots * state_count + self.target
         gain_by_move = gain.T @ self.moves.T  # (H, moves): summed over the kinds that start.
         for slot, move_gain in enumerate(gain_by_move):
-            from_now = best[slot * states :]
+            from_now = best[slot * state_count :]
             np.maximum.at(from_now, arrival, from_now[self.source] + move_gain[self.move])
         return float(best.max())
 
@@ -133,7 +134,7 @@ def build_automaton(
     vectors = [0]
     states = {0: 0}
     move_numbers: dict[int, int] = {}  # The started kinds as a bit mask -> row of `moves`.
-    edges: list[tuple[int, int, int, int]] = []
+    edges: list[tuple[int, int, int, int]] = []  # (source, target, slots, move)
     for state, vector in enumerate(vectors):
         # List each set of kinds that may start together now, with the vector that results. Begin
         # with the empty set, and add each free kind to every set so far that does not forbid it.
@@ -166,7 +167,7 @@ def build_automaton(
 
 
 def _kinds(shapes: Sequence[Shape], collide: Flags, pools: Sequence[int]) -> tuple[IntArray, Flags]:
-    """Return the kind of each shape (-1 if ignored), and the collisions of the kinds."""
+    """Return the kind of each shape (-1 if ignored), and the kinds' collisions, (K, K, offsets)."""
     # Group the shapes by their use of the given pools.
     watched = set(pools)
     by_usage: dict[object, list[int]] = {}

@@ -40,7 +40,8 @@ MOST_CHUNKS = 16
 FASTEST_TCP = 12.5e9
 """The highest rate of an assumed TCP interface, in B/s (100 Gbit/s); a tuning value."""
 _PER_LAYER_COST_MODEL = 1
-"""The older `cost_model`, whose instances do not get the usual optimisations by default."""
+"""The `cost_model` for dense layers only. A file that asks for it gets neither gradient overlap nor
+interleaving by default."""
 _POOL_FIELDS = {
     "name",
     "hosts",
@@ -171,6 +172,8 @@ def _interface_rates(pools: Mapping[str, Pool], links: list[Link]) -> dict[str, 
     rates: dict[str, float] = {}
     for link in links:
         ends = pools[link.a], pools[link.b]
+        # Only a trunk needs an interface, and only if no described fabric can carry its traffic.
+        # `link.trunk` is its bandwidth, and `link.fabric` the fabric that the user named, if any.
         if link.trunk is None or link.fabric is not None or _shared_rate(*ends) > 0:
             continue
 
@@ -206,6 +209,7 @@ def _is_undescribed_connection(a: Pool, b: Pool, links: list[Link], rate: float)
 
 def _add_storage(expansion: Expansion, cluster: Cluster) -> None:
     """Add the rate of checkpoints if failures are to be counted, or say what is missing."""
+    # Failures need each pool's mean time between failures (MTBF).
     has_mtbf = [pool.mtbf is not None for pool in cluster.selected]
     if all(has_mtbf) and cluster.storage is not None:
         expansion.fields["storage_bandwidth"] = cluster.storage.model_dump(mode="json")["bandwidth"]
@@ -226,15 +230,16 @@ def _cluster_entry(expansion: Expansion, cluster: Cluster, pool: Pool) -> dict[s
 
     nics = []
     for pool_nic in pool.nics:
-        nic = pool_nic.under_nccl()
+        nic = pool_nic.under_nccl()  # Fills in the efficiency and latency that NCCL achieves.
         if switches := switches_of(cluster, pool, nic):
             fields.setdefault("switches", {})[nic.fabric] = switches
 
-        # This problem has one efficiency per NIC, so a curve gives its value for large messages.
-        # The NIC keeps the name of its `profile`, so that `--set` can still choose another.
+        # A NIC's efficiency is a number, or curves over the message size. This problem takes only a
+        # number, so it gets the value for large messages.
         simplified = nic.model_copy(update={"efficiency": nic.large_efficiency})
         nics.append(simplified.model_dump(mode="json", exclude_defaults=True))
 
+        # `by_phase` says that this problem models the switches' uplinks itself.
         expansion.notes += network_of(cluster, nic, by_phase=True).notes
         if not isinstance(nic.efficiency, float):
             expansion.notes.append(
@@ -250,6 +255,7 @@ def _add_training(expansion: Expansion, job: Job, given: Mapping[str, Any]) -> N
         # This raises an error if the job lacks the batch size too.
         job_value(job, "global_batch", example="256")
 
+    # These fields of the job are copied: the batch size and the recipe, which says how to train.
     names = {"global_batch", *Recipe.model_fields}
     # The length of the run needs a `model`: layer profiles do not say how many tokens a sample has.
     if "model" in expansion.fields or given.get("model") is not None:

@@ -39,7 +39,8 @@ def end_heights(
        of either input, so the height does not rise.
     4. Waiting mixes the four probabilities, and lowers the height.
 
-    So only generations and distillations count. The table is exact until it reaches `stop_at`.
+    So only generations and distillations count. Once the table reaches the height `stop_at`, no
+    further distillations are tried, so its later entries may be too low.
     """
     fresh = np.zeros(size + 1)
     for slots, fidelity in pairs:
@@ -62,13 +63,13 @@ def cut_heights(
     2. It swaps the two, which gives a pair across it and takes the slots of both.
     3. Such pairs are distilled.
 
-    The table is exact until it reaches `stop_at`.
+    As in `end_heights`, the entries after the first that reaches `stop_at` may be too low.
     """
     # Step 1. The swap lowers the height, so these tables must not stop early.
     left_height = end_heights(left, schemes, stop_at=1.0, size=size)
     right_height = end_heights(right, schemes, stop_at=1.0, size=size)
 
-    # Step 2.
+    # Step 2. `swapped[u]` is the best height over all divisions of u slots between the two sides.
     swapped = np.zeros(size + 1)
     useful_right = _useful_slots(right_height)
     for left_slots in _useful_slots(left_height).tolist():
@@ -115,7 +116,8 @@ def _close_under_distillation(
             height[slots] = distilled
             last_rise = slots
 
-        # No input gains from more than `last_rise` slots, so no two gain from more than twice that.
+        # The table is flat after `last_rise`, so the best two inputs take 2 * last_rise slots.
+        # Beyond that, every distillation has been tried.
         has_tried_all_inputs = slots > 2 * last_rise
         if height[slots] >= stop_at or has_tried_all_inputs:
             height[slots:] = np.maximum(height[slots:], height[slots])
@@ -128,7 +130,7 @@ def _bbpssw(first: FloatArray, second: FloatArray) -> FloatArray:
 
     The result grows with both fidelities above 1/2, so the best inputs give the best output.
     """
-    # b and c are the probabilities of each of the three wrong Bell states, in the two inputs.
+    # Each of the three wrong Bell states has the probability b in `first`, and c in `second`.
     # The denominator is the success probability, (first + b)(second + c) + (2 b)(2 c), expanded.
     b, c = (1 - first) / 3, (1 - second) / 3
     return np.asarray(

@@ -1,12 +1,12 @@
 """The method `chain` for per-layer costs: a relaxation, heuristics, then branch and bound.
 
 The *pooled relaxation* merges similar clusters, and gives plans and a bound for every placement of
-the stages. If a gap remains, the *contiguous* placements are searched, in which the pipeline visits
+the pipeline. If a gap remains, the *contiguous* placements are searched, in which a pipeline visits
 each cluster at most once and takes consecutive GPUs: first by beam search, and then exactly.
 
-Each entry of `STAGES` is a function that reads the `ProfileSearch` and submits plans or bounds. It
-returns at once where it does not apply. A *configuration* fixes the parallelism degrees and the
-number of pipeline stages.
+`STAGES` lists the phases of the search. Each reads the `ProfileSearch` and submits plans or bounds,
+or returns at once where it does not apply. A *configuration* fixes the parallelism degrees and the
+depth of the pipeline. `search.configs` pairs each with a lower bound on its time, the lowest first.
 """
 
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
@@ -60,7 +60,8 @@ def solve(instance: HeterogeneousTraining, run: Run) -> Answer:
     search = ProfileSearch(instance, run)
     search.run_stages(*STAGES)
 
-    # If no contiguous plan can beat the cutoff, the exact search has nothing left to do.
+    # The cutoff is the best plan's time less the permitted gap. If the configurations were listed,
+    # and no contiguous plan of theirs can beat it, then the exact search was complete.
     is_exhausted = search.configs and search.contiguous_bound() >= search.cutoff
     if is_exhausted and search.stopped_by == "time":
         search.stopped_by = None  # Only a heuristic was cut short.
@@ -74,11 +75,13 @@ def runners_up(instance: HeterogeneousTraining, cutoff: float) -> dict[Configura
 
     times = {}
     for bound, config in search.configs:
-        if bound >= cutoff or search.steps > FIND_STEPS:
+        has_spent_effort = search.steps > FIND_STEPS
+        if bound >= cutoff or has_spent_effort:
             break
 
-        search.objective = cutoff  # Forget the plans of the other configurations.
-        for order in affordable_orders(search.view):
+        # `objective` is the best time so far. Resetting it forgets the other configurations' plans.
+        search.objective = cutoff
+        for order in affordable_orders(search.view):  # Orders in which to visit the clusters.
             search.search_config(config, cutoff, order)
         if search.objective < cutoff:
             times[config] = search.objective
