@@ -1,7 +1,9 @@
-"""The defaults that `schema_version: 2` replaces; each problem lists them in `Instance._defaults`.
+"""Defaults of input fields that depend on the `schema_version` of a file.
 
-Both versions have the same fields, whose class defaults are those of version 1. The loader sets the
-new values, so evaluators, methods and `verify` never ask for the version.
+Versions 1 and 2 have the same fields, but some different defaults. A file of version 1 must keep
+its meaning, so the classes keep the defaults of version 1. Each problem lists the differences in
+`Instance._defaults`. For a file of version 2, the loader writes these into the fields that the user
+left unset, so later code never asks for the version.
 
 An instance is a tree of frozen pydantic models (records), and a path names one field in that tree.
 """
@@ -24,7 +26,7 @@ class Default:
     """The path of the field, as `--set` takes it, such as `workload.collective.algorithm`."""
     value: Callable[[Any], Any]
     """Returns the default of version 2 for an instance. That instance has the earlier entries of
-    `_defaults` applied, but has not passed `cross_check` yet."""
+    `_defaults` applied, but its fields have not been validated against each other yet."""
     meaning: str
     """What that value describes, as a noun phrase: `NCCL's ring`."""
     matters: Callable[[Any], bool] = lambda _: True
@@ -61,6 +63,7 @@ class Default:
         record = self.record(instance)
         if record is None:
             return None
+        # A normalised instance writes its sizes and rates as bare numbers, without units.
         context = {"normalised": instance.is_normalised}
         return record.model_dump(mode="json", include={self.field}, context=context)[self.field]
 

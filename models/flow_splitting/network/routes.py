@@ -65,11 +65,13 @@ class Routes:
         self.fabric = fabric
         self.flows = flows
         self._pinned_spine = flows.pins.spine if keeps_pins and flows.pins is not None else None
+        """Spine[flow], or -1 for a flow that may take any; `None` if no pins apply."""
 
         # `fabric.core` is rate[pod, spine, core, plane] in a fat-tree, and `None` on two tiers.
         self.cores = 1 if fabric.core is None else fabric.core.shape[2]
         """Core switches above each spine."""
-        # Where the lanes are separate planes, a path goes down in the plane in which it went up.
+        # With `keeps_lane`, the lanes are planes that never meet, so a path goes down in the lane
+        # in which it went up.
         self._down_lanes = 1 if fabric.keeps_lane else fabric.lanes
         self.shape = (fabric.lanes, fabric.spines, self.cores, self._down_lanes)
         self.count = math.prod(self.shape)
@@ -82,6 +84,8 @@ class Routes:
         if fabric.core is not None:
             self.tiers += [fabric.core] * 2
             self.ends += _crossing_ends(fabric.pod(flows.source), fabric.pod(flows.target))
+        # `fabric.port` is rate[host, plane], and `None` without planes. `flows.nics` is a pair: the
+        # sending and the receiving host of each flow, or -1 where it uses no NIC.
         if fabric.port is not None:
             self.tiers += [fabric.port] * 2
             self.ends += flows.nics
@@ -116,8 +120,8 @@ class Routes:
         up, spine, core, down = self.choices(route)
         source, target = self.flows.source[flow], self.flows.target[flow]
 
-        # `self.ends` holds for every route, except that a flow within a leaf may go up to a spine
-        # to change its lane. The two tiers of the leaves therefore depend on the route.
+        # Find the path's end in each tier. A flow within one leaf needs a spine only to change its
+        # lane, so the two leaf tiers depend on the route. The other tiers depend only on the flow.
         uses_spine = (source != target) | (up != down)
         path_ends = [np.where(uses_spine, source, -1), np.where(uses_spine, target, -1)]
         path_ends += [end[flow] for end in self.ends[LEAF_DOWN + 1 :]]

@@ -49,14 +49,15 @@ def question_rows(instance: FlowSplitting) -> Iterator[tuple[str, str]]:
     yield "traffic", _traffic(instance, assumed)
 
     routing = _routing(instance)
-    # `per_target` means one next hop per target NIC. Routing that the user has neither restricted
-    # nor chosen is a default, and so counts as an assumption.
+    # Routing that the user has neither restricted nor chosen counts as an assumption. `per_target`
+    # restricts it to one next hop per target NIC, and `parts_per_flow` to so many paths per flow.
     is_restricted = instance.view.per_target or instance.limits.parts_per_flow
     if is_restricted or instance._is_written("workload.splitting"):
         yield "routing", routing
     else:
         assumed.append(routing)
 
+    # The objective is in seconds if the traffic has physical sizes. Steady demands are rates.
     if instance.view.unit == "s":
         rates = f"{100 * share:.3g} % of the line rate" if share else "rates count only payload"
         assumed += [rates, "no queueing", "no overlap with computation"]
@@ -74,7 +75,7 @@ def _payload_share(instance: FlowSplitting) -> float | None:
     if written is None or any(map(instance._is_written, _PAYLOAD_RATES)):
         return None
 
-    # Only files with a `cluster` pay for loading the hardware catalog.
+    # These imports load the hardware catalogue, so they are deferred until a file has a `cluster`.
     from planner.models.descriptions.cluster import Cluster
     from planner.models.descriptions.expansion import ExpansionError
     from planner.models.topologies.fabrics.payload import payload_share
@@ -98,20 +99,24 @@ def _network_rows(
     `share` is the ratio of payload rate to line rate.
     """
     topology, fabric = instance.topology, instance.view.fabric
+    # Only the size is shown for a graph, which has no fabric, and without a NIC rate or hosts.
     if fabric is None or not fabric.nic or not len(fabric.host_leaf):
         yield "network", network_size(topology)
         return
 
     rate = _amount(instance, fabric.nic / share, LINK_RATE)
+    # If flows are striped equally over the ports of a NIC, each port counts as a host of its own.
     is_striped = instance.view.is_striped
     phrases = [network_size(topology, f" with ports of {rate}" if is_striped else f" of {rate}")]
     leaves = _leaves_per_server(topology, fabric)
-    if leaves == 1:
+    if leaves == 1:  # A rail-optimised server would have its NICs on different leaves.
         assumed.append("no rails")
     elif leaves:
         phrases.append(f"a server's NICs on up to {leaves} leaves")
     yield "network", ", ".join([*phrases, *_oversubscription_phrases(fabric)])
 
+    # `host_leaf` is the leaf of each host, and `up` the uplink rate by [leaf, spine, parallel link].
+    # An `Aside` is a detail that short answers leave out.
     max_hosts = int(np.bincount(fabric.host_leaf).max())
     max_uplink_rate = float(fabric.up.sum(axis=(1, 2)).max())
     nics = counted(max_hosts, "NIC port" if is_striped else "NIC")
@@ -159,7 +164,11 @@ def counted_flows(instance: FlowSplitting) -> str:
 
 
 def _port_rows(instance: FlowSplitting) -> Iterator[tuple[str, str]]:
-    """Yield how a flow is divided among the ports of its NIC, if there are planes."""
+    """Yield how a flow is divided among the ports of its NIC, if there are planes.
+
+    Planes are parallel copies of the fabric, and a NIC has a port in each. Unless NCCL stripes the
+    flows over these ports, they are bonded.
+    """
     if instance.planes is None:
         return
     striping = "NCCL stripes each flow equally over the working ports"
@@ -193,6 +202,7 @@ def _oversubscription_phrases(fabric: Fabric) -> Iterator[str]:
         yield leaves
         return
 
+    # A pod has consecutive leaves, and `core` is the rate by [pod, spine, core switch, plane].
     pod_uplink_rate = leaf_uplink_rate.reshape(len(fabric.core), -1).sum(axis=1)
     pod_core_rate = fabric.core.sum(axis=(1, 2, 3))
     yield f"leaves {leaves}"
@@ -247,6 +257,8 @@ def _routing(instance: FlowSplitting) -> str:
 
     if instance.workload.routes != "per_target_or_ecmp":
         return routing
+
+    # The user allows each target either a fixed (pinned) route or ECMP, where ECMP is available.
     reason = instance.why_not_hashed(view)
     if reason:
         return f"{routing}; {reason}, so every target is pinned"

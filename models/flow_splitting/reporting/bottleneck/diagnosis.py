@@ -34,7 +34,7 @@ from planner.models.flow_splitting.view import View
 TOLERANCE = 0.02
 """Relative amount by which a cut's bound may fall short of the time that it explains."""
 METRIC_TOLERANCE = 1e-6
-"""The tolerance if the certificate has link lengths, whose cut then explains the time better."""
+"""The tighter tolerance that applies if the certificate has link lengths."""
 
 
 def find_cause(
@@ -44,14 +44,18 @@ def find_cause(
 
     `time` is the largest load / rate of a link, and `proof` the step's entry in the certificate.
     """
+    # A `BudgetProof` shows that the limit on subflows, not a cut, forces the time `proof.value`. A
+    # `Cause` is the input field that would have to change, a location, and a message.
     if isinstance(proof, BudgetProof) and proof.value >= time * (1 - TOLERANCE):
         return Cause("limits", "parts", "A faster plan needs more subflows than `limits` allow.")
 
-    # A cut explains the time if its bound reaches `threshold`. A certificate has lengths only if
-    # they prove more than a single leaf or pair does, so a simpler cut must then be almost exact.
+    # A cut explains the time if its bound reaches `threshold`. The two metric proofs have lengths,
+    # and are used only if they prove more than a single leaf or pair does. A simpler cut must then
+    # be almost exact.
     has_lengths = isinstance(proof, MetricProof | ArcMetricProof)
     threshold = time * (1 - (METRIC_TOLERANCE if has_lengths else TOLERANCE))
 
+    # `loads.time` has, for each end, a lower bound on the time to send or to receive its traffic.
     both_directions = [DirectionLoads(instance, step, direction) for direction in ("out", "in")]
     longest_time = max(float(loads.time.max(initial=0.0)) for loads in both_directions)
     if longest_time < threshold:
@@ -86,5 +90,7 @@ def _needs_pins(view: View, step: Step, proof: StepProof | None) -> bool:
     """Return whether the lengths of a proof would prove less if the user had fixed no paths."""
     if view.pins is None or not isinstance(proof, ArcMetricProof):
         return False
+
+    # A pin is a path that the user has fixed. Recompute the bound of the same lengths without pins.
     unpinned = replace(step, traffic=replace(step.flows, pins=None))
     return arc_metric_bound(view, unpinned, proof.length) < proof.value * (1 - METRIC_TOLERANCE)

@@ -1,6 +1,8 @@
 """Driver of the interior-point method: optimal gossip rates on up to a few thousand edges.
 
-The same method finds the weights of a synchronous mixing matrix. `solve` has four steps:
+A rate is how often the two ends of an edge exchange values. Under a `SYNCHRONOUS` objective, the
+"rates" are instead the weights of a mixing matrix, which all nodes apply in rounds, and may be
+negative. `solve` has four steps:
 
 1. A large graph first gets an incumbent from multiplicative reweighting (`unfolding`).
 2. `iterates.optimise` runs the interior-point method. It keeps the best plan, and the best
@@ -39,7 +41,7 @@ MAX_RESTART_EDGES = 600
 """Up to this many edges a second run is affordable."""
 
 REWEIGHTING_SHARE = 0.5
-"""Share of a time limit that reweighting gets between `iterates.QUICK_EDGES` and `SLOW_EDGES`."""
+"""Share of a time limit that reweighting gets on a graph of up to `SLOW_EDGES` edges."""
 REWEIGHTING_GAP = 0.05
 """Relative gap at which reweighting hands over to the interior-point method; a tuning value."""
 NEGLIGIBLE_ROUNDS_NOTE = (
@@ -60,9 +62,9 @@ def refuses(instance: GossipRates) -> str | None:
 
     # Clocks limit how often each worker may initiate an exchange (a "call"). Each edge then has two
     # variables: the call rates of its ends.
-    threshold = MAX_EDGES if view.clock is None else MAX_EDGES // 2
-    if view.edges > threshold:
-        return f"there are {view.edges:,} edges, more than {threshold:,}"
+    max_edges = MAX_EDGES if view.clock is None else MAX_EDGES // 2
+    if view.edges > max_edges:
+        return f"there are {view.edges:,} edges, more than {max_edges:,}"
     return None
 
 
@@ -73,6 +75,7 @@ def solve(instance: GossipRates, run: Run) -> Answer:
         return infeasible
 
     with blas_threads(run.budget.workers):
+        # The model is the conic program. It is `None` only if the minimum rates exceed a budget.
         model = weights_model(view) if view.objective in SYNCHRONOUS else rates_model(view)
         assert model is not None, "the minimum rates are feasible"
         best = _incumbent_by_reweighting(instance, run)
@@ -92,6 +95,7 @@ def solve(instance: GossipRates, run: Run) -> Answer:
     notes: tuple[str, ...] = ()
     if view.objective == "fewest_messages":
         notes = ("The method `prune` may find a better plan by dropping links.",)
+    # The default search for a large mixing matrix ends once the gap is worth very few rounds.
     if has_gap and iterates.saves_too_few_rounds(view, best, run):
         notes = (NEGLIGIBLE_ROUNDS_NOTE,)
     return Answer(
@@ -115,8 +119,10 @@ def without_negligible(view: NetworkView, plan: RatesPlan, run: Run | None = Non
 
         rate = _rates_on_kept_edges(view, plan.rate, is_kept, run)
         before, after = objective_of(view, plan.rate), objective_of(view, rate)
+        # An objective may be undefined (`None`). `agrees` compares within a relative tolerance.
         if before and after and agrees(after, before, CONTINUOUS / 2):
-            # Without clocks, `calls` is empty, and the slice empties the mask too.
+            # `calls` is the part of each edge's rate that its first end initiates. Without clocks
+            # it is empty, and the slice empties the mask too.
             return RatesPlan(rate=rate, calls=plan.calls * is_kept[: len(plan.calls)])
     return plan
 
@@ -129,8 +135,8 @@ def _rates_on_kept_edges(
     if view.clock is None:
         kept_rate = scale_to_boundary(view, kept_rate)  # Use the budget that has become free.
 
-    # The best mixing matrix has its spectral radius at both ends of the spectrum. Scaling cannot
-    # improve both, so a small one is optimised again, with the other edges limited to zero.
+    # A mixing matrix is judged by its second largest and its smallest eigenvalue, and scaling
+    # cannot improve both. So a small graph is optimised again, with the removed edges held at zero.
     if run is not None and view.objective in SYNCHRONOUS and view.edges <= MAX_RESTART_EDGES:
         kept_view = replace(view, max_rate=view.max_rate * is_kept)
         return iterates.optimise(kept_view, weights_model(kept_view), run, quiet=True).rate
@@ -141,6 +147,7 @@ def _incumbent_by_reweighting(instance: GossipRates, run: Run) -> BestRates | No
     """Return an incumbent for a large graph, in case the interior-point method runs out of time."""
     view = instance.view
     has_time_limit = run.remaining() is not None
+    # Up to `QUICK_EDGES`, the interior-point method takes about a second and needs no fallback.
     min_edges = iterates.QUICK_EDGES if has_time_limit else SLOW_EDGES
     if view.edges <= min_edges or unfolding.refuses(instance) is not None:
         return None
@@ -179,7 +186,7 @@ def _restart(view: NetworkView, best: BestRates, run: Run) -> BestRates:
         return best
 
     second = iterates.optimise(view, model, run)
-    sign = minimising_sign(view)
+    sign = minimising_sign(view)  # The factor with which a lower objective is better.
     best.submit(second.rate, second.calls, second.objective, sign)
     best.submit_proof(second.proof, sign)
     best.stopped_by = second.stopped_by
