@@ -99,7 +99,8 @@ class Dimension:
     examples: tuple[str, ...]
     """Quantities to quote in error messages, each as a number, a space and a unit."""
     meaning: Callable[[str], units.Meaning]
-    """Maps a unit to its factor, to its two readings if it is ambiguous, or to `None`."""
+    """Maps a unit to its factor (a `Fraction`), to a tuple of its two readings if it is ambiguous,
+    or to `None` if it is unknown."""
     normalisable: bool = False
     """Whether its values are bare numbers in an instance with `units: normalised`."""
 
@@ -138,7 +139,10 @@ def parse(text: object, dimension: Dimension, *, normalised: bool = False) -> fl
 
 @functools.lru_cache(maxsize=1_024)
 def _read(text: str, dimension: Dimension, normalised: bool) -> float:
-    """Parse a text; cached, because tables repeat the same few quantities."""
+    """Parse a text; cached, because tables repeat the same few quantities.
+
+    Here and in the helpers, `value` is the text of the number, and `number` is a float.
+    """
     unit: str | None
     match = _SIMPLE_QUANTITY.fullmatch(text)
     if match is not None:
@@ -214,7 +218,8 @@ def _split_free_form(text: str, dimension: Dimension, normalised: bool) -> tuple
         else:
             is_unit_valid = bool(unit and _factor(unit, dimension))
 
-        # The error for an ambiguous number, such as `1,500`, suggests each reading that is at most
+        # `number_text` removes digit separators, or returns `None` if the text is no number. For an
+        # ambiguous number, such as `1,500`, it raises an error that suggests each reading up to
         # `largest_suggestion`. With a wrong unit no reading would be valid, so -inf excludes all.
         largest_suggestion = math.inf if is_unit_valid else -math.inf
         value = number_text(written_number, written_unit, largest_suggestion)
@@ -280,7 +285,7 @@ def _unit_error(value: str, unit: str, dimension: Dimension) -> PydanticCustomEr
     fix = _hint(dimension)
     if not value:
         fix = f"Write `{example_unit(dimension)}`, for example."
-    if units.measures_something(unit):
+    if units.measures_something(unit):  # It is a unit of another dimension.
         message = f"`{unit}` does not measure a {dimension.name}"
         return field_error("quantity-dimension", message, fix)
     return field_error("quantity-unit-unknown", f"`{unit}` is not a unit", fix)

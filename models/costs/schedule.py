@@ -7,7 +7,7 @@ stages 0 to 3. Costs may be arrays; `only_if(condition, value)` is `value` or el
 
 With `recipe.as_exported`, the schedule is the one that the exported launch files run in
 Megatron-FSDP 0.21 or TorchTitan 0.4.0; `layout.follows_torchtitan` says that it is the latter.
-`tests/peers` counts the collectives of both.
+`layout.pipeline` is the number of pipeline stages, so 1 means no pipeline.
 """
 
 from typing import Literal, NamedTuple
@@ -43,7 +43,8 @@ class Transfers(NamedTuple):
 def end_units(layout: Layout, *, is_tied: bool) -> tuple[Unit, Unit]:
     """Return the units of the embedding and of the parameters after the last layer."""
     if layout.recipe.adapter and layout.recipe.adapter.also_trained:
-        # LoRA trains the embedding or the output layer as a separate copy, which unties the two.
+        # Beside its adapters, LoRA also trains the embedding or the output layer. It does so in a
+        # separate copy, which unties the two.
         is_tied = False
     if is_tied and layout.pipeline == 1:
         # The output layer has no matrix of its own, so what remains there is scheduled as a layer.
@@ -98,9 +99,11 @@ def scheduled(
     outer_gather, outer_reduction
         The same for the outer collectives.
     """
-    # `outer_sync` combines the gradients of the shard groups. An all-reduce is two reduce-scatters.
+    # `outer_sync` is the cost of combining the gradients of the shard groups. An all-reduce costs
+    # as much as two reduce-scatters.
     if layout.sharding == "none":
-        # Each GPU is a shard group of its own, and all GPUs all-reduce.
+        # Nothing is sharded, so nothing is gathered. The only collective is an all-reduce of all
+        # replicas, which takes the place of the outer one.
         outer_sync = 2 * reduction
         gather = reduction = 0.0
     elif layout.has_outer_sharding:
@@ -160,6 +163,7 @@ def _in_zero_2_or_3(
         reduction_per_pass, outer_sync_per_pass = 0.0, 0.0
         deferred = reduction + outer_sync
     elif layout.recipe.as_exported:
+        # The exported launch files combine the shard groups only once per iteration.
         reduction_per_pass, outer_sync_per_pass = reduction, 0.0
         deferred = outer_sync
     else:
@@ -203,7 +207,7 @@ def _in_chunked_loss(layout: Layout, unit: Unit, gather: Values, reduction: Valu
     backward = gather + reductions * reduction
 
     if layout.pipeline == 1:
-        # Each use needs a gather.
+        # Each use needs a gather. The extra one is the unused prefetch of ZeRO-1.
         forward = 2 * gather
         has_extra_gather = layout.zero_stage == 1 and _has_unused_prefetch(layout, unit)
     else:
@@ -211,5 +215,6 @@ def _in_chunked_loss(layout: Layout, unit: Unit, gather: Values, reduction: Valu
         forward = gather
         has_extra_gather = unit == "output"
 
+    # Either kind of extra gather occurs once per iteration, and is counted in the first pass.
     first_forward = only_if(has_extra_gather, gather)
     return Transfers(forward, backward, first_forward, last_backward=0.0)

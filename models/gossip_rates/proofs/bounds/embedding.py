@@ -45,6 +45,7 @@ def stretches(view: NetworkView, points: FloatArray) -> FloatArray | None:
     h_k = |x_i - x_j|^2 / (sum of |x|^2 over all nodes). By the Rayleigh quotient, any rates satisfy
     lambda_2 <= sum_k w_k h_k (Sun, Boyd, Xiao and Diaconis 2006).
     """
+    # `centred` takes any number of embeddings, centres them, and divides them by a common `scale`.
     normalised = centred(points)
     if normalised is None:
         return None
@@ -92,6 +93,8 @@ def foster_messages_bound(view: NetworkView, points: FloatArray) -> float | None
     # The usable edges are those that the instance does not forbid.
     cost = view.cost[view.usable]
     usable_stretch = stretch[view.usable]
+
+    # `minimax_scale` returns the a that minimises the maximum of falling / a + rising * a.
     a = minimax_scale(falling=usable_stretch / cost, rising=1 / cost)
     maximum = float(((a + usable_stretch / a) / cost).max()) / 2
     return lower(math.sqrt(view.nodes - 1) / maximum, points.size + 16)
@@ -100,9 +103,12 @@ def foster_messages_bound(view: NetworkView, points: FloatArray) -> float | None
 def foster_gradient_bound(view: NetworkView, points: FloatArray) -> float | None:
     """Return an upper bound on sqrt(lambda_2 / R_max) of every plan, also of those that drop edges.
 
-    By Foster's theorem, the squared objective is at most lambda_2 (sum of rates) / (n - 1). The
-    root of this numerator is at most sum_k w_k (a + h_k / a) / 2 for every a > 0. Returns `None`
-    if the points coincide, or if `linear_bound` finds no bound on that sum.
+    Let W be the sum of the rates. The steps of `foster_messages_bound` give, for every a > 0,
+
+        sqrt(lambda_2 / R_max) <= sqrt(W lambda_2) / sqrt(n - 1)
+                               <= (sum_k w_k (a + h_k / a) / 2) / sqrt(n - 1).
+
+    Returns `None` if the points coincide, or if `linear_bound` finds no bound on that sum.
     """
     stretch = stretches(view, points)
     if stretch is None:

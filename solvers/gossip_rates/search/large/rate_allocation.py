@@ -51,6 +51,10 @@ class RateAllocator:
     3. NICs: the utilisation of each NIC that has a rate.
     4. The total cost of all exchanges, in one row.
 
+    In `view`, these are `concurrency`, `clock`, `nic_time` and `total`, or `None` where absent. An
+    exchange on an edge lasts its `duration`, has its `cost`, and fills the NIC of each end for that
+    node's `nic_time`, which is 0 for a NIC without a rate.
+
     Attributes
     ----------
     free_share
@@ -83,7 +87,7 @@ class RateAllocator:
         if view.nic_time is not None:
             blocks.append(sparse.csr_array(touches * self._nic_time[:, None])[self._nic_nodes])
 
-        self._total_row = -1
+        self._total_row = -1  # The last row, which is read only if there is a total budget.
         if view.total is not None:
             blocks.append(sparse.csr_array(view.cost[None] / view.total))
 
@@ -95,6 +99,7 @@ class RateAllocator:
 
         self.call_share = np.zeros(0)
         if view.clock is not None:
+            # At first, each node divides its calls equally among its neighbours.
             rate, calls = uniform_calls(view)
             self._set_call_shares(calls / rate, view.clock)
 
@@ -212,6 +217,7 @@ class RateAllocator:
         have left. The result is an estimate, which the caller raises where it falls short.
 
         The duals are returned for the budgets in their original units, so y becomes y / limit.
+        `BudgetDuals` takes that of the total cost first, and then those of the nodes' concurrency.
         """
         view = self.view
         total_dual = 0.0
@@ -235,7 +241,8 @@ class RateAllocator:
             clock_duals = self._clock_duals(uncovered, view.clock)
             uncovered = uncovered - clock_duals[view.ends].min(axis=1)
 
-        # A unit of rate occupies both ends for `duration`, and so costs (y_i + y_j) * duration.
+        # A unit of rate occupies both ends i and j for `duration`. With their concurrency duals y_i
+        # and y_j, it therefore costs (y_i + y_j) * duration.
         concurrency_duals = np.zeros(0)
         if view.concurrency is not None:
             concurrency_duals = self._concurrency_duals(uncovered / view.duration, view.concurrency)
@@ -246,7 +253,7 @@ class RateAllocator:
         view = self.view
         no_node_duals = np.zeros(0)
         has_edge_limits = view.min_rate.any() or (view.max_rate < NO_LIMIT).any()
-        if has_edge_limits:
+        if has_edge_limits:  # The closed form below needs edges that can take any rate.
             return BudgetDuals(current_dual, no_node_duals)
 
         # The whole budget is best spent on the edge with the largest coefficient per cost, so that
@@ -278,8 +285,8 @@ class RateAllocator:
     def _concurrency_duals(self, required: FloatArray, concurrency: FloatArray) -> FloatArray:
         """Return small node duals y with y_i + y_j >= `required` on every edge (i, j).
 
-        Each dual is multiplied by the largest ratio of required to present sum among its edges. One
-        such sweep reaches feasibility, and further sweeps only lower the duals.
+        A sweep multiplies y_i by the largest required / (y_i + y_j) among the edges of node i. One
+        sweep reaches feasibility, and further sweeps only lower the duals.
         """
         dual: FloatArray = self._dual[self._concurrency_rows] / concurrency
         for _ in range(SWEEPS):

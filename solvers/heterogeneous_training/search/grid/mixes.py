@@ -1,11 +1,12 @@
 """Exact dynamic program for a grid of scattered devices in few regions.
 
-The rows of the grid are pipeline stages. The objective is the slowest gradient exchange within any
-stage, plus the time of each boundary between consecutive stages, which is that of its slowest link.
+The rows of the grid are pipeline stages of `scattered.replicas` devices, each of which is paired
+with a device of the next stage. A boundary between two stages takes the time of its slowest pair.
+The objective is the slowest gradient exchange within any stage, plus the times of all boundaries.
 
 Devices of one region are interchangeable, so a stage is described by its *mix*: its device count in
-each region. For each threshold on the gradient time, the program finds the sequence of mixes within
-that threshold that has the least total boundary time. It extends partial sequences (*labels*) one
+each region. For each limit on the gradient time, the program finds the sequence of mixes within
+that limit that has the least total boundary time. It extends partial sequences (*labels*) one
 stage at a time, and keeps the cheapest label for each last mix and set of remaining devices.
 """
 
@@ -54,7 +55,10 @@ def _mix_tables(scattered: Scattered) -> _MixTables | None:
     mixes = np.array([np.bincount(multiset, minlength=regions) for multiset in multisets])
     mixes = mixes[(mixes <= devices).all(axis=1)]
 
-    sync, send = pair_costs(scattered)  # Both are [region, region].
+    # The seconds of a gradient exchange and of a send between two devices, as [region, region].
+    sync, send = pair_costs(scattered)
+
+    # `_boundary_times` makes one test for each two mixes, set of regions and distinct send time.
     hall_tests = len(mixes) ** 2 * 2**regions * len(np.unique(send))
     if len(mixes) > _MAX_MIXES or hall_tests > _MAX_HALL_TESTS:
         return None
@@ -112,11 +116,12 @@ def best_mixes_below(
         boundary_times = tables.boundary_times[np.ix_(allowed, allowed)]
 
         # One row per label: its mix in each stage so far, its unused devices, and its time. That
-        # time is the threshold on the gradient exchange, plus the boundaries so far.
+        # time is the limit on the gradient exchange, plus the boundaries so far.
         paths = np.arange(len(mixes))[:, None]
         unused = devices - mixes
         costs = np.full(len(mixes), sync_limit)
 
+        # `later_stages` counts those that remain after the one that is appended.
         for later_stages in reversed(range(scattered.stages - 1)):
             tick()
             extensions = len(costs) * len(mixes)
@@ -140,7 +145,7 @@ def best_mixes_below(
             costs = costs[keep]
 
         if len(costs) and costs.min() < cutoff:
-            cutoff = float(costs.min())
+            cutoff = float(costs.min())  # From here on, a grid must beat the best one found.
             best_mixes = mixes[paths[costs.argmin()]]
     return cutoff, best_mixes
 
@@ -150,7 +155,8 @@ def _cheapest_per_state(unused: IntArray, last_mix: IntArray, costs: FloatArray)
     feasible = np.flatnonzero((unused >= 0).all(axis=1))
     by_cost = feasible[np.argsort(costs[feasible], kind="stable")]
 
-    # Viewed as one string of bytes, a row is a single key. `unique` finds its first occurrence.
+    # Viewed as one string of bytes, 2 per entry, a row is a single key. `unique` finds its first
+    # occurrence, which is the cheapest.
     states = np.column_stack([unused, last_mix])[by_cost].astype(np.int16)
     _, first_occurrences = np.unique(states.view(f"V{2 * states.shape[1]}"), return_index=True)
     return np.asarray(by_cost[first_occurrences])
