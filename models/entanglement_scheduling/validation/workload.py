@@ -1,4 +1,9 @@
-"""Validation of the workload: the names, end nodes, rates and weights of its demands or tasks."""
+"""Validation of the workload: the names, end nodes, rates and weights of its demands or tasks.
+
+A demand asks for entangled pairs between two end nodes, at a rate. It makes an attempt once in each
+period, which is a whole number of time slots. A rigid task is a demand whose period and qubit usage
+the user gives. A workload lists demands or tasks (its *entries*), or draws random demands.
+"""
 
 from collections import Counter
 from collections.abc import Iterator
@@ -80,7 +85,7 @@ def find_workload_issues(instance: Fields) -> Iterator[Issue]:
     """Yield the errors of listed demands or tasks."""
     graph = instance.topology.graph()
     workload = instance.workload
-    if not isinstance(workload, Demands | Tasks):
+    if not isinstance(workload, Demands | Tasks):  # Random demands have `find_random_issues`.
         return
 
     kind, entries = _entries(workload)
@@ -113,6 +118,7 @@ def find_workload_issues(instance: Fields) -> Iterator[Issue]:
 
 
 def _entries(workload: Demands | Tasks) -> tuple[str, tuple[Demand | Task, ...]]:
+    """Return the word for an entry, as paths and messages use it, and the entries."""
     if isinstance(workload, Tasks):
         return "task", workload.tasks
     return "demand", workload.demands
@@ -141,6 +147,7 @@ def find_random_issues(instance: Fields) -> Iterator[Issue]:
 
 
 def _name_issues(entries: tuple[Demand | Task, ...], kind: str) -> Iterator[Issue]:
+    """Report each given name that another entry has too, if only as its default name."""
     names = [entry.name or f"{kind}{index}" for index, entry in enumerate(entries)]
     counts = Counter(names)
     for index, (name, entry) in enumerate(zip(names, entries, strict=True)):
@@ -182,7 +189,11 @@ def _end_node_issues(entry: Demand | Task, loc: Loc, ends: dict[str, bool]) -> I
 
 
 def _rate_issues(demand: Demand, loc: Loc, instance: Fields) -> Iterator[Issue]:
-    """Check the confidence of a demand, and that its period is a possible number of slots."""
+    """Check the confidence of a demand, and that its period is a possible number of slots.
+
+    A `confidence` is the required probability that any interval of the length `window` delivers
+    rate * window pairs.
+    """
     slot = instance.hardware.slot
     counts_pairs = instance.limits.rates == "delivered"
 
@@ -205,8 +216,10 @@ def _rate_issues(demand: Demand, loc: Loc, instance: Fields) -> Iterator[Issue]:
     slots = 1 / (Fraction(repr(demand.rate)) * Fraction(repr(slot)))
     slot_text = readable(slot, DURATION)
 
+    # Under `link_success: fitted`, a period need not be as long as 1 / rate.
+    planner_chooses_period = instance.hardware.link_success == "fitted"
+
     # If rates count delivered pairs, parallel copies of a protocol can exceed one pair per slot.
-    # Under `fitted`, the planner chooses the period, so it need not be as long as 1 / rate.
     if slots < 1 and not counts_pairs:
         most = limit(1 / slot, FREQUENCY, upper=True)
         yield Issue(
@@ -215,7 +228,7 @@ def _rate_issues(demand: Demand, loc: Loc, instance: Fields) -> Iterator[Issue]:
             message=f"{demand.rate:g} pairs per second are more than one per slot of {slot_text}",
             fix=f"Request at most {most}, split the demand, or shorten `hardware.slot`.",
         )
-    elif slots > MAX_PERIOD and instance.hardware.link_success != "fitted":
+    elif slots > MAX_PERIOD and not planner_chooses_period:
         least = limit(1 / (slot * MAX_PERIOD), FREQUENCY, upper=False)
         yield Issue(
             code="period-too-long",

@@ -5,8 +5,12 @@ bound on the whole. That bound cannot be verified, whereas a certificate can be 
 solver. Once CP-SAT reports a schedule as optimal, a short search therefore looks for a certificate
 of the same bound. If it finds none, the bound is marked as solver-reported.
 
+The `incumbent` has the best schedule (`starts`), and the best certified bound with its certificate
+(`proof`). The objective is maximised, unless it is a sum of latencies (`jobs.minimises`).
+
 The *scope* of a bound is the set of plans for which it holds. The search covers only the candidate
-protocols of each demand, and `widen_scope` tries to replace its proof by one for all protocols.
+protocols of each demand. `widen_scope` returns a proof for all protocols if it finds one that shows
+the schedule to be optimal, and otherwise the proof that it was given.
 """
 
 import math
@@ -67,7 +71,7 @@ def infeasible_answer(
         note = "No strictly periodic schedule has all mandatory demands; `windows` may find one."
         return Answer(backends=backends, notes=(note,))
 
-    # An enumeration without a value certifies infeasibility.
+    # A tiny instance can be enumerated. If that finds no schedule, its certificate has no value.
     certificate = enumeration_certificate(instance)
     if certificate is not None and certificate.value is None:
         return Answer(infeasible=True, certificate=certificate, backends=backends)
@@ -97,7 +101,8 @@ def final_answer(
     stops = (result.stopped_by for result in results if result.stopped_by is not None)
     stopped_by = run.stopping() or next(stops, None)
 
-    # The Lagrangian search divides its work by elapsed time, even if it is not stopped.
+    # The search for a Lagrangian bound reads the clock to divide its work, so any run that has used
+    # it may not be reproducible.
     depends_on_clock = stopped_by == "time" or incumbent.has_run_lagrangian
     fields: dict[str, Any] = {
         "deterministic": run.budget.workers == 1 and not depends_on_clock,
@@ -155,9 +160,11 @@ def _certify_bound(
     This tries the bound on all protocols, enumeration, branch and cut, and the Lagrangian bound.
     """
     view, run = incumbent.view, incumbent.run
+    # `remaining` is `None` without a time limit.
     seconds = min(PROOF_SECONDS, run.part(PROOF_SHARE).remaining() or PROOF_SECONDS)
     value = schedule_value(view, incumbent.starts)
-    if run.stopping() or abs(value - bound) > CLOSED * abs(bound):
+    has_gap = abs(value - bound) > CLOSED * abs(bound)  # `CLOSED` is a tiny relative tolerance.
+    if run.stopping() or has_gap:
         return None
 
     general = widen_scope(view, incumbent.starts, incumbent.proof, run)
@@ -175,7 +182,8 @@ def _certify_bound(
     if jobs.minimises:
         return None
 
-    # At the default effort, this part of the run also ends after a short time without progress.
+    # `Patience` wraps the run so that, at the default effort, it also stops after a short time
+    # without progress. Each of the `cliques` is a set of demands of which at most one fits.
     patience = Patience(instance, run)
     tree = branch_and_cut(view, value, incumbent.proof.cliques, patience, seconds)
     if tree is not None:
