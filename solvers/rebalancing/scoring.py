@@ -8,9 +8,9 @@ The *growth* of a change is the increase in the objective, and its *moves* are t
 GPUs have to fetch. The lowest growth per move wins: a growth of -0.3 with one move beats -0.4 with
 two. A forbidden change is given infinitely many moves, so that any improvement beats it.
 
-Each function works on n `layers` at once, with one `source` and one `CHANGE` for each. A change puts
-two `experts` into two `slots`; a replacement names its own twice. `state.slots` is the expert by
-[layer, GPU, slot], and `flat_slots` merges the last two: with c = 4, slot 1 of GPU 2 is slot 9.
+Each function works on n `layers` at once, with one `source` and one `CHANGE` for each. A change
+puts two `experts` into two `slots`; a replacement names its own twice. `state.slots` is the expert
+by [layer, GPU, slot], and `flat_slots` merges the last two: with c = 4, slot 1 of GPU 2 is slot 9.
 """
 
 from typing import NamedTuple

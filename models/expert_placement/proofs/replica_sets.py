@@ -64,7 +64,7 @@ def replica_sets(view: View, expert: int) -> tuple[IntArray, FloatArray]:
     """Return an expert's replica sets, as replica counts [sets, G] and token shares [sets, G]."""
     is_one_per_gpu = view.fields.limits.distinct_gpus or view.slots == 1
     choose = itertools.combinations if is_one_per_gpu else itertools.combinations_with_replacement
-    nodes = view.nodes if view.groups else 1
+    nodes = _node_count(view)
 
     replica_counts = []
     for node_gpus in np.arange(view.gpus).reshape(nodes, -1).tolist():
