@@ -6,7 +6,8 @@ its indices, dual variables and conflicts validated, and then recomputes the cla
 of its kind. A refusal is a `CheckedBound` with a violation.
 
 Fields named `price` hold dual variables, and `crowds` lists conflict sets, whose demands cannot all
-be admitted.
+be admitted. The `scope` of a result is the class of plans for which it holds, such as timetables of
+the candidate protocols.
 """
 
 from planner.models.base.evaluation import CheckedBound
@@ -66,9 +67,9 @@ def check_certificate(
 ) -> CheckedBound:
     """Return what a certificate proves about an instance, recomputed without a solver.
 
-    Violations have the codes of `well_formed.CLAIMS`, or `certificate-kind` (the argument does not
-    apply), `certificate-shape` (invalid indices or sizes), `certificate-price` (a dual variable is
-    negative or numerically unsafe) and `certificate-value` (the recomputed bound differs).
+    The codes of violations include `certificate-kind` (the argument does not apply),
+    `certificate-shape` (invalid indices or sizes), `certificate-price` (a dual variable is negative
+    or numerically unsafe) and `certificate-value` (the recomputed bound differs).
     """
     if instance.mode == "reservations":
         return refused("certificate-kind", "the instance asks for reservations")
@@ -127,6 +128,8 @@ def _recompute(
         return tree_bound(view, certificate)
     if isinstance(certificate, SequencesCertificate):
         return sequences_bound(view, certificate)
+    # What remains is a `UtilisationCertificate`: LP duals of the qubit pools, and of the cliques,
+    # which are sets of demands of which at most one can be admitted.
     return dual_bound(view, certificate.price, certificate.cliques, certificate.clique_price)
 
 
@@ -134,15 +137,19 @@ def _check_infeasible(view: View, certificate: Infeasible) -> CheckedBound:
     """Check that mandatory demands cannot all be admitted, and give the user the reasons."""
     oracle = ConflictOracle(view)
     if isinstance(certificate, UnservedCertificate):
-        # The claim is about one period. A certificate that names none refers to the instance's.
+        # The claim is that one demand has no usable protocol, which fits its period and the qubits.
+        # A certificate that names no period refers to the demand's period in the instance.
         is_same_period = certificate.period in (None, view.demands[certificate.demand].period)
         is_proved = not oracle.usable(certificate.demand) and is_same_period
         reasons = unserved_reasons(view, certificate)
     elif isinstance(certificate, ConflictCertificate):
+        # The claim is that two demands cannot be admitted together.
         first, second = certificate.first, certificate.second
         is_proved = first != second and oracle.conflict(first, second)
         reasons = conflict_reasons(view, first, second)
     else:
+        # The claim is that the mandatory demands need more qubits than there are, when the pools
+        # are weighted by their duals. `overload` gives the excess, or `None` if there is none.
         is_proved = overload(view, certificate.price) is not None
         reasons = overload_reasons(view, certificate.price)
 
@@ -165,6 +172,7 @@ def _check_enumeration(
     if optimum is None:
         return refused("certificate-kind", "the instance is too large to enumerate")
 
+    # In both the optimum and the certificate, a value of `None` says that there is no schedule.
     if optimum.value is None:
         if certificate.value is not None:
             return refused("certificate-value", f"{certificate.value!r} claimed, there is no plan")

@@ -34,18 +34,23 @@ def radius_bound(
     sides = [side if side.size else np.zeros((view.nodes, 1)) for side in (positive, negative)]
     if any(len(side) != view.nodes for side in sides):
         return None
+
+    # Both are centred, and divided by a common `scale`, which leaves the bound unchanged.
     normalised = centred(*sides)
     if normalised is None:
         return None
 
-    plus, minus = normalised.embeddings
+    plus, minus = normalised.embeddings  # P and N.
     plus_trace = float((plus * plus).sum())
     minus_trace = float((minus * minus).sum())
+
+    # b_k^T P P^T b_k is the squared distance between the rows of P at the two `ends` of edge k.
+    # An edge that is not `usable` has the weight 0, so it adds nothing to the sum.
     coefficient = squared_lengths(plus, view.ends) - squared_lengths(minus, view.ends)
     coefficient = np.where(view.usable, coefficient, 0.0)
 
     if len(node_dual):
-        # The duals are scaled like the squared lengths.
+        # The duals are compared with squared lengths, so they are divided by the squared scale.
         scaled_dual = node_dual / normalised.scale / normalised.scale
         max_sum = _max_sum_of_markov_chain(view, coefficient, scaled_dual)
     else:
@@ -53,7 +58,7 @@ def radius_bound(
 
     radius = (plus_trace - minus_trace - max_sum) / (plus_trace + minus_trace)
     radius = max(lower(radius, positive.size + negative.size + view.edges), 0.0)
-    if view.min_eigenvalue is None:
+    if view.min_eigenvalue is None:  # The instance sets no lower limit on the eigenvalues of I - L.
         return radius
     return max(radius, _radius_under_eigenvalue_limit(radius, view.min_eigenvalue, view.nodes))
 

@@ -5,6 +5,9 @@ parallelism degrees and message sizes. Otherwise it lists node-to-node flows. It
 that neither form can express.
 
 Throughout, `ports` is the number of NICs of a node, and sizes are bytes per NIC and iteration.
+An `Iteration` is one simulated training step of a plan. By stage, it has `layouts` (the parallelism
+degrees) and `places` (the GPUs). Each of a place's `parts` is a run of consecutive GPUs in one
+cluster, from GPU number `first` on.
 """
 
 import math
@@ -53,6 +56,7 @@ def training_traffic(
         raise _refusal("a job that sends nothing", "give its layers `parameters` or `output`")
 
     if "context" in phase_by_name:
+        # Context-parallel rings may use only some of a node's NICs; `None` stands for all of them.
         used_ports = _context_ports(iteration, phase_by_name["context"], ports)
         context_ports = used_ports if used_ports < ports else None
         return traffic.model_copy(update={"context_ports": context_ports})
@@ -67,9 +71,12 @@ def tensor_rings(iteration: Iteration, ports: int) -> tuple[Exchange, ...]:
     if layout.tensor <= node_size:
         return ()
 
-    # The buffer is a layer's whole output, of which sequence parallelism leaves each GPU a slice.
+    # An all-reduce acts on a layer's whole output. `output` is one GPU's slice of it, and sequence
+    # parallelism makes `sequence_split` such slices.
     buffer_size = gpu_traffic(iteration, 0, node_size).output * layout.sequence_split
-    all_reduces = 4 * view.layers / layout.pipeline * iteration.batches  # Two per layer and pass.
+
+    # Each of the stage's layers has two all-reduces in each of a micro-batch's two passes.
+    all_reduces = 4 * view.layers / layout.pipeline * iteration.batches
 
     # A ring all-reduce among n GPUs makes each send 2 (n - 1) / n times the buffer.
     size = all_reduces * buffer_size * 2 * (layout.tensor - 1) / layout.tensor
@@ -91,6 +98,7 @@ def _context_ports(iteration: Iteration, context_phase: Phase, ports: int) -> in
         gpu_traffic_with_domains(iteration, index, node_size).groups["context"].size
         for index in range(len(places))
     )
+    # A phase lists flows, each with its `source` node and its `size`.
     nic_bytes_by_node = np.bincount(context_phase.source, weights=context_phase.size)
     node_bytes = float(nic_bytes_by_node.max()) * ports
 
@@ -113,6 +121,8 @@ def _check_network(iteration: Iteration, node_count: int, is_moved: bool) -> Non
     hops = [network.hop(clusters), *(network.hop((cluster,)) for cluster in clusters)]
     fabrics = {hop.fabric if hop else None for hop in hops}
 
+    # A stage's `ring` reduces its gradients. A hierarchical one does so within each cluster first,
+    # and then between the clusters.
     is_hierarchical = any(stage.ring and stage.ring.is_hierarchical for stage in iteration.stages)
     if is_hierarchical or (len(fabrics) > 1 and not is_moved):
         fix = "solve for one pool, with `--set cluster.pool=NAME`"
@@ -122,7 +132,10 @@ def _check_network(iteration: Iteration, node_count: int, is_moved: bool) -> Non
 
 
 def _check_tensor_groups(iteration: Iteration, nodes: list[NodeGpus]) -> None:
-    """Raise `CapabilityError` if a tensor group or an expert tensor group spans nodes."""
+    """Raise `CapabilityError` if a tensor group or an expert tensor group spans nodes.
+
+    Each of `nodes` maps the index of a stage to its number of GPUs on that node, by default 0.
+    """
     for index, place in enumerate(iteration.places):
         # Groups stay within nodes if their size divides the stage's GPU count on every node.
         node_unit = math.gcd(*(node[index] for node in nodes))
@@ -131,7 +144,8 @@ def _check_tensor_groups(iteration: Iteration, nodes: list[NodeGpus]) -> None:
         domains = [iteration.view.clusters[part.cluster].gpus_per_domain for part in place.parts]
         domain_unit = math.gcd(*domains, *(part.first for part in place.parts))
 
-        # Either will do for tensor groups, and a divisor of either unit divides their lcm.
+        # A tensor group may stay within a node or within a domain. One test serves for both, since
+        # a divisor of either unit divides their least common multiple.
         _require_divisor("tensor", place.tensor, math.lcm(node_unit, domain_unit))
         _require_divisor("expert_tensor", iteration.plan.expert_tensor, node_unit)
 

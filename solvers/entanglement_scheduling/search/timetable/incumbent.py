@@ -4,6 +4,9 @@ A component is a set of demands that compete for the same pools of qubits. Compo
 independent, so each keeps the best schedule that any stage has found. Two stages between the runs
 of CP-SAT are called from here: admission control, which adds rejected demands one by one, and the
 Lagrangian search, which improves both the bound and the schedule.
+
+A schedule (`Starts`) maps each admitted demand to its chosen protocol (*alternative*) and the first
+slot of each repetition. A *job* is a demand as the search sees it, with its period in slots.
 """
 
 from collections.abc import Sequence
@@ -29,6 +32,7 @@ class ScheduleIncumbent:
     """The best schedule of all components together, and the best certified bound."""
 
     def __init__(self, view: View, run: Run, proof: CertifiedBound, starts: Starts) -> None:
+        """Begin with the schedule of greedy insertion; `proof.bound` is `None` without a bound."""
         self.view = view
         self.run = run
         self.proof = proof
@@ -45,7 +49,10 @@ class ScheduleIncumbent:
         return is_closed(value, self.proof.bound, self.run.budget.gap)
 
     def admit_more(self, run: Run, components: Sequence[JobSet]) -> None:
-        """Try to add each rejected demand to the admitted ones."""
+        """Try to add each rejected demand to the admitted ones.
+
+        Mandatory demands are tried first, and then the others by decreasing value per qubit-slot.
+        """
         admission = AdmissionControl(self.view, run, self.proof, self.starts)
         rejected = [job for job in by_density(admission.jobs.jobs) if job.demand not in self.starts]
         for index, job in enumerate(rejected):
@@ -63,6 +70,7 @@ class ScheduleIncumbent:
         value = schedule_value(self.view, self.starts)
         on_schedule = partial(self._merge, components) if components else None
         certificate = lagrangian_search(self.view, value, self.proof.bound, run, on_schedule)
+        # This is an upper bound on a maximised objective, so a lower one is tighter.
         if certificate is not None and certificate.value < self.proof.bound:
             self.proof = replace(self.proof, certificate=certificate, bound=certificate.value)
             self.report("sequences")
@@ -70,7 +78,8 @@ class ScheduleIncumbent:
     def _merge(self, components: Sequence[JobSet], starts: Starts, phase: str = "beam") -> None:
         """Adopt another schedule in those components in which it is better.
 
-        The default `phase` of the report is the beam search within the Lagrangian search.
+        `phase` names the schedule's source in the progress report. The Lagrangian search finds its
+        schedules by beam search, and leaves the default.
         """
         # A schedule with a better total may be worse in one component. CP-SAT does not return to
         # a component that it has solved, so it would not make up for that loss.
@@ -92,7 +101,8 @@ class ScheduleIncumbent:
         for job in component.jobs:
             if job.demand in self.starts:
                 alternative, times = self.starts[job.demand]
-                starts[job.demand] = (alternative, times[: component.hyperperiod // job.period])
+                repetitions = component.hyperperiod // job.period
+                starts[job.demand] = (alternative, times[:repetitions])
         return starts
 
     def report(self, phase: str) -> None:

@@ -8,7 +8,8 @@ x(f, p) is the share of flow f on its path p, and T is a target time. The MILP s
 where the delay is the relative excess of a link e over T. It adds a binary y per flow and path.
 
 A `Routed` lists subflows, each by its flow, its size and its *route*, the number of its path among
-those of the flow.
+those of the flow. `Routes` holds these paths. Its `routed` are the flows that use any link, and its
+`width` is the rate of a path's slowest link, which is 0 if the path does not work.
 """
 
 from collections.abc import Iterable
@@ -43,7 +44,7 @@ def solve_path_milp(
     fixed
         Subflows that stay as they are. The MILP routes all other flows.
     time
-        The target time.
+        The target time T.
     old
         If `None`, the MILP minimises the delay beyond `time`. Otherwise it allows no delay, and
         minimises the number of subflows that differ from these in path or size.
@@ -87,6 +88,7 @@ class _PathMilp:
         self._fixed = fixed
         self._time = time
 
+        # A new candidate has the size of its whole flow, which is the most that it can carry.
         flows = np.setdiff1d(routes.routed, fixed.flow)
         candidates = _working_paths(routes, flows)
         self._new_count = len(candidates.flow)
@@ -122,14 +124,16 @@ class _PathMilp:
     def add_path_capacities(self) -> None:
         """Add x <= capacity * y, the share that a path's slowest link carries without a delay."""
         slowest_rate = self._routes.width(self._candidates.flow, self._candidates.route)
+        # `FIT_FACTOR` is just above 1, and allows for rounding errors.
         capacity = slowest_rate * self._time * FIT_FACTOR / self._flow_size
         terms = (self._x_column, 1.0), (self._y_column, -np.minimum(capacity, 1.0))
         self._add_row_per_candidate(terms, upper=0.0)
 
     def add_one_subflow_per_path(self) -> None:
         """Let each path hold either its old subflow or a new one."""
-        keys = path_keys(self._routes, self._candidates)
+        keys = path_keys(self._routes, self._candidates)  # Equal for the same flow and route.
         distinct_paths, row = np.unique(keys, return_inverse=True)
+        # `add` takes the upper limits of the new rows, and their (row, column, coefficient).
         self._program.add(np.ones(len(distinct_paths)), Entries(row, self._y_column, 1.0))
 
     def add_equal_shares(self) -> None:
@@ -141,14 +145,15 @@ class _PathMilp:
     def add_subflow_budgets(self) -> None:
         """Limit the subflows of each owner of a budget: a flow, a host or the whole step.
 
-        An owner may have one subflow for each of its flows, plus spare[owner]. Fixed subflows
-        count too.
+        Each budget gives owner[flow] and spare[owner]. An owner may have one subflow for each of
+        its flows, plus its spare ones. Fixed subflows count too.
         """
         routes = self._routes
         candidate_flow = self._candidates.flow
         for _, owner, spare in budgets(self._view.limits, routes.flows):
             flow_count = np.bincount(owner[routes.routed], minlength=len(spare))
             fixed_count = np.bincount(owner[self._fixed.flow], minlength=len(spare))
+            # No owner can use more subflows than there are candidates.
             max_subflows = np.minimum(spare + flow_count - fixed_count, len(candidate_flow))
             self._program.add(max_subflows, Entries(owner[candidate_flow], self._y_column, 1.0))
 
@@ -195,6 +200,7 @@ class _PathMilp:
 
 def _working_paths(routes: Routes, flows: IntArray) -> Routed:
     """Return every working path of some flows, each with the size of its whole flow."""
-    slowest_rate = routes.rate[routes.every(flows)].min(axis=0)  # By [flow, route].
+    links = routes.every(flows)  # By [link of the path, position in `flows`, route].
+    slowest_rate = routes.rate[links].min(axis=0)
     position, route = np.nonzero(slowest_rate)
     return Routed(flows[position], route, routes.flows.size[flows[position]])
