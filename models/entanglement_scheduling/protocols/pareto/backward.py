@@ -50,6 +50,9 @@ class Use(NamedTuple):
 def place_backward(chain: Chain, tree: ProtocolTree) -> list[ProtocolBuilder]:
     """Return one schedule of a tree for each priority rule that succeeds.
 
+    A priority rule (`Order`) says which of an operation's two inputs is placed first, and so gets
+    the later slots: that with the shorter or the longer critical path, or the left or right one.
+
     Storage qubits are preferred. If no rule succeeds that way, communication qubits are.
     """
     tasks = flatten(tree)
@@ -70,7 +73,12 @@ def place_backward(chain: Chain, tree: ProtocolTree) -> list[ProtocolBuilder]:
 
 
 class _BackwardScheduler:
-    """The partial schedule of one tree under one priority rule."""
+    """The partial schedule of one tree under one priority rule.
+
+    `tasks` lists every task after its `inputs`, so the root is last. A task's `begin` and `end` are
+    not times, but the left and right node of its pair. A generation has the kind `link`, and its
+    `setting` selects one of the link's operating points, which determines its duration.
+    """
 
     def __init__(
         self, chain: Chain, tasks: list[Task], order: Order, *, prefers_storage: bool
@@ -82,6 +90,7 @@ class _BackwardScheduler:
         self.trials_left = BASE_TRIALS + TRIALS_PER_TASK * len(tasks)
 
         self.calendar = PoolCalendar(chain)
+        """The reserved qubits of each pool by slot. A pool is *full* if it has no free qubit."""
         self.end_slot = [0] * len(tasks)
         """Slot before the end at which each task ends."""
         self.stored = [(True, True)] * len(tasks)
@@ -90,7 +99,7 @@ class _BackwardScheduler:
     def run(self) -> ProtocolBuilder | None:
         """Return the schedule in forward time, or `None` if the trials run out."""
         root = len(self.tasks) - 1
-        delivery = Use(release=0, ready=0)
+        delivery = Use(release=0, ready=0)  # The final pair is held until the protocol ends.
         if not self.place(root, delivery, delivery):
             return None
 
@@ -98,14 +107,14 @@ class _BackwardScheduler:
         earliest = min(starts)
         builder = ProtocolBuilder(self.chain)
         for task, start, stored in zip(self.tasks, starts, self.stored, strict=True):
-            begin = start - earliest
+            slot = start - earliest
             match task.kind:
                 case "link":
-                    builder.link(task.begin, task.setting, begin, stored)
+                    builder.link(task.begin, task.setting, slot, stored)
                 case "swap":
-                    builder.swap(task.inputs[0], task.inputs[1], begin)
+                    builder.swap(task.inputs[0], task.inputs[1], slot)
                 case "distil":
-                    builder.distil(task.inputs[0], task.inputs[1], begin, task.scheme)
+                    builder.distil(task.inputs[0], task.inputs[1], slot, task.scheme)
         return builder
 
     def place(self, index: int, left: Use, right: Use) -> bool:
@@ -127,7 +136,7 @@ class _BackwardScheduler:
         task = self.tasks[index]
         duration = self.chain.settings[task.begin][task.setting].slots
 
-        best_end = NEVER
+        best_end = NEVER  # Larger than any slot.
         best_stored = None
         for stored in self.storage_options(task):
             end = self.latest_end(task, duration, left, right, stored)
@@ -144,6 +153,8 @@ class _BackwardScheduler:
         start = best_end + duration
         nodes = (task.begin, task.end)
         for node, use, is_stored in zip(nodes, (left, right), best_stored, strict=True):
+            # A stored half takes a communication qubit during the generation, and a storage qubit
+            # from its start until the release. Any other half keeps the communication qubit.
             if is_stored:
                 self.calendar.reserve(2 * node, best_end, start)
                 self.calendar.reserve(2 * node + 1, use.release, start)
@@ -268,7 +279,7 @@ class _BackwardScheduler:
                 left_outer, left_inner = ready[left_input]
                 right_inner, right_outer = ready[right_input]
                 start = max(left_inner, right_inner)
-                ready.append((left_outer, right_outer))
+                ready.append((left_outer, right_outer))  # A swap does not act on these halves.
             else:
                 first, second = task.inputs
                 start = max(*ready[first], *ready[second])

@@ -1,13 +1,15 @@
 """The base case of the published search: the fastest way to reach a fidelity on one link.
 
-A link offers several settings, each a fidelity with its rate. There are three kinds of tree:
+The search is that of Skrzypczyk and Wehner (arXiv 2111.13124). A protocol is a *tree* of operations
+on entangled pairs. A link offers several settings, each a fidelity with its rate, and there are
+three kinds of tree:
 
 - A raw pair is used if some setting is good enough.
 - Pumping distils a pair with one fresh pair after another.
 - Nesting distils two fresh pairs, then two such results, and so on.
 
 Within a kind, trees are ranked by an estimate of their rate. The best pumped and the best nested
-tree are then mapped, which schedules them on the qubits, and are compared by their true rates.
+tree are then scheduled on the qubits, and compared by the rates of these schedules.
 """
 
 from planner.models.entanglement_scheduling.input.link_settings import LinkSetting
@@ -34,7 +36,9 @@ def best_link_tree(
 ) -> ProtocolTree | None:
     """Return the fastest tree found that reaches `fidelity` and `rate`, or else `None`.
 
-    The link begins at node `begin`. `storage` has the free storage qubits of each node.
+    The link joins the nodes `begin` and `begin + 1` of the chain. A node generates pairs with its
+    communication qubits, and can also hold them in storage qubits, of which `storage`[node] are
+    free.
     """
     end = begin + 1
     communication = chain.communication
@@ -48,7 +52,7 @@ def best_link_tree(
     usable = [(index, setting) for index, setting in settings if setting.rate >= rate]
     raw = [raw_link(index, setting) for index, setting in usable if setting.fidelity >= fidelity]
     if raw:
-        return last_fastest(raw)
+        return last_fastest(raw)  # Of equally good trees, this takes the last.
 
     # No raw pair is good enough. Pumping holds two pairs at a time, so it needs two qubits.
     if qubits < 2:
@@ -71,7 +75,10 @@ def best_link_tree(
 def _best_of(
     chain: Chain, begin: int, trees: list[ProtocolTree | None], fidelity: float, rate: float
 ) -> ProtocolTree | None:
-    """Return the tree with the best estimate among those that meet both targets, mapped."""
+    """Return the tree with the best estimated rate that exceeds `fidelity` and reaches `rate`.
+
+    The result has the rate of its schedule in place of the estimate.
+    """
     sufficient = [
         tree
         for tree in trees
@@ -98,6 +105,7 @@ def _nest_link(
     chain: Chain, index: int, setting: LinkSetting, parallel: int, qubits: int, fidelity: float
 ) -> ProtocolTree | None:
     """Return the tree that reaches a fidelity by nesting, if `qubits` per node suffice."""
+    # Nesting to a depth of n levels holds n + 1 pairs at once.
     levels = nest_levels(setting.fidelity, fidelity, min(qubits - 1, MAX_NESTING_LEVELS))
     if levels is None:
         return None

@@ -7,8 +7,8 @@ protocols thus depend on the periods, and both are chosen together by building t
 Demands share qubits best if their periods divide one another, so each trial takes all its periods
 from one *menu*. The menu with the base b has periods of b 2^i and 3 b 2^i slots; for example, base
 5 gives 5, 10, 15, 20, 30, 40, 60 and so on. `Menus` chooses the slot length and prepares the menus
-for a list of demands, and an `AdmissionSearch` builds a timetable from one menu. `fitted_timing`
-runs the trials in three stages.
+for a list of demands. A *trial* builds a timetable from one menu, and lists the admitted demands in
+`placed`. `fitted_timing` runs the trials in three stages; its *first menu* has the base `BASES[0]`.
 """
 
 from collections.abc import Iterator
@@ -67,7 +67,11 @@ def _demand_order(view: View) -> list[int]:
 
 
 def _add_hard_demands(trials: Trials, wide: Fields, order: list[int], simple_menus: Menus) -> None:
-    """Add growing batches of the demands that no simple protocol serves to the first menu."""
+    """Try the first menu with the easy demands, plus growing batches of the hard ones.
+
+    A demand is easy if a simple protocol can serve it. `wide` is the instance that also allows
+    detours and distillation.
+    """
     easy_demands = servable_demands(simple_menus)
     hard_demands = [demand for demand in order if demand not in easy_demands]
     for batch in _batches(hard_demands, 1):
@@ -84,19 +88,21 @@ def fitted_timing(instance: Fields) -> Timing:
        that all demands share, then the other menus, and improve the best timetables further.
     3. If one of only a few demands is still rejected, search again with a shorter slot.
     """
+    # `_with_chosen` returns a copy with other values in one section of the input.
     simple = instance._with_chosen("protocols", widened=False)
     wide = instance._with_chosen("protocols", widened=True)
     result_allows_wide = instance.protocols.widened
     stopped_by: Literal["time", "interrupt"] | None = None
 
-    # Begin with the empty timetable, which has no demands.
+    # `trials.best` is the best trial on a menu, at first the empty timetable. `trials.winner` is
+    # the better of that and the best trial in which all demands share one period.
     trials = Trials(Menus(simple, ()))
     order = _demand_order(trials.best.view)
-    with stop_when(lambda: False):  # There must be some timetable, whatever the deadline.
+    with stop_when(lambda: False):  # Suspend the deadline, since there must be some timetable.
         trials.run(Menus(simple, order[:FIRST_BATCH]), BASES[0])
 
     try:
-        # Stage 1.
+        # Stage 1. The batches get greedy insertion only, and the full list also rounds of search.
         for batch in _batches(order, BATCH_GROWTH * FIRST_BATCH):
             trials.run(Menus(simple, batch), BASES[0])
         simple_menus = Menus(simple, order)
@@ -110,11 +116,15 @@ def fitted_timing(instance: Fields) -> Timing:
 
             # `samples` counts the sampled protocols that reach their demand's rate.
             has_new_protocols = wide_menus.samples > simple_menus.samples
+
+            # `first` passes on the trial of the first menu, unless new protocols call for another.
             if has_new_protocols:
                 trials.run_menus(wide_menus, first=None)
             else:
                 trials.run_menus(simple_menus, first=first_search)
-            result_allows_wide = True  # CP-SAT may gain from protocols that no trial has used.
+
+            # The exact search that follows may gain from protocols that no trial has used.
+            result_allows_wide = True
 
             # Stage 3.
             servable = servable_demands(wide_menus)
@@ -132,6 +142,9 @@ def fitted_timing(instance: Fields) -> Timing:
 
 
 def common_period_edf(instance: Fields) -> Timetable:
-    """Compute `Timing.common_edf` on its own, for a stored result or a search that skipped it."""
+    """Return the best earliest-deadline-first timetable in which all demands share one period.
+
+    This is `Timing.common_edf`, for a stored result or a search that skipped it.
+    """
     menus = Menus(instance, _demand_order(Menus(instance, ()).view))
     return max(common_period_searches(menus), key=BY_SCORE).timetable()

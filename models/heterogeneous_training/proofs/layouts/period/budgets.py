@@ -39,16 +39,24 @@ def check_interval(
 ) -> tuple[BoolArray, FloatArray]:
     """Return whether the stages may hold the model within `seconds`, if `low` <= E <= `high`.
 
-    `round_trip` is a lower bound on R. The second result is a bound on R that is at least as good,
-    but is valid for this interval only.
+    `seconds` is T, and `round_trip` is a lower bound on R. The second result is a bound on R that
+    is at least as good, but is valid for this interval only. These arrays have an entry for each
+    *configuration*, which is a choice of parallelism degrees.
+
+    `relaxation` has p, m and v as `stages`, `batches` and `chunks`, and the best-case costs of a
+    stage. Its arrays broadcast to [type of slot, cluster, variant, position, configuration]:
+
+    - A *slot* is a set of GPUs for one stage. Its type says whether it borders or spans clusters.
+    - A *variant* is a stage's tensor-parallel degree and recomputation.
+    - A *position* is a run of consecutive stages that are treated alike. Between `min_downstream`
+      and `max_downstream` stages follow each of them.
     """
     is_plain = relaxation.chunks == 1  # 1F1B without interleaving.
     max_path = _max_path_through_stage(relaxation, seconds, high)
     max_period = _max_period(relaxation, high, round_trip, max_path)
     min_wait = _min_upstream_wait(relaxation, round_trip, max_period)
 
-    # A budget is the time that a stage may spend on its layers. It has an entry for each choice of
-    # GPUs and each position in the pipeline.
+    # A budget is the time that a stage may spend on its layers.
     max_load = np.minimum(max_period, (max_path - min_wait) / relaxation.batches)
     work_budget = np.minimum(
         max_load - relaxation.fixed_load, _work_budget_after_trip(relaxation, seconds, round_trip)
@@ -72,12 +80,14 @@ def check_interval(
 
     # Whether each cluster's link to other clusters can carry all transfers in time.
     can_leave = relaxation.crossing_time <= seconds
+
+    # Under every weighting, the limits of the p stages must add up to the weight of the model.
     limits = list(usable_limits(relaxation, map(max_weight, relaxation.weightings), can_leave))
     may_hold = covers_model(relaxation, limits)
 
     # The limits may force layers onto slower clusters, which lengthens the round trip. The last
     # weighting suits this bound best, since it weighs the layers by their time.
-    cluster_count = len(relaxation.slots[INNER])
+    cluster_count = len(relaxation.slots[INNER])  # Any type of slot has a row per cluster.
     if cluster_count > 1 and may_hold.any():
         new_round_trip = round_trip_bound(relaxation, relaxation.weightings[-1], limits[-1])
         round_trip = np.maximum(round_trip, np.where(may_hold, new_round_trip, 0))
@@ -111,8 +121,8 @@ def _max_period(
     2. The last micro-batch starts m - p - 1 periods later.
     3. It makes a round trip too, so E = 2 R + (m - p - 1) q.
 
-    For example, p = 4, m = 9, R >= 10 and E <= 32 give q <= 3. With few micro-batches or a longer
-    warm-up the two coefficients differ, so they are read from `round_trips` and `periods`.
+    For example, p = 4, m = 9, R >= 10 and E <= 32 give q <= 3. Few micro-batches or a longer
+    warm-up change the two coefficients; in general, E >= `round_trips` R + `periods` q.
     """
     time_between_trips = max_end - relaxation.round_trips * round_trip
     plain_limit = time_between_trips / np.maximum(relaxation.periods, _TINY)
@@ -134,7 +144,8 @@ def _min_upstream_wait(
         relaxation.lead_share * equal_chunk_wait, equal_chunk_wait - relaxation.lead_deficit
     )
 
-    # The model's first chunk may hold only the embedding, which saves at most one layer or chunk.
+    # The model's first chunk may hold only the embedding. That saves the time `empty_chunk`, but no
+    # more than a whole chunk takes, q / v.
     empty_chunk_saving = np.minimum(relaxation.empty_chunk, max_period / relaxation.chunks)
     return np.asarray(np.maximum(wait - empty_chunk_saving, 0))
 
@@ -146,11 +157,13 @@ def _work_budget_after_trip(
 
     When the first micro-batch has made its round trip, the stage still has to run:
 
-    1. `backward_only` micro-batches, whose forward passes ran in its warm-up. Each takes the
-       backward share of the work, plus the transfers.
+    1. `backward_only` micro-batches, whose forward passes ran in its warm-up. Each takes at least
+       the `backward_share` of the work w, plus the `transfers` for which the stage waits.
     2. `both_passes` micro-batches. Each takes the whole work, plus the fixed load.
 
-    Together they take at most T - R, and this inequality is solved for the work.
+    The limit is the solution for w of
+
+        backward_only (backward_share w + transfers) + both_passes (w + fixed_load) <= T - R.
     """
     # The warm-up has one further micro-batch for each stage downstream, plus the extra ones.
     warmup = relaxation.max_downstream + relaxation.extra_warmup
@@ -171,13 +184,15 @@ def _closing_budget(
     """Return the time that a stage has for closing its layers, given that E >= `min_end`.
 
     The first stage runs the last backward pass, so it has at most T - E. Any other stage ends its
-    passes earlier, and has that head start in addition.
+    passes earlier, and has that head start in addition. `fixed_closing` is the part of z that a
+    stage needs even without layers.
     """
     upstream_stages = relaxation.stages - 1 - relaxation.min_downstream
     is_first = upstream_stages == 0
     head_start = np.where(is_first, 0.0, _max_head_start(relaxation, upstream_stages, max_period))
 
-    # The first stage must also wait until all micro-batches have crossed the slowest boundary.
+    # The first stage must also wait until all micro-batches have crossed the slowest boundary,
+    # which takes at least `sending_time`.
     passes_end = np.where(is_first, np.maximum(min_end, relaxation.sending_time), min_end)
     return np.asarray((seconds - passes_end + head_start) - relaxation.fixed_closing)
 
@@ -187,7 +202,8 @@ def _max_head_start(
 ) -> FloatArray:
     """Return how long before E a later stage may end its passes; unlimited with interleaving.
 
-    After that stage, the last micro-batch has one backward pass left on each stage upstream.
+    After that stage, the last micro-batch has one backward pass left on each stage upstream. A
+    forward pass takes at least `forward_share` of a load, so each of these takes at most the rest.
     """
     backward_passes = (1 - relaxation.forward_share) * upstream_stages * max_period
     # `forward_share` does not hold for the embedding, so all its work counts as backward.
@@ -214,17 +230,20 @@ def _layer_limit_by_loss(
     The last stage computes the loss for p micro-batches in a row, m / p times. The layers of this
     stage whose passes overlap with no loss are *exposed*, and lengthen the path through the losses:
 
-        E >= wait + m (work of the loss + work of the exposed layers).
+        E >= wait + m (output_work + layer_work x).
+
+    Here `output_work` is the work of the output layer and the loss, `layer_work` that of the
+    fastest layer, and x the number of exposed layers. `time_after_wait` is at least E - wait.
 
     1. The stage's last chunk overlaps with the loss of every micro-batch.
     2. In each run of losses but one, 2 k other chunks overlap too. That makes 2 k (m / p - 1) in
        all, or `hidden_chunks` per micro-batch.
     3. The rest of its v chunks is exposed, which is the share `exposed_share` of its layers.
     4. Chunks are not quite equal, so up to `spare_layers` fewer may be exposed.
-    5. The inequality limits the exposed layers, `exposed_share` n - `spare_layers`, and hence n.
+    5. The inequality limits x, and x >= `exposed_share` n - `spare_layers` then limits n.
 
     For example, p = 4, m = 8, v = 4 and k = 2 give half a hidden chunk, and an exposed share of
-    1 - 1.5 / 4. `layer_work` is the work of the fastest layer.
+    1 - 1.5 / 4.
     """
     stages = relaxation.stages
     batches = relaxation.batches

@@ -7,9 +7,9 @@ in each of its *windows*, which last one period. In each slot of the hyperperiod
 2. rejects the demands whose windows close without a start, and moves on one slot (`_advance`);
 3. keeps the partial schedules with the highest bounds on their final value.
 
-The bound is the value so far, from `BeamTables`, plus the most that later starts can gain: a
-longest path in the automaton of each group of pools. `UsageStates` tracks the busy qubits, and so
-which alternatives can start. Sets of alternatives are bit masks: bit a stands for alternative a.
+The bound is the value so far, plus the most that later starts can gain. Each group of qubit pools
+has an *automaton*, whose paths are the sequences of starts that the group permits; later starts
+gain at most its longest path. Sets of alternatives are bit masks: bit a stands for alternative a.
 """
 
 from operator import itemgetter
@@ -40,8 +40,8 @@ BeamEntry = tuple[float, UsageState, int, int, int, int, Any]
 
 It is a plain tuple, because the innermost loop creates them.
 
-- value: what its demands are worth so far, as `beam_tables` describes;
-- state: the qubit usage of the protocols that it has started;
+- value: what its demands are worth so far, as `BeamSearch` describes;
+- state: the busy qubits (`usage`, 0 if none), and the alternatives that have room now (`fitting`);
 - admitted: the alternatives that have started in all their windows so far;
 - due: the alternatives that have yet to start in their present window;
 - skipped: the alternatives that could have started just before, and so need not be tried now;
@@ -51,7 +51,19 @@ It is a plain tuple, because the innermost loop creates them.
 
 
 class BeamSearch:
-    """A beam search with the multipliers of one branch-and-bound node, ignoring jitter limits."""
+    """A beam search with the multipliers of one branch-and-bound node, ignoring jitter limits.
+
+    Each window has a Lagrange multiplier, and `BeamTables` values a partial schedule thus:
+
+    1. An alternative's `reduced_value` is its value less the multipliers of all its windows.
+    2. A demand that has not started counts with its `surplus`: the best reduced value of its
+       alternatives, or 0 if that is higher and the demand may be rejected.
+    3. Each start adds the multiplier of its window again, as its `gain`[alternative, slot].
+
+    The tables also have three sets of alternatives per slot: those that may start in it
+    (`allowed`), whose window begins with it (`opens`), and whose last chance it is (`closes`).
+    An alternative's `siblings` are all alternatives of its demand, including itself.
+    """
 
     def __init__(
         self,
@@ -69,7 +81,8 @@ class BeamSearch:
         """Return the best schedule that a beam of `width` finds, if its value reaches `goal`."""
         tables = self.tables
 
-        # At first nothing is admitted or skipped, and every possible alternative is due.
+        # At first nothing is admitted or skipped, and every alternative is due that is `possible`,
+        # which means that it has an allowed start in each of its windows.
         idle = self.states.empty()
         beam: list[BeamEntry] = [(tables.initial_value, idle, 0, tables.possible, 0, 0, None)]
         for slot in range(len(tables.allowed)):
@@ -90,6 +103,7 @@ class BeamSearch:
             if alternative in latest_first:
                 latest_first[alternative].append(slot)
 
+        # By alternative, the table has its demand and its index among that demand's protocols.
         table = self.windows.table
         return {
             int(table.demand[alternative]): (int(table.index[alternative]), tuple(slots[::-1]))
@@ -117,17 +131,21 @@ class BeamSearch:
 
             for alternative in set_bits(ready):
                 bit = 1 << alternative
+
+                # A shape is a pattern of qubit usage. A state caches its successors: in `started`
+                # after the start of a shape, and in `later` after one slot has passed (`tick`).
                 shape = tables.shape[alternative]
                 after = state.started.get(shape) or self.states.start(state, shape)
                 if after not in blocked:
-                    # Without a cached `later`, `_blocked` has to build new states. With long
-                    # protocols on many pools, that can make one slot outlast the whole run.
+                    # Check the deadline before `_blocked` builds new states. With long protocols
+                    # on many pools, that can make one slot outlast the whole run.
                     if after.later is None and run.stopping() is not None:
                         return []
                     blocked[after] = self._blocked(after, slot)
 
                 # Prune the start if it leaves no start to another alternative that must run. A
-                # blocked present window matters only to those that are still due in it.
+                # blocked present window matters only to those that are still due in it. The
+                # `certain` alternatives are the only ones of demands that must be admitted.
                 blocked_now, blocked_later = blocked[after]
                 shut_out = (blocked_now & due) | blocked_later
                 must_run = (admitted | tables.certain) & ~bit
@@ -186,7 +204,9 @@ class BeamSearch:
         """
         tables = self.tables
         allowed, closes = tables.allowed[slot], tables.closes[slot]
-        # Each automaton's table of longest paths, from the next slot on.
+
+        # Each automaton has a flattened table [slot, automaton state] of longest paths, which is
+        # cut here to begin at the next slot. A usage state's `path_indices` point into these.
         to_go = [paths.to_go[(slot + 1) * paths.states :] for paths in self.paths]
         future_gain: dict[tuple[int, ...], float] = {}
         best: dict[object, tuple[float, BeamEntry]] = {}
@@ -202,7 +222,7 @@ class BeamSearch:
                         continue
 
                     # Take back what the demand has counted for so far.
-                    if tables.required & bit:  # The schedule is infeasible.
+                    if tables.required & bit:  # The demand must be admitted.
                         value -= np.inf
                     elif admitted & bit:
                         earlier_gains = tables.earlier_gains.item(alternative, slot)
