@@ -3,6 +3,10 @@
 `Transformer` joins the fields of a plain dense model, defined here, with the optional fields of
 `Variants`: experts, other kinds of attention, and hybrid layers. Its properties fill in defaults,
 say which layers have which blocks, and count the parameters from the list of weight tensors.
+
+A layer usually has attention and then a feed-forward block or experts. In a model with the field
+`blocks`, each layer is instead a single block, given by one letter: `*` for attention, `-` for
+feed-forward, `E` for experts, and `M` for Mamba-2.
 """
 
 from collections.abc import Mapping
@@ -73,7 +77,10 @@ class Transformer(Variants, _Dense):
     @model_validator(mode="before")
     @classmethod
     def _biases_in_settings(cls, values: Any) -> Any:
-        """Let `biases` give the settings that it stands for, since exports read only those."""
+        """Expand `biases: true` into defaults for `settings`, if that field is given.
+
+        `settings` has the details of the architecture, from which launch files are written.
+        """
         has_biases = isinstance(values, Mapping) and values.get("biases") is True
         if has_biases and isinstance(values.get("settings"), Mapping):
             return {**values, "settings": {**_WITH_BIASES, **values["settings"]}}
@@ -131,7 +138,11 @@ class Transformer(Variants, _Dense):
         return self.expert_latent or self.hidden
 
     def with_full_heads(self) -> Self:
-        """Return the model with the heads of its layers of full attention in all layers."""
+        """Return a copy in which every layer has the heads of the full-attention layers.
+
+        A model that mixes windowed and full attention may give the latter other heads, by
+        `full_head_size` and `full_key_value_heads`. Any other model is returned as it is.
+        """
         if not self.full_head_size:
             return self
         heads = self.full_key_value_heads or self.key_value_heads
@@ -143,6 +154,8 @@ class Transformer(Variants, _Dense):
         # A model without experts has no letter `E`, so this returns no layers for it.
         if self.blocks or not self.experts:
             return self._layers_with_letter("E")
+
+        # Otherwise every layer has experts, unless `dense_layers` lists its index.
         return self._all_but(self.dense_layers or ())
 
     @property
@@ -185,7 +198,7 @@ class Transformer(Variants, _Dense):
         return tuple(sorted(set(range(self.layers)).difference(layers)))
 
     def _without_full_attention(self, layers: tuple[int, ...]) -> tuple[int, ...]:
-        """Return those of the `layers` that `full_attention_every` does not select."""
+        """Return the `layers` without every n-th of the model, for n = `full_attention_every`."""
         period = self.full_attention_every
         if period is None:
             return layers
@@ -220,12 +233,13 @@ class Transformer(Variants, _Dense):
     @property
     def features(self) -> dict[FeatureName, Feature]:
         """What the model has beyond a plain dense transformer, the most consequential first."""
+        # `FEATURES` names for each feature the field that switches it on.
         present = {name: bool(getattr(self, feature.field)) for name, feature in FEATURES.items()}
 
         # For these features, the field may be set without any effect on the layers.
         present["experts"] = bool(self.moe_layers)
         present["window"] = bool(self.window_layers)
         has_unusual_heads = self.heads * self.effective_head_size != self.hidden
-        # Latent attention always has its own head size, which is not reported separately.
+        # Latent attention (`key_value_rank`) has its own head size, which is no separate feature.
         present["head_size"] = has_unusual_heads and not self.key_value_rank
         return {name: feature for name, feature in FEATURES.items() if present[name]}

@@ -18,7 +18,7 @@ from planner.solvers.engines.linear import Linear
 
 _NO_SOLUTION = " (no integer solution - continuous used)"
 _NUMBER = r"([-+]?[\d.]+(?:e[-+]?\d+)?)"
-_HEADER_BYTES = 2 * 4  # Row and column counts of a binary solution file.
+_HEADER_BYTES = 2 * 4  # A binary solution file begins with its row and column counts, in int32.
 _MARK = "    MARK      'MARKER'                 '{}'\n"
 """The MPS line that opens (`INTORG`) or closes (`INTEND`) a block of integer columns."""
 _INFINITE_BOUND = 1e40
@@ -54,8 +54,8 @@ class Solution:
 def write_mps(program: Linear, path: Path) -> None:
     """Write a minimisation in full precision; rows are C0, C1, ... and columns X0, X1, ...
 
-    Fields are aligned as in fixed MPS, which CBC needs to recognise set names. Free rows are
-    written as further objectives, which CBC drops.
+    Fields are aligned as in fixed MPS, which CBC needs to recognise the set names `RHS`, `RNG` and
+    `BND`. A free row, which has no finite side, is written as a further objective; CBC drops it.
     """
     rows, columns = program.matrix.shape
     with path.open("w", encoding="ascii") as file:
@@ -106,7 +106,7 @@ def _write_columns(
     program: Linear, file: IO[str], columns: Sequence[str], rows: Sequence[str]
 ) -> None:
     """Write each column's cost and coefficients, with markers around the integer columns."""
-    matrix = program.matrix
+    matrix = program.matrix  # In compressed sparse column format.
     in_integer_block = False
     for column, integral in enumerate(program.integral):
         if integral != in_integer_block:
@@ -162,8 +162,8 @@ def read_solution(folder: Path, program: Linear, log: str) -> Solution:
     num_rows = int(is_constraint.sum())
     num_columns = program.matrix.shape[1]
 
-    # After the header come doubles: objective, row activities, row duals, column values and
-    # reduced costs.
+    # After the header come doubles of 8 bytes: the objective, an activity per row, a dual per row,
+    # a value per column, and a reduced cost per column.
     duals_start = 1 + num_rows
     values_start = duals_start + num_rows
     expected_bytes = _HEADER_BYTES + 8 * (values_start + 2 * num_columns)
@@ -171,6 +171,7 @@ def read_solution(folder: Path, program: Linear, log: str) -> Solution:
     if not has_files or binary_file.stat().st_size != expected_bytes:
         raise BackendError(f"CBC wrote no solution:\n{log}")
 
+    # The first line reads, for example, "Optimal - objective value 3.5".
     with text_file.open(encoding="ascii") as file:
         status = file.readline().partition(" - objective value")[0]
 

@@ -6,7 +6,8 @@ stages: it occupies the link for `busy` seconds, and arrives after a further `de
 `StageGraph` lists both, as tables with one array per field, and the program has a binary for each.
 
 The *extra warm-up* of a stage is the number of forward passes, beyond those of standard 1F1B, that
-it makes before its first backward pass.
+it makes before its first backward pass. With *interleaving*, a stage's layers form several chunks,
+and a micro-batch goes through the pipeline once for each.
 """
 
 from collections.abc import Sequence
@@ -48,8 +49,8 @@ def wraparound(graph: StageGraph, stages: list[Candidates]) -> Boundaries:
     senders = np.unique(stages[-1].state).tolist()
     receivers = np.unique(stages[0].state).tolist()
 
-    # One row per pair of placements: sender, receiver, and the three cost terms of a send.
-    # Its latency is infinite if no network joins the two.
+    # Each pair of states has a row: sender, receiver, link time per byte, latency, and software
+    # overhead per byte. The latency is infinite if no network joins the two; such rows are dropped.
     rows = np.array([(*pair, *placements.send(*pair)) for pair in product(senders, receivers)])
     edges = Edges.from_rows(rows[np.isfinite(rows).all(axis=1)])
 
@@ -68,14 +69,15 @@ def candidate_durations(
 ) -> Durations:
     """Return the durations of passes and transfers, as functions of the program's binaries.
 
-    `stages` and `boundaries` pair each table with its binaries, one per row. An interleaved stage
-    runs several chunks of layers, one in each turn of a micro-batch through the pipeline.
+    `stages` and `boundaries` pair each table with its binaries, one per row. A `Duration` is the
+    sum over a table's rows of seconds times binary. The passes are listed in the order in which a
+    micro-batch meets the chunks: all stages in its first turn, then all in its second, and so on.
     """
     tables = graph.tables
     chunks = graph.config.interleave
 
     forward, backward = [], []
-    chunk_starts = [candidates.start for candidates, _ in stages]
+    chunk_starts = [candidates.start for candidates, _ in stages]  # By [stage][candidate].
     for turn in range(chunks):
         for stage, (candidates, binaries) in enumerate(stages):
             # A stage's layers are split evenly into chunks. Only equal layers are interleaved, so
@@ -83,6 +85,9 @@ def candidate_durations(
             # remainder: 7 layers in 3 chunks are split as 3, 2, 2.
             layers = candidates.end - candidates.start
             chunk_end = chunk_starts[stage] + (layers + chunks - 1 - turn) // chunks
+
+            # The times depend on the recomputation, and on the kind of the stage's GPUs, which is
+            # their tensor-parallel degree and their clusters.
             gpu_kind = tables.placements.kind[candidates.state]
             forward_times, backward_times, *_ = tables.seconds(
                 candidates.recompute, gpu_kind, chunk_starts[stage], chunk_end
@@ -102,11 +107,12 @@ def candidate_durations(
         backward=backward,
         busy=[Duration(table.busy.tolist(), binaries) for table, binaries in boundaries],
         delay=[Duration(table.delay.tolist(), binaries) for table, binaries in boundaries],
+        # After its last pass, a stage synchronises its gradients and runs the optimizer.
         closing=[
             Duration((candidates.sync + candidates.update).tolist(), binaries)
             for candidates, binaries in stages
         ],
         depths=tuple(depths.tolist()),
-        batches=tables.batches,
-        blocks_sends=tables.view.blocks_sends(chunks),
+        batches=tables.batches,  # The number of micro-batches.
+        blocks_sends=tables.view.blocks_sends(chunks),  # Whether stages wait for their transfers.
     )

@@ -32,7 +32,7 @@ class Level:
     """Lower bound on the cost of a token that leaves its part."""
 
     def padded(self, counts: FloatArray) -> FloatArray:
-        """Extend token counts between experts [..., E, E] to all slots [..., n, n] with zeros."""
+        """Extend token counts [..., E, E] between E experts to all slots [..., n, n] with zeros."""
         spare_slots = self.parts * self.size - counts.shape[-1]
         if not spare_slots:
             return counts
@@ -44,9 +44,9 @@ class Level:
 def level_of(view: View, part_of_gpu: IntArray, cost: float) -> Level:
     """Return the level whose parts are the GPUs with equal entries of `part_of_gpu`."""
     gpus_per_part = np.bincount(part_of_gpu)
-    return Level(
-        parts=len(gpus_per_part), size=int(gpus_per_part.max()) * view.slots, cost=float(cost)
-    )
+    slots_per_gpu = view.slots  # In one layer.
+    size = int(gpus_per_part.max()) * slots_per_gpu
+    return Level(parts=len(gpus_per_part), size=size, cost=float(cost))
 
 
 def subgraph_bound(counts: FloatArray, size: int, duals: FloatArray) -> float:
@@ -54,7 +54,9 @@ def subgraph_bound(counts: FloatArray, size: int, duals: FloatArray) -> float:
 
     This is the Lagrangian dual of a b-matching problem. The column sums are relaxed with the
     multipliers `duals` [n], so each row of `counts` [n, n] takes its `size` best columns. By weak
-    duality, any multipliers give a valid bound.
+    duality, any multipliers give the valid bound
+
+        sum over rows i of (the `size` largest of counts[i, j] - duals[j]) + size * sum(duals).
     """
     best_entries = np.sort(counts - duals, axis=1)[:, -size:]
     rounding_error = 4 * _EPS * (np.abs(best_entries).sum() + size * np.abs(duals).sum())
@@ -67,7 +69,7 @@ def chain_matrix(counts: FloatArray) -> FloatArray:
     width = counts.shape[1]
 
     # Half of the tokens stand on each side of the diagonal, so that C is symmetric.
-    blocks = np.zeros((layers, width, layers, width))
+    blocks = np.zeros((layers, width, layers, width))  # [layer, slot, layer, slot]
     for layer, block in enumerate(counts):
         blocks[layer, :, layer + 1] = block / 2
         blocks[layer + 1, :, layer] = block.T / 2
@@ -81,14 +83,14 @@ def deflated(matrix: FloatArray, width: int) -> FloatArray:
     all others, so that they never count among the largest.
     """
     layers = len(matrix) // width
-    blocks = matrix.reshape(layers, width, layers, width)
+    blocks = matrix.reshape(layers, width, layers, width)  # [layer, slot, layer, slot]
 
     # The projection centres the columns and the rows of every block.
     blocks = blocks - blocks.mean(axis=1, keepdims=True)
     blocks -= blocks.mean(axis=3, keepdims=True)
 
-    # No eigenvalue is below minus the norm. Subtracting x / width from every entry of the diagonal
-    # blocks moves that of the indicators from 0 to -x, and x is twice the norm.
+    # Subtracting x / width from every entry of the diagonal blocks moves the eigenvalue of the
+    # indicators from 0 to -x. No other is below minus the Frobenius norm, so x is twice that norm.
     blocks[np.arange(layers), :, np.arange(layers)] -= 2 * np.linalg.norm(blocks) / width
     return np.asarray(blocks.reshape(matrix.shape))
 

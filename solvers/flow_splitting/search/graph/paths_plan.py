@@ -5,7 +5,10 @@ master LP gives the traffic on each path of a commodity. McNaughton's wrap-aroun
 these paths with the commodity's flows, one after another, and splits a flow only where a path is
 full. That costs at most one split per additional path.
 
-On a Clos network, commodities run between switches, and their paths are extended to the hosts.
+Only the flows with two different ends need a path. `flows.crosses` has their numbers, and
+`commodities.of_flow` has their commodities in the same order. On a Clos network, where
+`commodities.clos` is not `None`, commodities run between switches, and their paths are extended to
+the hosts.
 """
 
 from typing import NamedTuple
@@ -38,6 +41,7 @@ class PathFlows(NamedTuple):
 def master_plan(master: PathMaster) -> ExplicitPathsPlan:
     """Return the plan that routes the flows as the master routes their commodities."""
     commodity, size, paths = all_paths(master)
+    # Drop the paths that carry a negligible share of their commodity's total traffic, `amount`.
     used = np.flatnonzero(size > NEGLIGIBLE * master.commodities.amount[commodity])
     return _disaggregate(
         master.commodities, PathFlows(commodity[used], size[used], paths.take(used))
@@ -45,7 +49,7 @@ def master_plan(master: PathMaster) -> ExplicitPathsPlan:
 
 
 def tree_plan(demand: Demand, trees: Trees, flows: Flows) -> ExplicitPathsPlan:
-    """Return the plan that routes every flow unsplit along the tree of its source."""
+    """Return the plan that routes every flow unsplit along the tree of paths from its source."""
     commodities = commodities_on_trees(demand, flows, trees)
     amount = commodities.amount
     return _disaggregate(
@@ -65,6 +69,9 @@ def flow_paths(master: PathMaster, limit: int) -> tuple[IntArray, Paths]:
     order = np.lexsort((-size, commodity))
     first_of_flow = np.searchsorted(commodity[order], commodities.of_flow)
     count_of_flow = np.minimum(np.bincount(commodity), limit)[commodities.of_flow]
+
+    # `spans` expands the ranges. The firsts [4, 9] and the counts [2, 1] give the flow positions
+    # [0, 0, 1] in `flows.crosses`, and the path positions [4, 5, 9] in `order`.
     flow_position, path_position = spans(first_of_flow, count_of_flow)
 
     flow = commodities.flows.crosses[flow_position]
@@ -75,7 +82,7 @@ def flow_paths(master: PathMaster, limit: int) -> tuple[IntArray, Paths]:
 
 
 def dominant_paths(master: PathMaster) -> tuple[IntArray, Paths]:
-    """Return flow[path] and the path of each flow's largest subflow in the plan of a master."""
+    """Return the flows in the plan of a master, and for each the path of its largest subflow."""
     plan = master_plan(master)
     by_flow_largest_first = np.lexsort((-plan.size, plan.flow))
     flow, first = np.unique(plan.flow[by_flow_largest_first], return_index=True)
@@ -83,7 +90,7 @@ def dominant_paths(master: PathMaster) -> tuple[IntArray, Paths]:
 
 
 def all_paths(master: PathMaster) -> PathFlows:
-    """Return the first path of each commodity, followed by the paths that the master has added."""
+    """Return the path on which each commodity started, then those that the master has added."""
     first_paths = master.commodities.first_paths
     return PathFlows(
         commodity=np.concatenate([np.arange(len(first_paths)), master.commodity]),
@@ -100,6 +107,8 @@ def _disaggregate(commodities: Commodities, path_flows: PathFlows) -> ExplicitPa
 
     # The path of a commodity with the most traffic is filled first, so that few flows are split.
     path_order = np.lexsort((-path_flows.size, path_flows.commodity))
+
+    # Each subflow is a piece of one flow on one path, given by their positions in the two orders.
     flow_position, path_position, subflow_size = wrap_around(
         commodities.of_flow[flow_order],
         flows.size[flow],
@@ -123,5 +132,6 @@ def arc_loads(network: ArcNetwork, plan: AggregatedArcsPlan | ExplicitPathsPlan)
     if isinstance(plan, AggregatedArcsPlan):
         return sum_by(plan.arc, plan.size, len(network.rate))
 
+    # `plan.arcs` joins all paths: subflow i has the entries path_start[i] : path_start[i + 1].
     subflow_of_entry = np.repeat(np.arange(len(plan.flow)), np.diff(plan.path_start))
     return sum_by(plan.arcs, plan.size[subflow_of_entry], len(network.rate))
