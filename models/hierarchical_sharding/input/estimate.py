@@ -1,6 +1,7 @@
 """Compute time and activation memory of a transformer per sequence, from `models/costs`.
 
-The result fills `training.batch`, from which the planner derives its schedules. It holds
+The result fills `training.batch`, from which the planner derives its choices of micro-batch size and
+recomputation. It holds
 
 - the forward time, backward time and activation memory of one sequence on one GPU;
 - how each kind of activation recomputation changes these;
@@ -42,7 +43,8 @@ LIBRARIES: dict[str | None, list[str]] = {
     "torchtitan": ["fsdp2"],
     "deepspeed": ["deepspeed"],
 }
-"""The sharding library of each `job.framework`."""
+"""The sharding library of each `job.framework`. Only for these frameworks does the estimate follow
+the framework's own loss and activations."""
 _DENSE_FEATURES: tuple[FeatureName, ...] = ("head_size", "window")
 """Features that leave the kernels of a dense layer as they are."""
 _NO_LINKS = Links(inside=1.0, is_mesh=False, domain=1)
@@ -57,6 +59,8 @@ def estimated_step(
     In each optimizer step, a GPU processes `sequence_count` sequences of `sequence_length` tokens.
     """
     layout = _single_gpu_layout(job)
+
+    # Constants that the pool does not give are taken from those that the package ships.
     calibration = completed(pool.calibration, pool.gpu, layout.framework)
     device = Device(gpu_value(pool, "peak"), gpu_value(pool, "memory_bandwidth"), calibration)
 
@@ -79,9 +83,10 @@ def estimated_step(
         # The two passes are scaled so that they alone add up to the measured step time.
         time_scale = job.step_time / (sequence_count * one_sequence.total)
     else:
-        time_scale = 1 / pool.speed
+        time_scale = 1 / pool.speed  # The speed is relative: 0.8, say, for a straggler.
         optimizer_time = time_scale * _optimizer_time(model, job, layout, sequence_length, device)
         if pool.calibration is None:
+            # These notes say how far the shipped constants have been validated for this GPU.
             caveats = validation_notes(pool.gpu)
 
         for size in _larger_micro_batches(sequence_count):
@@ -102,8 +107,8 @@ def estimated_step(
 
     step = {"batch": batch, "coverable": _coverable_share(model)}
     if model.tied:
-        # `covering` is the share of the compute time that can hide collectives. An output layer
-        # that uses the embedding's weights hides none.
+        # `covering` is the share of the compute time that can hide collectives, by default 1. A
+        # tied output layer uses the embedding's weights, and hides none.
         output = model_costs(model, sequence_length, layout, device, _NO_LINKS).output
         step["covering"] = float(1 - (output.forward + output.backward) / one_sequence.total)
     return step, _model_notes(model)
@@ -140,6 +145,7 @@ def _coverable_share(model: Transformer) -> float:
 
 def _single_gpu_layout(job: Job) -> Layout:
     """Return the layout of one GPU with the job's framework, attention kernel and loss."""
+    # A layout's *recipe* holds its software settings, as opposed to its parallelism degrees.
     layout = Layout().with_recipe(flash_attention=job.flash_attention, framework=job.framework)
     if job.framework not in LIBRARIES:
         return layout
@@ -171,12 +177,14 @@ def _uncertainty(
         error = calibration.fsdp_error if layout.follows_torchtitan else calibration.dense_error
         fields = {"expected_error": error, "fsdp_error": calibration.fsdp_error}
 
-    uses_network = pool.gpus > pool.gpus_per_domain
+    uses_network = pool.gpus > pool.gpus_per_domain  # The job exceeds one NVLink domain.
     uses_tcp = uses_network and all(nic.protocol == "tcp" for nic in pool.nics)
     if calibration.name != SHIPPED:
         # The range is widened only for the shipped constants, which come from tuned benchmarks.
         fields["slow_end"] = 1.0
     elif slow_hardware([(pool.gpu.name, pool.gpu.link)], pool.gpus, uses_tcp=uses_tcp):
+        # Published runs were slowest on such hardware: TCP, PCIe between GPUs, or GPUs without
+        # bf16.
         fields["slow_end"] = SLOWEST_ON_SLOW_HARDWARE
     return fields
 
@@ -204,7 +212,8 @@ def _framework_activation_bytes(model: Transformer, setting: Setting) -> float:
     # Whether memory is modelled as the maximum over the phases of a step, or as a plain sum.
     is_by_phase = setting.layout.has_moving_peak
 
-    # Both lists have an entry for each kind of layer.
+    # `widths.kinds` has the distinct kinds of layer, and `widths.layers` each layer's index among
+    # them. Both lists below have an entry for each kind.
     widths = widths_of(model)
     saved = []
     in_progress = []
@@ -221,7 +230,7 @@ def _framework_activation_bytes(model: Transformer, setting: Setting) -> float:
     # The logits and the layer in progress belong to different phases.
     logits = logit_bytes(setting, model.vocabulary)
     short_lived = max(*in_progress, logits) if is_by_phase else max(in_progress) + logits
-    return float(sum(saved[kind] for kind in widths.layers) + short_lived)
+    return float(sum(saved[kind_index] for kind_index in widths.layers) + short_lived)
 
 
 def _pass_times(
@@ -231,6 +240,7 @@ def _pass_times(
     # Multi-token prediction layers are left out; `_model_notes` tells the user.
     model = model.model_copy(update={"prediction_layers": None})
     costs = model_costs(model, sequence_length, layout, device, _NO_LINKS)
+    # `costs.layers` is by kind of layer, and `layer_kinds` gives the kind of every layer.
     modules = [costs.output, *(costs.layers[kind] for kind in layer_kinds(model))]
     return Seconds(
         forward=math.fsum(module.forward for module in modules),

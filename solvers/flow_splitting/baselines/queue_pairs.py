@@ -5,7 +5,9 @@ Each queue pair of a connection is hashed independently, so more of them balance
 count that comes within 5 % of the best mean. With concurrent jobs, it chooses the largest such
 count if the smallest slows any job.
 
-Where spines differ in speed, ECMP is also tried with weights by link bandwidth.
+Where spines differ in speed, ECMP is also tried with weights by link bandwidth. A *step* is a set
+of concurrent flows, a *draw* is one random outcome of the hash, and a `Spread` has the mean and the
+standard error of a time over the draws.
 """
 
 from contextlib import suppress
@@ -61,7 +63,8 @@ class Tuning:
     count: int
     """The smallest count within 5 % of the best mean; the largest if that one slows a job."""
     limit: str
-    """Why larger counts were not tried; empty if all were, and on InfiniBand."""
+    """Why larger counts were not tried. It is empty if all were, and on InfiniBand, where all queue
+    pairs to one target take the same route."""
     job_times: FloatArray | None = None
     """Time[job] with `count` queue pairs, where there are jobs and they can be simulated."""
     unweighted: "Tuning | None" = None
@@ -94,7 +97,8 @@ def tune_queue_pairs(instance: FlowSplitting) -> Tuning | None:
 
     The seed is fixed and the work is bounded. On InfiniBand the count changes no static route.
     """
-    # ECMP uses the ports of a NIC as stock NCCL does, even where a plan may choose among them.
+    # The baseline uses the ports of a NIC as stock NCCL does. `under_nccl` is a copy with that rule
+    # if the instance lets plans choose the ports, and otherwise the instance itself.
     with_nccl_ports = instance.under_nccl
     if with_nccl_ports is not instance:
         return tune_queue_pairs(with_nccl_ports)
@@ -107,7 +111,7 @@ def tune_queue_pairs(instance: FlowSplitting) -> Tuning | None:
     if plain is None or not ecmp.can_weight(instance):
         return plain
 
-    # Weights must gain more than the error of the samples.
+    # The weighted hash is chosen only if it gains more than the tolerated error of the samples.
     weighted = _tune(instance, is_weighted=True)
     if weighted is None or weighted.time * (1 + MAX_ERROR) >= plain.time:
         return plain
@@ -153,10 +157,12 @@ def _times_by_count(instance: FlowSplitting, is_weighted: bool) -> tuple[dict[in
     """
     view = instance.view
     samplers = [ecmp_sampling.Sampler(view, step, is_weighted=is_weighted) for step in view.steps]
+
+    # NCCL may open several connections for one flow, and each of them has `count` queue pairs.
     by_step = list(zip(samplers, ecmp.nccl_connections(instance), strict=True))
     counts, limit = usable_counts(instance)
 
-    run = Run()
+    run = Run()  # It supplies the default seed.
     times: dict[int, Spread] = {}
     total_work = 0
     for count in counts:
@@ -176,7 +182,8 @@ def _times_by_count(instance: FlowSplitting, is_weighted: bool) -> tuple[dict[in
         step_times = [
             sampler.times(count * connections, draws, rng) for sampler, connections in by_step
         ]
-        sampled_time = statistics(instance, np.transpose(step_times), run.seed)["completion_time"]
+        by_draw_and_step = np.transpose(step_times)
+        sampled_time = statistics(instance, by_draw_and_step, run.seed)["completion_time"]
 
         # Even a costly evaluation is worthwhile if it replaces a noisy mean by one of more draws.
         is_noisy = sampled_time.stderr > MAX_ERROR * sampled_time.mean
@@ -191,7 +198,8 @@ def _plan_to_evaluate(
     instance: FlowSplitting, count: int, is_weighted: bool
 ) -> ExplicitPlan | None:
     """Return the plan that leaves all flows to ECMP, or `None` if the evaluator cannot be used."""
-    # A draw costs at least one unit of work per flow, and the evaluator has `SAMPLING_WORK` in all.
+    # The evaluator's budget, `SAMPLING_WORK`, must pay for its `MIN_SAMPLES` draws. A draw costs at
+    # least one unit of work per flow.
     flows = sum(len(step.traffic) for step in instance.view.steps)
     if flows > SAMPLING_WORK // MIN_SAMPLES:
         return None
@@ -258,16 +266,18 @@ def _job_times(instance: FlowSplitting, count: int, is_weighted: bool) -> FloatA
 
 
 def format_time(instance: FlowSplitting, time: float) -> str:
-    """Return a completion time in three digits."""
+    """Return a completion time in three digits; that of a normalised instance has no unit."""
     return f"{time:.3g}" if instance.is_normalised else readable(time, DURATION)
 
 
 def _can_sample(view: View) -> bool:
     """Return whether the samplers are quick to build."""
-    # On a plain leaf-spine fabric, a sampler is built without routing each flow.
+    # A fabric is *tiered* if its paths choose core switches or NIC ports too. On any other, which
+    # is a plain leaf-spine fabric, a sampler is built without routing each flow.
     if view.fabric is not None and not view.fabric.is_tiered:
         return True
 
+    # Only a topology given as a graph has a `network`. Routing one flow costs `ROUTED_WORK`.
     next_hops = view.network.nodes * len(view.network.rate) if view.network else 0
     work = ecmp_sampling.ROUTED_WORK * sum(len(step.traffic) for step in view.steps)
     return work <= MAX_WORK and len(view.steps) * next_hops <= MAX_NEXT_HOPS

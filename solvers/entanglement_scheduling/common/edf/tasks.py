@@ -4,9 +4,10 @@ The pipeline of Skrzypczyk and Wehner (arXiv 2111.13124) maps one protocol of ea
 qubits before anything is scheduled; from then on a task is a length, a period and busy intervals.
 All times are in slots.
 
-A protocol's shape says when it holds qubits of which pool, a set of interchangeable qubits at one
-node. `QubitMapper` chooses the physical qubits. A rigid task is given in the input by its named
-qubits and their busy intervals, so it needs no mapping, and has no protocol.
+A *pool* is a set of interchangeable qubits at one node. A protocol's `Shape` lists *segments*:
+segment i holds one qubit of `pool[i]` in the slots [`begin[i]`, `end[i]`). `QubitMapper` chooses
+the physical qubits. A *rigid task* is given in the input by its named qubits and their busy
+intervals, so it needs no mapping, and has no protocol.
 """
 
 import functools
@@ -25,7 +26,7 @@ from planner.models.entanglement_scheduling.protocols.candidates import Candidat
 from planner.models.entanglement_scheduling.view import View
 
 PUBLISHED = Protocols(schemes=("published",), most=1)
-"""The protocol search of the published pipeline."""
+"""The protocol search of the published pipeline, which gives at most one protocol per demand."""
 Span = tuple[int, int, int]
 """Qubit, first slot, slot after the last, counted from the start of the protocol."""
 ProtocolChoice = Callable[[View, int], CandidateProtocol | None]
@@ -81,7 +82,7 @@ def periodic_tasks(view: View, choose: ProtocolChoice) -> list[PeriodicTask]:
 
 
 def _from_rigid_tasks(view: View) -> list[PeriodicTask]:
-    """Return the rigid tasks, for which every pool is a single physical qubit."""
+    """Return the rigid tasks. Each has one shape, in which every pool is one physical qubit."""
     tasks = []
     for index, (demand, (shape,)) in enumerate(zip(view.demands, view.shapes, strict=True)):
         columns = (shape.pool.tolist(), shape.begin.tolist(), shape.end.tolist())
@@ -94,6 +95,7 @@ def _from_rigid_tasks(view: View) -> list[PeriodicTask]:
 
 
 def _from_demands(view: View, choose: ProtocolChoice) -> list[PeriodicTask]:
+    """Return a task for each demand that has a protocol, mapped to physical qubits."""
     mapper = QubitMapper(view.capacity.tolist())
     tasks = []
     for index, demand in enumerate(view.demands):
@@ -133,7 +135,8 @@ def task_preemption_points(view: View, shape: Shape) -> tuple[int, ...]:
     long as it is held, and a generation cannot be interrupted. A new generation begins whenever a
     storage qubit of the same node is taken. Swaps and distillations are taken to last one slot.
     """
-    # Qubits are named `<node>-C<i>` or `<node>-S<i>`. Both arrays have an entry per segment.
+    # `view.pools` has the names of the qubits: `<node>-C<i>` for communication, and `<node>-S<i>`
+    # for storage. `is_communication` and `node` have an entry per segment.
     suffixes = (name.rpartition("-")[2] for name in view.pools)
     is_communication = np.array([suffix.startswith("C") for suffix in suffixes], bool)[shape.pool]
     node = view.pool_node[shape.pool]
@@ -159,7 +162,7 @@ def _uncovered_events(
     begin: IntArray, end: IntArray, events: IntArray, length: int
 ) -> tuple[int, ...]:
     """Return the events in (0, length) that lie strictly within no interval (begin, end)."""
-    # (events, intervals)
+    # `is_inside` is indexed by [event, interval].
     is_inside = (begin[None] < events[:, None]) & (events[:, None] < end[None])
     is_uncovered = ~is_inside.any(axis=1) & (events > 0) & (events < length)
     return tuple(events[is_uncovered].tolist())

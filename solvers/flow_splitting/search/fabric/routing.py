@@ -8,6 +8,10 @@ state. A step is closed once its time is within the allowed gap of its bound.
    the bound on a fabric without failures. Tabu search, greedy splitting, equal splits, the flow LP
    and, on small steps, a MILP follow.
 2. `SUBFLOW_STAGES` reduce the number of subflows of the closed steps.
+
+`view.splitting` says whether a flow may be split into any sizes (`free`), into equal sizes
+(`equal`), or not at all (`whole`). With `view.per_target`, a switch has one next hop per
+destination (*target*), which it uses in all steps. That couples the steps, so other searches apply.
 """
 
 from planner.models.flow_splitting.instance import FlowSplitting
@@ -43,7 +47,7 @@ from planner.solvers.flow_splitting.search.symmetric import matchings
 
 def report_initial_plan(instance: FlowSplitting, run: Run) -> None:
     """Report an initial solution with the closed-form bound."""
-    if is_infeasible(instance):
+    if is_infeasible(instance):  # Some flow has no path.
         return
 
     if instance.view.per_target:
@@ -57,15 +61,17 @@ def solve(instance: FlowSplitting, run: Run) -> Answer:
     if (unreachable := unreachable_answer(instance)) is not None:
         return unreachable
 
-    # Routes per target couple the steps, because a switch uses one next hop for a target in all of
-    # them. They have their own searches.
-    if instance.view.may_hash:  # Some targets may be left to ECMP.
+    # `may_hash` is a variant of `per_target`: a plan fixes (*pins*) the next hops of some targets,
+    # and may leave the others to ECMP.
+    if instance.view.may_hash:
         return partial_pinning.solve(instance, run)
     if instance.view.per_target:
         route_search = DestinationRoutingSearch(instance.view, run)
         pinned = solve_per_target(route_search)
+        # Among equally fast routes, prefer those that are fairer to concurrent jobs.
         return partial_pinning.with_balanced_jobs(instance, route_search, pinned)
 
+    # The search holds the states of all steps, and runs the stages on them.
     search = RoutingState.start_search(instance.view, run)
     search.report()
     search.run_stages(ROUTING_STAGES)
@@ -76,6 +82,8 @@ def solve(instance: FlowSplitting, run: Run) -> Answer:
 def construct_in_closed_form(state: RoutingState) -> None:
     """Route flows of one size on uniform spines by edge colouring, where that is optimal."""
     view = state.view
+    # A plain fabric has no core switches, planes or flows that must use a given spine.
+    # `why_unsupported` returns `None` if the step has a closed form.
     if is_plain_leaf_spine(view) and not matchings.why_unsupported(view, state.fabric, state.step):
         state.submit_subflows(matchings.plan_step(view, state.fabric, state.step))
 

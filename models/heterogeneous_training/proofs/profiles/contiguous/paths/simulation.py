@@ -2,7 +2,8 @@
 
 With interleaving, the layers of a stage form several *chunks*, and each micro-batch passes through
 the stages once per chunk. A transfer occupies its link for `busy` seconds, and arrives after a
-further `delay`.
+further `delay`. A `state` identifies the GPUs of a stage, and `Edges` are pairs of states with the
+costs of a send from one to the other.
 """
 
 from collections.abc import Callable
@@ -21,9 +22,14 @@ from planner.models.heterogeneous_training.proofs.profiles.contiguous.tables imp
 
 
 class Suffixes(NamedTuple):
-    """The last stages of many plans as `[stage, plan]`, with the boundary after each."""
+    """The last stages of many plans as `[stage, plan]`, with the boundary after each.
+
+    A complete plan has all its stages, and the boundary after the last is then a placeholder.
+    """
 
     stages: Candidates
+    """Each has the layers from `start` to before `end`. Its `work` is the seconds of both passes
+    of a micro-batch, and `extra_warmup` the forward passes that it adds to the usual warm-up."""
     busy: FloatArray
     """The seconds for which a transfer occupies the link."""
     delay: FloatArray
@@ -34,6 +40,8 @@ def send_times(
     tables: StageCostTables, edges: Edges, end: IntArray
 ) -> tuple[FloatArray, FloatArray]:
     """Return `busy` and `delay` for sending the output of the layer before `end` on `edges`."""
+    # `size` is in bytes. The link time `edges.busy` and the software overhead `edges.handling` are
+    # in seconds per byte.
     size = tables.output(edges.source, end)
     return size * edges.busy, edges.latency + size * edges.handling
 
@@ -52,9 +60,10 @@ def simulate(tables: StageCostTables, plans: Suffixes, tick: Callable[[], None])
         forward, backward = _chunk_passes(tables, stages)
         busy, delay = _chunk_boundaries(tables, plans)
 
-    # Plans with the same warm-up have the same order of passes, and are simulated together.
+    # Plans with the same warm-up have the same order of passes, and are simulated together. A
+    # stage's depth is the number of its forward passes before its first backward pass.
     usual_depths = usual_depth(np.arange(stage_count), stage_count, chunks)
-    pass_ends = np.empty_like(stages.work)
+    pass_ends = np.empty_like(stages.work)  # By [stage, plan]: when the last pass ends.
     remaining = np.arange(stages.work.shape[1])
     while len(remaining):
         warmup = stages.extra_warmup[:, remaining[0]]
@@ -72,17 +81,23 @@ def simulate(tables: StageCostTables, plans: Suffixes, tick: Callable[[], None])
             tick,
             blocking=tables.view.blocks_sends(chunks),
         )
+
+    # After its passes, each stage synchronises its gradients and runs the optimizer.
     return np.asarray((pass_ends + stages.sync + stages.update).max(axis=0))
 
 
 def _chunk_passes(tables: StageCostTables, stages: Candidates) -> tuple[FloatArray, FloatArray]:
-    """Return the forward and backward times of interleaved plans, as `[chunk, plan]`."""
+    """Return the forward and backward times of interleaved plans, as `[chunk, plan]`.
+
+    The chunks are in the model's order: the first of every stage, then the second, and so on.
+    """
     # A stage divides its layers evenly among its chunks, with the larger chunks first.
     chunks = tables.config.interleave
     layers = stages.end - stages.start
     sizes = np.vstack([(layers + chunks - 1 - turn) // chunks for turn in range(chunks)])
     end = sizes.cumsum(axis=0)
 
+    # The times depend on a stage's recomputation and its kind: its tensor degree and its clusters.
     recompute = np.tile(stages.recompute, (chunks, 1))
     kind = np.tile(tables.placements.kind[stages.state], (chunks, 1))
     forward, backward, *_ = tables.seconds(recompute, kind, end - sizes, end)
@@ -94,8 +109,8 @@ def _chunk_boundaries(tables: StageCostTables, plans: Suffixes) -> tuple[FloatAr
     stages = plans.stages
     chunks = tables.config.interleave
 
-    # With interleaving, the last stage also sends to the first. A `state` identifies the GPUs
-    # of a stage, and each distinct pair of states is priced once.
+    # With interleaving, the last stage also sends to the first. Each distinct pair of states is
+    # priced once, in a row with the fields of `Edges`.
     pairs, pair_of_plan = distinct_pairs(stages.state[-1], stages.state[0])
     rows = np.array([(*pair, *tables.placements.send(*pair)) for pair in pairs])
     edges = Edges.from_rows(rows[pair_of_plan])
