@@ -4,11 +4,12 @@ A uniform plan shards all layers alike. Its row has two parts:
 
 1. The degrees: for each of `STATES` and each level of the cluster, the number of shards.
 2. The options: `keep` (1 if gathered parameters stay in memory for the backward pass), the index
-   of the schedule, and the bit width of each collective that has a choice.
+   of the schedule (micro-batching and recomputation), and the bit width of each collective that has
+   a choice.
 
 Below, p, q, g and o are the degrees of the parameters, their secondary copy (hpZ), the gradients
 and the optimizer state. A row is well formed if, at every level, q divides p, p divides g,
-g divides o, and o divides the fanout.
+g divides o, and o divides the level's fanout, such as the number of GPUs in a node.
 """
 
 import numpy as np
@@ -45,28 +46,32 @@ class ShardingDegrees(ArrayForm):
         self._tables = costs.CostTables(view)
         self._families = plan_families(view)
 
-        # The allowed values of each option, in the order of their columns.
+        # The allowed values of each option, in the order of their columns. `view.bits(name)` lists
+        # the bit widths that a collective may use.
         self._quantised = [name for name in COLLECTIVES if len(view.bits(name)) > 1]
         self._options = {"keep": (0, 1), "schedule": tuple(range(len(view.schedules)))}
         self._options |= {f"bits.{name}": view.bits(name) for name in self._quantised}
 
         degree_names = [f"{state}.{level}" for state in STATES for level in view.machine.names]
         self.axes = {"choice": [*degree_names, *self._options]}
+
+        # The entries per plan in the largest temporary array; this limits the plans scored at once.
         self.work_size = len(COLLECTIVES) * len(degree_names)
 
         schedules = "; ".join(
             f"{index}: {schedule.name}" for index, schedule in enumerate(view.schedules)
         )
+        # `quantity` tells the user what the numbers in a row are.
         self.quantity = f"shards by state and level, then {', '.join(self._options)}"
         self.quantity += f" (schedule {schedules})"
 
     def score(self, plans: IntArray) -> Scores:
         """Return each row's objective in seconds and its feasibility; NaN for a malformed row."""
-        vectors = self._tables.vectors
+        vectors = self._tables.vectors  # Numbers all valid vectors of one degree per level.
         degrees, options = self._split(plans)
         p, q, g, o = degrees.swapaxes(0, 1)  # Each has the shape (plans, levels).
 
-        remainders = [p % q, g % p, o % g, vectors.fanout % o]
+        remainders = [p % q, g % p, o % g, vectors.fanout % o]  # (4, plans, levels)
         is_divisible = ~np.any(remainders, axis=(0, 2))
 
         # `keep` needs sharded parameters (some p > 1) without a secondary copy (q = p).
@@ -85,6 +90,7 @@ class ShardingDegrees(ArrayForm):
             example = self.plan(plans[first_row])
             schedule = self._view.schedules[example.schedule]
 
+            # A batch describes each plan by the numbers of its four vectors.
             batch = batch_of(vectors, *(vectors.indices(state[rows]) for state in (p, q, g, o)))
             durations = self._tables.durations(batch, example.sharding.keep, example.sharding.bits)
             seconds[rows] = costs.objective_time(self._view, schedule, durations)
@@ -101,13 +107,17 @@ class ShardingDegrees(ArrayForm):
         keep = example.sharding.keep
         activations = view.schedules[example.schedule].activations
 
-        shards = list(degrees.prod(axis=2).T)
+        # Bytes per device. `TIE` is a rounding tolerance, and `reserve` is the memory that is set
+        # aside for whatever is not modelled.
+        shards = list(degrees.prod(axis=2).T)  # For each state, the total shards of each plan.
         used = costs.state_bytes(view, shards, keep) + costs.buffer_bytes(view, shards, keep)
         limit = np.inf if view.memory is None else view.memory * (1 + TIE)
         headroom = limit - used - activations - view.reserve
 
-        # A family is the set of plans that one framework runs with one choice of bit widths.
+        # is_active[collective][plan] says whether the collective involves more than one device.
         is_active = active_collectives(self._tables.vectors, batch, keep)
+
+        # A family is the set of plans that one framework runs with one choice of bit widths.
         feasible = np.zeros(len(batch), dtype=bool)
         for family in self._families:
             rows = family.allowed_rows(batch, keep)
@@ -119,7 +129,8 @@ class ShardingDegrees(ArrayForm):
                     rows = rows[~is_active[name][rows]]
 
             if view.counts_framework_memory:
-                # A framework runs few distinct shardings, however large the batch is.
+                # The framework's own buffers must fit too. They are computed once per distinct
+                # sharding, of which a framework runs few, however large the batch is.
                 distinct, position = np.unique(degrees[rows], axis=0, return_inverse=True)
                 overhead = uniform_overheads(view, family.framework, distinct, keep, activations)
                 rows = rows[overhead[position] <= headroom[rows]]
@@ -143,7 +154,7 @@ class ShardingDegrees(ArrayForm):
 
     def array(self, plan: ShardingPlan) -> IntArray:
         """Return the row of a plan that shards all layers alike."""
-        shares = shares_of(self._view, plan)
+        shares = shares_of(self._view, plan)  # Groups of layers, each with its sharding.
         if len({share.sharding for share in shares}) != 1:
             raise CapabilityError("an array gives all layers one sharding; use `evaluate`")
 

@@ -2,7 +2,8 @@
 
 A reservation permanently holds memories (communication qubits) along one route of a demand, so the
 plan has no timetable. A demand is admitted if it has a reservation, and the rates of its
-reservations add up.
+reservations add up. `plan.demand` has the index of each admitted demand once, and `view.rate` the
+requested rate of every demand.
 
 Metrics report the rates and fidelities that `costs.reservation_physics` predicts. Constraints apply
 to the promised values, which are the predictions less a safety margin.
@@ -45,6 +46,7 @@ VIOLATIONS = {
         "links that do not meet",
     ),
 }
+"""The meaning of each violation code that is specific to this module, and an example."""
 
 
 def evaluate_reservations(instance: EntanglementScheduling, plan: ReservationPlan) -> Evaluation:
@@ -58,7 +60,7 @@ def evaluate_reservations(instance: EntanglementScheduling, plan: ReservationPla
         return Evaluation(objectives=(objective,), metrics={}, violations=malformed)
 
     served = by_demand(plan)
-    held = memories_held(view, plan.reservations)
+    held = memories_held(view, plan.reservations)  # By node.
     deliveries = [delivered(view, reservations) for reservations in served.values()]
 
     # The throughput credits each admitted demand with its requested rate, even if it gets more.
@@ -80,6 +82,7 @@ def evaluate_reservations(instance: EntanglementScheduling, plan: ReservationPla
     }
 
     # The scope names a class of plans, so that a plan is compared only with bounds that hold there.
+    # `SCOPE` is the class for which the solvers prove their bounds.
     is_in_scope = all(
         _covers_a_candidate(view, demand, reservations) for demand, reservations in served.items()
     )
@@ -151,7 +154,7 @@ def route_violations(view: View, plan: ReservationPlan) -> Iterator[Violation]:
 
 def _route_defect(view: View, reservation: Reservation) -> str | None:
     """Return what is wrong with a reservation's demand, links or settings; `None` if nothing."""
-    offered = view.network.settings  # By link.
+    offered = view.network.settings  # For each link, its operating points of rate and fidelity.
     links, settings = reservation.links, reservation.settings
     if reservation.demand >= len(view.demands) or max(links) >= len(offered):
         return "names a demand or link that does not exist"
@@ -161,7 +164,7 @@ def _route_defect(view: View, reservation: Reservation) -> str | None:
     )
     if not has_valid_settings:
         return "does not name one existing setting of each link"
-    if not nodes_of(view, reservation):
+    if not nodes_of(view, reservation):  # This lists nodes only for a valid route.
         return "is no loopless route between the demand's nodes"
     return None
 
@@ -169,7 +172,7 @@ def _route_defect(view: View, reservation: Reservation) -> str | None:
 def _service_violations(view: View, served: dict[int, list[Reservation]]) -> Iterator[Violation]:
     """Yield the admitted demands whose promised rate or fidelity is below their request."""
     for demand, reservations in served.items():
-        spec = view.demands[demand]
+        spec = view.demands[demand]  # Its `field` is its path in the input.
         where = view.described(demand)
 
         # `COMBINATORIAL` is the relative tolerance for rounding errors.
@@ -200,14 +203,15 @@ def _memory_violations(view: View, held: IntArray) -> Iterator[Violation]:
     """Yield violations if the memories `held` at the nodes exceed the budget or a node's qubits."""
     network = view.network
 
-    # Under a qubit budget, each node is allocated what it holds, but at least its own minimum.
+    # An instance may give a *budget* of qubits for the planner to allocate to the nodes. Each node
+    # is then allocated what it holds, but at least its own minimum.
     allocation = np.maximum(held, network.minimum)
     yield from budget_violations(view.with_qubits(allocation))
 
     # `communication` is the qubits of each node, or under a budget the most that it can get.
     for node, excess in enumerate((held - network.communication).tolist()):
         if excess > 0:
-            communication_pool = 2 * node
+            communication_pool = 2 * node  # Pool 2 v + 1 has the storage qubits of node v.
             yield Violation(
                 code="pool-exceeded",
                 constraint=pool_field(view, communication_pool),

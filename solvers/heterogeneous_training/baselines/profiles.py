@@ -1,8 +1,12 @@
 """Search-based baselines for per-layer costs: the best single cluster, and the closed form.
 
-Both are the usual `ProfileSearch`, either restricted to one cluster or ranking plans by a
-closed-form iteration time. A *configuration* is a choice of the parallelism degrees and the number
-of stages. An `Order` lists the clusters in the order in which the stages may take them.
+Both use `ProfileSearch`, the planner's search for the fastest pipeline. One restricts it to a
+cluster, and the other makes it rank plans by a closed-form iteration time.
+
+A *configuration* is a choice of the parallelism degrees and the number of stages; `search.configs`
+pairs each with a lower bound on its time. An `Order` lists the clusters in the order in which the
+stages may take them, and `None` allows any order. `view.alive` has the indices of the clusters with
+GPUs. An *effort* limits a search by a count of its steps.
 """
 
 import contextlib
@@ -50,7 +54,8 @@ def single_cluster(instance: HeterogeneousTraining, run: Run) -> Answer:
         view = instance.view
 
         for index in sorted(view.alive, key=lambda index: -view.clusters[index].gpus):
-            # Only the configurations for which this cluster has enough GPUs.
+            # Only the configurations for which this cluster has enough GPUs, at the smallest of
+            # the tensor-parallel degrees (`tensors`) that they allow.
             search.configs = [
                 (bound, config)
                 for bound, config in all_configs
@@ -77,6 +82,7 @@ def best_pool_plan(instance: HeterogeneousTraining) -> PipelinePlan | None:
 
         search = ProfileSearch(restricted[index], Run())
         search.solution, search.objective = best_plan, best_time  # Only a faster plan matters.
+        # The relaxation gives the first plan. Then list the configurations that may still beat it.
         search.run_stages(solve_pooled_relaxation, list_open_configs)
         any_cluster_order = None
         search_configs(search, orders=[any_cluster_order], effort=_POOL_STEPS)
@@ -96,6 +102,7 @@ class _ClosedFormSearch(ProfileSearch):
 
     @property
     def cutoff(self) -> float:
+        """The time that a plan must beat, which here is a closed-form estimate."""
         return self.best_estimate
 
     def search_config(self, config: Configuration, cutoff: float, order: Order) -> None:
@@ -104,7 +111,8 @@ class _ClosedFormSearch(ProfileSearch):
 
     def search_graph(self, graph: StageGraph) -> None:
         """Keep the graph's best plan by the closed form, if its estimate is the lowest so far."""
-        # The last axis of `plans` runs over the plans that were found, the best first.
+        # `plans` is [2, stage, plan], the best plan first. It has each stage's choice of GPUs and
+        # layers, and the transfer that follows it, as indices into the graph's tables.
         plans, estimates = beam_search(graph, self.tick, is_closed_form=True)
         is_improvement = len(estimates) > 0 and estimates[0] < self.best_estimate
         if not is_improvement:
@@ -119,15 +127,19 @@ class _ClosedFormSearch(ProfileSearch):
 
 
 def closed_form(instance: HeterogeneousTraining, run: Run) -> Answer:
-    """Return the best plan found by the estimate sum a + 2 sum c + (m - 1) max a + max sync.
+    """Return the best plan found when plans are ranked by a closed-form iteration time.
 
-    Here a are the stage times, c the transfer times, and m is the number of micro-batches.
+    Let stage i take a_i per micro-batch, c_i for its transfer to the next stage, and s_i for its
+    gradient synchronisation. With m micro-batches, the estimate is
+
+        sum_i a_i + 2 sum_i c_i + (m - 1) max_i a_i + max_i s_i.
     """
     search = _ClosedFormSearch(instance, run)
     with contextlib.suppress(StoppedError):
         search.list_configs()
 
-        # The planners that use this formula (AMP, Alpa and Metis) do not interleave.
+        # The planners that use this formula (AMP, Alpa and Metis) do not interleave, so only the
+        # fewest chunks per stage that the instance allows are searched.
         min_chunks = min(instance.search.interleave)
         search.configs = [
             (bound, config) for bound, config in search.configs if config.interleave == min_chunks

@@ -3,7 +3,11 @@
 A cut is a set of links that some flows of a step cannot avoid. The step's proof may give each link
 a *length*, which is its dual variable in the flow LP; the cut then consists of the links with a
 positive length. Without lengths, it consists of the links of each leaf, pod or host whose traffic
-needs at least the time `threshold`.
+needs at least the time `threshold`, which is just below the time to be explained.
+
+An `ArcMetricProof` has a length for each directed link (*arc*), and a `MetricProof` has lengths for
+the uplinks and downlinks of a leaf-spine fabric. A `Cause` has the input field to blame, the names
+of the links, and a message.
 """
 
 import numpy as np
@@ -27,9 +31,12 @@ _FULL_CUT = "No routing can take load off all of these links at once"
 def tier_cause(
     instance: FlowSplitting, step: Step, proof: StepProof | None, threshold: float
 ) -> Cause | None:
-    """Describe link by link the cut of a fat-tree, of planes, or with flows pinned to spines."""
+    """Describe the cut of a fabric whose proofs treat each link separately; else return `None`.
+
+    That applies to a fat-tree, to parallel networks (planes), and if flows are pinned to spines.
+    """
     fabric = instance.view.fabric
-    has_length_per_link = instance.view.has_route_lengths  # True in just these three cases.
+    has_length_per_link = instance.view.has_route_lengths
     if fabric is None or not has_length_per_link:
         return None
 
@@ -52,7 +59,9 @@ def _saturated_links(routes: Routes, threshold: float) -> IntArray:
     """Return the working links of each leaf, pod or host whose traffic needs `threshold`.
 
     A *tier* is one direction of one layer of links, such as the uplinks of all leaves. Each of its
-    links has an *owner* at its lower side: a leaf, a pod or a host.
+    links has an *owner* at its lower side: a leaf, a pod or a host. By tier, `routes.tiers` has the
+    rates of the links, `routes.ends` the owner for each flow, and `routes.first` the number of the
+    first link. The rate of a failed link is 0.
     """
     links = []
     for tier, tier_rates in enumerate(routes.tiers):
@@ -94,19 +103,25 @@ def dual_cut_cause(instance: FlowSplitting, proof: StepProof | None) -> Cause | 
 
 
 def _graph_cut_cause(instance: FlowSplitting, network: ArcNetwork, proof: ArcMetricProof) -> Cause:
-    nodes = Labels(instance).ends
+    """Name the arcs of positive length in a graph, and any degraded links at their ends."""
+    node_names = Labels(instance).ends
     arcs = _long_arcs(proof)
     arc_ends = np.stack([network.tail[arcs], network.head[arcs]], axis=1)
 
-    names = [f"{nodes[tail]} -> {nodes[head]}" for tail, head in arc_ends[:MAX_NAMED].tolist()]
+    named_arcs = arc_ends[:MAX_NAMED].tolist()
+    names = [f"{node_names[tail]} -> {node_names[head]}" for tail, head in named_arcs]
     where = format_names(names, len(arcs))
+
+    # Failed or slowed links are looked for among those that leave these nodes.
     ends = [("out", node) for node in np.unique(arc_ends).tolist()]
     return with_degraded_links(instance, where, _FULL_CUT, ends[:MAX_NAMED])
 
 
 def _fabric_cut_cause(instance: FlowSplitting, fabric: Fabric, proof: MetricProof) -> Cause:
+    """Name the leaf-spine links of positive length, and any degraded links of their leaves."""
     # Similar leaves and similar spines form classes, and the proof has a length for each pair of
-    # classes. List the (leaf, spine) of each working link that has a positive length.
+    # classes. `link_class` expands these to [leaf, spine], like the rates `up_total` and
+    # `down_total`. List the (leaf, spine) of each working link that has a positive length.
     link_class = np.ix_(proof.leaf_class, proof.spine_class)
     min_length = MIN_LENGTH * max(proof.up.max(), proof.down.max())
     uplinks = np.argwhere((proof.up[link_class] > min_length) & (fabric.up_total > 0))

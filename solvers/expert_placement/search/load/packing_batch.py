@@ -59,6 +59,8 @@ class PackingBatch:
         """Return the load [n, G, c] of each slot."""
         if self.rule is None:
             return slot_loads(self.weights, placed)
+
+        # Each slot takes its share of the whole load of its expert, weights[problem, expert].
         expert_loads = self.weights[np.arange(len(placed))[:, None, None], placed]
         return expert_loads * self.rule.shares(placed, self.ids)
 
@@ -71,7 +73,10 @@ class PackingBatch:
         return np.asarray(self.gpu_times(placed).max(axis=1))
 
     def greedy(self) -> IntArray:
-        """Return the placements that result from greedy replication and packing, as in EPLB."""
+        """Return the placements that result from greedy replication and packing.
+
+        This is the heuristic of DeepSeek's expert-parallel load balancer, EPLB.
+        """
         replica_experts, _ = replicate(self.weights, self.gpus * self.slots, self.max_replicas)
         return self.pack(replica_experts)
 
@@ -85,8 +90,12 @@ class PackingBatch:
         if isinstance(self.rule, Nearest):
             return self.repair(pack_by_node(self.rule, self.weights, replica_experts, self.speed))
 
+        # Treating all replicas as the slots of one GPU, [n, 1, G c], gives their loads [n, G c].
         replica_loads = slot_loads(self.weights, replica_experts[:, None]).squeeze(axis=1)
-        speed = self.speed if np.ptp(self.speed) > 0 else None
+        speed = self.speed if np.ptp(self.speed) > 0 else None  # `None` stands for equal speeds.
+
+        # `slot_replicas` [n, G, c] has the replica in each slot, as an index into its problem's row
+        # of `replica_experts`.
         slot_replicas = longest_first(replica_loads, self.gpus, speed)
         return self.repair(take_by_row(replica_experts, slot_replicas))
 
@@ -103,7 +112,8 @@ class PackingBatch:
         experts = self.weights.shape[1]
         rows = np.arange(len(placed))
         while True:
-            # Sorting each GPU's slots puts a duplicate next to its twin.
+            # Sorting each GPU's slots puts a duplicate next to its twin. `before` [rows, G, c] is
+            # the placement before this round's swaps, and `is_duplicate` is [rows, G c].
             before = np.sort(placed[rows], axis=2)
             placed[rows] = before
             is_duplicate = np.diff(before, axis=2, prepend=-1).reshape(len(rows), -1) == 0
@@ -121,11 +131,12 @@ class PackingBatch:
             # The swap must not create a duplicate on either GPU. That rules out all slots of the
             # GPUs that hold `expert`, and all slots whose expert is also on the duplicate's GPU.
             loads = slot_loads(self.weights[rows], before)
-            load_difference = np.abs(loads - loads[index, gpu, slot, None, None])
-            gpu_has_expert = (before == expert[:, None, None]).any(axis=2)
+            load_difference = np.abs(loads - loads[index, gpu, slot, None, None])  # [rows, G, c]
+            gpu_has_expert = (before == expert[:, None, None]).any(axis=2)  # [rows, G]
             is_on_same_gpu = holdings(before[index, gpu], experts)  # [rows, E]
+            would_repeat = is_on_same_gpu[index[:, None, None], before]  # [rows, G, c]
             load_difference[gpu_has_expert] = np.inf
-            load_difference[is_on_same_gpu[index[:, None, None], before]] = np.inf
+            load_difference[would_repeat] = np.inf
 
             closest = load_difference.reshape(len(rows), -1).argmin(axis=1)
             other_gpu, other_slot = np.divmod(closest, self.slots)
