@@ -1,7 +1,8 @@
 """Exact traffic optimum by dynamic programming over all partitions of each small layer.
 
-A *state* assigns each of the E experts of a layer to one of G GPUs, without replicas. The traffic
-between two layers depends only on their two states, so the recursion runs from the last layer back:
+A *state*, or assignment, puts each of the E experts of a layer on one of G GPUs, without replicas.
+A GPU has `view.slots` slots for the experts of each layer. The traffic between two layers depends
+only on their two states, so the recursion runs from the last layer back:
 
     cost_to_go[l, x] = min over states y of (traffic from x to y + cost_to_go[l + 1, y])
 
@@ -11,9 +12,6 @@ for one *canonical* state of each such *orbit*.
 
 The objective `affinity` sums tokens times distance over all pairs of GPUs, and `max_link` counts
 only the most expensive pair after each layer. `fan_out` counts the GPUs or nodes that tokens reach.
-
-This module verifies the method `viterbi`, so `optimal_cost` shares neither that method's states,
-nor its symmetry reduction, nor its cost formulas.
 """
 
 import itertools
@@ -60,15 +58,20 @@ def labelled_partitions(parts: int, size: int) -> IntArray:
 def work(view: View) -> float:
     """Estimate the size of the enumeration in the unit of `WORK`; infinite if unsupported."""
     objective = view.fields.objective
-    if view.fills_slots or objective == "distance" or view.width > MAX_SLOTS:
+    may_have_replicas = view.fills_slots
+    layer_slots = view.width
+
+    # The objective `distance`, the length of a token's path via its experts, is not covered here.
+    if may_have_replicas or objective == "distance" or layer_slots > MAX_SLOTS:
         return math.inf
     states = partition_count(view.gpus, view.slots)
     if states > MAX_STATES:
         return math.inf
 
+    # The GPUs of one class are interchangeable, so each permutation of them stays in the orbit.
     orbits = states / math.prod(math.factorial(len(gpus)) for gpus in view.gpu_classes)
     if objective == "fan_out":
-        # Tokens that choose the same set of experts are evaluated together.
+        # Tokens that choose the same set of experts are evaluated together. A token is one record.
         expert_sets = min(len(view.profile.records), 2**view.experts)
         return orbits * view.layers * view.gpus * expert_sets
 
@@ -91,20 +94,25 @@ def all_assignments(view: View) -> IntArray:
 
 def peak_loads(view: View, assignments: IntArray, layer: int) -> FloatArray:
     """Return [states]: the maximum over GPUs of tokens / speed."""
-    loads = view.profile.loads[layer]
+    loads = view.profile.loads[layer]  # [E] tokens of each expert
     times = [(assignments == gpu) @ loads / speed for gpu, speed in enumerate(view.speed)]
     return np.asarray(np.max(times, axis=0))
 
 
 def satisfy_pins(view: View, assignments: IntArray, layer: int) -> BoolArray:
     """Return [states]: whether every expert is on a GPU that `pin` allows."""
+    # `view.allowed` [layers, G, E] says whether a GPU may hold an expert; `None` without pins.
     if view.allowed is None:
         return np.ones(len(assignments), dtype=bool)
     return np.asarray(view.allowed[layer][assignments, np.arange(view.experts)].all(axis=1))
 
 
 def optimal_cost(view: View) -> float:
-    """Return the minimum of `affinity`, `max_link` or `fan_out`; infinite if infeasible."""
+    """Return the minimum of `affinity`, `max_link` or `fan_out`; infinite if infeasible.
+
+    This verifies the results of the solver `viterbi`, so it shares neither that solver's states,
+    nor its symmetry reduction, nor its cost formulas.
+    """
     assignments = all_assignments(view)
     one_hot = np.eye(view.gpus)[assignments]  # [states, E, G]
 
@@ -138,7 +146,8 @@ def _break_symmetry(view: View, assignments: IntArray) -> IntArray:
     # these [G, G] tables.
     tables = [view.distance]
     if view.fields.objective == "fan_out":
-        # Each level maps a GPU to the part (GPU or node) that is counted. Only sharing one matters.
+        # `fan_out` counts the *parts* that a token reaches: GPUs, and at a second level possibly
+        # nodes. Each level is (cost, part[G]). All that matters is whether two GPUs share a part.
         tables = [part[:, None] == part for _, part in view.fan_out_levels]
     tables.append(np.diag(view.speed))
 
@@ -150,6 +159,7 @@ def _break_symmetry(view: View, assignments: IntArray) -> IntArray:
         if not all((table[swap][:, swap] == table).all() for table in tables):
             continue
 
+        # Swap the two GPUs in the states whose first expert on either of them is on `high`.
         is_on_pair = (assignments == low) | (assignments == high)
         first_expert = is_on_pair.argmax(axis=1, keepdims=True)
         uses_high_first = np.take_along_axis(assignments, first_expert, axis=1) == high
@@ -171,6 +181,7 @@ def _transition_costs(
         arrival_costs = counts.T @ view.distance[assignments]
         return np.tensordot(arrival_costs, next_one_hot, axes=((1, 2), (1, 2)))
 
+    # The objective is `max_link`.
     worst_link = np.zeros((len(assignments), len(next_one_hot)))
     for target in range(view.gpus):
         to_target = counts @ next_one_hot[:, :, target].T  # [E, m] tokens from each expert
@@ -182,7 +193,8 @@ def _transition_costs(
 
 def _fan_outs(view: View, assignments: IntArray, layer: int) -> FloatArray:
     """Return [states]: the GPUs or nodes (*parts*) that a layer's tokens reach, times the cost."""
-    # Tokens that choose the same set of experts are evaluated together.
+    # `records` [tokens, layers, choices] has the experts that each token chooses. Tokens that
+    # choose the same set of experts are evaluated together.
     sorted_choices = np.sort(view.profile.records[:, layer])
     expert_sets, token_counts = np.unique(sorted_choices, axis=0, return_counts=True)
     is_in_set = holdings(expert_sets, view.experts).T.astype(np.float64)  # [E, sets]

@@ -41,14 +41,15 @@ class _Paths(NamedTuple):
     bottleneck: FloatArray
     """The lowest bandwidth along the path."""
     last_link: FloatArray
-    """Index of the link by which the path enters the target, or -1."""
+    """Index of the link by which the path enters the target; -1 at the source or without a path."""
 
 
 def overlay_edges(nodes: int, ends: IntArray, columns: dict[str, FloatArray]) -> dict[str, Any]:
     """Return the `ends`, `cost`, `latency` and `bandwidth` of all connected pairs of workers.
 
-    `columns` has these attributes for the links `ends` (k, 2) of a simple graph. Costs add up along
-    a path, unless all are 1: an exchange then counts as one message.
+    `ends` (k, 2) has the physical links of a simple graph, and `columns` their `cost`, `latency`
+    and `bandwidth`, each (k,). Costs add up along a path. The exception is a cost of 1 on every
+    link, which counts messages: an exchange is then one message, however long its path.
     """
     paths = _best_paths(nodes, ends, columns)
 
@@ -120,11 +121,11 @@ def _break_ties(sources: IntArray, arcs: _Arcs, path_latency: FloatArray) -> _Pa
     Node v of copy c has the number c n + v.
     """
     copies, nodes = path_latency.shape
-    roots = np.arange(copies) * nodes + sources
+    roots = np.arange(copies) * nodes + sources  # Each source, in its own copy.
 
     # Each copy has the arcs on its paths of lowest latency; `arc` is their index in `arcs`.
     copy, arc = np.nonzero(_is_tight(path_latency, arcs.ends, arcs.latency))
-    tight_ends = copy[:, None] * nodes + arcs.ends[arc]
+    tight_ends = copy[:, None] * nodes + arcs.ends[arc]  # (tight arcs of all copies, 2)
 
     # Of these, keep the arcs on the cheapest paths, and then on the paths with the fewest hops.
     distances = []
@@ -143,7 +144,7 @@ def _break_ties(sources: IntArray, arcs: _Arcs, path_latency: FloatArray) -> _Pa
     is_widest = np.minimum(bottleneck[tail], bandwidth) == bottleneck[head]
     link_count = len(arcs.ends) // 2
     last_link = np.full(copies * nodes, -1.0)
-    last_link[head[is_widest]] = arc[is_widest] % link_count
+    last_link[head[is_widest]] = arc[is_widest] % link_count  # Link i has the arcs i and k + i.
 
     return _Paths(
         latency=path_latency,
@@ -192,6 +193,8 @@ def _shortest(
 def _is_tight(distance: FloatArray, arcs: IntArray, weight: FloatArray) -> np.ndarray:
     """Return which arcs are tight, (sources, arcs), given the distances (sources, nodes)."""
     tail, head = distance[:, arcs[:, 0]], distance[:, arcs[:, 1]]
+
+    # Between unreachable nodes the difference is inf - inf, which is NaN and so is not tight.
     with np.errstate(invalid="ignore"):
         is_tight: np.ndarray = np.abs(tail + weight - head) <= TIE_TOLERANCE * head
     return is_tight

@@ -1,9 +1,15 @@
 """The checks of a pipeline plan that depend on its cost model: degrees, GPUs and `search`.
 
-Cost model 2 (`prices_layouts`) covers all kinds of parallelism, and its rules are in
-`search_space.checks`. The per-layer cost model, for measured layers and cost model 1, covers only
-tensor, pipeline and data parallelism. A `Layout` holds the degrees of a stage, and a `Place` its
-GPUs.
+`view.costs.prices_layouts` says which of two cost models applies:
+
+- If true, costs are derived from the shape of a `model`, for all kinds of parallelism. Users know
+  this as `cost_model: 2`.
+- Otherwise each layer has its own costs, which are measured or come from `cost_model: 1`. This
+  *per-layer* model covers only tensor, pipeline and data parallelism.
+
+A `Layout` holds the degrees of a stage, and a `Place` its GPUs. Each of a place's `parts` is some
+replicas on consecutive GPUs of one cluster, from GPU number `first` on. `search` is the section of
+the input that restricts the plans.
 """
 
 from collections.abc import Iterator
@@ -25,9 +31,9 @@ from planner.models.heterogeneous_training.view import View
 def degree_violations(view: View, layouts: list[Layout]) -> list[Violation]:
     """Return why no framework can run the degrees of a plan."""
     if not view.costs.prices_layouts:
-        return []
+        return []  # `stage_errors` checks the degrees under the per-layer model.
 
-    # Several stages may break the same rule, which is then reported once.
+    # Several stages may break the same rule, which is then reported once. `where` is its text.
     violation_by_text = {}
     for layout in dict.fromkeys(layouts):
         for violation in impossible(view, layout):
@@ -52,6 +58,8 @@ def _per_layer_stage_errors(
     view: View, plan: PipelinePlan, index: int, place: Place
 ) -> Iterator[str | None]:
     """Yield `stage_errors` under the per-layer cost model."""
+    # The per-layer model needs each of these degrees to be 1, and a `sharding` that is no kind of
+    # FSDP.
     uncovered_degrees = plan.context, plan.expert, plan.expert_tensor, plan.shard_group or 1
     if plan.sharding in FSDP or max(uncovered_degrees) > 1:
         yield "context and expert parallelism and FSDP need a `model`, and cost model 2"
@@ -65,6 +73,7 @@ def _per_layer_stage_errors(
 
 def _replica_error(plan: PipelinePlan, index: int, place: Place) -> str | None:
     """Return an error if the hosts of a stage do not add up to the plan's replicas."""
+    # A replica here is one tensor group, so each context-parallel rank counts as one.
     if sum(part.replicas for part in place.parts) != plan.data * plan.context:
         return f"stage {index} does not have {plan.data} replicas"
     return None
@@ -78,7 +87,8 @@ def search_violations(iteration: Iteration) -> Iterator[Violation]:
         yield from unsupported(view, iteration.layouts)
         return
 
-    # The per-layer cost model only knows whether the optimizer state is sharded.
+    # The per-layer cost model only knows whether the optimizer state is sharded. `view.shardings`
+    # lists which of `False` and `True` the search allows.
     is_sharded = iteration.plan.effective_sharding != "none"
     if is_sharded not in view.shardings:
         where = f"{is_sharded} is not allowed by `search`"

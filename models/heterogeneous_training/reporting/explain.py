@@ -1,7 +1,10 @@
 """The explanation of a training plan: its bottlenecks, and what faster links would save.
 
 `explain` words them for the user, and `report` gives their numbers. `REASONS` documents each code,
-with its meaning and an example.
+with its meaning and an example. A reason's `constraint` is the input field that it concerns.
+
+An `Iteration` simulates one training step of a pipeline plan. It has the step's `time`, and the
+number of micro-batches in `batches`. A *trunk* is a link between two clusters.
 """
 
 from collections.abc import Iterator
@@ -47,7 +50,11 @@ NOTABLE_SAVING = 0.001
 
 
 def report(instance: HeterogeneousTraining, plan: AnyPlan) -> dict[str, Any]:
-    """Return sensitivity, robustness and the load of each boundary, for `plan-json`."""
+    """Return sensitivity, robustness and the load of each boundary, for the export `plan-json`.
+
+    The result is empty unless the plan is a pipeline that can be timed. A transfer at a stage
+    boundary occupies its link for `busy` seconds, and arrives after a further `delay`.
+    """
     if not isinstance(plan, PipelinePlan) or evaluate(instance, plan).objective.value is None:
         return {}
     iteration = Iteration(instance.view, plan)
@@ -75,6 +82,7 @@ def explain(
         return list(_pipeline_reasons(instance, plan))
 
     if isinstance(plan, GraphPlan):
+        # The plan divides a computation graph into stages. Both arrays are by stage.
         assert instance.graph is not None
         seconds, memory = stage_loads(instance.graph, plan)
         slowest = int(np.argmax(seconds))
@@ -82,6 +90,8 @@ def explain(
         constraint = "graph"
         message = f"The stage takes {_time(seconds[slowest])} and uses {used} per device."
     else:
+        # The plan arranges devices from scattered regions in a grid of stages and replicas. `sync`
+        # has the seconds of each stage's gradient exchange, and `send` those of each boundary.
         assert instance.scattered is not None
         sync, send = stage_seconds(instance.scattered, plan)
         slowest = int(sync.argmax())
@@ -110,7 +120,8 @@ def _pipeline_reasons(instance: HeterogeneousTraining, plan: PipelinePlan) -> It
 
 def _uplink_time(instance: HeterogeneousTraining, iteration: Iteration) -> Iterator[Reason]:
     """Yield how much longer the plan takes than on non-blocking fabrics, if it does."""
-    non_blocking = [pool.model_copy(update={"switches": {}}) for pool in instance.clusters]
+    # A cluster's `switches` lists only the oversubscribed ones.
+    non_blocking = [cluster.model_copy(update={"switches": {}}) for cluster in instance.clusters]
     view = instance.view.with_fields(clusters=non_blocking)
     added = iteration.time - Iteration(view, iteration.plan).time
 
@@ -127,6 +138,8 @@ def _uplink_time(instance: HeterogeneousTraining, iteration: Iteration) -> Itera
 def _slowest_stage(iteration: Iteration) -> Reason:
     """Return for what share of the step the stage with the most work is busy."""
     stages = iteration.stages
+
+    # A stage's `work` is the seconds of both passes of one micro-batch.
     index = max(range(len(stages)), key=lambda index: stages[index].work)
     busy = stages[index].work * iteration.batches / iteration.time if iteration.time else 0.0
 
@@ -145,13 +158,13 @@ def _fullest_stage(iteration: Iteration) -> Iterator[Reason]:
     if not stage.memory:
         return
 
-    # `headroom` is reserved for uneven routing to experts. Unlike `memory_limit`, `whole_limit`
-    # still includes it.
+    # A GPU may allocate `whole_limit` bytes. Of these, `headroom` is set aside for uneven routing
+    # to experts, and `memory_limit` is the rest.
     spare = readable(max(stage.whole_limit - stage.memory, 0), MEMORY)
     limit = readable(stage.whole_limit, MEMORY)
     field = iteration.binding_memory_limit(index)
     message = f"Each GPU has {spare} left of the {limit} that it may allocate"
-    if field == "limits.reserved":
+    if field == "limits.reserved":  # PyTorch reserves more memory than it allocates.
         message += ", above which its reserved memory would not fit"
     message += "."
     if stage.headroom:
@@ -168,6 +181,8 @@ def _stage_name(iteration: Iteration, index: int) -> str:
 
 def _faster_links(instance: HeterogeneousTraining, iteration: Iteration) -> Iterator[Reason]:
     """Yield what each link would save at twice its rate, the largest saving first."""
+    # `links` has the NICs and trunks, by the path of the input field with their rate. A group is
+    # either one link, named by its path, or all NICs of a fabric, under a name that is no path.
     links = rated_links(instance)
     savings = {}
     for name, paths in link_groups(instance).items():
@@ -186,6 +201,9 @@ def _faster_links(instance: HeterogeneousTraining, iteration: Iteration) -> Iter
 
 
 def _under_noise(instance: HeterogeneousTraining, plan: PipelinePlan) -> Reason:
+    """Return the range of the step time under random errors in GPU speeds and link rates."""
+    # `p5` and `p95` are percentiles of the time. A *regret* is the share by which the plan is
+    # slower than the same stages with their layers rebalanced for the changed speeds.
     noisy = robustness(instance, plan)
     message = (
         f"If each is off by up to {100 * NOISE:g} %, a step takes {_time(noisy['p5'])} to "

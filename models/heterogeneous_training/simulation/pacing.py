@@ -3,6 +3,10 @@
 A link between clusters *paces* the pipeline if it needs longer to transfer a micro-batch than the
 stages at its ends need to compute one. This module finds such links, the nodes at their ends, and
 the iteration time that would remain if the sends took no time.
+
+An `Iteration` has the GPUs of each stage in `places`, and the transfers between consecutive chunks
+of layers in `boundaries`. With interleaving, a stage has several chunks, and otherwise one. A
+transfer occupies its link for `busy` seconds, and arrives after a further `delay`.
 """
 
 from collections.abc import Iterator
@@ -14,9 +18,10 @@ from planner.models.heterogeneous_training.simulation.iteration import Iteration
 from planner.models.heterogeneous_training.view import View
 
 _MIN_STEP_SHARE = 1 / 3
-"""The share of the step time for which a pacing link must be sending. At worst, a stage between two
-pacing links waits for one, computes, and waits for the other. Its computation is no longer than
-either wait, so the slower link takes at least a third of the total.
+"""The share of the step time for which the slowest pacing link must be sending to be reported.
+
+At worst, a stage receives for r seconds, computes for c and sends for s, without any overlap. If
+both links pace it, then c <= r and c <= s, and so max(r, s) >= (r + c + s) / 3.
 """
 _TIE = 0.02
 """A link is reported with the slowest one if it is faster by at most this share; a tuning value."""
@@ -49,6 +54,8 @@ def _crossings(iteration: Iteration) -> Iterator[_Crossing]:
 
     for stage in range(sending_stages):
         next_stage = (stage + 1) % len(places)
+        # `facing` pairs the replicas that send to each other, in parts that each lie in one
+        # cluster.
         for senders, receivers in facing(places[stage], places[next_stage]):
             if senders.cluster != receivers.cluster:
                 yield _Crossing(stage, next_stage, senders, receivers)
@@ -88,9 +95,10 @@ def pacing_links(iteration: Iteration, step_time: float) -> list[PacingLink]:
         # With interleaving, a micro-batch passes the boundary once for each chunk.
         transfers = iteration.boundaries[stage :: len(stages)]
         seconds = sum(transfer.busy for transfer in transfers)
-        if blocks_sends:  # Both stages then also wait for the latency.
+        if blocks_sends:  # Both stages wait until a send has ended, so its delay counts too.
             seconds += sum(transfer.delay for transfer in transfers)
 
+        # A stage's `work` is the seconds of both passes of one micro-batch.
         if seconds >= max(stages[stage].work, stages[next_stage].work):
             sender = view.clusters[senders.cluster].name
             receiver = view.clusters[receivers.cluster].name
