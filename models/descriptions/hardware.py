@@ -1,9 +1,11 @@
 """The input records of GPUs and calibrations, and the look-up of hardware by name.
 
 A user can write a name such as `H100-80G` in place of a specification. `look_up` finds its values
-in the catalog (`hardware.toml`, `calibrations.toml`). An `edition` selects the current catalog or
-the frozen one that old results read. A `Calibration` holds the constants of the cost model: how far
-real software stays below a GPU's data sheet.
+in the catalog (`hardware.toml`, `calibrations.toml`). A `Calibration` holds the constants of the
+cost model: how far real software stays below a GPU's data sheet.
+
+An `edition` selects the current catalog or a frozen copy. Old results that store only names read
+the frozen copy, since a corrected data sheet would make their verification fail.
 """
 
 from collections.abc import Mapping
@@ -115,7 +117,8 @@ def named(section: Section, record: type[Record]) -> BeforeValidator:
         entry = look_up(section, value["base"], example=example)
         overrides = {field: given for field, given in value.items() if field != "base"}
         if "link_bandwidth" in overrides and entry.get("link") in LINK_LIMITS:
-            # The notes on these links ask the user for a measurement, so this is taken to be one.
+            # For PCIe and meshes, the catalog's bandwidth is only an upper limit, and users are
+            # asked to measure it. A value of their own is therefore taken to be a measurement.
             entry["link"] = "measured"
 
         inherited = {field: entry[field] for field in entry if field in record.model_fields}
@@ -153,9 +156,10 @@ class Gpu(Record):
     """Bandwidth to the other GPUs of the node, per direction. Required if a node has several
     GPUs."""
     link: LinkKind = "switch"
-    """How these GPUs are connected. With `mesh`, a group of j of a node's n GPUs reaches
-    (j - 1) / (n - 1) of `link_bandwidth`; with `pcie` it is the line rate, an upper limit. With
-    `measured` it is the bus bandwidth of nccl-tests, and the default `link_efficiency` is 1."""
+    """How the GPUs of a node are connected. With `mesh`, a group of j of a node's n GPUs reaches
+    (j - 1) / (n - 1) of `link_bandwidth`. With `pcie`, `link_bandwidth` is the line rate, an upper
+    limit. With `measured`, it is the bus bandwidth of nccl-tests, and the default `link_efficiency`
+    is 1."""
     package: Package | None = None
     """If the GPU is one die of a package: a group inside the package gets its bandwidth."""
 
@@ -192,7 +196,7 @@ class Calibration(Record):
     send_time: Duration = 0.0
     """Delay between pipeline stages in addition to the wire time, per GB that a GPU sends."""
 
-    # These refine the terms above, so their defaults change nothing.
+    # These refine the terms above. The *exposed* part of a transfer is not hidden by computation.
     attention_speed: Factor = 1.0
     """FlashAttention throughput as a fraction of GEMM throughput."""
     attention_keys: Constant = 0.0
@@ -231,7 +235,7 @@ class Calibration(Record):
     nvfp4_efficiency: Efficiency | None = None
     """The same for `nvfp4` and `peak_4bit`."""
     cast_bytes: Constant | None = None
-    """Addition to `inner_bytes` in these precisions."""
+    """Addition to `inner_bytes` in `fp8`, `mxfp8` and `nvfp4`."""
     tensor_exposed: Share | None = None
     """Exposed fraction of overlapped tensor-parallel communication."""
     context_exposed: Share | None = None
@@ -243,7 +247,7 @@ class Calibration(Record):
     context_time: Duration | None = None
     """Fixed time per step of the context-parallel ring."""
     context_launch: Duration | None = None
-    """Addition to `launch_time` per such step."""
+    """Addition to `launch_time` per step of the context-parallel ring."""
     expert_efficiency: Efficiency | None = None
     """Throughput of the grouped GEMMs of routed experts, as a fraction of dense GEMM throughput."""
     expert_weight_bytes: Constant | None = None
@@ -263,9 +267,10 @@ class Calibration(Record):
     partial_graph_launch: Share | None = None
     """Fraction of the launch time that remains with `cuda_graphs: partial`."""
     handoff_time: Duration | None = None
-    """Fixed time per pass of a pipeline chunk; 0 if other constants are given without it."""
+    """Fixed time per pass of a pipeline chunk. In a calibration that gives other constants but not
+    this one, it is 0 instead of the shipped value."""
     logit_memory: Constant | None = None
-    """Memory of the loss computation per logit."""
+    """Bytes of memory that the loss computation takes per logit."""
     reserved_share: Constant | None = None
     """Memory that PyTorch reserves beyond the allocated memory, as a fraction of it."""
     reserved_size: AnySize | None = None
@@ -290,7 +295,10 @@ IDEAL_MECHANISMS: dict[str, float] = {
     for name in CONSTANTS
     if Calibration.model_fields[name].default is None
 } | {"logit_memory": 2.0}
-"""For the optional constants of a calibration, the values of software without any overhead."""
+"""For the optional constants of a calibration, the values of software without any overhead.
+
+Efficiencies are 1 and overheads are 0, except that a 16-bit logit still takes its 2 bytes.
+"""
 
 
 def default_calibration(

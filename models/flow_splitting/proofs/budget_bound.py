@@ -1,6 +1,7 @@
 """Lower bound on the time of a step that the subflow (queue pair) budgets imply.
 
-A budget limits the subflows of each flow, of each sending host, or of the whole step; these are the
+A step is a set of concurrent flows, each of which may be split into subflows on different routes. A
+budget limits the subflows of each flow, of each sending host, or of the whole step; these are the
 budget's owners. Every flow needs one subflow, so only the extra ones, beyond its first, are scarce.
 
 The starting point is the degree bound, the largest traffic / total link rate of a NIC, leaf or pair
@@ -8,8 +9,8 @@ of leaves. Two arguments raise it:
 
 1. A flow with p subflows uses at best the p fastest links of a tier, which is one direction of one
    layer of the fabric, such as the leaves' uplinks.
-2. A time is infeasible if reaching it needs more extra subflows than the budgets allow (see
-   `proofs.subflow_count`). Bisection finds the longest such time.
+2. A time is infeasible if reaching it needs more extra subflows than the budgets allow.
+   Bisection finds the longest such time.
 
 `lower(x, n)` rounds x down by the error of n floating-point operations.
 """
@@ -36,7 +37,7 @@ def budget_bound(view: View, step: Step) -> float:
     assert view.fabric is not None
     routes = Routes(view.fabric, step.flows)
     bound = degree_bound(view, step)
-    if not len(routes.routed):
+    if not len(routes.routed):  # `routed` lists the flows that use any link.
         return bound
 
     # Limit the extra subflows of each flow, and those of all flows together. Even without a budget,
@@ -46,7 +47,7 @@ def budget_bound(view: View, step: Step) -> float:
     for _, owner, allowed_extra in budgets(view.limits, step.flows):
         # The arrays are owner[flow] and allowed_extra[owner]. One flow may use the whole allowance.
         max_extra = np.minimum(max_extra, allowed_extra[owner])
-        routed_owners = np.unique(owner[routes.routed])  # Those with a flow that uses a link.
+        routed_owners = np.unique(owner[routes.routed])
         max_total = min(max_total, allowed_extra[routed_owners].sum())
 
     # First argument: a flow needs at least its size / the total rate of the links that it can use.
@@ -57,7 +58,7 @@ def budget_bound(view: View, step: Step) -> float:
         descending = np.sort(link_rates)[:, ::-1]
         top_rates = descending.cumsum(axis=1)  # [end, k]: the total of the k + 1 fastest links.
         extra_links = np.minimum(max_extra, links_per_end - 1)  # [flow]: links beyond its first.
-        flow_rate = top_rates[end, extra_links]
+        flow_rate = top_rates[end, extra_links]  # [flow]; meaningless where `end` is -1.
 
         uses_tier = (end >= 0) & (flow_rate > 0)
         time = float((step.flows.size[uses_tier] / flow_rate[uses_tier]).max(initial=0.0))
@@ -82,7 +83,8 @@ def _bisect_time(
         for tier_groups in groups:
             needed = 0
             for group, multiplicity in tier_groups:
-                # With too many groups, a weaker count replaces the exact dynamic program.
+                # `extra` is a lower bound on the extra subflows with which the group ends within
+                # `time`. With too many groups, a weaker count replaces the exact dynamic program.
                 extra = extra_subflows(group, time, exact=len(tier_groups) <= MAX_EXACT_GROUPS)
                 needed += multiplicity * extra
                 # The group has `count` flows. The groups of one tier have no flow in common, so
@@ -91,6 +93,7 @@ def _bisect_time(
                     return True
         return False
 
+    # A bound of 0 could not be raised by the doubling below.
     if not bound or not is_infeasible(bound * (1 + MIN_GAIN)):
         return bound
 

@@ -1,8 +1,9 @@
 """The test of whether a demand would be served if it were the only demand in the network.
 
-`is_served` builds an instance that contains only this demand, possibly with other targets or
-settings, and looks for any way to serve it. The instance's mode decides what counts: standing
-reservations, or a protocol that a timetable repeats once per period.
+`is_served` builds an instance that contains only this demand, possibly with another rate or
+fidelity (its *targets*) or other settings, and looks for any way to serve it (a *candidate*). The
+instance's mode decides what counts: standing reservations of qubits along a route, or a protocol
+that a timetable repeats once per period.
 
 An instance is *fitted* if the time that a link spends on generating a pair is adapted to each
 demand's period. Instances are immutable: `_with_fields` and `_with_chosen` return changed copies.
@@ -45,11 +46,11 @@ def is_served(view: View, demand: DemandSpec, instance: Fields, targets: Targets
     """
     alone = instance._with_fields(workload=_single_demand(view, demand, targets))
     uses_reservations = instance.mode == "reservations"
-    has_free_period = not alone.limits.periods
+    has_free_period = not alone.limits.periods  # This field fixes each demand's period, in slots.
     if not uses_reservations and alone._is_fitted and has_free_period:
         return _is_served_when_fitted(instance, alone)
 
-    # The loader would refuse a rate whose period exceeds `MAX_PERIOD`.
+    # A rate's period is 1 / (rate * slot) slots, and input beyond `MAX_PERIOD` would be refused.
     if targets.rate * alone.hardware.slot * MAX_PERIOD < 1:
         return False
 
@@ -58,7 +59,8 @@ def is_served(view: View, demand: DemandSpec, instance: Fields, targets: Targets
     if uses_reservations:
         return bool(candidates_of(alone_view, 0))
     if alone_view.counts_pairs and has_free_period:
-        # A rate of delivered pairs does not fix the period, so a protocol in any period will do.
+        # The rate counts delivered pairs, not runs of the protocol, so it does not fix the period.
+        # `reference_for` returns a protocol that serves the demand in some period, if there is one.
         any_protocol = reference_for(alone_view, alone_view.demands[0], alone.protocols)
         return any_protocol is not None
     return bool(alone_view.candidates_of(0))
@@ -66,14 +68,14 @@ def is_served(view: View, demand: DemandSpec, instance: Fields, targets: Targets
 
 def _single_demand(view: View, demand: DemandSpec, targets: Targets) -> Demands:
     """Return the workload of just this demand, with other targets."""
-    source, target, _ = demand.ends_and_fidelity
+    source, destination, _ = demand.ends_and_fidelity
     guarantee: dict[str, Any] = {
         "window": demand.request.window,
         "confidence": demand.request.confidence,
     }
     entry = Demand.model_construct(
         source=view.network.names[source],
-        target=view.network.names[target],
+        target=view.network.names[destination],
         rate=targets.rate,
         min_fidelity=targets.fidelity,
         **guarantee,
@@ -83,7 +85,8 @@ def _single_demand(view: View, demand: DemandSpec, targets: Targets) -> Demands:
 
 def _is_served_when_fitted(instance: Fields, alone: Fields) -> bool:
     """Return whether a fitted timetable serves the one demand of `alone` in any period."""
-    # `fine_slot` is a shorter slot that the planner may try. Its default depends on the workload.
+    # `fine_slot` is the slot length of fitted timetables. If the user has left the slot to the
+    # planner, it is a default that depends on the workload, so it is derived again for `alone`.
     fine_slot = instance.hardware.fine_slot
     if has_free_slot(instance):
         fine_slot = derived_slot(alone, FINE_RESOLUTION)
@@ -91,7 +94,10 @@ def _is_served_when_fitted(instance: Fields, alone: Fields) -> bool:
 
 
 def without_chosen_periods(view: View, demand: DemandSpec) -> Fields:
-    """Return the view's instance, which keeps the demand's period only if the user has given it."""
+    """Return the view's instance, which keeps the demand's period only if the user has given it.
+
+    The planner stores the periods that it chooses in `limits.periods` too; those are dropped.
+    """
     is_given = view.instance.limits.periods and view.instance._is_written("limits.periods")
     return view.instance._with_chosen("limits", periods=(demand.period,) if is_given else None)
 

@@ -5,8 +5,10 @@ of its traffic to *added paths*. The master LP (`PathMaster`) minimises the high
 an arc on the paths known so far.
 
 `PathGeneration` alternates between solving that LP and pricing. Pricing finds shortest paths with
-the duals of the arcs as lengths. Those lengths also prove the lower bound
-u >= sum(amount * distance) / sum(length * rate).
+the duals of the arcs as lengths. Let commodity k have the traffic amount_k and the shortest
+distance distance_k, and let arc a have the capacity rate_a. The lengths then prove the lower bound
+
+    u >= (sum over k of amount_k distance_k) / (sum over a of length_a rate_a).
 """
 
 from collections.abc import Iterator
@@ -58,7 +60,7 @@ class PathGeneration:
 
     @property
     def gap(self) -> float:
-        """The relative gap between the master's value and the bound."""
+        """The relative gap between the master's value, its present u, and the bound."""
         return self.master.value / self.bound - 1
 
     def rounds(self, run: Run, gap: float = CLOSED_GAP) -> Iterator[None]:
@@ -73,6 +75,7 @@ class PathGeneration:
                 return
 
             has_new_paths = self._price()
+            # `is_solved` says that the duals are those of the LP on all paths so far, not a guess.
             if not has_new_paths and self.master.is_solved and self.master.is_vertex:
                 return
 
@@ -90,7 +93,9 @@ class PathGeneration:
     def _price(self) -> bool:
         """Add the paths with the most negative reduced cost; return whether any is new."""
         length = self.master.length
-        if not length.any():  # All duals are zero only if u rests on its own lower limit.
+
+        # The LP has the known bound as a lower limit on u. All duals are zero only if u meets it.
+        if not length.any():
             return False
 
         distance, trees = self._shortest_paths(length)
@@ -110,8 +115,9 @@ class PathGeneration:
     def _gains(self, distance: FloatArray) -> FloatArray:
         """Return the negated reduced cost of each commodity's shortest path.
 
-        A path improves the LP if it saves more length over the first path than the dual of the
-        commodity's row, which is the saving that its paths so far achieve.
+        The LP limits the shares on a commodity's added paths to a sum of 1. The dual of that row,
+        `commodity_dual`, is the length that these paths save over the first path. A new path
+        improves the LP if it saves more.
         """
         master = self.master
         commodities = self._commodities
@@ -124,7 +130,7 @@ class PathGeneration:
 
     def _add_shortest_paths(self, improvable: IntArray, gain: FloatArray, trees: Trees) -> bool:
         """Add the shortest paths of the commodities that gain most; return whether any is new."""
-        cell = self._commodities.cell
+        cell = self._commodities.cell  # By commodity: its flat index of [source, target].
         hash_by_cell = trees.lengths(self._arc_hash)
         keys = _path_keys(improvable, hash_by_cell[cell[improvable]])
         is_new = ~np.isin(keys, self._known_keys)
@@ -165,6 +171,7 @@ class PathGeneration:
 
     def _on_overloaded_arcs(self, rate: FloatArray) -> IntArray:
         """Return the commodities whose first path has an arc with a utilisation above the bound."""
+        # `first_load` is each arc's traffic if all commodities stay on their first paths.
         is_overloaded = self.master.first_load > self.bound * (1 + CLOSED_GAP) * rate
         # With the length 1 on these arcs and 0 elsewhere, the length of a path counts them.
         overloaded_arc_count = self._commodities.first_paths.lengths(is_overloaded.astype(float))
@@ -175,7 +182,8 @@ def _minimum_hop_paths(
     clos: Clos, commodities: Commodities, chosen: IntArray
 ) -> tuple[IntArray, IntArray]:
     """Return the commodity and the number in `clos` of each minimum-hop path of the `chosen`."""
-    # `clos` lists its paths by pair of switches. A commodity has the pair of any of its flows.
+    # `clos` lists its paths by pair of switches. `of_flow` has each flow's commodity, and
+    # `clos.pair` its pair, which is the same for all flows of a commodity.
     pair_of_commodity = np.zeros(len(commodities.amount), np.int64)
     pair_of_commodity[commodities.of_flow] = clos.pair
     pair = pair_of_commodity[chosen]

@@ -10,7 +10,8 @@ A certificate is a dual solution from which a bound is recomputed without a solv
 2. The duals of the budgets bound that function. This needs each edge's *dual cost*, which is its
    use of the budgets weighted by their duals, to reach its coefficient.
 
-Each objective has its own kind of certificate, and a function below that builds it.
+Each objective has its own kind of certificate, and a function below that builds it with the
+placeholder `value=0.0` for the bound. The graph has m edges; a `usable` one may have a rate.
 """
 
 from typing import Any, TypeVar
@@ -75,7 +76,8 @@ def certificate(
 ) -> Proof | None:
     """Return the certificate of an iterate with its bound as `value`; `None` if it proves none.
 
-    `sets` are the odd sets of nodes whose matching constraints the model has.
+    `sets` are the odd sets of nodes whose matching constraints the model has. A `DualCertificate`
+    is any certificate with duals of the budgets.
     """
     proof = _dual_solution(view, model, z, sets)
     if sets and isinstance(proof, DualCertificate):
@@ -87,7 +89,10 @@ def _dual_solution(
     view: NetworkView, model: RateModel, z: FloatArray, sets: tuple[IntArray, ...]
 ) -> Proof | None:
     """Return the certificate of the objective's kind, with its `value` not yet computed."""
-    # The constraints that the model has tell which objective it expresses.
+    # The model's constraints tell which objective it expresses; those that it lacks are `None`.
+    # `eigenvalue` limits lambda_2, the Laplacian's second smallest eigenvalue, `min_eigenvalue` the
+    # smallest one of a mixing matrix, `trace` the total effective resistance, and `resistance`
+    # that of each edge.
     if model.min_eigenvalue is not None and model.eigenvalue is not None:
         return _radius_certificate(model, model.eigenvalue, model.min_eigenvalue)
     if model.trace is not None:
@@ -106,7 +111,7 @@ def _connectivity_certificate(
     coefficient is the squared distance between the points of its ends, called its *stretch*.
     """
     assert model.eigenvalue is not None
-    points = gram_factor(model.eigenvalue.dual)
+    points = gram_factor(model.eigenvalue.dual)  # [node, coordinate]
     duals = _budget_duals(view, model, sets, 1.0)
     return EmbeddingCertificate(value=0.0, points=points, **duals)
 
@@ -170,8 +175,10 @@ def _best_beta(
 ) -> float | None:
     """Return the beta with the tightest bound on `fewest_messages`; `None` if there is no bound.
 
-    The bound is inversely proportional to the largest (stretch / beta + beta sensitivity) / cost of
-    any edge, so that is minimised.
+    Let edge e have the stretch a_e, the sensitivity s_e and the cost c_e per exchange. The lower
+    bound on the messages is inversely proportional to the following, which beta minimises:
+
+        max over e of (a_e / beta + beta s_e) / c_e.
     """
     terms = unscaled_terms(view, points, theta, reference)
     if terms is None:
@@ -212,6 +219,7 @@ def _radius_certificate(
     threshold = RANK_TOLERANCE * float(np.abs(values).max())
     positive, negative = values > threshold, values < -threshold
 
+    # Only a Markov chain has budgets here: the weights at each node sum to at most 1.
     node_dual = np.zeros(0)
     if model.budgets is not None:
         node_dual = np.array(model.budgets.dual)
@@ -234,6 +242,7 @@ def _with_saturated_sets(view: NetworkView, proof: P, sets: tuple[IntArray, ...]
         return proof
 
     for nodes in sets:
+        # An edge's load, its rate times the duration of an exchange, is the share of time in use.
         is_inside = np.isin(view.ends, nodes).all(axis=1)
         min_load = view.duration @ (view.min_rate * is_inside)
         capacity = (len(nodes) - 1) / 2
@@ -242,6 +251,7 @@ def _with_saturated_sets(view: NetworkView, proof: P, sets: tuple[IntArray, ...]
             continue
 
         # Take the smallest dual with which the dual costs cover the coefficients within the set.
+        # The set's dual adds itself times the duration to the dual cost of each of these edges.
         dual_cost, _ = dual_terms(view, duals)
         deficit = (coefficient - dual_cost) / view.duration
         multiplier = float(deficit[is_inside & view.usable].max(initial=0.0))
