@@ -1,8 +1,9 @@
 """Reads the solution of a model that a user solved: from its variables, a solver or a mapping.
 
 There is one reader for each modelling library: PuLP, CVXPY and CP-SAT. It takes the model and the
-`solution` that the user passed to `Formulation.plan`, and returns one flat array of values. Missing
-or invalid values raise an `InputError` with the code `solution-invalid`.
+`solution` that the user passed to `Formulation.plan`, the method that turns a solved model into a
+plan. It returns one flat array of values. Missing or invalid values raise an `InputError` with the
+code `solution-invalid`.
 """
 
 import math
@@ -21,10 +22,14 @@ INPUT_ERRORS = {
         "Solve the model first, and check the solver's status.",
     ),
 }
+"""For each error code of this module: its meaning, an example and the fix."""
 
 ONE = "one"
-"""The name of a fixed variable in some exported files. Its value is the factor by which the file
-has scaled all other variables."""
+"""The name of a variable that stands for the constant 1 in some exported model files.
+
+Such a file may scale all variables to suit a solver's tolerances. The value of this one is then the
+factor, by which the others must be divided.
+"""
 TOLERANCE = 1e-4
 """Relative violation that is taken for rounding: solution files may have only six digits."""
 _SOLVE_FIRST = "Solve the model first, and check that the solver's status reports a solution."
@@ -66,6 +71,7 @@ def _check_pulp_feasibility(problem: Any, variables: list[Any]) -> None:
             raise _invalid(f"`{variable.name}` cannot be {value:g}", _WRONG_VALUES)
 
     for row in problem.constraints():
+        # The tolerance of a row is relative to its largest term.
         terms = [abs(coefficient * variable.varValue) for variable, coefficient in row.items()]
         if not row.valid(TOLERANCE * max([1.0, *terms])):
             raise _invalid(f"the values violate `{row.name or str(row)[:200]}`", _WRONG_VALUES)
@@ -122,7 +128,11 @@ def cpsat_values(model: Any, solution: Any) -> FloatArray:
 
 
 def _by_name(solution: Any, names: list[str]) -> FloatArray:
-    """Return a value per name. Solution files omit zeros, and may list the user's own variables."""
+    """Return the value of each of `names` in a mapping.
+
+    A missing name gets 0, since solution files omit zeros. Further names are ignored, since the
+    user may have added variables to the model.
+    """
     _check_names(solution, names)
 
     values = np.zeros(len(names))

@@ -1,6 +1,8 @@
 """LP duality bound on a linear function of the edge rates, subject to the budget constraints.
 
-The network has n nodes and m edges. Its budget constraints A rate <= b limit:
+The network has n nodes and m edges, whose nodes are `view.ends` (m, 2). An edge's rate counts its
+exchanges per unit of time, and each exchange has a `cost` and a `duration`. The budget constraints
+A rate <= b limit the following; in the view, a limit that does not apply is `None`:
 
 - the total cost of all exchanges;
 - each node's concurrency, the sum of rate * duration over its edges;
@@ -8,9 +10,9 @@ The network has n nodes and m edges. Its budget constraints A rate <= b limit:
 - the concurrent exchanges within an odd set S of nodes, to (|S| - 1) / 2 in rounds of matchings;
 - the number of selected edges, relaxed to the sum of rate / max_rate.
 
-For duals y >= 0, c^T rate <= b^T y + (c - A^T y)^T rate. Here A^T y is the dual cost of each edge,
-and c - A^T y its reduced cost. The last term is maximised edge by edge between the minimum and
-maximum rate.
+For coefficients c and duals y >= 0, c^T rate <= b^T y + (c - A^T y)^T rate. Here A^T y is the dual
+cost of each edge, c - A^T y its reduced cost, and b^T y the dual value. The last term is maximised
+edge by edge between the minimum and maximum rate.
 """
 
 from dataclasses import dataclass
@@ -77,9 +79,9 @@ def _flush_to_zero(dual: float | FloatArray) -> float | FloatArray:
 def linear_bound(view: NetworkView, coefficient: FloatArray, duals: BudgetDuals) -> float | None:
     """Return an upper bound on sum_e coefficient_e rate_e over all feasible rates.
 
-    An edge without a maximum rate must not have a positive reduced cost. Dual feasibility is
-    restored in up to four ways: by raising the node, total or clock duals, or by scaling all duals.
-    The tightest result is returned, or `None` if no repair applies.
+    On an edge without a maximum rate, a positive reduced cost (a *deficit*) would make the bound
+    infinite. Deficits are repaired in up to four ways: by raising the node, total or clock duals,
+    or by scaling all duals. The tightest result is returned, or `None` if no repair applies.
     """
     # Multiplying by 1 sets negative and negligible duals to zero.
     dual_cost, dual_value = dual_terms(view, duals.times(1.0))
@@ -129,7 +131,7 @@ def _tighter_end(view: NetworkView, concurrency: FloatArray) -> IntArray:
     the part that the minimum rates use. The end with less slack thus weakens the bound less.
     """
     busy = node_sums(view.nodes, view.ends, view.min_rate * view.duration)
-    slack = (concurrency - busy)[view.ends]
+    slack = (concurrency - busy)[view.ends]  # [edge, end]
     return np.where(slack[:, 1] < slack[:, 0], view.ends[:, 1], view.ends[:, 0])
 
 
@@ -164,11 +166,13 @@ def dual_terms(view: NetworkView, duals: BudgetDuals) -> tuple[FloatArray, float
         dual_value += float(view.clock @ duals.clock)
 
     if view.nic_time is not None and duals.nic is not None:
+        # An exchange fills the NIC of each end for `nic_time`[node], and a utilisation is at most
+        # 1.
         dual_cost = dual_cost + (view.nic_time * duals.nic)[view.ends].sum(axis=1)
         dual_value += float(duals.nic.sum())
 
     if view.max_edges is not None:
-        # Only edges without a minimum rate count towards the limit.
+        # The limit counts the edges that may have a rate (`usable`) but need not have one.
         is_optional = (view.min_rate <= 0) & view.usable
         edge_dual = np.where(is_optional, duals.count, 0.0)
         dual_cost = dual_cost + edge_dual / np.where(is_optional, view.max_rate, 1.0)

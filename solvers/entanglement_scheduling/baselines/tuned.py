@@ -5,7 +5,11 @@ period. These choices need not suit EDF, so a fair comparison takes the best EDF
 
 1. the planner's periods;
 2. one period that all demands share;
-3. generations of one length, as in the published pipeline, if there are few demands.
+3. generations of one length, if there are few demands. This is the *published* pipeline, of
+   Skrzypczyk and Wehner (arXiv 2111.13124).
+
+A *generation* is the time for which a link attempts to create an entangled pair. `view.instance` is
+the input together with the slot length and the periods that the planner chose.
 """
 
 from typing import NamedTuple, cast
@@ -36,23 +40,30 @@ class TimedPlan(NamedTuple):
 def may_choose_periods(instance: EntanglementScheduling) -> bool:
     """Return whether the planner chose the periods, so that the baseline may choose its own."""
     view = instance.view
-    # The generations must be fitted, so that they can follow other periods. EDF cannot allocate the
-    # `spare` qubits of a budget, and it aims at admitting demands, not at a low latency.
+    # Other periods are tried only if all of these hold:
+    # - The generations are fitted, so that they can follow other periods.
+    # - No `spare` qubits remain to be allocated to the nodes, which EDF cannot do.
+    # - The objective is to admit demands, which is what EDF aims at.
+    # - The user has not written the periods in the input.
     if not view.is_fitted or view.network.spare or instance.objective == "latency":
         return False
     return not view.instance._is_written("limits.periods")
 
 
 def in_best_periods(instance: EntanglementScheduling) -> TimedPlan:
-    """Return the best EDF plan; `suits_edf` or `may_choose_periods` must hold for the instance."""
+    """Return the EDF plan that admits the most mandatory demands, and then the most value.
+
+    Either `may_choose_periods` must hold, or `suits_edf`, which says that EDF takes only about a
+    second in the instance's own periods.
+    """
     view = instance.view
     plans = []
     if suits_edf(instance):
         plans.append(TimedPlan(instance, tuned_edf_plan(instance)))
 
     if may_choose_periods(instance):
-        # `view.instance` is the input with the slot and periods that the planner chose. The search
-        # for these may have left the EDF timetable with one common period in `_common_edf`.
+        # The planner's search for periods may have cached the best EDF timetable with one common
+        # period. It has its own `instance`, and its protocols and starts in `warm_start`.
         prepared = cast("EntanglementScheduling", view.instance)
         common = prepared._common_edf or common_period_edf(prepared)
         retimed = cast("EntanglementScheduling", common.instance)
@@ -94,12 +105,14 @@ def _with_published_protocols(view: View) -> SchedulePlan:
             protocols[demand] = candidate.protocol
             modes[demand] = Modes(int(view.period[demand]), [candidate.shape])
 
+    # A demand's `Modes` are its period and the qubit usage (shape) of each protocol that it may
+    # run. The result has a row for each admitted demand.
     scheduled = tuned_edf(view, modes)
     return _plan_of({demand: (protocols[demand], row.starts) for demand, row in scheduled.items()})
 
 
 def _plan_of(timetable: WarmStart) -> SchedulePlan:
-    """Return the plan of some protocols and their starts, without a search for candidates."""
+    """Return the plan of a timetable, which maps each admitted demand to (protocol, starts)."""
     admitted = sorted(timetable)
     protocols = []
     starts: list[int] = []

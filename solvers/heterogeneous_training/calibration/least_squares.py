@@ -1,11 +1,12 @@
 """Robust least squares with a Gaussian prior, by Levenberg-Marquardt steps.
 
-The unknowns `logs` are logarithms of factors, and the `errors` are relative ones. The objective is
+The unknowns x_j (`logs`) are the logarithms of the factors to be fitted. They determine the
+relative `errors` e_i of some predictions, which have the `weights` w_i. With the standard
+deviations s_j (`spreads`), and with `_robust_loss` as the loss, the objective is
 
-    sum over errors of 2 weight loss(error)  +  sum over unknowns of (log / spread)^2
+    sum_i 2 w_i loss(e_i)  +  sum_j (x_j / s_j)^2.
 
-The second sum is the prior, with one standard deviation in `spreads` for each unknown. It keeps an
-unknown at 0 unless the errors determine it.
+The second sum is the prior. It keeps an unknown at 0 unless the errors determine it.
 """
 
 from collections.abc import Callable
@@ -21,12 +22,12 @@ OUTLIER = 0.2
 
 # Tuning values of the minimisation.
 _MAX_ITERATIONS = 25
-_REWEIGHTINGS = 5
-_CONVERGED = 3e-4  # Relative change of the loss at which the iterations end.
+_REWEIGHTINGS = 5  # Rounds of reweighted least squares in each iteration.
+_CONVERGED = 3e-4  # Relative change of the objective at which the iterations end.
 
 
 Linearisation = Callable[[FloatArray], tuple[FloatArray, FloatArray]]
-"""Returns the errors at some `logs`, and their *slopes*, whose last axis runs over the unknowns."""
+"""Returns the errors [...] at some `logs`, and their derivatives or *slopes* [..., unknown]."""
 
 
 def minimise(
@@ -34,18 +35,19 @@ def minimise(
 ) -> FloatArray:
     """Return the unknowns that minimise the objective, by Levenberg-Marquardt steps from `logs`."""
     errors, slopes = linearise(logs)
-    loss = _objective(logs, errors, weights, spreads)
+    objective = _objective(logs, errors, weights, spreads)
     damping = 3.0
     for _ in range(_MAX_ITERATIONS):
         step = _damped_step(logs, errors, slopes, weights, spreads, damping)
         new_errors, new_slopes = linearise(logs + step)
-        gain = loss - _objective(logs + step, new_errors, weights, spreads)
-        predicted_gain = loss - _objective(logs + step, errors + slopes @ step, weights, spreads)
+        gain = objective - _objective(logs + step, new_errors, weights, spreads)
+        predicted_errors = errors + slopes @ step
+        predicted_gain = objective - _objective(logs + step, predicted_errors, weights, spreads)
 
         if gain > 0:
             logs = logs + step
             errors, slopes = new_errors, new_slopes
-            loss -= gain
+            objective -= gain
 
         # Take longer steps while the linear model predicts the gain well enough.
         if gain > max(predicted_gain, 0) / 4:
@@ -55,7 +57,7 @@ def minimise(
 
         # A small gain alone does not show convergence, since the step may have overshot the
         # minimum. So the predicted gain must be small too.
-        if max(abs(gain), predicted_gain) <= _CONVERGED * loss:
+        if max(abs(gain), predicted_gain) <= _CONVERGED * objective:
             break
     return logs
 
@@ -78,8 +80,10 @@ def _damped_step(
 ) -> FloatArray:
     """Return the step for the linearised errors, by iteratively reweighted least squares.
 
-    Each round solves (J' W J + (1 + damping) P) step = -(J' W errors + P logs), with the
-    Jacobian J, the robust weights W at the previous round's step, and the prior's precision P.
+    Let J be the Jacobian, and P = diag(1 / spreads^2) the prior's precision. Let the diagonal
+    matrix W hold `weights` times the robust weights at the previous round's step. Each round solves
+
+        (J^T W J + (1 + damping) P) step = -(J^T W errors + P logs).
     """
     precision = spreads**-2.0
     jacobian = slopes.reshape(-1, len(logs))

@@ -1,7 +1,8 @@
 """The state of a search for routes per target: the groups of flows, and their best routes.
 
-A switch has one next hop per target, in all steps of the workload. The completion time is the sum
-over the steps of their repeats times the time of their busiest link.
+A switch has one next hop per destination (*target*), in all steps of the workload. A step is a set
+of concurrent flows. If step s runs r_s times, and its busiest link takes t_s, then the completion
+time is the sum of r_s t_s.
 
 A *group* is the traffic of all steps from one leaf to one target, and takes one route. A *route* is
 the number of a path: a spine, with one of the parallel links (*lanes*) up to it and one down from
@@ -33,13 +34,16 @@ MAX_ROUNDS = 500
 
 
 class DestinationRoutingSearch:
-    """The state of the search for a route per group, which starts from the mod-k routes.
+    """The state of the search for a route per group.
+
+    It starts from the *mod-k* routes, which choose the spine by the target's index.
 
     Attributes
     ----------
     routes
         The numbering of routes and links, for the flows of all steps in one list. Real links come
         after two placeholders: `NO_LINK` for a skipped tier, and `NO_PATH` for an invalid route.
+        `routes.routed` lists the flows that use any link.
     group_of_flow, step_of_flow
         The group and the step of each flow in that list.
     first_flow, target
@@ -70,9 +74,12 @@ class DestinationRoutingSearch:
         flows = _concatenate_flows(step_flows, view.pins)
         self.step_of_flow = np.repeat(np.arange(step_count), list(map(len, step_flows)))
         self.repeat = np.array([step.repeat for step in view.steps])
-        # This search leaves no target to ECMP, so it may use the bounds for unsplit flows.
+
+        # `fully_pinned` is the instance in which no target may be left to ECMP. This search leaves
+        # none, so it may use the bounds of that instance, which are those for unsplit flows.
         self.bound = np.array([proof.value for proof in simple_proofs(view.fully_pinned)])
 
+        # The input's `pins` tie flows to spines. `keeps_pins` makes their other routes invalid.
         routes = self.routes = Routes(view.fabric, flows, keeps_pins=True)
         self.switch_of_link = link_tails(routes)
         self.rate = np.where(routes.rate > 0, routes.rate, np.inf)
@@ -112,6 +119,7 @@ class DestinationRoutingSearch:
         plan = explicit_plan(self.routes.fabric, [subflows])
         plan = plan.model_copy(update={"step": self.step_of_flow[routed]})
 
+        # With `at`, the certificate also bounds the subflows of any plan that is as fast as this.
         certificate = certificate_for(self.view, simple_proofs(self.view), at=self.total_time)
         return Answer(plan=plan, objective=self.total_time, certificate=certificate)
 
@@ -155,7 +163,8 @@ class DestinationRoutingSearch:
         # Groups with one target must leave a leaf on the same link, so they copy one whole route.
         route = route[self._leaders(route, UPLINKS)]
 
-        # At a spine they need to share only the lane down, which is the last digit of a route.
+        # At a spine they need to share only the lane down. A route is the flat index of
+        # [lane up, spine, core, lane down], so that lane is its last digit.
         _, _, _, down_lanes = self.routes.shape
         down_lane = route % down_lanes
         route = route - down_lane + down_lane[self._leaders(route, DOWNLINKS)]
@@ -168,6 +177,8 @@ class DestinationRoutingSearch:
         A group whose route has no real link in this tier is its own leader.
         """
         link = self.routes.links(self.first_flow, route)[tier]
+
+        # Groups share a key if they share target and switch. Real links are those after `NO_PATH`.
         target_and_switch = self.target * len(self.switch_of_link) + self.switch_of_link[link]
         unique_negative = -1 - self.first_flow
         key = np.where(link > NO_PATH, target_and_switch, unique_negative)
@@ -187,6 +198,8 @@ class DestinationRoutingSearch:
 
         # A step is no faster than its bound, so nothing is gained by links that finish earlier.
         times = np.maximum(link_time.max(axis=1), self.bound)
+
+        # `FIT_FACTOR` is just above 1, so that a rounding error does not count as an improvement.
         if self.repeat @ times * FIT_FACTOR < self.total_time:
             self.best_route = route.copy()
             self.times = times
@@ -202,7 +215,8 @@ def _group_flows(routes: Routes) -> tuple[IntArray, IntArray]:
     """
     flows = routes.flows
     has_planes = routes.fabric.is_tiered
-    is_own_group = has_planes & (flows.source_host < 0)
+    names_only_leaf = flows.source_host < 0
+    is_own_group = has_planes & names_only_leaf
 
     # `commodities` groups the flows by their sender and by this key.
     key = np.where(is_own_group, np.arange(len(flows)), targets(routes))
