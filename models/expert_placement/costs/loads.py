@@ -20,13 +20,15 @@ from planner.models.expert_placement.view import View
 def slot_loads(
     weights: FloatArray, placed: IntArray, shares: FloatArray | None = None
 ) -> FloatArray:
-    """Return the load [n, G, c] of each slot of n layers, whose experts have `weights` [n, E].
+    """Return the load [L, G, c] of each slot, given the tokens of each expert, `weights` [L, E].
 
-    An expert's weight is divided among its replicas in proportion to `shares`, or else equally.
+    An expert's tokens are divided among its replicas in proportion to `shares`, or else equally.
     """
     experts = weights.shape[1]
     if shares is not None:
         shares = shares.reshape(placed.shape)
+
+    # [..., L, E]: the sum of the shares of each expert's slots; without shares, their number.
     share_sums = by_layer(placed, experts, shares)
     load_per_share = weights / np.where(share_sums > 0, share_sums, 1)
 
@@ -50,27 +52,28 @@ def _of_slot_experts(values: FloatArray, placed: IntArray) -> FloatArray:
 def peaks(
     weights: FloatArray, placed: IntArray, speed: FloatArray, shares: FloatArray | None = None
 ) -> FloatArray:
-    """Return the peak load [n] of each layer: the maximum over GPUs of load / speed."""
+    """Return the peak load [L] of each layer: the maximum over GPUs of load / speed."""
     return np.asarray((slot_loads(weights, placed, shares).sum(axis=-1) / speed).max(axis=-1))
 
 
 def shares_of(view: View, placed: IntArray, planned: FloatArray | None = None) -> FloatArray | None:
-    """Return the slots' shares under the engine's replica rule, or without one the `planned`.
+    """Return the share of each slot; `None` stands for equal shares.
 
-    `None` stands for equal shares.
+    The engine's replica rule, `view.rule`, decides them. Without a rule, they are the plan's own
+    shares, `planned`.
     """
     return planned if view.rule is None else view.rule.shares(placed)
 
 
 def split_peaks(view: View, weights: FloatArray, placed: IntArray) -> FloatArray:
-    """Return the `peaks` [n] under the engine's replica rule, or without one for equal shares."""
+    """Return the `peaks` [L] under the engine's replica rule, or without one for equal shares."""
     return peaks(weights, placed, view.speed, shares_of(view, placed))
 
 
 def step_peaks(
     steps: FloatArray, slots: IntArray, shares: FloatArray, speed: FloatArray
 ) -> FloatArray:
-    """Return one layer's peak [..., T] in each of the `steps` [T, E].
+    """Return one layer's peak [..., T] in each step, given the experts' tokens `steps` [T, E].
 
     `slots` and `shares` are [..., G, c], where the leading axes stack alternatives for the layer.
     """
@@ -88,14 +91,17 @@ def step_peaks(
 def peaks_by_step(
     view: View, routing: Routing, placed: IntArray, shares: FloatArray | None
 ) -> FloatArray:
-    """Return [L, T]: each layer's `step_peaks` with these `shares`; `None` means equal."""
-    # Splitting one token per expert gives shares that sum to 1.
-    shares = slot_loads(np.ones((view.layers, view.experts)), placed, shares)
+    """Return [L, T]: each layer's peak in each of the steps that `routing` has recorded.
+
+    `shares` is `None` for equal shares.
+    """
+    # Splitting one token per expert gives shares that sum to 1, and are 0 in empty slots.
+    unit_shares = slot_loads(np.ones((view.layers, view.experts)), placed, shares)
 
     layer_peaks = []
     for layer in range(view.layers):
         slots = placed[..., layer, :, :]
-        layer_shares = shares[..., layer, :, :]
+        layer_shares = unit_shares[..., layer, :, :]
         layer_peaks.append(step_peaks(routing.by_step(layer), slots, layer_shares, view.speed))
     return np.stack(layer_peaks, axis=-2)
 

@@ -1,7 +1,9 @@
 """Stages that give each flow one path: edge colouring, longest flow first, and tabu search.
 
-A stage submits better subflows or bounds to the `RoutingState` of one step. The step is *closed*
-once its time is within the allowed gap of its lower bound.
+A stage submits better subflows or bounds to the `RoutingState` of one step, a set of concurrent
+flows. The step is *closed* once its `time` is within the allowed `gap` of its lower `bound`. The
+state also keeps three routings for later stages: that of edge colouring (`coloured`), the fastest
+unsplit one (`unsplit`), and the one from which the flow LP starts (`lp_start`).
 
 `view.splitting` says whether a flow may later be split into any sizes (`free`), into equal sizes
 (`equal`), or not at all (`whole`). `FIT_FACTOR` and `TARGET_FACTOR` are just above 1, and allow
@@ -35,10 +37,10 @@ MAX_LPT_FLOWS = 20_000
 
 
 def route_unsplit(state: RoutingState) -> None:
-    """Bound the time under the budgets, and route flows unsplit by colouring and tabu search."""
+    """Route flows unsplit by colouring and tabu search, after a first bound on the time."""
     view = state.view
     routes = state.routes
-    if view.limits is not None:
+    if view.limits is not None:  # Budgets on the number of subflows give a bound of their own.
         state.submit_proof(BudgetProof(value=budget_bound(view, state.step)))
 
     # Colouring, with one subflow per flow, ignores failures. The flows that it puts on failed links
@@ -48,12 +50,15 @@ def route_unsplit(state: RoutingState) -> None:
     state.submit_subflows(routing)
 
     target = _unsplit_target(state)
+
+    # A plain fabric has no core switches, planes or flows that must use a given spine.
     may_use_lpt = is_plain_leaf_spine(view) and len(routes.routed) <= MAX_LPT_FLOWS
     if may_use_lpt and routes.time(routing) > target * FIT_FACTOR:
         routing = min(routing, longest_first(state.fabric, state.flows), key=routes.time)
 
     if routes.time(routing) > target * FIT_FACTOR:
-        routing = tabu_search(routes, routing, target, state.run, unsplittable=_swaps_early(view))
+        allows_swaps = _swaps_early(view)
+        routing = tabu_search(routes, routing, target, state.run, unsplittable=allows_swaps)
 
     state.submit_subflows(routing)
     state.unsplit = state.lp_start = merge_subflows(min(state.unsplit, routing, key=routes.time))
@@ -64,14 +69,16 @@ def _swaps_early(view: View) -> bool:
     if view.splitting == "free":  # Splitting will relieve the overloaded links instead.
         return False
 
-    # Pins often put the first target out of reach. Swaps then wait for `minimise_unsplit_time`,
-    # which runs after the LP has raised the bound.
+    # Pins, which tie flows to spines, often put the first target time out of reach. Swaps then wait
+    # for `minimise_unsplit_time`, which runs after the LP has raised the bound.
     return view.pins is None
 
 
 def minimise_unsplit_time(state: RoutingState) -> None:
     """Continue tabu search on unsplit flows, where they are required or may match equal splits."""
     target = _unsplit_target(state)
+
+    # If the step is already faster than unsplit flows can be, that is due to splitting.
     splitting_is_faster = target > state.time * TARGET_FACTOR
     if state.view.splitting == "free" or splitting_is_faster:
         return
@@ -82,7 +89,10 @@ def minimise_unsplit_time(state: RoutingState) -> None:
 
 
 def _unsplit_target(state: RoutingState) -> float:
-    """Return a time that unsplit flows cannot beat, or need not beat to close the step."""
+    """Return the *target* time, at which a search for unsplit flows may stop.
+
+    It is the larger of a lower bound for unsplit flows, and a time that would close the step.
+    """
     unsplit_bound = best_simple_proof(replace(state.view, splitting="whole"), state.step).value
     well_within_gap = state.bound * (1 + state.gap / 2)
     return max(unsplit_bound, well_within_gap)
