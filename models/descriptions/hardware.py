@@ -196,7 +196,8 @@ class Calibration(Record):
     send_time: Duration = 0.0
     """Delay between pipeline stages in addition to the wire time, per GB that a GPU sends."""
 
-    # These refine the terms above. The *exposed* part of a transfer is not hidden by computation.
+    # These refine the terms above, so their defaults change nothing. The *exposed* part of a
+    # transfer is the part that computation does not hide.
     attention_speed: Factor = 1.0
     """FlashAttention throughput as a fraction of GEMM throughput."""
     attention_keys: Constant = 0.0

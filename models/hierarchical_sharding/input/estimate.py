@@ -1,7 +1,7 @@
 """Compute time and activation memory of a transformer per sequence, from `models/costs`.
 
-The result fills `training.batch`, from which the planner derives its choices of micro-batch size and
-recomputation. It holds
+The result fills `training.batch`, from which the planner derives its choices of micro-batch size
+and recomputation. It holds
 
 - the forward time, backward time and activation memory of one sequence on one GPU;
 - how each kind of activation recomputation changes these;
