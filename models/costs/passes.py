@@ -23,14 +23,16 @@ from planner.models.costs.setting import Setting
 from planner.models.costs.widths import Widths
 
 SELECTIVE_OPERATIONS_REDONE = 0.3
-"""Share of TorchTitan's forward pass, without the core, that `selective` repeated before 0.4."""
+"""Share of the forward pass, without the attention core, that selective recomputation repeats in
+TorchTitan versions before 0.4."""
 
 MEAN_PASS_IN_FORWARDS = 1.5
 """The mean compute time of a forward and a backward pass, as a multiple of the forward pass."""
 
 FITTED_PAIRED_SHARE = 0.8
 """A pass is paired if it runs beside a pass of another micro-batch, which hides its all-to-all. In
-the runs to which `experts_exposed` is fitted, at least this share of the passes was paired."""
+the runs to which `experts_exposed` is fitted, at least this share of the passes was paired. That
+calibration constant is the share of an overlapped all-to-all that still causes a delay."""
 
 
 class Passes(NamedTuple):
@@ -127,7 +129,8 @@ def _context_waits(setting: Setting, widths: Widths, kernels: Kernels) -> tuple[
     """Return the forward and the backward wait for the context group's all-to-all or ring."""
     transfer = groups.context_seconds(setting, widths)
     if groups.exchanges_heads(setting, widths):
-        # Attention waits for the all-to-all, which is equally large in both passes.
+        # The ranks exchange attention heads by all-to-all, as in DeepSpeed-Ulysses. Attention waits
+        # for this exchange, which is equally large in both passes.
         return transfer, transfer
 
     # The ring overlaps with the attention core, softmax(Q K^T) V. It carries keys and values, and
@@ -139,8 +142,8 @@ def _context_waits(setting: Setting, widths: Widths, kernels: Kernels) -> tuple[
 def _expert_wait(setting: Setting, widths: Widths, forward_compute: Values) -> Values:
     """Return the wait for the expert group's all-to-all, which is the same in both passes."""
     exchange = 0.0
-    if widths.experts:
-        token_width = widths.experts.token
+    if widths.experts:  # A dense layer has none.
+        token_width = widths.experts.token  # Elements of a token as it is sent to an expert.
         exchange = groups.expert_seconds(setting, widths.experts, token_width)
 
     # The all-to-all can overlap with either pass of another micro-batch.
@@ -151,8 +154,12 @@ def _expert_wait(setting: Setting, widths: Widths, forward_compute: Values) -> V
 
 
 def _overlapped_share(layout: Layout) -> Values:
-    """Return how much of the full overlap of expert exchanges a layout reaches, from 0 to 1."""
-    if not layout.recipe.paired_passes:  # Without this option, every pass counts as paired.
+    """Return how much of the full overlap of expert exchanges a layout reaches, from 0 to 1.
+
+    It is 0 unless the layout enables this overlap: `only_if(c, x)` is x where c holds, and else 0.
+    """
+    counts_unpaired_passes = layout.recipe.paired_passes
+    if not counts_unpaired_passes:
         return only_if(layout.overlaps_experts, 1)
 
     # A single stage runs each backward pass beside the next forward pass, so the first and the last
@@ -197,7 +204,8 @@ def _selective_recomputation(
     layout = setting.layout
     if not layout.recomputes_operations:
         return _repeated_modules(setting, widths, kernels, waits)
-    if layout.follows_torchtitan:  # This means version 0.4.
+    is_torchtitan_0_4 = layout.follows_torchtitan
+    if is_torchtitan_0_4:
         return _repeated_operations(widths, kernels), 0.0
 
     # Earlier versions are priced as a fixed share of the forward pass.
@@ -228,6 +236,7 @@ def _repeated_modules(
         wait = wait + waits.context
     if "layernorm" in modules:
         compute = compute + kernels.norms / 2  # The other half is residuals.
+    # Multi-head latent attention (MLA) repeats the products that expand its compressed `latents`.
     if "mla_up_proj" in modules and attention and attention.latents:
         compute = compute + product_seconds(setting, widths.hidden, attention.up_parameters)
 
@@ -242,6 +251,6 @@ def _repeated_modules(
         # only routed experts has no such block, and its `feed_forward` width is 0.
         block_wait = waits.tensor / widths.tensor_blocks if widths.feed_forward else 0.0
         wait = wait + block_wait + waits.experts
-    elif "moe_act" in modules:
+    elif "moe_act" in modules:  # Only the activation function inside the routed experts.
         compute = compute + kernels.expert_inner
     return compute, wait

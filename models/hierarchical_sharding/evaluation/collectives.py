@@ -4,9 +4,10 @@ A collective runs as one ring per level (sequentially or pipelined), as one flat
 axes of a torus. Its time is the latency of the ring steps plus the transfer time of the busiest
 link. This is deliberately independent of the closed forms in `costs/collectives.py`.
 
-A level joins several child units, such as the GPUs of a node or the nodes of a rack. A partition of
-the ranks is an array with one integer label per rank, so `np.bincount(label)` gives the group sizes
-and `np.bincount(label)[label]` the size of each rank's own group.
+A level joins `machine.fanout[level]` child units of `machine.unit_devices[level]` devices each, such
+as the GPUs of a node (level 0) or the nodes of a rack. A partition of the ranks is an array with one
+integer label per rank, so `np.bincount(label)` gives the group sizes and
+`np.bincount(label)[label]` the size of each rank's own group.
 """
 
 from dataclasses import dataclass
@@ -78,7 +79,8 @@ def _stages(
     chunk = volume / group_size
 
     # `in_unit` labels the members of a group that lie in the same unit of the current level, and
-    # `in_child` those that also lie in the same child of that unit.
+    # `in_child` those that also lie in the same child of that unit. `label_rows` intersects
+    # partitions: it gives one label to each distinct row of a table [rank, partition].
     stages = []
     in_unit = label
     for level in reversed(range(len(machine.fanout))):
@@ -130,6 +132,7 @@ def _stage(
         device_bytes / float(machine.device_bandwidth[level]),
     )
 
+    # The efficiency is the share of the bandwidth that calls of this size reach on such a ring.
     largest_ring = int(ring_size.max())
     call_size = np.array([float((chunk * ring_size).max()) / max(buckets, 1)])
     efficiency = float(machine.efficiency[level].at(operation, call_size, largest_ring)[0])
@@ -151,6 +154,7 @@ def _torus(
     machine: MachineArrays, label: IntArray, stages: list[_Stage], volume: float, operation: str
 ) -> Traffic:
     """Return the cost on a torus, whose axes carry the bytes in proportion to their rates."""
+    # `machine.rate` is the bandwidth of one device on each axis, in both directions together.
     axis_rates = []
     for stage, rate, fanout in zip(stages, machine.rate, machine.fanout, strict=True):
         if stage.ring_size == 1:

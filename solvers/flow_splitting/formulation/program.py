@@ -50,18 +50,21 @@ def build_program(
     """Join the models of the steps; return the PuLP problem and the unit of its objective.
 
     `lower_bounds` has one time per step, which is the unit of the time variable in its model.
+    A *pin* is a spine or path that the user prescribes for a flow.
     """
     from pulp import LpProblem
 
     problem = LpProblem("flows")
     for number, (step, model) in enumerate(zip(view.steps, models, strict=True)):
-        if view.fabric is not None:  # The model of a graph keeps the pins itself.
+        is_leaf_spine = view.fabric is not None
+        if is_leaf_spine:  # The model of a general graph already enforces its pins.
             keep_pins(step.flows, model)
-        if view.splitting != "whole":  # This serves the shadow prices, which an ILP does not have.
+        is_splittable = view.splitting != "whole"
+        if is_splittable:  # Only then is the model an LP, whose dual values this step protects.
             bound_by_nic_time(view, step, model, lower_bounds[number])
         add_step(problem, model, step_prefix(view, number))
 
-    if view.per_target:
+    if view.per_target:  # A switch has one next hop per target, which is a flow's destination.
         add_next_hop(problem, view, models)
     scale = set_objective(problem, view, models, lower_bounds)
     return problem, scale
@@ -100,6 +103,7 @@ def add_next_hop(problem: Any, view: View, models: list[StepModel]) -> None:
     first_share: dict[tuple[int, int, int], Any] = {}
     for number, (step, model) in enumerate(zip(view.steps, models, strict=True)):
         flows = step.flows
+        # The models number only the flows that leave their leaf, whose indices are `flows.crosses`.
         leaf = flows.source[flows.crosses]
         target = targets(Routes(view.fabric, flows))[flows.crosses]
         for (flow, spine), share in model.shares.items():
@@ -113,7 +117,8 @@ def keep_pins(flows: Flows, model: StepModel) -> None:
     if flows.pins is None:
         return
 
-    pinned = flows.pins.spine[flows.crosses]  # -1 for a flow without a pin.
+    # This is the spine of each flow that leaves its leaf, or -1 for a flow without a pin.
+    pinned = flows.pins.spine[flows.crosses]
     for (flow, spine), share in model.shares.items():
         if pinned[flow] not in (-1, spine):
             share.upBound = 0
@@ -123,4 +128,6 @@ def bound_by_nic_time(view: View, step: Step, model: StepModel, lower_bound: flo
     """Bound the time of a step by that of its busiest NIC, instead of by `lower_bound`."""
     # If the optimum equals `lower_bound`, a limit on the variable at that value is binding too. The
     # solver may then give the dual value to this limit, and none to the busiest links.
-    model.time.lowBound = (nic_time(view, step) or 0.0) / (lower_bound or 1.0)
+    busiest_nic_time = nic_time(view, step) or 0.0  # It is `None` if NICs have no rate limit.
+    time_unit = lower_bound or 1.0
+    model.time.lowBound = busiest_nic_time / time_unit

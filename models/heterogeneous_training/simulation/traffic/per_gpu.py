@@ -2,7 +2,8 @@
 
 A GPU sends within each of its process groups, such as "data" and "experts", and to the next stage.
 Throughout, `index` is the number of a stage. An NVLink *domain* is a set of GPUs that NVLink joins;
-it may have several nodes.
+it may have several nodes. `iteration.places[index]` holds the GPUs of a stage, as `parts` that each
+lie in one cluster, and `iteration.layouts[index]` its parallelism degrees.
 """
 
 from collections import Counter, defaultdict
@@ -26,11 +27,13 @@ class StageTraffic(NamedTuple):
     groups: dict[str, Sent]
     """The shape of each process group, and the bytes per iteration, by the group's name."""
     output: float
-    """Bytes that a GPU outputs per micro-batch and chunk; an interleaved stage has several."""
+    """Bytes that a GPU outputs per micro-batch and chunk (virtual pipeline stage)."""
 
 
 def gpu_traffic(iteration: Iteration, index: int, node_gpus: int) -> StageTraffic:
     """Return the bytes that a GPU of a stage sends, if the stage has `node_gpus` per node."""
+    # One cost model derives all traffic from the model's architecture and the stage's layout. The
+    # other has a table of costs per layer.
     if iteration.view.costs.prices_layouts:
         return _layout_traffic(iteration, index, node_gpus)
     return _per_layer_traffic(iteration, index)
@@ -42,7 +45,7 @@ def _layout_traffic(iteration: Iteration, index: int, node_gpus: int) -> StageTr
     layout = iteration.layouts[index]
     cluster = iteration.places[index].parts[0].cluster
     device = Device.of(view.clusters[cluster].gpu, view.constants[cluster])
-    links = view.prices.links(cluster, NO_RINGS)
+    links = view.prices.links(cluster, NO_RINGS)  # Only bytes are counted, so rings need no time.
     setting = Setting.of(view.prices.sequence, layout, device, links)
 
     layers = iteration.layers_of(index)
@@ -58,13 +61,16 @@ def _layout_traffic(iteration: Iteration, index: int, node_gpus: int) -> StageTr
 def _per_layer_traffic(iteration: Iteration, index: int) -> StageTraffic:
     """Return `gpu_traffic` for per-layer costs, whose only groups are data-parallel."""
     layout = iteration.layouts[index]
+    # Replicas in different clusters may differ in their costs, so each entry is their maximum.
     costs = worst_case(iteration.replica_costs(index))
 
     parameters = costs.parameters[iteration.layers_of(index)].sum()
     if layout.pipeline == 1:  # A single stage holds a tied embedding only once.
         parameters -= costs.tied
 
-    output = max(iteration.stages[index].output) / layout.sequence_split
+    # Under sequence parallelism, the GPUs of a tensor group divide its output among them.
+    group_output_by_chunk = iteration.stages[index].output
+    output = max(group_output_by_chunk) / layout.sequence_split
     return StageTraffic(state_traffic(layout, {"layer": parameters}), output)
 
 
@@ -73,7 +79,7 @@ def gpu_traffic_with_domains(iteration: Iteration, index: int, node_gpus: int) -
 
     The all-to-all library DeepEP sends a token once to each NVLink domain, not once to each node.
     """
-    group_gpus = iteration.layouts[index].expert_gpus
+    group_gpus = iteration.layouts[index].expert_gpus  # The size of an expert group.
     cluster = iteration.view.clusters[iteration.places[index].parts[0].cluster]
 
     # The fewest GPUs that any expert group has in one of its domains.
@@ -86,7 +92,8 @@ def gpu_traffic_with_domains(iteration: Iteration, index: int, node_gpus: int) -
     stage = gpu_traffic(iteration, index, domain_gpus)
     to_other_domains = stage.groups["experts"]
 
-    # The result must cover all GPUs on other nodes, so it is extended at the same bytes per GPU.
+    # The `size` of an expert group is defined as the bytes to all GPUs on other nodes. It is
+    # therefore scaled up to these GPUs, at the same bytes per receiving GPU.
     gpus_in_other_domains = group_gpus - domain_gpus
     gpus_on_other_nodes = group_gpus - node_gpus
     size = to_other_domains.size * gpus_on_other_nodes / gpus_in_other_domains
@@ -99,6 +106,7 @@ def stages_by_node(iteration: Iteration) -> list[NodeGpus]:
     nodes = defaultdict[tuple[int, int], NodeGpus](Counter)
     for stage, place in enumerate(iteration.places):
         for part in place.parts:
-            for node in iteration.view.network.nodes(place, part):
+            node_of_each_gpu = iteration.view.network.nodes(place, part)
+            for node in node_of_each_gpu:
                 nodes[part.cluster, node][stage] += 1
     return list(nodes.values())

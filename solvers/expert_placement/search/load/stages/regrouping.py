@@ -38,12 +38,14 @@ def reassign_groups(
 ) -> None:
     """Improve `placed` in place by packing other assignments of the groups to the nodes.
 
-    Each packing is searched for `iterations`, or until it reaches the `target` [L] of its layer.
+    Each packing gets `iterations` of local search, or stops when its peak is at most the `target`
+    [L] of its layer.
     """
     assignments, bounds = _promising_assignments(view, target, iterations, run)
     # Try each layer's most promising assignment, then its second, and so on.
     for rank in range(bounds.shape[1]):
-        current_peaks = split_peaks(view, view.profile.weights, placed)
+        expert_loads = view.profile.weights  # [L, experts]
+        current_peaks = split_peaks(view, expert_loads, placed)  # [L]
         layers = np.flatnonzero(bounds[:, rank] * (1 + MIN_REGROUPING_GAIN) < current_peaks)
         if not len(layers) or run.stopping():
             return
@@ -52,9 +54,10 @@ def reassign_groups(
             view, layers, assignments[layers, rank], placed
         )
         if len(layers):
+            # Each node of each layer is a separate problem: to pack its experts onto its GPUs.
             subproblems = Subproblems(view, layers, node_experts)
-            local = subproblems.improve(subproblems.batch.greedy(), target, iterations, run)
-            subproblems.keep_if_better(local, placed)
+            packings = subproblems.improve(subproblems.batch.greedy(), target, iterations, run)
+            subproblems.keep_if_better(packings, placed)
 
 
 def _promising_assignments(
@@ -77,6 +80,7 @@ def _promising_assignments(
 
 def _pack_groups_on_nodes(view: View, target: FloatArray, iterations: int, run: Run) -> IntArray:
     """Return [L, nodes, groups per node], by packing groups onto nodes like experts onto GPUs."""
+    # The loads are [L, groups], and the speeds [L, nodes]: sums over the experts and over the GPUs.
     group_loads = view.profile.weights.reshape(view.layers, view.groups, -1).sum(axis=2)
     node_speed = np.tile(view.speed.reshape(view.nodes, -1).sum(axis=1), (view.layers, 1))
     batch = PackingBatch(group_loads, node_speed, view.groups // view.nodes, distinct=False)
@@ -88,7 +92,8 @@ def _feasible_node_experts(
 ) -> tuple[IntArray, IntArray]:
     """Return the `layers` whose assignment of groups can satisfy the pins, and their experts.
 
-    `assignments` is [layers, nodes, groups per node], and the experts are [layers, nodes, m].
+    `assignments` is [layers, nodes, groups per node]. The experts are returned as
+    [layers, nodes, experts per node].
     """
     if view.allowed is None:
         return layers, experts_of(view, assignments)
@@ -96,12 +101,13 @@ def _feasible_node_experts(
     feasible_layers = []
     node_experts = []
     for layer, assignment in zip(layers.tolist(), assignments, strict=True):
-        allowed = pinned_group_mask(view, layer, assignment)  # By [GPU, expert].
+        # `allowed` [GPU, expert] combines the pins with the assignment of groups to nodes.
+        allowed = pinned_group_mask(view, layer, assignment)
         has_valid_placement = repair_layer_pins(view, layer, placed[layer], allowed) is not None
         if not has_valid_placement:
             continue
 
-        is_on_node = allowed.reshape(view.nodes, -1, view.experts).any(axis=1)
+        is_on_node = allowed.reshape(view.nodes, -1, view.experts).any(axis=1)  # [node, expert]
         _, experts = np.nonzero(is_on_node)
         feasible_layers.append(layer)
         node_experts.append(experts.reshape(view.nodes, -1))
