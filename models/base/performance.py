@@ -35,11 +35,11 @@ class Figure(Objective):
     is_share: bool = False
     """Whether it is shown as a percentage."""
     decimals: int | None = None
-    """The decimals of a ratio, if it is always shown with as many."""
+    """The fixed number of decimal places with which a ratio is shown, if it has one."""
 
 
 class Condition(Record):
-    """A property that two instances must share if their figures are to rank them."""
+    """A property in which two instances must agree for their figures to be comparable."""
 
     name: str
     value: float
@@ -59,11 +59,12 @@ class Practice(Record):
     method: str | None = None
     """The method or scheme that `solve` takes for it, if there is one."""
     value: float
-    """Its value in the figure."""
+    """The baseline's value of the main metric, `Performance.figure`."""
     others: dict[str, float] = Field(default_factory=dict)
-    """Its values in those of `Performance.others` that the answer's table shows, by name."""
+    """Its values of the further metrics (`Performance.others`) in the answer's table, by name."""
     planned: float
-    """The plan's value under the same conditions: the figure's, unless both were replayed."""
+    """The plan's value of the main metric under the same conditions. It is the value of
+    `Performance.figure`, unless the plan and the baseline were both simulated."""
     objective: float | None = None
     """Its value in the result's objective, if that is known."""
     gain: float | None = None
@@ -78,17 +79,17 @@ class Performance(Record):
     """What a feasible plan achieves. `verify` does not recompute it."""
 
     figure: Figure
-    """The figure that the problem's field compares, or else the objective."""
+    """The main metric, by which practitioners compare plans; the objective if there is no other."""
     others: tuple[Figure, ...] = ()
     """Further figures, the most useful first: per GPU, memory, the objective."""
     plan: str
     """The plan in a few words; for a problem without figures of its own, the decision."""
     conditions: tuple[Condition, ...] = ()
-    """The figure ranks only results that agree in the value of each of these."""
+    """Two results are comparable by the main metric only if they agree in each of these."""
     baseline: Practice | None = None
-    """The best feasible one; `None` if there is none, or the comparison was skipped."""
+    """The best feasible baseline; `None` if there is none, or the comparison was skipped."""
     other_baselines: tuple[Practice, ...] = ()
-    """The other feasible ones, the best first."""
+    """The other feasible baselines, the best first."""
     infeasible_baseline: str | None = None
     """A clause on the usual baseline if it is infeasible: `DDP does not fit in memory`."""
     skipped: Skipped | None = None
@@ -97,6 +98,7 @@ class Performance(Record):
     @property
     def is_final(self) -> bool:
         """Whether all baselines have run that ever will."""
+        # A comparison that was not requested, or had no time, can still be made later.
         return self.skipped in (None, "too_large", "extended")
 
     @property

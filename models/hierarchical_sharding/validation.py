@@ -2,6 +2,10 @@
 
 The schemas in `input/` check single fields. `INPUT_ERRORS` documents the error codes for the
 reference, each with its meaning, an example and a fix.
+
+A layer *class* is a set of equally sized layers. A *level* is a tier of the network, such as the
+GPUs of a node, and its *fanout* is the number of units that it joins. With `policy.mixed`, layers
+may differ in their sharding.
 """
 
 import itertools
@@ -122,6 +126,8 @@ def _model_issue(code: str, path: tuple[str | int, ...], message: str, fix: str)
 
 def _training_issues(training: Training) -> Iterator[Issue]:
     """Check that the step is described at most once, and that schedule names are unique."""
+    # A step is given by single values, by `schedules` or by a `batch`. Single values count as given
+    # if any of them differs from its default.
     single = (training.microbatches, training.activations, training.forward, training.backward)
     defaults = (1, 0.0, 0.0, 0.0)
     is_given = [single != defaults, bool(training.schedules), training.batch is not None]
@@ -167,6 +173,7 @@ def _expert_issues(instance: Fields, machine: MachineArrays) -> Iterator[Issue]:
             loc = ("model", "classes", index, "expert_parallel")
             yield Issue(code="expert-parallel", loc=loc, message=message, fix=fix)
 
+    # `layers()` also covers a model that is given by `parameters` or `architecture`.
     expert_degrees = {layer.expert_parallel for layer in instance.model.layers()}
     if len(expert_degrees) > 1 and not instance.policy.mixed:
         message = (
@@ -179,6 +186,7 @@ def _expert_issues(instance: Fields, machine: MachineArrays) -> Iterator[Issue]:
 
 def _network_issues(instance: Fields, machine: MachineArrays) -> Iterator[Issue]:
     """Check that the collective algorithm suits the topology, and that bandwidths are plausible."""
+    # "sequential" is the default, so any other value was chosen by the user.
     if machine.algorithm == "torus" and instance.training.collectives != "sequential":
         message = "a torus uses the rings of all its axes at once"
         fix = "Leave `training.collectives` out."
@@ -194,6 +202,7 @@ def _network_issues(instance: Fields, machine: MachineArrays) -> Iterator[Issue]
             fix = "Otherwise describe leaves and pods as levels."
             yield Issue(code="one-of", loc=("topology", "levels", index), message=message, fix=fix)
 
+    # `machine.rate` is the bandwidth of one device at each level.
     rates = [rate for rate in machine.rate.tolist() if rate > 0]
     if any(high > MAX_RATE_RATIO * low for low, high in itertools.permutations(rates, 2)):
         message = "the bandwidths of the levels differ by more than a factor of 1e9"

@@ -49,6 +49,7 @@ def edges_of(family: FamilyName, size: tuple[int, ...], seed: int = 0) -> IntArr
     nodes = node_count(family, size)
 
     # Sort the edges and drop duplicates. One integer key per edge sorts much faster than rows.
+    # The key of the edge (i, j) with i < j is i * nodes + j, which `divmod` decodes.
     key = np.sort(np.minimum(a, b) * nodes + np.maximum(a, b))
     is_first = np.diff(key, prepend=-1) > 0
     return np.stack(np.divmod(key[is_first], nodes), axis=1)
@@ -122,15 +123,18 @@ def _exponential(n: int) -> IntArray:
 
 
 def _barbell(clique: int) -> IntArray:
+    """Join two complete graphs of `clique` nodes each by one edge."""
     bridge = np.array([[clique - 1, clique]])
     return np.vstack([_complete(clique), _complete(clique, clique), bridge])
 
 
 def _lollipop(clique: int, path: int) -> IntArray:
+    """Attach a path of `path` further nodes to a complete graph of `clique` nodes."""
     return np.vstack([_complete(clique), _path_from(clique - 1, path + 1)])
 
 
 def _wheel(n: int) -> IntArray:
+    """Join the hub, node 0, to each node of a cycle through the other n - 1."""
     rim = np.vstack([_path_from(1, n - 1), [[1, n - 1]]])
     return np.vstack([_star(n), rim])
 

@@ -39,6 +39,10 @@ class PathMaster:
 
     Its columns are u and then x for each added path. Its rows are the arcs, and then the
     commodities with added paths.
+
+    A `Paths` object lists the arcs of all its paths in `arcs`, and the path of each entry in
+    `owner`. `commodities.amount` is the traffic of each commodity, and `rate` the capacity of each
+    arc. `sum_by(index, values, n)` adds up the values by index, into n sums.
     """
 
     def __init__(self, commodities: Commodities) -> None:
@@ -98,6 +102,7 @@ class PathMaster:
         """Add a column for each path, which belongs to commodity[path]."""
         # A commodity gets its row with its first added path.
         without_row = commodity[self._commodity_row[commodity] < 0]
+        # `rank_by` counts the earlier entries with the same value.
         is_first_occurrence = rank_by(without_row) == 0
         without_row = without_row[is_first_occurrence]
         self._commodity_row[without_row] = self._commodity_row_count + np.arange(len(without_row))
@@ -137,9 +142,10 @@ class PathMaster:
         cost = np.zeros(column_count)
         cost[0] = 1.0
         column_lower = np.zeros(column_count)
-        if self.commodities.clos is not None:
-            # The LP of a Clos network omits the links of the hosts, which may be the bottleneck. A
-            # u below the bound would then split more flows without making the plan faster.
+        is_clos_network = self.commodities.clos is not None
+        if is_clos_network:
+            # Its commodities run between switches, so the LP omits the links of the hosts. If these
+            # are the bottleneck, a u below the bound splits more flows without a faster plan.
             column_lower[0] = lower_bound / self._reference
 
         # With the constants on the right, the row of an arc reads
@@ -237,6 +243,7 @@ class PathMaster:
         row_of_entry = matrix.indices
         entries_of_u = slice(matrix.indptr[1])  # The first column.
 
+        # Only the positive entries of a row count, since an x that unloads the arc may be 0.
         max_utilisation = sum_by(row_of_entry, np.maximum(matrix.data, 0.0), matrix.shape[0])
         max_utilisation[:arc_count] += self._first_utilisation()
         max_utilisation[arc_count:] = np.inf  # The rows of commodities always stay.

@@ -4,7 +4,10 @@ The pipeline has m micro-batches and v chunks (virtual stages) per stage, and an
 time T. The *load* of a stage is its time per micro-batch. It consists of *work* (the forward and
 the backward pass), of *handoffs* (the fixed overhead of each pass), and of transfers.
 
-Each result has an entry per configuration, and holds on whichever GPUs the stages lie.
+Costs are arrays [type of slot, cluster, variant, part, configuration]. A *slot* is the GPUs for one
+stage, and a *variant* is a stage's tensor degree and recomputation. The *parts* are the kinds of
+layer (`LAYER_PARTS`), the embedding and the output layer. A *configuration* is a choice of
+parallelism degrees. Each result has an entry per configuration, and holds on any GPUs.
 """
 
 from typing import NamedTuple
@@ -44,14 +47,17 @@ class FirstChunks(NamedTuple):
 def min_pass_shares(costs: BestCaseCosts) -> tuple[FloatArray, FloatArray]:
     """Return the least forward share of a load, and the least backward share of a layer's work.
 
-    The embedding is left out, since the bounds subtract its work separately.
+    The forward share holds for a load without the work of the embedding.
     """
     part_shares = costs.forward / np.maximum(costs.work, TINY)
     without_embedding = np.delete(part_shares, EMBEDDING, axis=PART_AXIS)
 
     # The share of a sum is at least the least share of its terms: work, handoffs and transfers.
-    share_of_work = min_over_slots(costs, without_embedding).min(axis=0)
+    share_by_part = min_over_slots(costs, without_embedding)  # [part, configuration]
+    share_of_work = share_by_part.min(axis=0)
     forward_share = np.minimum(share_of_work, _HALF_FORWARD)
+
+    # `max_over_slots` reduces the parts too, and leaves only the axis of configurations.
     backward_share = 1 - max_over_slots(costs, part_shares[LAYER_PARTS])
     return forward_share, backward_share
 
@@ -61,7 +67,8 @@ def critical_path(
 ) -> CriticalPath:
     """Return a bound on plain 1F1B whose first stage holds at most w = `in_flight` micro-batches.
 
-    Let R be the round trip, and q the *period*, which is the largest load of a stage.
+    Let m be `batches`, and q the *period*, which is the largest load of a stage. The *round trip* R
+    is the time of one micro-batch forwards and backwards through all stages.
 
     If m > w, micro-batch w + 1 starts only when the first has made its round trip. The last one
     follows m - w - 1 periods later, and makes a round trip too: T >= 2 R + (m - w - 1) q.
@@ -91,11 +98,14 @@ def first_chunk_bound(
 
     For example, a model with two layers of 3 ms and six of 4 ms has a share of 3/4, a deficit of
     2 ms and an empty chunk of 4 ms.
+
+    `layer_counts` is the number of layers of each kind, along the part axis, and `chunks` is v.
     """
     layer_work = costs.work[LAYER_PARTS]
     heaviest_work = layer_work.max(axis=PART_AXIS, keepdims=True)
 
-    share = min_over_slots(costs, layer_work / heaviest_work).min(axis=0)
+    share_by_kind = min_over_slots(costs, layer_work / heaviest_work)  # [kind, configuration]
+    share = share_by_kind.min(axis=0)
     deficit = (layer_counts * (heaviest_work - layer_work)).sum(axis=PART_AXIS, keepdims=True)
 
     # With v = 1, the first chunk is the whole stage.
