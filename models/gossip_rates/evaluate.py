@@ -47,7 +47,8 @@ MAXIMISED = ("fastest_mixing", "gradient_rate", "edge_selection")
 _LOCATION = re.compile(r"edge \d+ \(nodes (\d+) and (\d+)\)|node (\d+)")
 """An edge or a node in the text of a violation; the groups are node indices."""
 MIN_STABLE_SHARE = 0.5
-"""Share of the stable learning rate of Metropolis weights below which a plan gets a note."""
+"""A plan gets a note if its highest stable learning rate is below this share of the one that
+Metropolis weights allow."""
 
 
 def evaluate(instance: GossipRates, plan: GossipPlan) -> Evaluation:
@@ -110,7 +111,11 @@ def _evaluate(instance: GossipRates, plan: GossipPlan) -> Evaluation:
 
 
 def _objective_value(view: NetworkView, rate: FloatArray, spectral: SpectralValues) -> float | None:
-    """Return the objective; `None` if the graph is disconnected, or too large to compute it."""
+    """Return the objective; `None` if the graph is disconnected, or too large to compute it.
+
+    With R the largest effective resistance of a kept edge, the gradient rate is sqrt(lambda_2 / R).
+    The messages are the total cost of the rates divided by the gradient rate.
+    """
     if view.objective == "total_resistance":
         return total_resistance(view, rate)
     if view.objective == "fewest_messages":
@@ -122,7 +127,11 @@ def _objective_value(view: NetworkView, rate: FloatArray, spectral: SpectralValu
 
 
 def _evaluate_weights(instance: GossipRates, weight: FloatArray) -> Evaluation:
-    """Evaluate the edge weights of a mixing matrix, and compare them with Metropolis weights."""
+    """Evaluate the edge weights of a mixing matrix, and compare them with Metropolis weights.
+
+    A `Spectrum` has the spectral `radius` of W, its `smallest` eigenvalue, and the `rounds` until
+    the error is 1e-6, which are `None` if the error does not fall.
+    """
     view = instance.view
     mixing = spectrum(view.nodes, view.ends, weight, dense=True)
     metropolis = metropolis_spectrum(view.nodes, view.ends[view.usable])
@@ -137,8 +146,9 @@ def _evaluate_weights(instance: GossipRates, weight: FloatArray) -> Evaluation:
     }
 
     if instance.message_size is not None and mixing.rounds is not None:
-        # A round has one exchange per edge in use, and a worker makes one exchange at a time. With
-        # a rate of 1 on these edges, a worker's load is thus the time that it needs for a round.
+        # A worker's load is the sum of rate * duration over its edges. A round has one exchange per
+        # edge in use, and a worker makes one at a time. So with a rate of 1 on these edges, the
+        # load is the worker's time for a round.
         round_time = float(node_loads(view, weight != 0).max())
         metrics["seconds_to_1e-6"] = mixing.rounds * round_time
         metrics["consensus_time"] = metrics["seconds_to_1e-6"]
@@ -146,12 +156,16 @@ def _evaluate_weights(instance: GossipRates, weight: FloatArray) -> Evaluation:
     constraints = weight_constraints(view, weight, np.array([mixing.smallest]))
     result = _result(view, mixing.radius, metrics, list(listed_violations(view, constraints)))
     warnings = tuple(bandwidth_warnings(instance, weight, metrics))
-    notes = _stability_notes(mixing, metropolis) if instance.algorithm == "dsgd" else ()
+    is_decentralised_sgd = instance.algorithm == "dsgd"
+    notes = _stability_notes(mixing, metropolis) if is_decentralised_sgd else ()
     return result.model_copy(update={"warnings": warnings, "notes": notes})
 
 
 def _stability_notes(mixing: Spectrum, metropolis: Spectrum) -> tuple[str, ...]:
-    """Return a note if x <- W x - lr g needs a much smaller learning rate lr with these weights."""
+    """Return a note if these weights need a much smaller learning rate than Metropolis weights.
+
+    This concerns the update x <- W x - lr g, with the gradient g and the learning rate lr.
+    """
     # On a quadratic, that update is stable for lr < (1 + smallest eigenvalue of W) / curvature.
     share = (1 + mixing.smallest) / (1 + metropolis.smallest)
     if not 0 < share < MIN_STABLE_SHARE:
@@ -174,7 +188,7 @@ def _spectral_values(
             raise
 
     connectivity, _ = fiedler(view.nodes, view.ends[kept], rate[kept])
-    return SpectralValues(connectivity, None, float(view.cost @ rate))
+    return SpectralValues(connectivity, resistance=None, cost=float(view.cost @ rate))
 
 
 def _result(
@@ -183,6 +197,7 @@ def _result(
     """Assemble an evaluation; raises `OverflowError` if the objective is not finite."""
     if value is not None and not math.isfinite(value):
         raise OverflowError(view.objective)
+    # The maximised objectives have the unit of a rate; the others are reported without a unit.
     objective = Objective(
         name=view.objective,
         value=value,
@@ -215,7 +230,7 @@ def _metrics(
         actual_decay = (spectral.gradient_rate or 0) / math.sqrt(2)
 
     # `consensus_time` is for the plan's own algorithm. The `..._to_1e-k` are for plain gossip.
-    busy = node_loads(view, rate)
+    busy = node_loads(view, rate)  # The mean number of concurrent exchanges of each worker.
     total_rate = float(rate.sum())
     return {
         "lambda_2": spectral.connectivity,

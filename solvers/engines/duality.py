@@ -27,11 +27,12 @@ def dual_bound(
 ) -> float | None:
     """Return the bound from the dual variables `prices`, one per row; `None` if it is infinite.
 
-    A dual variable that belongs to an infinite side of its row is set to zero. Backends also leave
-    small reduced costs of the wrong sign on unbounded variables. Those variables get the bounds
-    that the rows imply. If a feasible solution `values` is given, the row c'x <= c'values is used
-    too, since every optimal solution satisfies it.
+    Solvers leave small dual variables and reduced costs of the wrong sign, which would select an
+    infinite limit. Such a dual variable is set to zero. For such a reduced cost, the variables get
+    the bounds that the rows imply. If a feasible solution `values` is given, the row
+    c'x <= c'values is used too, since every optimal solution satisfies it.
     """
+    # A positive dual variable selects its row's lower limit L, and a negative one the upper U.
     wrong_sign = (prices > 0) & np.isneginf(program.row_lower)
     wrong_sign |= (prices < 0) & np.isposinf(program.row_upper)
     duals = np.where(wrong_sign, 0.0, prices)
@@ -49,6 +50,7 @@ def dual_bound(
     row_term = _box_minimum(duals, program.row_lower, program.row_upper)
     column_term = _box_minimum(reduced_costs, low, high)
     bound = row_term + column_term
+    # `program.offset` is the constant term of the objective.
     return bound + program.offset if np.isfinite(bound) else None
 
 
@@ -97,6 +99,7 @@ def _tighten(
     min_activity = np.bincount(row, finite_term, len(rhs))
 
     # A row bounds a variable only if the minimum activity of its other terms is finite.
+    # No other term is infinite if the row's count is just that of the entry itself, 1 or 0.
     others_are_finite = num_infinite[row] == np.where(is_infinite, 1, 0)
     usable = np.isfinite(rhs[row]) & others_are_finite
     row = row[usable]

@@ -54,6 +54,7 @@ class Knapsack:
         candidates: list[Candidate] = []
         for demand in demands:
             candidates += candidates_of(view, demand)
+        # A candidate consists of the reservations of one demand, and a rejection has none.
         owners = [candidate.reservations[0].demand for candidate in candidates]
 
         rejection = Candidate((), memories_held(view, ()))
@@ -91,28 +92,35 @@ class Knapsack:
         # C_n is `minimum`, and the S spare qubits are worth most at the node with the largest dual.
         capacity_value = duals @ self.network.minimum + self.network.spare * duals.max()
 
-        # Allow for the rounding errors of the sums, and of 16 further operations.
+        # Allow for the rounding errors of the sums, and of 16 further operations. `upper(x, k)` is
+        # x plus the largest error of k floating-point operations.
         magnitude = float(capacity_value + np.abs(self.value).sum() + cost.sum())
         rounding_margin = upper(magnitude, len(gain) + len(duals) + 16) - magnitude
         bound = float(capacity_value + gain.sum()) + rounding_margin
 
         # No feasible plan has a negative value, or more than that of all demands together.
-        # Values are multiples of the gcd of the demands' values, to which `round_down` rounds.
+        # A plan's value is a multiple of the gcd of the demands' values, so the bound is rounded
+        # down to such a multiple.
         if bound < 0:
             return -self.penalty
         return min(round_down(bound, self.demand_value), math.fsum(self.demand_value))
 
 
 def check_memories(instance: EntanglementScheduling, proof: MemoryCertificate) -> CheckedBound:
-    """Verify that a branch-and-bound tree is complete, and return its weakest leaf bound."""
+    """Verify that a branch-and-bound tree is complete, and return its weakest leaf bound.
+
+    For each leaf, `proof.admitted` lists the columns that are taken, `proof.left_out` those that
+    are excluded, and `proof.price` the dual variable of each node.
+    """
     if not instance._allows_reservations:
         return refused("certificate-kind", "the instance asks for a timetable")
 
     view = instance.view
     knapsack = Knapsack(view)
-    count = len(proof.admitted)
+    leaf_count = len(proof.admitted)
     nodes = len(view.network.names)
-    has_one_row_per_leaf = len(proof.left_out) == count and proof.price.shape == (count, nodes)
+    dual_shape = (leaf_count, nodes)
+    has_one_row_per_leaf = len(proof.left_out) == leaf_count and proof.price.shape == dual_shape
     leaves = leaf_fixings(proof) if has_one_row_per_leaf else None
     if not leaves or any(column >= len(knapsack.value) for leaf in leaves for column in leaf):
         return refused("certificate-shape", "the leaves do not match the candidates and nodes")

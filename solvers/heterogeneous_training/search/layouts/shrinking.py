@@ -1,4 +1,4 @@
-"""Three stages of the layout search that look for shorter pipelines, or for fewer GPUs.
+"""Three steps of the layout search that look for shorter pipelines, or for fewer GPUs.
 
 Where slow links set the pace, further clusters add no speed. The lower bounds still favour long
 pipelines, so the main search may never build a plan with few stages. Therefore:
@@ -8,7 +8,8 @@ pipelines, so the main search may never build a plan with few stages. Therefore:
 - `prefer_fewer_gpus` chooses the cheapest of the plans that are nearly as fast as the best.
 
 A `Candidate` is a plan with an estimated or a simulated time. `search.simulated` holds the best
-simulated one for each configuration (choice of parallelism degrees).
+simulated one for each configuration (choice of parallelism degrees). `search.objective` is the
+iteration time of the best plan, and `search.is_closed` says that no gap to the bound remains.
 """
 
 from collections.abc import Iterator, Sequence
@@ -43,6 +44,8 @@ def double_replicas(search: LayoutSearch) -> None:
     if start is None or start.time > parameters.PROMISING_RATIO * search.objective:
         return
 
+    # Improve the layer partition first, and then the whole plan by hill climbing. The `margin` is
+    # the share by which a plan may trail the best and still be simulated.
     search.improve_and_submit(start, margin=parameters.CLIMB_MARGIN)
     steps = parameters.DOUBLING_CLIMB_SHARE * search.budget.hill_climbing
     climb(search, start, steps, search.run.rng("doubled replicas"))
@@ -52,6 +55,7 @@ def _with_twice_the_replicas(search: LayoutSearch, degrees: Degrees) -> Iterator
     """Yield the candidates with twice the DP degree, if the search space allows that degree."""
     view = search.view
     doubled = degrees._replace(data=2 * degrees.data)
+    # `view.datas` lists the allowed DP degrees, and `not_offered` yields other excluded options.
     if doubled.data not in view.datas or any(not_offered(view, doubled)):
         return
 
@@ -85,6 +89,7 @@ def _without_one_cluster(search: LayoutSearch, start: Candidate) -> Iterator[Can
     micro_batches = [size for size in search.view.micro_batches if size <= degrees.micro_batch]
 
     for micro_batch in micro_batches:
+        # An arranger assigns GPUs to an *arrangement*, which gives only the clusters of each stage.
         arranger = search.arranger(degrees._replace(micro_batch=micro_batch))
         for dropped in sorted(clusters, reverse=True):  # In a tie, the last cluster is dropped.
             # The parts of a stage pair each of its clusters with a number of replicas.
@@ -105,8 +110,10 @@ def prefer_fewer_gpus(search: LayoutSearch) -> None:
 
     cutoff = search.objective * (1 + parameters.FEWER_GPUS_MARGIN)
     close = [candidate for candidate in search.simulated.values() if candidate.time <= cutoff]
-    if search.best_in_scope:
-        # The best plan has its stages on contiguous GPUs, and the bound may hold only for those.
+    best_is_contiguous = search.best_in_scope
+    if best_is_contiguous:
+        # The lower bound may hold only for plans whose stages lie on contiguous GPUs, so such a
+        # plan is replaced only by another of that kind.
         close = [
             candidate
             for candidate in close

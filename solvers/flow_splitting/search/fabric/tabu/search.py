@@ -7,7 +7,8 @@ is tabu) for a few iterations. When moves are compared, each link's term has a w
 while the link stays overloaded.
 
 A route is the number of a path, and has one link in each tier. A tier is one layer of links in one
-direction, such as all uplinks of the leaves.
+direction, such as all uplinks of the leaves. `Routed` holds the `flow`, `route` and `size` of each
+subflow, and `routes.time` gives the time that the busiest link needs for them.
 """
 
 from collections.abc import Iterator
@@ -36,7 +37,7 @@ PENALTY = 5
 MIN_TABU_TENURE, TABU_TENURE_RANGE = 2, 4
 """A moved subflow may move again after the minimum plus a random number of iterations."""
 GAP_SHARES = (1.0, 0.1)
-"""Shares of the gap that `minimise_time` tries to close in one search."""
+"""Shares of the gap between the best time and the lower bound that one search tries to close."""
 MIN_DOUBLE_SWAP_FLOWS = 6
 """Subflows on an overloaded link from which two swaps at once are tried first."""
 MAX_IDLE_ITERATIONS = 3
@@ -88,7 +89,7 @@ def _least_gain(routes: Routes, subflows: Routed) -> float:
     9 thus shift at least 2, which saves least time on the fastest link.
     """
     min_shift = np.diff(np.unique(subflows.size), prepend=0.0).min(initial=np.inf)
-    max_rate = max(tier.max() for tier in routes.tiers)
+    max_rate = max(link_rates.max() for link_rates in routes.tiers)
     return float(min_shift / max_rate)
 
 
@@ -153,12 +154,14 @@ def tabu_search(
             cost_at_last_progress = cost
             last_progress = iteration
 
-        # Choose a link, and the subflows on it and beside it that are not tabu.
+        # Choose a link, and the subflows on it that are not tabu. Their possible partners for a
+        # swap are the *neighbours*: the subflows on the other links of its node in the same tier.
         link = _choose_link(overloaded, utilisation, iteration, rng)
         on_link, neighbours = placement.subflows_near(link)
         candidates = rng.permutation(on_link[tabu_until[on_link] <= iteration])[:MAX_CANDIDATES]
         neighbours = neighbours[tabu_until[neighbours] <= iteration]
 
+        # Two swaps at once can shift smaller amounts than one. `swap_twice` says if it made them.
         tries_double_swap = unsplittable and len(candidates) >= MIN_DOUBLE_SWAP_FLOWS
         if tries_double_swap and swap_twice(placement, link, candidates, neighbours, rng):
             last_move = iteration
@@ -172,6 +175,7 @@ def tabu_search(
 
         partners = _NO_SUBFLOWS
         if unsplittable:
+            # After the routes, `change` gets a column for a swap with each of the `partners`.
             change, partners = placement.with_swaps(change, candidates, neighbours, tie_weight, rng)
 
         best_change = change.min(initial=np.inf)
