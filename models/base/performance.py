@@ -39,7 +39,7 @@ class Figure(Objective):
 
 
 class Condition(Record):
-    """A property in which two instances must agree for their figures to be comparable."""
+    """A property that two instances must share if their figures are to rank them."""
 
     name: str
     value: float

@@ -4,9 +4,9 @@ A collective runs as one ring per level (sequentially or pipelined), as one flat
 axes of a torus. Its time is the latency of the ring steps plus the transfer time of the busiest
 link. This is deliberately independent of the closed forms in `costs/collectives.py`.
 
-A level joins `machine.fanout[level]` child units of `machine.unit_devices[level]` devices each, such
-as the GPUs of a node (level 0) or the nodes of a rack. A partition of the ranks is an array with one
-integer label per rank, so `np.bincount(label)` gives the group sizes and
+A level joins `machine.fanout[level]` child units of `machine.unit_devices[level]` devices each,
+such as the GPUs of a node (level 0) or the nodes of a rack. A partition of the ranks is an array
+with one integer label per rank, so `np.bincount(label)` gives the group sizes and
 `np.bincount(label)[label]` the size of each rank's own group.
 """
 

@@ -9,7 +9,7 @@ pipelines, so the main search may never build a plan with few stages. Therefore:
 
 A `Candidate` is a plan with an estimated or a simulated time. `search.simulated` holds the best
 simulated one for each configuration (choice of parallelism degrees). `search.objective` is the
-iteration time of the best plan, and `search.is_closed` says that no gap to the bound remains.
+iteration time of the best plan, and `search.is_closed` says that the lower bound is close enough.
 """
 
 from collections.abc import Iterator, Sequence
@@ -103,7 +103,7 @@ def _without_one_cluster(search: LayoutSearch, start: Candidate) -> Iterator[Can
 def prefer_fewer_gpus(search: LayoutSearch) -> None:
     """Take the plan with the fewest GPU seconds among those that are nearly as fast as the best.
 
-    The plan is not replaced if it is proved optimal, or if the user has measured any plan.
+    The plan is not replaced if the search is closed, or if the user has measured any plan.
     """
     if search.is_closed or search.measured or search.solution is None:
         return
