@@ -177,6 +177,7 @@ _FIXED_POOL_METHODS = (
 )
 """The timetable methods that need a given number of qubits at each node."""
 
+# `refusing_budget` adds a reason to a method's `refuses`: the instance has a qubit budget.
 _TIMETABLE_METHODS = _ALLOCATING_METHODS + tuple(
     replace(method, refuses=sizes.refusing_budget(method.refuses)) for method in _FIXED_POOL_METHODS
 )
@@ -205,6 +206,7 @@ _RESERVATION_METHODS = (
 )
 
 METHODS = (
+    # `timetables_only` makes these methods refuse instances that ask for another kind of plan.
     *(
         replace(method, refuses=sizes.timetables_only(method.refuses))
         for method in _TIMETABLE_METHODS
@@ -233,23 +235,26 @@ def variants(instance: EntanglementScheduling, method: str) -> dict[str, Entangl
     """Return the variants of an instance that a method should solve, by the name of their mode.
 
     The variants are solved in turn, and the better plan wins. An empty result means that the method
-    solves the instance as it is. In a fitted instance, the duration of each link generation is
-    chosen together with its demand's period.
+    solves the instance as it is. The *mode* is the kind of plan: "timetable" or "reservations".
+
+    A *generation* is the time in which a link tries to make an entangled pair. In a *fitted*
+    instance its length is chosen together with the demand's period. With *uniform* timing, it
+    depends only on the link's setting (its fidelity and rate).
     """
     if method in ("published", "operations") and instance._is_fitted:
-        # They build their own protocols, from generations of one length per link setting.
+        # These two methods build their own protocols, which need uniform timing.
         return {"timetable": instance._with_uniform_timing()}
 
     is_auto = method == "auto"
     may_reserve = is_auto or any(known.name == method for known in _RESERVATION_METHODS)
-    is_search = is_auto or any(known.name == method for known in _ALLOCATING_METHODS)
+    is_main_search = is_auto or any(known.name == method for known in _ALLOCATING_METHODS)
 
     # With `mode: auto`, an instance allows both kinds of plan; reservations get their own variant.
     by_mode = {}
     if may_reserve and instance.mode == "auto" and instance._allows_reservations:
         by_mode["reservations"] = instance._with_fields(mode="reservations")
 
-    if is_search and instance._is_fitted and instance.mode != "reservations":
+    if is_main_search and instance._is_fitted and instance.mode != "reservations":
         # The periods of a fitted instance are chosen to suit the method that will search in them.
         by_mode["timetable"] = instance._for_search(method)
     elif by_mode and is_auto:

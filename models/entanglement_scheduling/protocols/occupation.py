@@ -1,8 +1,8 @@
 """The shape (reservation table) of a protocol: when it holds qubits of which pool.
 
 Pool 2v is the communication qubits of node v, and pool 2v + 1 its storage qubits. A half is one of
-the two qubits of an entangled pair. `validity` traces the lifetime of each half; this module turns
-the lifetimes into segments, each of which holds one qubit of a pool for an interval of slots.
+the two qubits of an entangled pair. `trace_protocol` finds the lifetime of each half, and this
+module turns it into segments, each of which holds one qubit of a pool for an interval of slots.
 """
 
 import numpy as np
@@ -34,7 +34,7 @@ def shape_of(network: Network, protocol: Protocol, source: int, target: int) -> 
 
     """
     trace = trace_protocol(network, protocol, source, target)
-    if not isinstance(trace, ProtocolTrace):
+    if not isinstance(trace, ProtocolTrace):  # An invalid protocol gives its defects instead.
         raise ValueError("; ".join(f"{defect.where}: {defect.detail}" for defect in trace))
 
     segments = merge_segments([segment for half in trace.halves for segment in _segments_of(half)])
@@ -86,7 +86,11 @@ def half_segments(trace: ProtocolTrace) -> list[list[int]]:
 
 
 def _segments_of(half: Half) -> list[Segment]:
-    """Return the reservations of one half of a pair in a traced protocol."""
+    """Return the segments that one half of a pair holds.
+
+    Its generation lasts from the slot `half.begin` to `half.generated`. Its qubit is free again
+    from `half.end`, which is `None` if no operation consumes it.
+    """
     if half.end is None:
         raise ValueError("the half is never used")
     communication, storage = 2 * half.node, 2 * half.node + 1

@@ -57,6 +57,7 @@ class DualCertificate(Certificate):
     set_start: Integers = Field(default=NO_INDICES, validate_default=True)
     """Where each odd set begins in `set_node`; one entry more than there are sets."""
     set_node: Integers = Field(default=NO_INDICES, validate_default=True)
+    """The nodes of all odd sets, one set after another."""
 
 
 class EmbeddingCertificate(DualCertificate):
@@ -69,7 +70,7 @@ class EmbeddingCertificate(DualCertificate):
 
     kind: Literal["embedding"] = "embedding"
     points: FloatTable
-    """Shape (n, r)."""
+    """The point x_i of each node in r dimensions, shape (n, r)."""
 
 
 # Let X be the Gram matrix of `points`, scaled to trace 1, and let theta sum to 1. Take
@@ -82,8 +83,9 @@ class EmbeddingCertificate(DualCertificate):
 # 3. Adding beta^2 times the second to the first, and using the AM-GM inequality, gives
 #    2 beta rho sqrt(lambda_2 / R_max) <= sum_k w_k (h_k + beta^2 s_k).
 #
-# The last sum is linear in the rates. It is at most the total cost times the largest
-# (h_k + beta^2 s_k) / c_k, and the duals of the budgets also bound it.
+# With M = max_k (h_k + beta^2 s_k) / c_k, the last sum is at most M sum_k c_k w_k. The messages,
+# sum_k c_k w_k / sqrt(lambda_2 / R_max), are therefore at least 2 beta rho / M. For
+# `gradient_rate`, the duals of the budgets bound that sum instead, as it is linear in the rates.
 class MessagesCertificate(DualCertificate):
     """Multipliers of the eigenvalue and of the resistances, for plans that keep every edge.
 
@@ -108,6 +110,7 @@ class SubgraphCertificate(MessagesCertificate):
 
     kind: Literal["subgraph"] = "subgraph"  # type: ignore[assignment]
     dropped: Integers
+    """The indices of the dropped edges."""
 
     # A warm start must not reuse it: it would still verify after a dropped link has become fast.
     _is_transferable = False
@@ -176,9 +179,10 @@ class CasesCertificate(Certificate):
     value: float
     """Bound on lambda_2: the maximum over the leaves."""
     branch: Integers
-    """The edge to branch on; -1 for a leaf."""
+    """For each node of the tree, the edge to branch on; -1 for a leaf."""
     place: Integers
-    """Index of the embedding that bounds a leaf; -1 if the leaf has no connected choice."""
+    """Index of the embedding that bounds a leaf; -1 if no selection of edges at that leaf
+    connects the network."""
     points: FloatTable
     """All embeddings, stacked as blocks of n rows."""
 

@@ -42,11 +42,14 @@ class FabricIlp:
 
     problem: Any
     classes: FlowClasses
+    """By class: its `source` and `target` leaf, its `size` D[f] and its `count` N[f]."""
     fabric: Fabric
     choices: SpineChoices
+    """The pairs (class f, spine k) with working links to both leaves."""
     reference: float
-    """The unit of `time`, which is a lower bound."""
+    """The lower bound R on the step's duration."""
     time: Any
+    """The variable step_time, in units of R."""
     shares: Variables
     """By (class, spine), in the order of `choices`."""
     lanes: list[Variables]
@@ -60,9 +63,9 @@ class _Side(NamedTuple):
 
     name: str
     leaf: IntArray
-    """The leaf[class] on this side."""
+    """By class: its source leaf for the uplinks, or its target leaf for the downlinks."""
     rate: FloatArray
-    """Rate[leaf, spine, lane]."""
+    """Rate[leaf, spine, lane]; 0 where a link is absent or down."""
 
 
 def build_fabric_ilp(classes: FlowClasses, fabric: Fabric, reference: float) -> FabricIlp:

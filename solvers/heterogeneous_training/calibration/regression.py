@@ -47,6 +47,7 @@ class Sample(NamedTuple):
     owners: Collection[str]
     """The factors with these owners apply to the run."""
     weight: float = 1.0
+    """The weight of the run's errors in the fit."""
 
 
 class Regression:
@@ -62,6 +63,7 @@ class Regression:
         self._spreads = np.array([factor.spread for factor in factors])
         self._weights = np.array([[sample.weight] for sample in samples])
         self._partial_fits: dict[tuple[int, ...], FloatArray] = {}
+        """The results of `fit_without`, by the indices of the samples that were fitted."""
 
         self._names = list(dict.fromkeys(factor.constant for factor in factors))
         """The constants that have a factor."""
@@ -74,8 +76,10 @@ class Regression:
         self._starts = np.array(
             [[getattr(sample.start, name) for name in self._names] for sample in samples]
         )
+        """The starting values, as `[sample, constant]`."""
         self._upper_limits = np.array([1.0 if name in SHARES else np.inf for name in self._names])
 
+        # A simulation returns one training iteration, from which the run's surrogate is built.
         iterations = [sample.run.simulate(sample.start) for sample in samples]
         self._surrogates = [RunSurrogate(iteration) for iteration in iterations]
         self._offsets = np.zeros((len(samples), 2))
@@ -94,6 +98,7 @@ class Regression:
             logs = self._minimise(all_samples, logs)
             exact_errors = self.errors(logs, all_samples)
             largest_correction = self._correct_surrogates(logs, exact_errors)
+            # `NOISE` is the relative error up to which the robust loss is quadratic.
             if largest_correction < NOISE / 3:
                 break
         return logs, exact_errors
@@ -145,8 +150,10 @@ class Regression:
         slopes = np.zeros((len(chosen), 2, len(self.factors)))
         for row, index in enumerate(chosen):
             run = self.samples[index].run
-            points = self._values(index, logs)[:, None] * perturbations
+            points = self._values(index, logs)[:, None] * perturbations  # [constant, point]
             estimate = self._surrogates[index].estimate(dict(zip(self._names, points, strict=True)))
+            # A run has measured the memory that PyTorch reserved, or what it allocated. If it has
+            # measured neither, its memory residuals are NaN until the end of this method.
             memory = estimate.reserved if run.is_reserved else estimate.allocated
             residuals = np.log([estimate.seconds / run.seconds, memory / (run.memory or np.nan)])
 
