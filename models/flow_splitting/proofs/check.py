@@ -7,6 +7,8 @@ without a path.
 
 A certificate of bounds may also claim that every plan whose objective is at most `parts_at` has at
 least `parts` subflows.
+
+The network is either a leaf-spine `view.fabric` or a graph `view.network`; the other is `None`.
 """
 
 import math
@@ -41,6 +43,7 @@ from planner.models.flow_splitting.proofs.enumeration import step_bound
 from planner.models.flow_splitting.proofs.reachability import explain_unreachable, is_unreachable
 from planner.models.flow_splitting.view import View
 
+# The meaning of each violation code of this problem, and an example.
 CLAIMS = {
     "certificate-length": ("A length is negative, or the lengths prove nothing.", "`up: [[-1]]`"),
     "certificate-reachable": (
@@ -137,7 +140,14 @@ def _check_subflow_bound(
 
 
 def _recompute(view: View, step: Step, proof: StepProof, where: str) -> float:
-    """Return the bound that a proof gives for one step, ignoring its claimed value."""
+    """Return the bound that a proof gives for one step, ignoring its claimed value.
+
+    - Degree: no NIC, leaf or pair of leaves can exceed the total rate of its links.
+    - Metric: for any link lengths, the time is at least A / B. Here A is the sum of size * distance
+      over the flows, and B the sum of rate * length over the links.
+    - Budget: the user limits the number of subflows; `view.limits` is `None` without such a limit.
+    - Counting: a link carries an integer number of flows if they are unsplittable ("whole").
+    """
     if isinstance(proof, DegreeProof):
         return degree_bound(view, step)
     if isinstance(proof, MetricProof):
@@ -160,7 +170,11 @@ def _recompute(view: View, step: Step, proof: StepProof, where: str) -> float:
 
 
 def _recompute_metric(view: View, step: Step, proof: MetricProof, where: str) -> float:
-    """Return the metric bound of lengths[leaf class, spine class], after checking their form."""
+    """Return the metric bound of a fabric, after checking the form of the lengths.
+
+    The proof puts the leaves and the spines into classes, whose links share a length. `proof.up`
+    and `proof.down` hold the length[leaf class, spine class] of uplinks and downlinks.
+    """
     fabric = view.fabric
     if fabric is None:
         raise ProofError("certificate-kind", f"{where}: a graph has lengths by arc")
@@ -192,8 +206,8 @@ def _check_classes(field: str, class_of: IntArray, switches: int, classes: int, 
 
 def _recompute_arc_metric(view: View, step: Step, proof: ArcMetricProof, where: str) -> float:
     """Return the metric bound of one length per arc, after checking their form."""
-    # A fabric takes one length per link only with core switches, planes or pins
-    # (`has_route_lengths`). Otherwise similar links share a length, as in `MetricProof`.
+    # A fabric takes one length per link (`has_route_lengths`) only if it has core switches, several
+    # planes, or flows that are pinned to a path. Any other fabric needs a `MetricProof`.
     if view.fabric is not None and not view.has_route_lengths:
         raise ProofError("certificate-kind", f"{where}: a fabric has lengths by leaf and spine")
     if view.network is not None and len(proof.length) != len(view.network.rate):

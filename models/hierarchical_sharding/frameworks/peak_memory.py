@@ -67,12 +67,12 @@ def fsdp2_saving(view: View, terms: Mapping[str, float]) -> float:
     """Return the bytes by which FSDP2's peak stays below the planned memory of a sharded plan.
 
     With float32 gradients, FSDP2 stores only float32 weights and casts them when it gathers, so it
-    lacks the 16-bit weight shard that the plan counts. The result is 0 unless the policy asks for
-    costs by framework, and lists FSDP2 but not `any`.
+    lacks the 16-bit weight shard that the plan counts. The result is 0 unless the user's policy
+    restricts the plan to named frameworks, among them FSDP2, and asks for their own costs.
     """
-    # `counts_framework_memory` requires `policy.as_exported`. `priced_frameworks` is the policy's
-    # list of frameworks under `policy.by_framework`. It is empty without that option, and also if
-    # each layer may have its own sharding.
+    # `counts_framework_memory` says that the frameworks' own buffers restrict the plans.
+    # `priced_frameworks` lists the allowed frameworks if costs depend on which one runs the plan,
+    # and is otherwise empty. The name "any" lifts the restriction.
     is_restricted = view.counts_framework_memory and "any" not in view.priced_frameworks
     is_credited = is_restricted and "fsdp2" in view.priced_frameworks
     if not is_credited or view.gradient_bytes != FLOAT32:
@@ -83,12 +83,16 @@ def fsdp2_saving(view: View, terms: Mapping[str, float]) -> float:
 
 
 def fits(view: View, planned: float, extra: float) -> bool:
-    """Return whether `planned` plus `extra` bytes fit in memory; `extra` may use the reserve."""
+    """Return whether `planned` plus `extra` bytes fit in memory; `extra` may use the reserve.
+
+    `view.memory` is `None` if there is no limit, and `TIE` is a tolerance for rounding errors.
+    """
     return view.memory is None or planned - view.reserve + extra <= view.memory * (1 + TIE)
 
 
 def zero_stage(sharding: Sharding) -> int:
     """Return the ZeRO stage: how many of optimizer state, gradients and parameters are sharded."""
+    # Each state has a sharding degree per level of the network; their product is its shard count.
     states = (sharding.optimizer, sharding.gradients, sharding.parameters)
     return len([degrees for degrees in states if max(degrees) > 1])
 
@@ -118,6 +122,8 @@ def _deepspeed_peak(view: View, sharding: Sharding, terms: Mapping[str, float]) 
     optimizer = updated_parameters * (_moment_bytes(view) + master_bytes)
     resident = terms["parameters"] + terms["secondary"] + terms["gradients"] + optimizer
 
+    # ZeRO's own buffers are `resident` all the time, or exist only in the `backward` pass or in the
+    # `update`.
     buffers = zero_buffers(
         stage,
         parameters=view.parameters,
@@ -163,8 +169,9 @@ def _megatron_peak(view: View, sharding: Sharding, terms: Mapping[str, float]) -
     optimizer = updated_parameters * (_moment_bytes(view) + FLOAT32)
     resident = terms["parameters"] + terms["gradients"] + optimizer
 
-    # The next sizes are in parameters. Megatron-FSDP gathers a layer together with its experts,
-    # which are a separate class of `view.layers`. So its unit is taken as the sum over the classes.
+    # `view.layers` lists classes of equal layers, and a class's `unit` is the parameters of its
+    # largest unit. Experts are a class of their own, but Megatron-FSDP gathers them with the rest
+    # of their layer. So its unit is taken as the sum over the classes.
     unit = sum(layer.unit for layer in view.layers if layer.name != "embedding")
 
     # The class `embedding` holds the input embedding and the output layer. These are two matrices
@@ -182,13 +189,14 @@ def _megatron_peak(view: View, sharding: Sharding, terms: Mapping[str, float]) -
     # holds the unsharded gradients that wait for their reduce-scatter.
     backward = terms["activations"] + view.parameter_bytes * max(unit, one_matrix)
     if stage == 2 and not view.separate_output:
-        # The option `separate_output` also selects Megatron-LM's bucket size for the queue of
-        # reductions. Without it, the queue is counted at its greatest length, `LONGEST_QUEUE`
+        # Here the queue of reductions is counted at its greatest length, `LONGEST_QUEUE`
         # parameters. Beside the queue, one unit has just been sent, and the next unit and the
         # embedding are being filled.
         waiting = min(LONGEST_QUEUE, view.parameters) + 2 * unit + one_matrix
         backward += view.gradient_bytes * float(waiting)
     elif stage >= 2:
+        # This count limits the queue to one bucket of Megatron-LM at stage 2, and to two units at
+        # stage 3. At stage 2, the option `separate_output` doubles as the switch that selects it.
         is_tied = all_matrices == one_matrix
         waiting = gradient_buckets(stage, view.machine.devices, unit, one_matrix, is_tied=is_tied)
         backward += view.gradient_bytes * float(waiting)

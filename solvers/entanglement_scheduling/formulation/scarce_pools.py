@@ -13,7 +13,8 @@ from dataclasses import dataclass, replace
 from planner.solvers.entanglement_scheduling.common.jobs import JobSet, Segments, max_overlap
 
 PoolUsage = dict[tuple[int, int], Segments]
-"""(job index, mode index) -> intervals on one pool."""
+"""(job index, mode index) -> the intervals [begin, end) in which that mode holds a qubit of one
+pool. They are ascending, and count slots from the start of the protocol."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -125,7 +126,10 @@ def _is_inside(begin: int, end: int, spans: Segments) -> bool:
 
 
 def independent_components(jobs: JobSet) -> list[JobSet]:
-    """Return the components of jobs that share scarce pools, smallest first, by union-find."""
+    """Return the components of jobs that share scarce pools, by union-find.
+
+    The component with the fewest repetitions (runs of its jobs per hyperperiod) comes first.
+    """
     parent = list(range(len(jobs.jobs)))
 
     def root(index: int) -> int:
@@ -151,6 +155,10 @@ def independent_components(jobs: JobSet) -> list[JobSet]:
 
 def _with_own_hyperperiod(component: JobSet) -> JobSet:
     """Shorten a component's hyperperiod to the lcm of its own periods, if that loses no schedule.
+
+    Call that lcm a cycle. A job's `jitter` is the most slots by which the distance of consecutive
+    starts may differ from its period, or `None` for no limit. With `wraps`, a repetition may run
+    past the end of the hyperperiod into its beginning.
 
     The first cycle of any schedule can be repeated if all jobs are strictly periodic. The same
     holds if no repetition wraps around and no positive jitter limit couples consecutive cycles.

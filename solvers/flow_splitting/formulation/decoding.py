@@ -1,8 +1,11 @@
 """Reads subflows, paths and plans from the current values of a program's variables.
 
 There is one function for each model of a step: `fabric_lp`, `fabric_ilp` and `graph_ilp`. Their
-`shares` say how much of a flow takes each spine or arc. They number only the flows that leave their
-leaf or node, as in `flows.crosses`. A lane is one of the parallel links between a leaf and a spine.
+`shares` say how much of a flow takes each spine or arc. They cover only the flows that leave their
+leaf or node. `flows.crosses` lists the numbers of these flows, and a *position* is an index into it.
+
+A fabric is a leaf-spine network, and `view.fabric` is `None` on a general graph. A lane is one of
+the parallel links between a leaf and a spine.
 """
 
 from typing import Any
@@ -43,7 +46,7 @@ def plan_of(view: View, routings: list[Any]) -> Plan:
 
 def subflows_of_lp(fabric: Fabric, flows: Flows, problem: LoadProblem, shares: list[Any]) -> Routed:
     """Return the subflows of `fabric_lp`; the `shares` are in the order of `problem.choices`."""
-    position, spine = problem.choices
+    position, spine = problem.choices  # The flow and the spine of each variable.
     share = values_of(shares)
     used = np.flatnonzero(share > _MIN_SHARE)
     position, spine, share = position[used], spine[used], share[used]
@@ -54,7 +57,7 @@ def subflows_of_lp(fabric: Fabric, flows: Flows, problem: LoadProblem, shares: l
     size = flows.size[flow] * share / total_share[position]
 
     # Parallel links carry the traffic of their spine in proportion to their rates.
-    up_rate = fabric.up[flows.source[flow], spine]
+    up_rate = fabric.up[flows.source[flow], spine]  # By [subflow, lane], as is `down_rate`.
     down_rate = fabric.down[flows.target[flow], spine]
     weight = up_rate[:, :, None] * down_rate[:, None, :]  # By [subflow, lane up, lane down].
     subflow, up_lane, down_lane = np.nonzero(weight)
@@ -77,7 +80,7 @@ def paths_of(program: GraphIlp, flows: Flows, *, is_unsplittable: bool) -> Expli
     The solution may contain cycles. They are dropped, also from the values of the variables.
     """
     network = program.network
-    shares = np.zeros((len(flows.crosses), len(network.rate)))  # By [flow, arc].
+    shares = np.zeros((len(flows.crosses), len(network.rate)))  # By [position, arc].
     for key, variable in program.shares.items():
         shares[key] = round(variable.varValue) if is_unsplittable else variable.varValue
 
@@ -86,6 +89,7 @@ def paths_of(program: GraphIlp, flows: Flows, *, is_unsplittable: bool) -> Expli
     path_arcs = []
     acyclic_shares = np.zeros_like(shares)
     for position, flow in enumerate(flows.crosses.tolist()):
+        # Decompose one unit of the flow into paths, so that a path's `size` is its share.
         decomposer = FlowDecomposer(network, int(flows.source[flow]), shares[position])
         paths = decomposer.take(int(flows.target[flow]), 1.0)
         paths = [path for path in paths if path.size > _MIN_SHARE]

@@ -4,6 +4,9 @@ A *pure* stage lies in one cluster, and its rings are priced on that cluster's f
 stage has replicas in several clusters, so some of its rings run at the rate between clusters.
 
 A `Layout` here holds arrays, with an entry for each *family*: a combination of parallelism degrees.
+A `Ring` is the cost of one collective: `latency` + `per_byte` * bytes. A *domain* is a set of GPUs
+that NVLink joins, and a *fabric* is a network between NICs. `stages_in_domain` is 2 if two
+neighbouring mixed stages share a domain, and otherwise 1.
 """
 
 import functools
@@ -45,14 +48,17 @@ def stack_rings(*rings: Ring) -> Ring:
 
 def ring_shapes(layout: Layout) -> list[RingShape]:
     """Return the shapes of the rings that a layout has, in the order of the fields of `Rings`."""
+    # A shard group has `layout.shards` replicas of `layout.tensor` GPUs each.
     shard_gpus = layout.tensor * np.asarray(layout.shards)
 
-    # Within a shard group there is a ring for the dense parameters, and one for the experts.
+    # Within a shard group there is a ring for the dense parameters, and one for the experts. The
+    # same weights recur in every tensor group, and in every `expert_gpus` consecutive GPUs.
     strides = np.asarray(layout.tensor), np.asarray(layout.expert_gpus)
     shapes = [RingShape(stride, np.maximum(shard_gpus // stride, 1)) for stride in strides]
 
     # HSDP also reduces both among the copies of a shard.
-    if layout.shard_group is not None:
+    is_hybrid = layout.shard_group is not None
+    if is_hybrid:
         among_copies = RingShape(shard_gpus, layout.stage_gpus // shard_gpus)
         shapes += [among_copies, among_copies]
     return shapes
@@ -85,6 +91,7 @@ class BestCaseRings:
         # A stage can be divided among clusters only in blocks that split no process group.
         block = block_gpus(layout)
         has_gpus = stages_in_domain * block <= gpus
+        # `mixed_rate` bounds the B/s of a ring to any other cluster; it is 0 if none is reachable.
         has_fabric = self.view.network.mixed_rate(cluster, 1) > 0
         return np.asarray(has_fabric & has_gpus & (block < layout.stage_gpus))
 
@@ -113,12 +120,14 @@ class BestCaseRings:
         """
         by_cluster: list[list[float]] = []
         for cluster in self.clusters:
+            # This is the ring of a stage with `members` replicas of `stride` GPUs each.
             place = Place(stride, (GpuRange(cluster, first=0, replicas=members),))
             ring = self.view.prices.gradient_ring(place)
             if ring is None:
                 by_cluster.append([0, 0, False, False])
             else:
-                by_cluster.append([ring.latency, ring.per_byte, ring.fabric != INSIDE, True])
+                leaves_domain = ring.fabric != INSIDE
+                by_cluster.append([ring.latency, ring.per_byte, leaves_domain, True])
         return by_cluster
 
     def mixed_rings(
@@ -145,7 +154,7 @@ class BestCaseRings:
         rate = np.maximum(rate, 1.0)  # It is 0 without a fabric, which `can_mix` excludes.
 
         # A flat ring of n members sends (n - 1) / n of the bytes from one cluster to the next. A
-        # hierarchical reduction sends at least half.
+        # hierarchical reduction sends at least half, like a ring of two.
         ring_size = shape.members if self.view.training.collectives == "flat" else 2
         crossing_share = np.where(shape.members > 1, 1 - 1 / ring_size, 0)
         return Ring(latency=0.0, per_byte=crossing_share / rate, uses_nics=True)
