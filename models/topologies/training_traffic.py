@@ -74,14 +74,14 @@ class TrainingTraffic(Record):
     expert_group: Count = 1
     """Consecutive nodes that exchange tokens all-to-all."""
     expert_size: StageSizes = 0.0
-    """Sent to the other nodes of the expert group together. One value, or one per stage."""
+    """Total bytes sent to the other nodes of the expert group. One value, or one per stage."""
     other: tuple[Exchange, ...] = ()
     """Further phases."""
     flows: Mapping[Name, tuple[PositionFlow, ...]] = {}
     """Further phases by name, flow by flow, such as those of stages with different node counts."""
     context_ports: Count | None = None
-    """The phase `context` sends all of a node's bytes through at most so many ports, its first.
-    Its sizes remain the mean over all ports."""
+    """The most ports of a node that the phase `context` uses. The node's first ports then carry all
+    its bytes, but the sizes of the phase are still given as the mean over all ports."""
     across_rails: bool | None = None
     """Whether, in an all-to-all of `flow_splitting`, each port sends to all ports of its partners.
     On by default with `rails.forward: false`."""
@@ -107,7 +107,10 @@ class Phase:
     """How many of a node's first ports carry the bytes; `None` for all."""
 
     def rail_weights(self, rails: int) -> FloatArray:
-        """Return weight[rail], the multiple of `size` that each port of a node sends."""
+        """Return weight[rail], the multiple of `size` that each port of a node sends.
+
+        If 2 of 4 ports carry the bytes, for example, the weights are 2, 2, 0, 0.
+        """
         used = min(self.ports or rails, rails)
         return np.where(np.arange(rails) < used, rails / used, 0.0)
 
@@ -156,8 +159,10 @@ def phases(traffic: TrainingTraffic, nodes: int) -> tuple[Phase, ...]:
         target = np.array([flow.target for flow in flows])
         listed.append(Phase(name, source, target, np.array([flow.size for flow in flows])))
 
-    ports = {"context": traffic.context_ports}
-    return tuple(_sending(phase, ports.get(phase.name)) for phase in listed if phase.size.any())
+    port_limits = {"context": traffic.context_ports}  # Every other phase uses all ports.
+    return tuple(
+        _sending(phase, port_limits.get(phase.name)) for phase in listed if phase.size.any()
+    )
 
 
 def spread_rings(phase: Phase, domain: IntArray) -> Phase:
@@ -193,6 +198,6 @@ def spread_rings(phase: Phase, domain: IntArray) -> Phase:
 
 
 def _sending(phase: Phase, ports: int | None) -> Phase:
-    """Return the phase without its empty flows, on so many ports."""
+    """Return the phase without its empty flows, limited to `ports` ports; `None` for all."""
     sends = phase.size > 0
     return Phase(phase.name, phase.source[sends], phase.target[sends], phase.size[sends], ports)

@@ -24,6 +24,7 @@ from planner.models.entanglement_scheduling.compiled.traffic import Traffic
 MAX_ITERATIONS = 500
 """A tuning value. An allocation that needs more iterations is reported as not converged."""
 FIRST_STEP = 0.5
+"""The first step size: the share of the residual by which an iteration moves."""
 STEP_RANGE = (0.05, 10.0)
 """Limits of the step size, which damps oscillation and speeds up slow drift."""
 NEVER = 1e-100
@@ -56,7 +57,8 @@ def equilibrium(
     start
         The first guess of `Equilibrium.log_fit`. By default, every request fits.
     tolerance
-        An allocation has converged once no entry of its residual is larger than this.
+        An allocation has converged once no entry of its residual is larger than this. The residual
+        is the change in the log fit probabilities that steps 1 to 3 ask for.
 
     """
     allocations = len(memories)
@@ -70,7 +72,8 @@ def equilibrium(
     log_fit = np.where(can_ever_fit, start, 0.0)
     last_residual = np.zeros_like(log_fit)
     step = np.full(allocations, FIRST_STEP)
-    grants = np.zeros((allocations, len(traffic.use)))
+    streams = len(traffic.use)
+    grants = np.zeros((allocations, streams))
     active = np.arange(allocations)  # The allocations that have not converged yet.
 
     for iteration in range(MAX_ITERATIONS):
@@ -82,8 +85,9 @@ def equilibrium(
 
         # Step 2. A router carries the loads of all streams that pass it. It carries only what fits,
         # so the offered load is the carried load divided by its own fit probability.
-        stream_erlangs = grants_by_size * traffic.duration[:, None]
-        carried = np.array([streams_by_role @ erlangs for erlangs in stream_erlangs])
+        holding_seconds = traffic.duration[:, None]  # (R, 1): how long a grant holds its memories.
+        stream_erlangs = grants_by_size * holding_seconds  # (P, R, S)
+        carried = np.array([streams_by_role @ erlangs for erlangs in stream_erlangs])  # (P, 2n, S)
         offered = carried.reshape(current.shape) * np.exp(-current)
 
         # Step 3, and a move towards its result.
@@ -123,7 +127,7 @@ def _grants(traffic: Traffic, log_fit: FloatArray) -> FloatArray:
     log_route_fit = [traffic.roles @ by_router.reshape(-1, sizes) for by_router in log_fit]
 
     # The probability that an attempt has a given size, and fits at every router of its route.
-    size_probability = traffic.share
+    size_probability = traffic.share  # (R, S)
     accepted = np.exp(log_route_fit) * size_probability
 
     tries_per_grant = 1 / (accepted.sum(axis=2) + NEVER)
@@ -146,7 +150,8 @@ def _attempt_rate_with_retries(traffic: Traffic, tries_per_grant: FloatArray) ->
     # The streams of a caller are consecutive, so `reduceat` sums them, giving (P, callers).
     first_stream_of_caller = traffic.first
     caller_seconds = np.add.reduceat(seconds_per_grant, first_stream_of_caller, axis=1)
-    return np.asarray(tries_per_grant / caller_seconds[:, traffic.caller])
+    caller_of_stream = traffic.caller
+    return np.asarray(tries_per_grant / caller_seconds[:, caller_of_stream])
 
 
 def _barzilai_borwein_step(

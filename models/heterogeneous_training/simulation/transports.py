@@ -4,6 +4,9 @@ The cost model lets every group use the fastest fabric that its clusters share. 
 it selects the *network* (`IB` for InfiniBand and RoCE, `Socket`, or a plugin) per communicator, but
 the NICs of each network per process. `Transports` names the networks that a plan needs, and reports
 the assumptions that NCCL cannot be configured to meet. Clusters are given by their index.
+
+A *fabric* is a named physical network, and a NIC on it has a `protocol` such as "ib" or "roce". A
+`Place` is the GPUs of one pipeline stage, as `parts` that each lie in one cluster.
 """
 
 from collections.abc import Iterator, Sequence
@@ -52,6 +55,7 @@ class Transports:
         self.names = [[self._network(a, b) for b in self.members] for a in self.members]
         self.is_mixed = len({name for row in self.names for name in row}) > 1
 
+        # `stage_pairs` lists consecutive stages, and `facing` their parts that send to each other.
         self.sends: set[str | None] = set()
         for sender, receiver in stage_pairs(places, is_interleaved=is_interleaved):
             for source, target in facing(sender, receiver):
@@ -68,6 +72,7 @@ class Transports:
     def _nics_between(self, a: int, b: int) -> list[Nic]:
         """Return the NICs of `a` and of `b` on their fastest common fabric; none without one."""
         network = self._view.network
+        # `hop` is the path over the fastest fabric that joins all the given clusters, or `None`.
         hop = network.hop((a, b))
         if hop is None:
             return []
@@ -117,10 +122,12 @@ class Transports:
         """Yield the conflicts that would remain if all GPUs were of one vendor."""
         view = self._view
 
-        # With `sailor_fits`, the planner Sailor's bandwidth curves time the sends, not the NICs.
+        # `sailor_fits` are bandwidth curves from Sailor, a published planner. If they are given,
+        # they time the sends, so the cost model assumes nothing about the NICs.
         if view.sailor_fits or len(self.members) == 1:
             return
 
+        # The world group, which holds all ranks, needs one fabric that joins all clusters.
         if view.network.hop(self.members) is None:
             yield "a world group over clusters with no fabric in common", "add one to their `nics`"
 
@@ -130,7 +137,8 @@ class Transports:
                 conflict = f"RDMA between InfiniBand and RoCE on `{nics[0].fabric}`"
                 yield conflict, "give each protocol its own fabric and join the clusters with TCP"
 
-        # A process has one list of NICs per network, so it cannot separate two fabrics of one.
+        # A process has one list of NICs per network, so it cannot choose between two fabrics that
+        # use the same network.
         for cluster in self.members:
             pairs = combinations(self.nics(cluster), 2)
             for (network, fabric), (other_network, other_fabric) in pairs:

@@ -1,4 +1,9 @@
-"""Validation of a graph: nodes and links that do not exist, loops and missing rates."""
+"""Validation of a graph: nodes and links that do not exist, loops and missing rates.
+
+A *link* joins the nodes `a` and `b` in both directions, and an *arc* leads one way. A `Loc` is the
+path of a field in the input. A `Naming` is a list of names, whose `find` gives `None` for an unknown
+name. `INPUT_ERRORS` gives the meaning, an example and a fix of each error code.
+"""
 
 from collections import Counter
 from collections.abc import Iterator
@@ -46,6 +51,7 @@ def check_graph(graph: Graph) -> Iterator[Issue]:
         for position, edge in enumerate(getattr(graph, field)):
             yield from _check_edge(graph, edge, (*loc, field, position), ends, names)
 
+    # Each pair of nodes may be listed once, in either order. An entry is (key, text for a message).
     down = ((frozenset((edge.a, edge.b)), f"{edge.a}-{edge.b}") for edge in graph.failed_links)
     yield from check_repeats(down, (*loc, "failed_links"))
     yield from _check_failures(graph, (*loc, "failed_links"), names)
@@ -75,6 +81,7 @@ def _check_failures(graph: Graph, loc: Loc, names: Naming) -> Iterator[Issue]:
         if len(ends) < 2 or any(names.find(end) is None for end in ends):
             continue  # `_check_edge` reports loops and unknown nodes.
 
+        # `edge.links` counts the parallel links that are down; `None` means all, which is valid.
         if ends not in joined:
             yield Issue(
                 code="unknown-link",

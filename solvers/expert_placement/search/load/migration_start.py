@@ -4,7 +4,8 @@ This is needed after a GPU has failed, or the limits have changed. A placement [
 of E experts in each of c slots of G GPUs in L layers. A *move* is an expert that a GPU has to
 fetch, because it does not hold it in the current placement (`view.held` [L, G, E]). *Pins*
 (`view.allowed`) restrict experts to some GPUs, and a *group* of consecutive experts may have to
-stay on one node.
+stay on one node; `view.groups` counts such groups, and is 0 without this rule. An empty slot holds
+-1, and `holdings` turns slots [..., c] into a mask of the experts in them [..., E].
 
 The constants are tuning values.
 """
@@ -64,7 +65,8 @@ def _repair_layer(view: View, layer: int, fresh: IntArray) -> IntArray:
         allowed = _allowed_gpus(view, layer, holdings(fresh, view.experts))
     can_stay = view.held[layer] & allowed
 
-    # A linear assignment gives each expert one slot.
+    # A linear assignment gives each expert one slot: it returns an index into the G c slots for
+    # each row of `costs.T` [E, G c].
     slots = np.full((view.gpus, view.slots), -1)
     costs = _slot_costs(view, weights, can_stay, allowed)
     slots.ravel()[linear_assignment(costs.T)] = np.arange(view.experts)
@@ -129,8 +131,8 @@ def _load_products(view: View, weights: FloatArray, can_stay: BoolArray) -> Floa
 
     An assignment with a low sum of these products sends heavy experts to lightly loaded GPUs.
     """
-    replica_loads = weights / np.maximum(can_stay.sum(axis=0), 1)
-    gpu_times = can_stay @ replica_loads / view.speed
+    replica_loads = weights / np.maximum(can_stay.sum(axis=0), 1)  # [E]
+    gpu_times = can_stay @ replica_loads / view.speed  # [G]
     return np.outer(gpu_times.repeat(view.slots), weights)
 
 
@@ -152,5 +154,6 @@ def _allowed_gpus(view: View, layer: int, has_expert: BoolArray) -> BoolArray:
     """
     if not view.groups:
         return np.ones_like(has_expert) if view.allowed is None else view.allowed[layer]
+    # The axes are [node, GPU of the node, group, expert of the group].
     by_node_and_group = has_expert.reshape(view.nodes, -1, view.groups, view.experts // view.groups)
     return assign_groups(view, layer, preference=by_node_and_group.sum(axis=(1, 3)))
