@@ -89,6 +89,7 @@ class View:
     def has_shortened_periods(self) -> bool:
         """Whether the planner chose or shortened periods, so that other periods may admit more."""
         # A rate of delivered pairs implies no period, so any period is a choice among several.
+        # Otherwise the natural one is `longest_period`, the longest that meets the requested rate.
         return self.counts_pairs or any(
             demand.period < demand.longest_period for demand in self.demands
         )
@@ -100,7 +101,7 @@ class View:
 
     @property
     def is_fitted(self) -> bool:
-        """Whether the generations of a candidate are fitted to its demand's period."""
+        """Whether the generations of a candidate get lengths that suit its demand's period."""
         return self.instance.hardware.link_success == "fitted"
 
     @property
@@ -138,14 +139,16 @@ class View:
         if self.is_fitted:
             return fitted_candidates(self.network, demand, rules)
 
+        # If rates count delivered pairs, the search also needs the requested rate of these.
         request = demand.request if self.counts_pairs else None
         query = *demand.ends_and_fidelity, demand.period, rules, request
         candidates = find_candidates(self.network, *query)
         if self.network.even is None:  # There are no spare qubits to distribute.
             return candidates
 
-        # Under a qubit budget, `network` gives each node all spare qubits, and its protocols may
-        # generate many pairs in parallel. Add those of `even`, which spreads the budget evenly.
+        # A qubit budget lets the plan distribute spare qubits among the nodes. `network` gives each
+        # node all of them, so its protocols may generate many pairs in parallel. Add the protocols
+        # of `network.even`, in which the budget is spread evenly.
         even_candidates = find_candidates(self.network.even, *query)
         distinct = {candidate.protocol: candidate for candidate in (*candidates, *even_candidates)}
         return tuple(sorted(distinct.values(), key=lambda candidate: candidate.shape.length))
@@ -153,7 +156,7 @@ class View:
     def described(self, index: int) -> str:
         """Return a demand's own name, or else its end nodes and rate."""
         demand = self.demands[index]
-        has_own_name = demand.name != f"demand{index}"
+        has_own_name = demand.name != f"demand{index}"  # That is the default name.
         if has_own_name or demand.source is None or demand.target is None:
             return demand.name
 
@@ -174,12 +177,12 @@ class View:
 
     @functools.cached_property
     def known_reservations(self) -> dict[int, list[Any]]:
-        """The cache of `costs.reservations.candidates_of`, by demand."""
+        """A cache of each demand's candidates for a standing reservation of qubits."""
         return {}
 
     @functools.cached_property
     def known_routes(self) -> dict[int, list[Any]]:
-        """The cache of `costs.reservations.routes_for`, by demand."""
+        """A cache of each demand's routes for such a reservation."""
         return {}
 
     @property

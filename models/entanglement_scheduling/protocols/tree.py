@@ -13,13 +13,15 @@ from typing import Literal, NamedTuple
 
 Kind = Literal["link", "swap", "distil"]
 Scheme = Literal["bbpssw", "dejmps", "epl"]
+"""The distillation protocols, by their usual acronyms."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class ProtocolTree:
     """The operations that make one pair over `hops` consecutive links.
 
-    Each input is a subtree with the offset of its first node from the first node of this tree.
+    Each input is a subtree with the offset of its first node from the first node of this tree. A
+    swap of two single links, for example, has two inputs with the offsets 0 and 1.
     """
 
     kind: Kind
@@ -32,7 +34,7 @@ class ProtocolTree:
     """Length of the critical path, in seconds."""
     inputs: tuple[tuple["ProtocolTree", int], ...] = ()
     setting: int = 0
-    """For a generation, the index of the link setting."""
+    """For a generation, the index of the link's setting: an operating point of fidelity and rate."""
     scheme: Scheme = "bbpssw"
     """For a distillation, its scheme."""
 
@@ -60,6 +62,7 @@ def flatten(tree: ProtocolTree) -> list[Task]:
     unconsumed: list[int] = []  # Tasks whose parent is not listed yet.
 
     # A subtree is visited twice: to push its inputs, and to become a task once these are listed.
+    # An entry is (subtree, position of its first node in the chain, whether its inputs are pushed).
     stack: list[tuple[ProtocolTree, int, bool]] = [(tree, 0, False)]
     while stack:
         subtree, begin, is_expanded = stack.pop()

@@ -5,6 +5,10 @@ in the earliest slots with free qubits. Its pauses may add up to the budget, and
 pairs stay reserved during them (the published code frees some). RCPSP-PB-block, RCPSP-PBS and
 RCPSP-PB of arXiv 2111.13124 differ only in their `ReservationPolicy`, which says which qubits a
 running piece reserves.
+
+A `Piece` covers the slots `begin` to `end` of its protocol. It has `reserved` spans, each (qubit,
+begin, end) from the piece's start, and its `kept` qubits store pairs until the next piece starts.
+`calendar.earliest(spans, first, last)` is the first start in that range with free qubits, or `None`.
 """
 
 from collections.abc import Sequence
@@ -38,7 +42,7 @@ def preemptive_scheduler(policy: ReservationPolicy, budget: int) -> Scheduler[Ex
         releases = ReleaseQueue(tasks)
         executions: dict[int, list[Execution]] = {task.index: [] for task in tasks}
         while (job := releases.pop()) is not None:
-            tick()
+            tick()  # Raises an exception if the time is up.
             position, repetition = job
             task = tasks[position]
             pieces = pieces_of[task.index]
@@ -52,6 +56,8 @@ def preemptive_scheduler(policy: ReservationPolicy, budget: int) -> Scheduler[Ex
             spans = unpaused_spans_of[task.index]
             if calendar.earliest(spans, earliest, earliest) is not None:
                 calendar.take(spans, earliest)
+                # The queue has no clock. It releases a repetition once a reservation on one of its
+                # qubits reaches its release time, so it is told where each reservation ends.
                 releases.advance([(qubit, earliest + end) for qubit, _, end in spans])
                 # It runs as one part: (begin in the protocol, end in the protocol, start slot).
                 executions[task.index].append(((0, task.length, earliest),))
@@ -93,6 +99,7 @@ def place_pieces(
         if index > 0:
             previous = pieces[index - 1]
             pause_begin = starts[index - 1] + previous.length
+            # `last_taken` is the slot after a qubit's last reservation in the pause, or `None`.
             busy_until = [calendar.last_taken(qubit, pause_begin, start) for qubit in previous.kept]
             free_from = max((slot for slot in busy_until if slot is not None), default=pause_begin)
             if free_from > pause_begin:

@@ -33,15 +33,18 @@ def dual_fields(
 ) -> dict[str, Any]:
     """Return the multipliers of the budget rows as keyword arguments of a certificate.
 
-    The programs divide each budget by its limit, to get a row weight @ rate <= 1. A certificate
-    refers to the undivided budget, so each multiplier is divided by the same limit.
+    A budget on the edges' rates reads a @ rate <= limit. The programs scale it to the row
+    (a / limit) @ rate <= 1. A certificate refers to the unscaled budget, so each multiplier is
+    divided by the same limit.
 
     Parameters
     ----------
     view
-        The network and its limits.
+        The network and its limits, each of which is `None` if it does not apply.
     names
-        The kind and index of each row, such as ("node", 3).
+        The kind and index of each row, such as ("node", 3). The kinds limit the "total" cost, the
+        concurrent exchanges of a "node", the calls per unit of time of its "clock", the utilisation
+        of its "nic", the "count" of selected edges, and the exchanges within a "set" of nodes.
     dual
         The multiplier of each row. Negative values are rounding errors, and count as zero.
     sets

@@ -74,10 +74,11 @@ class WindowBounds:
         initial_bound = self._total_bound()
         work_left = DEFAULT_WORK if run.remaining() is None else math.inf
 
-        # Nodes go first: with skewed loads, the cheap windows prove next to nothing for few parts.
+        # Nodes get the first round. They are few, and with few parts and skewed loads the cheap
+        # windows prove next to nothing.
         unfinished = []
         for candidate in (self.nodes, self.gpus):
-            # With one slot per part, the b-matching is an assignment, and so relaxes nothing.
+            # With one slot per part (`size`), the sub-graph bound is already exact.
             can_gain = bool(candidate.spans) and candidate.level.size > 1
             if can_gain and (at_any_size or candidate.entries <= MAX_ENTRIES):
                 unfinished.append(candidate)
@@ -106,6 +107,9 @@ class WindowBounds:
 class _LevelBound:
     """The spans of one level. They are tightened in rounds that double the total iterations.
 
+    The level has `level.parts` parts of `level.size` slots. A token that leaves its part costs at
+    least `level.cost`.
+
     Attributes
     ----------
     spans
@@ -123,7 +127,7 @@ class _LevelBound:
         slots_per_layer = level.parts * level.size
         # A span has as many layers as `MAX_ORDER` allows, at least two; k layers form k - 1 pairs.
         pairs_per_span = max(MAX_ORDER // slots_per_layer, 2) - 1
-        counts = view.profile.transitions
+        counts = view.profile.transitions  # Tokens by [pair of layers, expert, next expert].
 
         # Windows are useless if leaving a part is free (`cost` is 0). They are invalid if spare
         # slots are filled with replicas (`fills_slots`), as an expert is then in several parts.
@@ -181,7 +185,7 @@ class _Span:
     Attributes
     ----------
     counts
-        [layers - 1, n, n] tokens from expert to expert, padded with zeros for empty slots.
+        [layers - 1, n, n] tokens from expert to expert, padded with zeros to the n slots of a layer.
     windows
         One window for each pair of layers, or one from the relaxation for all of them.
     max_staying
@@ -195,6 +199,8 @@ class _Span:
         self.windows: list[Window] = []
         self.max_staying = 0.0
 
+        # A window's `prices` are the duals of the b-matching; without them its bound is spectral.
+        # `window_bound` returns the window's upper bound on the tokens that stay.
         for pair_counts in self.counts:
             subgraph = Window(layers=2, prices=_matching_duals(pair_counts, level.size))
             spectral = Window(layers=2)
@@ -222,6 +228,8 @@ def column_duals(counts: FloatArray, is_matched: BoolArray) -> FloatArray:
     unmatched_counts = np.where(is_matched, -np.inf, counts)
     duals = np.zeros(len(counts))
     for _ in range(len(counts)):
+        # Each row's dual is the least counts[i, j] - v[j] over its matched columns j. Column k then
+        # needs v[k] >= counts[i, k] - row_duals[i] for every row i that is not matched to it.
         row_duals = (matched_counts - duals).min(axis=1, keepdims=True)
         required = (unmatched_counts - row_duals).max(axis=0)
         if (required <= duals).all():
