@@ -15,6 +15,7 @@ from planner.solvers.contract import Run, StopReason
 from planner.solvers.engines.outcome import Outcome, Status
 from planner.solvers.headline import joined
 
+# The meaning of each reason code, and an example.
 REASONS = {
     "added-constraints": (
         "A formulation is infeasible, and the message says which added constraints cause this.",
@@ -79,9 +80,9 @@ def find_conflict(
 
             if outcome.status is Status.INFEASIBLE:
                 labels = remaining
-            elif outcome.status is Status.UNKNOWN:
+            elif outcome.status is Status.UNKNOWN:  # Nothing is proved, so the block stays.
                 stopped_by = outcome.stopped_by or stopped_by
-            elif len(block) == 1:
+            elif len(block) == 1:  # The model is feasible without this one label.
                 needed |= block
         block_size = math.ceil(block_size / 2) if block_size > 1 else 0
 
@@ -111,6 +112,7 @@ def _without(library: str, model: Any, rows: Sequence[Any]) -> Any:
         constraints = [row for row in model.constraints if id(row) not in dropped]
         return type(model)(model.objective, constraints)
 
+    # What remains is PuLP.
     copy = type(model)("conflict")
     copy.extend(row for row in model.constraints() if id(row) not in dropped)
     return copy

@@ -86,10 +86,11 @@ def descend(
     sources_per_layer = min(effort.sources, gpus)
     partner_count = max(effort.partners // slots_per_gpu, 2)
 
-    # Each layer has at most one pending change. A gain of zero means that it has none.
+    # Each layer has at most one pending change. A gain of zero means that it has none. A `CHANGE`
+    # record holds its "gain", its "moves", and the two "slots" (as GPU * c + slot) that it fills.
     pending = np.zeros(layer_count, CHANGE)
     pending_gain = np.zeros(layer_count)
-    failures = np.zeros(layer_count, int)
+    failures = np.zeros(layer_count, int)  # GPUs in succession without a good change.
     is_settled = np.zeros((layer_count, gpus), bool)
 
     while True:
@@ -119,10 +120,13 @@ def descend(
         if not len(due):
             continue
         pending_gain[due] = 0
-        changed = due[state.apply(due, pending[due])]
+        # A gain may be only an estimate, and `apply` undoes a change that falls far short of it.
+        is_applied = state.apply(due, pending[due])
+        changed = due[is_applied]
         state.moves_left -= pending["moves"][changed].sum()
 
-        # Look again at the GPUs that changed, and at whole layers whose terms were rescaled.
+        # Look again at the GPUs that changed. `rescale` raises beta in layers that have become much
+        # better balanced, which alters all their terms, so these layers are searched again too.
         changed_gpus = pending["slots"][changed] // slots_per_gpu  # [changed layers, 2]
         is_settled[changed[:, None], changed_gpus] = False
         rescaled_layers = state.bound.rescale(changed)
@@ -136,6 +140,7 @@ def _busiest_unsettled(
     state: Neighbourhood, layers: IntArray, is_settled: BoolArray, count: int
 ) -> IntArray:
     """Return [n, count]: the busiest GPUs of the n `layers`, taking settled GPUs last."""
+    # Terms are positive, so the key 1 sorts after every negated term.
     sort_key = np.where(is_settled[layers], 1, -state.bound.terms[layers])
     return np.asarray(sort_key.argsort(kind="stable")[:, :count])
 
@@ -172,11 +177,11 @@ def swap_in_teams(
     """Remove most of the imbalance cheaply, by swaps within disjoint teams of GPUs.
 
     In each round, each of a node's busiest GPUs forms a team with some of the least busy ones,
-    and takes its best swap within that team. This needs even shares and no limit on the total
-    moves. `price` and `should_stop` are as for `descend`.
+    and takes its best swap within that team. An expert's tokens must be divided evenly among its
+    replicas, and the total moves must be unlimited. `price` and `should_stop` are as for `descend`.
     """
     layer_count, gpus, slots_per_gpu = state.slots.shape
-    nodes = state.rules.nodes
+    nodes = state.rules.nodes  # Equal ranges of GPUs; replicas are swapped only within one.
     gpus_per_node = gpus // nodes
     team_size = max(TEAM_SLOTS // slots_per_gpu, 2)
     teams_per_node = gpus_per_node // team_size
@@ -196,6 +201,8 @@ def swap_in_teams(
         urgency = (state.bound.terms * priority)[active].reshape(len(active), nodes, -1)
         ranking = urgency.argsort(kind="stable") + first_gpu_of_node
         busiest_first = ranking[..., ::-1]
+
+        # The next three arrays have one row per team, ordered by layer and then by node.
         source = busiest_first[..., :teams_per_node].ravel()
         partners = ranking[..., partner_ranks].reshape(-1, team_size - 1)
         team_layer = active.repeat(nodes * teams_per_node)
@@ -237,7 +244,7 @@ def _best_changes(
 ) -> np.ndarray:
     """Return each source's best `CHANGE` [n]: a swap, or with `replaces` also a replacement."""
     _, gpus, slots_per_gpu = state.slots.shape
-    experts = state.rules.allowed.shape[2]
+    experts = state.rules.allowed.shape[2]  # That mask is [layer, GPU, expert].
     has_redundant_slots = gpus * slots_per_gpu > experts
     candidates_per_source = (partners.shape[1] + 1) * slots_per_gpu**2
     sources_per_block = BLOCK_SIZE // candidates_per_source + 1

@@ -39,7 +39,8 @@ class SharedNics:
         self._clusters = clusters
 
         # A node has one port on each of its fabrics. The ports are numbered by cluster, fabric and
-        # node, and those of the switches follow.
+        # node, and those of the switches follow. A cluster that is down has 0 nodes, and is
+        # numbered as if it had one.
         self._first_port: dict[tuple[int, str], int] = {}
         self._node_port_count = 0
         for index, cluster in enumerate(clusters):
@@ -57,6 +58,9 @@ class SharedNics:
 
         `places` has the GPUs of each stage, and `chunks` is the number of virtual stages per stage.
         With `is_blocking`, a stage waits for each of its transfers to end.
+
+        The result has an entry per boundary, which is `None` if no fabric crosses it. A send's
+        `busy` is the s/B for which a transfer occupies the boundary.
         """
         sends = self._network.sends(places, chunks)
         if not sends:
@@ -111,6 +115,7 @@ class SharedNics:
             if hop is None:
                 continue
 
+            # For each end, the GPUs [replica, tensor rank] of the replicas whose sends need NICs.
             end_gpus = self._network.remote_replicas(sender, source, receiver, target)
             for part, gpus, nic_rate in zip((source, target), end_gpus, hop.cards, strict=True):
                 cluster = self._clusters[part.cluster]
@@ -122,6 +127,7 @@ class SharedNics:
                 _, tensor = gpus.shape
                 np.add.at(per_byte, ports, 1 / (tensor * nic_rate))
 
+        # The loads of the switches' uplinks follow those of the nodes' ports.
         per_byte = np.concatenate([per_byte, *uplink_loads(self._network, sender, receiver)])
         used_ports = np.flatnonzero(per_byte)
         return _Load(used_ports, per_byte[used_ports])

@@ -52,9 +52,9 @@ class Fabric:
     """Rate[pod, spine, core, plane] per direction in a fat-tree. Joined planes share these links,
     so the last axis then has the length 1."""
     port: FloatArray | None = None
-    """Rate[host, plane] per direction where there are planes; these are the lanes then."""
+    """Rate[host, plane] of each NIC port per direction; `None` without planes."""
     keeps_lane: bool = False
-    """Whether the lanes are planes that never meet."""
+    """Whether the lanes are planes that never meet, so that a path stays on one lane."""
     host_rate: FloatArray | None = None
     """Rate[host] per direction, where some hosts differ from `nic`."""
 
@@ -65,7 +65,7 @@ class Fabric:
 
     @property
     def is_tiered(self) -> bool:
-        """Whether paths choose cores or ports too; `up` and `down` alone are then a relaxation."""
+        """Whether paths also cross core links or NIC ports, which `up` and `down` do not cover."""
         return self.core is not None or self.port is not None
 
     def pod(self, leaf: IntArray) -> IntArray:
@@ -135,8 +135,8 @@ def compile_fabric(topology: LeafSpine) -> Fabric:
     if planes is None:
         up, down = link_rates(topology)
     else:
-        # The last axis of `link_rates` lists the parallel links. They are summed within each plane,
-        # and the planes take their place on that axis.
+        # `link_rates` is [up or down, leaf, spine, parallel link]. The parallel links are summed
+        # within each plane, and the planes take their place on the last axis.
         totals = [link_rates(topology, plane).sum(axis=3) for plane in range(planes.count)]
         up, down = np.stack(totals, axis=3)
 
@@ -186,6 +186,7 @@ def compile_network(topology: Graph) -> ArcNetwork:
 
 
 def _kinds(rates: FloatArray) -> Kinds:
+    """Group the leaves that have identical rates[leaf, spine, lane]."""
     _, first, of_leaf = np.unique(
         rates.reshape(len(rates), -1), axis=0, return_index=True, return_inverse=True
     )

@@ -78,6 +78,7 @@ class _MisraGries:
 
     def _insert(self, centre: int, first: int) -> None:
         """Colour the edge from `centre` to `first`, recolouring other edges where necessary."""
+        # The colour c is free at the centre, and d at the last node of the fan.
         fan = self._fan(centre, first)
         c = self._free_colour(centre)
         d = self._free_colour(fan[-1])
@@ -166,8 +167,10 @@ def matching_plan(view: NetworkView, colour: IntArray, share: FloatArray) -> Mat
     edges_by_colour = coloured[np.argsort(colour[coloured], kind="stable")]
     start = np.append(0, np.cumsum(np.bincount(colour[coloured], minlength=len(share))))
 
-    round_duration = float(view.duration.max())  # A round waits for its slowest exchange.
+    # `view.duration` (m,) is the time of an exchange on each edge. A round lasts for the longest.
+    round_duration = float(view.duration.max())
     rate = np.where(colour >= 0, share[colour], 0.0) / round_duration
+    # `max_scale` is the largest factor on all rates with which they stay within the budgets.
     factor = min(1.0, max_scale(view, rate))
     return MatchingPlan(share=share * factor, start=start, edge=edges_by_colour)
 
