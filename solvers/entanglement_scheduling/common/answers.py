@@ -57,7 +57,8 @@ def plan_of(view: View, starts: Starts) -> SchedulePlan:
         _, times = starts[demand]
         all_times.append(tile_starts(view, demand, times))
 
-    # The plan lists each distinct protocol once. Rigid tasks have none.
+    # The plan lists each distinct protocol once. A rigid workload has no protocols: its tasks
+    # state directly when they hold which qubits.
     index_of: dict[Protocol, int] = {}
     protocol_indices = None
     if not view.is_rigid:
@@ -84,7 +85,8 @@ def starts_of(view: View, plan: Plan | None) -> Starts | None:
     if not isinstance(plan, SchedulePlan):
         return None
 
-    # `plan.start` lists the repetitions of one admitted demand after another.
+    # A plan has a row for each admitted demand, whose index is in `plan.demand`. `plan.start` lists
+    # the repetitions row by row. `plan.protocol` indexes `plan.protocols`, or is `None` for tasks.
     repetitions = view.hyperperiod // view.period[plan.demand]
     times_by_row = np.split(plan.start, np.cumsum(repetitions))[:-1]
 
@@ -139,6 +141,7 @@ def widen_scope(view: View, starts: Starts, proof: CertifiedBound, run: Run) -> 
         return proof
 
     general = any_protocol_bound(view, run)
+    # The relative gap must be within both the requested one and the tolerance for optimality.
     gap = min(run.budget.gap, CLOSED)
     if general.bound is None or not is_closed(schedule_value(view, starts), general.bound, gap):
         return proof
@@ -146,7 +149,10 @@ def widen_scope(view: View, starts: Starts, proof: CertifiedBound, run: Run) -> 
 
 
 def with_advice(instance: EntanglementScheduling, answer: Answer) -> Answer:
-    """Suggest the method `operations` if demands are rejected and its plans may beat the bound."""
+    """Suggest the method `operations` if demands are rejected and its plans may beat the bound.
+
+    That method times each operation of a protocol freely, so it is not limited to the candidates.
+    """
     view, plan, certificate = instance.view, answer.plan, answer.certificate
 
     # Retiming operations resolves contention; it rarely serves a demand that has no protocol.
@@ -156,8 +162,8 @@ def with_advice(instance: EntanglementScheduling, answer: Answer) -> Answer:
     if not (rejects_servable and has_limited_scope):
         return answer
 
-    # `operations` must accept the instance. It also has only one generation length per link
-    # setting, whereas a fitted instance chooses these lengths to suit each demand's period.
+    # In a fitted instance, the time for generating a pair is chosen to suit each demand's period,
+    # which `operations` cannot do. The second test gives its reason for refusing the instance.
     if view.is_fitted or refusing_budget(refuses_operations)(instance) is not None:
         return answer
 
@@ -175,8 +181,8 @@ def admits_mandatory(view: View, starts: Collection[int] | IntArray) -> bool:
 
 def enumeration_certificate(instance: EntanglementScheduling) -> EnumerationCertificate | None:
     """Return the brute-force certificate of a tiny instance, or `None` if it is too large."""
-    # `enumerate_all` only estimates the choices, too low if demands have several routes. It must
-    # still accept the instances of stored certificates, so the exact count is tested here.
+    # Count the choices exactly: each demand takes one of its alternatives (`shapes`) or, unless it
+    # is mandatory, is rejected. The size test in `enumerate_all` is only an estimate.
     view = instance.view
     options = (
         len(shapes) if demand.mandatory else len(shapes) + 1

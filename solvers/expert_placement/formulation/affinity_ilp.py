@@ -11,10 +11,12 @@ Sets and data:
     w[l, e]      tokens of an expert
     v[g], c      speed and slots of a GPU
     d            cost of changing GPU
+    r            the user's limit on the ratio of peak to average load, `limits.peak_to_average`
+    cap[l]       token limit of a GPU of speed 1: r sum_e w[l, e] / sum_g v[g]
 
 Variables, all binary:
 
-    n[l, e, g]   `copies`: 1 if e is on g
+    n[l, e, g]   1 if e is on g
     z[l, e, f]   1 if e and f are on different GPUs
 
 Minimise the sum of d a[l, e, f] z[l, e, f], subject to:
@@ -22,8 +24,8 @@ Minimise the sum of d a[l, e, f] z[l, e, f], subject to:
     1. assignment  sum_g n[l, e, g] = 1
     2. slots       sum_e n[l, e, g] = c
     3. crossing    z[l, e, f] >= n[l, e, g] - n[l + 1, f, g], and >= the opposite difference
-    4. pin         n[l, e, g] = 0 where `pin` excludes g
-    5. load_cap    sum_e w[l, e] n[l, e, g] <= v[g] x the cap from `limits.peak_to_average`
+    4. pin         n[l, e, g] = 0 where the user has pinned e to other GPUs
+    5. load_cap    sum_e w[l, e] n[l, e, g] <= v[g] cap[l]
 
 A second set of z, with n summed over each node in 3, adds the extra cost of changing node.
 Tokens with the same two experts share one variable, which changes no optimum. The LP relaxation has
@@ -96,7 +98,7 @@ def _partition(problem: pulp.LpProblem, layers: int, sizes: list[int]) -> Member
 
 
 def _by_node(view: View, n: Members) -> Members:
-    """Return n summed over the GPUs of each node."""
+    """Return n summed over the GPUs of each node; `view.node` gives the node of each GPU."""
     on_node = np.empty((view.layers, view.experts, view.nodes), dtype=object)
     for layer, expert, node in np.ndindex(on_node.shape):
         on_node[layer, expert, node] = pulp.lpSum(n[layer, expert, view.node == node])
@@ -128,7 +130,7 @@ def add_crossing(problem: pulp.LpProblem, a: FloatArray, n: Members, name: str) 
 
 def add_pin(view: View, n: Members) -> None:
     """(4) A pinned expert is on no other GPU; these are bounds of variables, not rows."""
-    if view.allowed is None:
+    if view.allowed is None:  # Without pins there is no mask [layer, GPU, expert].
         return
     for layer, gpu, expert in np.argwhere(~view.allowed).tolist():
         n[layer, expert, gpu].upBound = 0
