@@ -34,7 +34,7 @@ class ProtocolTree:
     """Length of the critical path, in seconds."""
     inputs: tuple[tuple["ProtocolTree", int], ...] = ()
     setting: int = 0
-    """For a generation, the index of the link's setting: an operating point of fidelity and rate."""
+    """For a generation, the index of the link's setting, which fixes fidelity and rate."""
     scheme: Scheme = "bbpssw"
     """For a distillation, its scheme."""
 

@@ -8,7 +8,7 @@ running piece reserves.
 
 A `Piece` covers the slots `begin` to `end` of its protocol. It has `reserved` spans, each (qubit,
 begin, end) from the piece's start, and its `kept` qubits store pairs until the next piece starts.
-`calendar.earliest(spans, first, last)` is the first start in that range with free qubits, or `None`.
+`calendar.earliest(spans, first, last)` is the first start in that range that is free, or `None`.
 """
 
 from collections.abc import Sequence

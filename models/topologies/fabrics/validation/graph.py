@@ -1,8 +1,8 @@
 """Validation of a graph: nodes and links that do not exist, loops and missing rates.
 
 A *link* joins the nodes `a` and `b` in both directions, and an *arc* leads one way. A `Loc` is the
-path of a field in the input. A `Naming` is a list of names, whose `find` gives `None` for an unknown
-name. `INPUT_ERRORS` gives the meaning, an example and a fix of each error code.
+path of a field in the input. A `Naming` is a list of names, whose `find` gives `None` for an
+unknown name. `INPUT_ERRORS` gives the meaning, an example and a fix of each error code.
 """
 
 from collections import Counter

@@ -185,7 +185,7 @@ class _Span:
     Attributes
     ----------
     counts
-        [layers - 1, n, n] tokens from expert to expert, padded with zeros to the n slots of a layer.
+        [layers - 1, n, n] tokens from expert to expert, padded with zeros to a layer's n slots.
     windows
         One window for each pair of layers, or one from the relaxation for all of them.
     max_staying
