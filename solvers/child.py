@@ -47,7 +47,7 @@ class Child:
         self.is_over_limit = False
         """Whether the worker was killed for exceeding the memory limit."""
         self._is_reniced = False
-        self._is_free = True
+        self._is_free = True  # False during a request, and after one if it can take no more.
         self._threads = threads
 
         self._folder = ""
@@ -58,7 +58,7 @@ class Child:
         self._awaited_messages: int | None = None
         """How many messages must have arrived before `end_after_message` kills the worker."""
 
-        # Single-threaded workers may have been forked in advance.
+        # A spare is a single-threaded worker that was forked in advance, with its lifeline.
         self._process: subprocess.Popen[bytes] | forked.Forked
         spare = forked.take_spare() if threads == 1 else None
         if spare is not None:
@@ -87,7 +87,8 @@ class Child:
             if os.access(Path.cwd(), os.X_OK):
                 working_folder = str(Path.cwd())
 
-        # An empty entry of `sys.path` stands for the current folder.
+        # A `Setting` precedes the request, and gives the worker this process's import path, folder
+        # and environment. An empty entry of `sys.path` stands for the current folder.
         python_path = tuple(folder or working_folder for folder in sys.path)
         setting = Setting(
             python_path, working_folder, self._environment(), began=time.monotonic() - elapsed
@@ -126,8 +127,10 @@ class Child:
     def next_message(self, timeout: float) -> Any:
         """Return the next message, or `None` if none arrives within `timeout` seconds.
 
-        A message is a `Report`, a `Part`, an `Answer` or a `Failure`, and `Gone` follows the last
-        one. This method also enforces the memory limit, so callers must poll it.
+        A message is a `Report` of progress, a `Part` (one value that a generator has yielded), an
+        `Answer` or a `Failure`. `Gone` says that the worker has ended and sends nothing more.
+
+        This method also enforces the memory limit, so callers must poll it.
         """
         if resources.memory_limit is not None and not self.has_ended:
             timeout = min(timeout, _POLL_SECONDS)
@@ -151,7 +154,8 @@ class Child:
             self.tail.write_line(f"a message of the worker cannot be read: {error}")
             message = Gone()
 
-        # `Last` wraps the answer or failure. The log must be complete before the next request.
+        # `Last` wraps the answer or failure that ends a request. The worker is free again if it
+        # says that it `takes_more` requests, and the rest of this request's log arrives in time.
         if isinstance(message, Last):
             self._is_free = message.takes_more and self._pipes.wait_for_log()
             message = message.message
@@ -160,7 +164,7 @@ class Child:
         return message
 
     def ask_to_stop(self) -> None:
-        """Ask the running method to stop, which it notices only if it polls its run."""
+        """Ask the running method to stop, which it does only if it checks for such a request."""
         self._pipes.outbox.put(pack(Stop()))
 
     def end_after_message(self) -> None:

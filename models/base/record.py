@@ -21,7 +21,8 @@ class Record(BaseModel):
         frozen=True,
         # A command uses few of the records that it imports; this saves a quarter of its start-up.
         defer_build=True,
-        # Parsing docstrings slows imports, so the command line sets `deferred` to put it off.
+        # Parsing the docstrings of fields slows imports. The command line turns it off with the
+        # flag `deferred`; the docstrings are then read when a JSON Schema is made.
         use_attribute_docstrings=not deferred.is_set(),
         extra="forbid",
         allow_inf_nan=False,
@@ -56,7 +57,7 @@ class Record(BaseModel):
         return super().model_rebuild(**options)
 
     def model_copy(self, *, update: Mapping[str, Any] | None = None, deep: bool = False) -> Self:
-        """Return a copy; `update` is not validated, unlike the changes of `planner.replace`."""
+        """Return a copy with the fields in `update` replaced; their values are not validated."""
         copy = super().model_copy(update=update, deep=deep)
         if update:
             # pydantic copies cached properties too, which were computed from the old fields.
@@ -86,7 +87,8 @@ Name = Annotated[
     StringConstraints(strict=True, min_length=1, max_length=200, pattern=r"^[^\s,;]+$"),
     BeforeValidator(_integer_as_text),
 ]
-"""The name of a host, link or flow, without blanks, commas and semicolons (CSV, command line)."""
+"""The name of a host, link or flow. It has no blanks, commas or semicolons, which separate values
+in CSV files and on the command line."""
 
 
 def node_name(node: object) -> str:
@@ -114,6 +116,7 @@ NodeName = Annotated[
 Text = Annotated[str, StringConstraints(strict=True, max_length=10_000)]
 """Free text: a description or the source of the figures."""
 
+# `WHOLE`, `NUMBER` and `SHARE` also accept numbers as text, such as `1e6`, `1_000.5` and `90 %`.
 Count = Annotated[int, Field(strict=True, ge=1, le=10_000_000), WHOLE]
 """A number of things, at least one."""
 

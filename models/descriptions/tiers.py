@@ -65,7 +65,8 @@ class Tiers:
         if package is None or gpus % package.dies:
             return [InnerTier("gpu", gpus, link)]
 
-        # A ring through the domain leaves each package once, so that is the package's rate.
+        # A ring through the domain leaves each package once, over the link of one GPU. A package
+        # therefore has the rate `link`, and the dies inside it have `package.bandwidth`.
         packages = InnerTier("package", gpus // package.dies, link)
         return [InnerTier("gpu", package.dies, package.bandwidth), packages]
 
@@ -73,8 +74,9 @@ class Tiers:
     def notes(self) -> list[str]:
         """Sentences for the user on what is approximated in the rates."""
         notes = []
-        # `link_notes` says if a single rate between all GPUs of a node is only an upper limit.
-        if len(self.inner) == 1:
+        has_package_tier = len(self.inner) != 1
+        if not has_package_tier:
+            # These notes warn of kinds of link whose stated bandwidth is only an upper limit.
             notes += link_notes(self.pool)
         if self.network and self.domains > 1:
             notes += self.network.notes
@@ -84,9 +86,10 @@ class Tiers:
 def tiers_of(cluster: Cluster, *, by_phase: bool = False) -> Tiers:
     """Return the job's part of a cluster; raises `ExpansionError` unless it is regular.
 
-    With `by_phase`, the network's rate is not reduced for oversubscribed uplinks, because the
-    caller models them itself.
+    By default, the network's rate is reduced if its uplinks are oversubscribed. A caller that
+    models the uplinks itself passes `by_phase`, and gets the full rate.
     """
+    # If the job has several pools, the error suggests the problem that supports them.
     pool = single_pool(cluster, otherwise="take `heterogeneous_training`")
     if pool.gpus % pool.gpus_per_domain:
         raise ExpansionError(

@@ -93,7 +93,7 @@ def jobs_of(view: View) -> JobSet:
     when minimising, so that the solver's bound stays valid.
     """
     minimises = view.instance.objective == "latency"
-    values = alternative_values(view)
+    values = alternative_values(view)  # Objective coefficients, as [demand][alternative].
     scale = integer_scale([float(value) for row in values for value in row])
     rounded = math.floor if minimises else math.ceil
     capacity = view.capacity.tolist()
@@ -108,7 +108,8 @@ def jobs_of(view: View) -> JobSet:
                 modes.append(Mode(alternative, shape.length, _intervals_by_pool(shape), scaled))
         jobs.append(Job(index, demand.period, demand.jitter, demand.mandatory, tuple(modes)))
 
-    # The order of its variables steers CP-SAT, so it must not be that of the user's list.
+    # CP-SAT's search depends on the order of its variables. `canonical_order` sorts the demands by
+    # their requirements, so that the order of the user's list does not steer it.
     servable = tuple(jobs[index] for index in view.canonical_order if jobs[index].modes)
     return JobSet(servable, view.hyperperiod, view.wraps, minimises, tuple(capacity), scale)
 
@@ -126,6 +127,7 @@ def integer_scale(values: Sequence[float]) -> int:
     if sum(abs(as_decimal(coefficient)) for coefficient in values) * scale <= MAX_SCALED_TOTAL:
         return scale
 
+    # Take the largest 10^k with total * 10^k <= MAX_SCALED_TOTAL, but at least 1.
     total = sum(abs(coefficient) for coefficient in values)
     return int(10 ** max(0, math.floor(math.log10(MAX_SCALED_TOTAL / max(total, 1e-12)))))
 
@@ -149,6 +151,7 @@ def max_overlap(spans: Segments) -> int:
 def _intervals_by_pool(shape: Shape) -> tuple[tuple[int, Segments], ...]:
     """Return the intervals of each pool, with adjacent ones merged."""
     by_pool: dict[int, list[tuple[int, int]]] = {}
+    # Segment i of a shape holds one qubit of `pool[i]` in the slots [begin[i], end[i]).
     segments = zip(shape.pool.tolist(), shape.begin.tolist(), shape.end.tolist(), strict=True)
     for pool, begin, end in sorted(merge_segments(list(segments))):
         by_pool.setdefault(pool, []).append((begin, end))

@@ -5,10 +5,10 @@ option are its seconds in the forward pass, in the backward pass and once per st
 state. A branch fixes the schedule (micro-batch size and recomputation) and the `case`, which is the
 sizes of the communication buffers that all layers share. That leaves a multiple-choice knapsack.
 
-The bound moves the memory limit into the objective, at a multiplier in seconds per byte. With
-overlap, it also replaces max(compute, communication) of each pass by a weighted mean. Each layer
-then takes its cheapest option independently (see `proofs/lagrangian.py`). Any such multipliers
-give a valid bound in any branch, so those found for one branch are tried in all others.
+The bound moves the memory limit into the objective, at a multiplier in seconds per byte. If
+communication overlaps compute (`has_overlap`), it also replaces max(compute, communication) of each
+pass by a weighted mean. Each layer then takes its cheapest option independently. Any such
+multipliers give a valid bound in any branch, so those found for one branch are tried in all others.
 """
 
 import itertools
@@ -59,7 +59,9 @@ class Branch:
     schedule: int
     """Index into `view.schedules`."""
     case: BufferSizes
+    """The most parameters in one all-gather (`gather_unit`) and in one reduce-scatter."""
     multipliers: Multipliers
+    """The multiplier of memory and the weights of both passes, with a copy of the `case`."""
     bound: float
     """Seconds; infinite if the branch has no plan that fits."""
     is_relaxation_solved: bool = False
@@ -81,7 +83,8 @@ class Branches:
         """Lower bound for the frameworks with one sharding for the whole model."""
         self.pruned = [undominated(choices, DOMINANCE_TOLERANCE) for choices in options]
         """The non-dominated options of each class, which suffice for the bounds."""
-        self.pool = self.pruned if view.communicators is None else list(options)
+        limits_process_groups = view.communicators is not None
+        self.pool = list(options) if limits_process_groups else self.pruned
         """Candidates for the ILP. Under a limit on process groups they include dominated options,
         because the option that dominates one may need further groups."""
 
@@ -103,6 +106,7 @@ class Branches:
             [_for_case(multipliers, branch.case) for branch in self._of_schedule(schedule)]
             for schedule in range(len(self.view.schedules))
         ]
+        # There is one bound per branch, in the order of `self.all`: by schedule, then by case.
         bounds = lagrangian_bounds(self.view, self.pruned, by_schedule)
         candidates = itertools.chain.from_iterable(by_schedule)
         for branch, bound, duals in zip(self.all, bounds, candidates, strict=True):
@@ -128,6 +132,7 @@ class Branches:
         That is the option's Lagrangian cost minus the least of its class. It is infinite for an
         option that needs larger buffers than the branch has.
         """
+        # An option's Lagrangian cost is a weighted sum of its row of `terms`, (options, 4).
         weights = term_weights(self.view.schedules[branch.schedule], branch.multipliers)
 
         by_class = []
@@ -144,18 +149,18 @@ class Branches:
 
     def _close_infeasible(self) -> None:
         """Close the branches in which even the smallest state exceeds the memory budget."""
-        if self.view.memory is None:
+        if self.view.memory is None:  # Memory is unlimited.
             return
 
         longest = self._time_upper_bound()
-        smallest_state = min_state_bytes(self.view, self.pruned)
+        smallest_state = min_state_bytes(self.view, self.pruned)  # Bytes, by case.
         for branch in self.all:
             schedule = self.view.schedules[branch.schedule]
             excess = smallest_state[branch.case] - state_budget(self.view, schedule, branch.case)
             if excess > 0:
                 branch.bound = math.inf
                 branch.is_relaxation_solved = True
-                if math.isfinite(excess):
+                if math.isfinite(excess):  # Otherwise some layer has no option in this case.
                     # A certificate holds only multipliers, so these must close the branch too.
                     # Every plan exceeds the budget by `excess` or more, so the Lagrangian is at
                     # least dual * excess. That is made twice the time of the slowest plan.
@@ -176,7 +181,11 @@ class Branches:
 
 
 def branches_of(view: View) -> Branches | None:
-    """Return the branches of an instance, or `None` if there are too many or no options."""
+    """Return the branches of an instance.
+
+    The result is `None` if the mixed search does not support the instance, or if there can be no
+    plan: neither a mixed one, nor one with a single sharding for the whole model.
+    """
     if why_no_mixed(view) is not None:
         return None
 
@@ -194,6 +203,8 @@ def total_time(view: View, branch: Branch, terms: FloatArray) -> float:
     backward = float(terms[BACKWARD])
     once = float(terms[ONCE])
 
+    # `forward` and `backward` are the communication of one micro-batch, and the schedule's fields
+    # of the same names are its compute.
     if has_overlap(view):
         passes = max(schedule.forward, forward) + max(schedule.backward, backward)
         return schedule.microbatches * passes + once
@@ -221,6 +232,7 @@ def _initial_multipliers(case: BufferSizes) -> Multipliers:
 
 
 def _for_case(multipliers: Multipliers, case: BufferSizes) -> Multipliers:
+    """Return the same multipliers, labelled with the buffer sizes of another branch."""
     return multipliers.model_copy(
         update={"gather_unit": case.gather_unit, "scatter_unit": case.scatter_unit}
     )
