@@ -4,6 +4,10 @@ Activations follow Korthikanti et al. 2022 (arXiv 2205.05198, table 2), written 
 feed-forward width, head size and grouped keys. In their symbols, s is the tokens of a sample
 (`sequence`), b the micro-batch size, h the hidden size, a the number of heads and t the
 tensor-parallel degree. A width is a number of elements per token, and results are in bytes.
+
+`layout.sequence_split` is t with sequence parallelism, and otherwise 1. A `Shape` has the widths of
+a dense layer: `queries` of all query heads, `keys` of all key heads (and of all value heads), and
+`inner`, which is summed over the two or three feed-forward matrices.
 """
 
 from dataclasses import replace
@@ -21,10 +25,10 @@ def state_bytes(layout: Layout) -> Values:
 
     As in Rajbhandari et al. 2020 (arXiv 1910.02054, figure 1); gathered layers are not counted.
     """
-    stage = layout.zero_stage
-    weights = layout.recipe.parameter_bytes / (layout.data if stage >= 3 else 1)
-    gradients = layout.recipe.gradient_bytes / (layout.data if stage >= 2 else 1)
-    optimizer = layout.recipe.optimizer_bytes / (layout.data if stage >= 1 else 1)
+    zero_stage = layout.zero_stage
+    weights = layout.recipe.parameter_bytes / (layout.data if zero_stage >= 3 else 1)
+    gradients = layout.recipe.gradient_bytes / (layout.data if zero_stage >= 2 else 1)
+    optimizer = layout.recipe.optimizer_bytes / (layout.data if zero_stage >= 1 else 1)
     return weights + gradients + optimizer
 
 
@@ -38,7 +42,7 @@ def activation_bytes(shape: Shape, layout: Layout, sequence: Values) -> Values:
 
     For plain GPT this is s b h (10 + 24/t + 5 a s/(h t)).
     """
-    if layout.recompute == "full":
+    if layout.recompute == "full":  # Only the layer's input is kept.
         return output_bytes(shape, layout, sequence) / layout.sequence_split
 
     # Bytes per token. The inputs and outputs of two norms have 2 bytes, two dropout masks have 1.
@@ -116,6 +120,7 @@ def _mean_kept_width(model: Transformer) -> float:
     """
     experts_per_token = model.experts_per_token or 1
     # An MoE layer also keeps the copy of a token that it sends to each of the token's experts.
+    # A copy has the hidden size, unless the model compresses it to a latent width.
     dispatched_copies = len(model.moe_layers) * experts_per_token * model.effective_expert_latent
 
     between_matrices = 0
@@ -146,6 +151,7 @@ def kv_bytes(model: Transformer, tokens: Values = 1, element_bytes: Values = 2) 
     """
     window_layers = len(model.window_layers)
     full_layers = len(model.attention_layers) - window_layers
+    # Layers with full attention may have other heads, which `with_full_heads` substitutes.
     in_full = full_layers * tokens * _cached_width(model.with_full_heads())
     in_windows = window_layers * np.minimum(tokens, model.window or 0) * _cached_width(model)
     return (in_full + in_windows) * element_bytes
@@ -153,6 +159,6 @@ def kv_bytes(model: Transformer, tokens: Values = 1, element_bytes: Values = 2) 
 
 def _cached_width(model: Transformer) -> int:
     """Return the elements that one layer caches per token."""
-    if model.key_value_rank:
+    if model.key_value_rank:  # Latent attention; this is the width of its latent.
         return model.key_value_rank + (model.rope_size or 0) + (model.index_head_size or 0)
     return 2 * model.effective_key_value_heads * model.effective_head_size

@@ -27,7 +27,8 @@ imply 0.5 to 1.8 billion (DeepSpeed issues 6695 and 6834, arXiv 2505.12242, our 
 HOST_GPUS = 8
 """The most GPUs that share the CPUs of a node."""
 NEWTON_SCHULZ_FLOP = 5 * 5
-"""Muon's FLOP per parameter and row: five steps of 4 m^2 n + 2 m^3, for a typical n = 2 m."""
+"""Muon's FLOP for an m x n matrix with m <= n, divided by m^2 n. Each of five Newton-Schulz steps
+takes 4 m^2 n + 2 m^3, which is 5 m^2 n for a typical n = 2 m."""
 
 
 def update_seconds(setting: Setting, parameters: Values) -> Values:
@@ -36,8 +37,8 @@ def update_seconds(setting: Setting, parameters: Values) -> Values:
     if layout.recipe.offload != "none":
         return _offloaded_update_seconds(setting, parameters)
 
-    # `update_bytes` is the memory traffic per parameter, as fitted to AdamW. Only the model for
-    # fine-tuning scales it to the actual size of the state.
+    # `update_bytes` is the memory traffic per parameter, as fitted to AdamW. Only the cost model
+    # for fine-tuning scales it by the actual bytes of state per parameter (`byte_widths`).
     uses_fine_tuning_model = layout.has_moving_peak
     scale = sum(layout.byte_widths) / ADAMW_BYTES if uses_fine_tuning_model else 1
     return parameters * scale * setting.fit.update_bytes / setting.device.memory_bandwidth
@@ -50,11 +51,14 @@ def _offloaded_update_seconds(setting: Setting, parameters: Values) -> Values:
 
     # Sharded gradients are stored on the host, but summed on the GPU. So each micro-batch after the
     # first fetches their sum, and sends it back.
-    round_trips = only_if(layout.zero_stage > 1, layout.micro_batches - 1)
+    shards_gradients = layout.zero_stage > 1
+    round_trips = only_if(shards_gradients, layout.micro_batches - 1)
     summing_bytes = 2 * round_trips * recipe.gradient_bytes
     # Finally, a 32-bit gradient goes to the host and the new weight comes back.
     moved_bytes = summing_bytes + MASTER_BYTES + recipe.parameter_bytes
 
+    # The GPUs of a host share its CPUs. They are the replicas within one NVLink domain, which has
+    # `links.domain` GPUs.
     gpus_per_host = np.minimum(layout.replicas, min(setting.links.domain, HOST_GPUS))
     return parameters * (moved_bytes / HOST_LINK_BANDWIDTH + gpus_per_host / HOST_UPDATE_RATE)
 
@@ -69,6 +73,7 @@ def host_bytes(layout: Layout, trained: Values, dense: int = 0, routed: int = 0)
     # The host holds the optimizer state and a 32-bit gradient of each trained parameter.
     size = only_if(recipe.offload != "none", trained * (recipe.optimizer_bytes + MASTER_BYTES))
     if recipe.offload_weights:
+        # It also holds the weights themselves; `.frozen` is the bytes of those that are not trained.
         size += trained * recipe.parameter_bytes + routed_weights(layout, routed).frozen
         size += Weights.of(layout, dense, is_quantisable=True).frozen
     return size / layout.optimizer_shards
@@ -88,7 +93,11 @@ def muon_seconds(setting: Setting, widths: Widths) -> Values:
         # A sharded optimizer divides the experts among all GPUs that share the dense state.
         # Otherwise a GPU updates all the expert weights that it computes with.
         gpus = layout.optimizer_shards * layout.tensor if layout.zero_stage else layout.expert_gpus
-        input_width = experts.token
-        shorter_side = min(experts.width, input_width)
+
+        # The layer has `total` experts with `parameters` each. Their matrices connect a token of
+        # `token` elements to an inner layer of `width` elements.
+        shorter_side = min(experts.width, experts.token)
         work = work + experts.total * experts.parameters / gpus * shorter_side
-    return NEWTON_SCHULZ_FLOP * work / matrix_rate(setting, widths.hidden, 1)
+
+    flop_per_second = matrix_rate(setting, widths.hidden, split=1)
+    return NEWTON_SCHULZ_FLOP * work / flop_per_second

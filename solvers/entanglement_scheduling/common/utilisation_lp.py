@@ -11,7 +11,8 @@ of pool q. With x_ja as the fraction of demand j that alternative a serves:
                 sum_{j in K, a} x_ja <= 1          for each clique K of conflicting demands
 
 Two demands conflict if no schedule has both. Throughout, `table` lists the alternatives of all
-demands, one per column of the LP. Certificates call the duals of the pools `price`.
+demands: column i of the LP is the alternative `table.index[i]` of the demand `table.demand[i]`.
+Certificates call the duals of the pools `price`.
 """
 
 from dataclasses import replace
@@ -62,8 +63,8 @@ def solve_utilisation_lp(
         )
         row_upper: FloatArray = np.concatenate([view.capacity, np.ones(demands + len(cliques))])
         matrix = pool_matrix(view, table, cliques)
-        upper = np.ones(len(table.demand))
-        outcome = solve_pool_lp(view, -table.value, matrix, (row_lower, row_upper), upper, run)
+        x_upper = np.ones(len(table.demand))
+        outcome = solve_pool_lp(view, -table.value, matrix, (row_lower, row_upper), x_upper, run)
 
         # The solver minimises the negated value, so its duals have the opposite sign.
         if outcome.duals is not None:
@@ -107,7 +108,8 @@ def solve_pool_lp(
         column_lower = np.zeros(len(cost))
         return solve_lp(cost, matrix, row_lower, row_upper, column_lower, column_upper, run=run)
 
-    # Column w_v has a 1 in row 2v, the communication pool of node v.
+    # Column w_v has a 1 in row 2v, the communication pool of node v. The slice
+    # `COMMUNICATION_POOLS` picks these even columns of an identity matrix.
     nodes = len(view.network.names)
     withheld = sparse.eye_array(matrix.shape[0], 2 * nodes, format="csc")[:, COMMUNICATION_POOLS]
     matrix = sparse.block_array([[matrix, withheld], [None, np.ones((1, nodes))]], format="csc")
@@ -140,7 +142,8 @@ def pool_matrix(view: View, table: Alternatives, cliques: Cliques) -> Any:
     from scipy import sparse
 
     columns, demands = len(table.demand), len(view.demands)
-    # Entry i of the table says that column `owner[i]` uses `share[i]` = busy / p of `pools[i]`.
+    # The table also lists segments. In segment s, the column `owner[s]` holds one qubit of the pool
+    # `pools[s]` for the fraction `share[s]` of the time. Summing them gives busy_jaq / p_j.
     use = sparse.csr_array((table.share, (table.pools, table.owner)), (len(view.pools), columns))
     by_demand = sparse.csr_array(
         (np.ones(columns), (table.demand, np.arange(columns))), (demands, columns)
@@ -178,4 +181,5 @@ def overload_certificate(view: View, table: Alternatives, run: Run) -> OverloadC
     if outcome.duals is None or outcome.objective is None or outcome.objective <= 1.0:
         return None
     duals = np.maximum(0.0, -outcome.duals[:pools])
+    # `overload` checks the duals independently of the solver, and is `None` if they prove nothing.
     return OverloadCertificate(price=duals) if overload(view, duals) is not None else None

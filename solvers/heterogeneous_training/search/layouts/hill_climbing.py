@@ -32,12 +32,14 @@ _MOVE_STEPS = 60
 
 def climb_placements(search: LayoutSearch) -> None:
     """Climb from the best plans of several families; the better half survives each round."""
+    # `search.objective` is the time of the best plan so far, and `search.bound` a lower bound on
+    # the optimum. The search is closed once their gap is as small as requested.
     if search.cluster_count == 1 or search.is_closed:
         return
 
-    # A later search stage enumerates the plans whose stages are on contiguous GPUs, so climbing is
-    # needed mainly for the others. These are accepted only if they beat the best plan by a margin,
-    # which is impossible if the lower bound is within that margin.
+    # Plans whose stages are on contiguous GPUs are enumerated later, so climbing is needed mainly
+    # for the others. These must beat the best plan by `OUT_OF_SCOPE_MARGIN`, which is impossible
+    # if the lower bound is within that margin.
     is_brief = search.run.budget.is_default_effort
     if is_brief and search.objective <= search.bound * (1 + parameters.OUT_OF_SCOPE_MARGIN):
         return
@@ -49,7 +51,7 @@ def climb_placements(search: LayoutSearch) -> None:
         steps = search.budget.hill_climbing / rounds / len(survivors)
         climbed = [min(start, climb(search, start, steps, rng), key=by_time) for start in survivors]
 
-        # The best time if every climb repeated its relative gain: end x (end / start).
+        # The best time if every climb repeated its relative gain: end * (end / start).
         forecast = min(
             end.time**2 / start.time for start, end in zip(survivors, climbed, strict=True)
         )
@@ -62,6 +64,7 @@ def climb_placements(search: LayoutSearch) -> None:
 def _starting_plans(search: LayoutSearch) -> list[Candidate]:
     """Return the best simulated plan of each of the fastest families, the fastest first."""
     best_of_family: dict[Degrees, Candidate] = {}
+    # `search.simulated` has the fastest simulated plan for each choice of degrees.
     for candidate in sorted(search.simulated.values(), key=by_time):
         family = candidate.pipeline.degrees._replace(stages=0)  # The key ignores the stage count.
         best_of_family.setdefault(family, candidate)
@@ -79,7 +82,7 @@ def climb(
     """
     step_limit = search.steps + effort
     degrees = start.pipeline.degrees
-    arranger = search.arranger(degrees)
+    arranger = search.arranger(degrees)  # It builds the stages that these degrees allow.
     current = arrangement_of(start.pipeline.places)
     # Rebuild the start, so that its time is estimated in the same way as those of its neighbours.
     best = candidate_on(search, arranger, current) or start
@@ -105,5 +108,7 @@ def climb(
             current, best = neighbour, candidate
 
     if best.pipeline.places != start.pipeline.places:
+        # Refine the partition of the layers. Plans that trail the best one by less than the margin
+        # are simulated too.
         search.improve_and_submit(best, margin=parameters.CLIMB_MARGIN)
     return search.simulated.get(best.pipeline.degrees, start)

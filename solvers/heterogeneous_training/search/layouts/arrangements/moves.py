@@ -3,6 +3,9 @@
 An *arrangement* lists the `Allocation` of each stage: its TP degree (`tensor`), and how many of its
 data-parallel replicas lie in each cluster. A *pure* stage lies in one cluster, and a *mixed* one in
 several. A move reorders, drops, adds or replaces stages, so it may change their number.
+
+The `Arranger` builds stages. Each has `arranger.replicas` replicas, and one of the TP degrees in
+`arranger.degrees.tensors`.
 """
 
 from itertools import chain, groupby
@@ -58,7 +61,7 @@ def _add_stages(
     arranger: Arranger, runs: list[list[Allocation]], count: int, rng: "np.random.Generator"
 ) -> None:
     """Insert up to `count` identical stages on idle GPUs into `runs`."""
-    free_gpus = arranger.usable_gpus()
+    free_gpus = arranger.usable_gpus()  # A new array, indexed by cluster.
     for stage in chain.from_iterable(runs):
         for cluster, replicas in stage.parts:
             free_gpus[cluster] -= replicas * stage.tensor
@@ -68,17 +71,18 @@ def _add_stages(
     order = rng.permutation(arranger.clusters).tolist()
     with_capacity = [cluster for cluster in order if free_gpus[cluster] >= stage_gpus]
 
-    may_mix = arranger.view.may_mix
+    may_mix = arranger.view.may_mix  # Whether the instance allows mixed stages.
     if with_capacity and (not may_mix or rng.random() < parameters.PURE_STAGE_PROBABILITY):
         new_stage = arranger.pure_stage(tensor, with_capacity[0])
         count = min(count, free_gpus[with_capacity[0]] // stage_gpus)
     elif may_mix:
+        # This takes free GPUs from the clusters in `order`, until the stage has all its replicas.
         new_stage = arranger.mixed_stage(tensor, order, free_gpus)
         count = 1
     else:
         return
 
-    # Next to identical stages if there are any, and otherwise at a random position.
+    # Insert them next to identical stages if there are any, and otherwise at a random position.
     matching = [index for index, run in enumerate(runs) if new_stage in run]
     position = matching[0] if matching else int(rng.integers(len(runs) + 1))
     runs.insert(position, [new_stage] * count)
