@@ -1,8 +1,8 @@
 """Check of the cumulative resource constraints: no pool has more qubits in use than it owns.
 
 A pool is a set of interchangeable qubits. Pool 2v is the communication qubits of node v, and is
-named `<node>-C`; pool 2v + 1 is its storage qubits, `<node>-S`. Rigid tasks name the qubits that
-they use, so there each qubit is a pool, such as `<node>-C0`.
+named `<node>-C`; pool 2v + 1 is its storage qubits, `<node>-S`. A *rigid* workload names the very
+qubits that each task uses. Each qubit is then a pool of its own, such as `<node>-C0`.
 
 A timetable holds qubits in intervals of slots, and repeats after the hyperperiod of H slots. The
 check counts the intervals that cover each slot. In cyclic time (`view.wraps`), intervals may cross
@@ -64,6 +64,7 @@ def pool_violations(view: View, timetable: Timetable) -> Iterator[Violation]:
 
 def occupations(view: View, timetable: Timetable) -> Iterator[tuple[IntArray, IntArray]]:
     """Yield batches of used pools, (pools,), with their qubits in use in each slot, (pools, H)."""
+    # Interval i holds a qubit of `held.pool[i]` in the slots [held.begin[i], held.end[i]).
     held = timetable.held
     used_pools = np.unique(held.pool)
     batch_size = max(1, BATCH_CELLS // view.hyperperiod)
@@ -94,6 +95,7 @@ def _capacity_violation(view: View, timetable: Timetable, pool: int, excess: Int
     held = timetable.held
     since_begin = (slot - held.begin) % view.hyperperiod
     is_holding = (held.pool == pool) & (since_begin < held.end - held.begin)
+    # The timetable has one row per admitted demand, and `held.row` is the row of each interval.
     holders = timetable.demand[np.unique(held.row[is_holding])]
 
     names = [view.demands[demand].name for demand in holders.tolist()]
@@ -117,7 +119,7 @@ def pool_field(view: View, pool: int) -> str:
     if kind == "C" and topology.qubit_budget is not None:
         return "topology.qubit_budget"
 
-    # A listed node may override the topology's default.
+    # Some kinds of topology list their `nodes`, each of which may override the default.
     field = "communication_qubits" if kind == "C" else "storage_qubits"
     listed_nodes = getattr(topology, "nodes", ())
     if listed_nodes and getattr(listed_nodes[node], field) is not None:
@@ -131,7 +133,7 @@ def pool_words(view: View, pool: int) -> str:
         return f"the qubit {view.pools[pool]}"
 
     use = "storage" if pool % 2 else "communication"
-    # If a qubit budget has `spare` qubits to divide, the number at a node is not fixed.
+    # The plural is also used where the size is open: `spare` qubits are still to be divided.
     noun = "qubit" if view.capacity[pool] == 1 and not view.network.spare else "qubits"
     return f"the {use} {noun} of {view.network.names[pool // 2]}"
 

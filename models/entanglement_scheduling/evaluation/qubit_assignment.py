@@ -26,8 +26,10 @@ MAX_BACKTRACKING_STEPS = 100_000
 def assign_qubits(view: View, timetable: Timetable) -> IntArray | None:
     """Return the qubit of each reservation within its pool, or `None` if no assignment is found.
 
-    The result is deterministic. Unless time is cyclic, it exists if no pool exceeds its capacity.
+    The result is deterministic. If no reservation wraps around the end of the hyperperiod, an
+    assignment is found whenever no pool exceeds its capacity.
     """
+    # Reservation i holds a qubit of `held.pool[i]` in the slots [held.begin[i], held.end[i]).
     held = timetable.held
     order = np.argsort(held.pool, kind="stable")
     pools, first = np.unique(held.pool[order], return_index=True)
@@ -102,8 +104,8 @@ def _colour_greedily(
         free_until[qubit] = start[arc]
 
     # The other arcs follow by start, and the shorter first in a tie.
-    inner = np.flatnonzero(~wraps)
-    for arc in inner[np.lexsort((length[inner], start[inner]))].tolist():
+    others = np.flatnonzero(~wraps)
+    for arc in others[np.lexsort((length[others], start[others]))].tolist():
         stop = start[arc] + length[arc]
         fits = (free_from <= start[arc]) & (free_until >= stop)
         if not fits.any():
@@ -133,7 +135,8 @@ def _colour_by_backtracking(
         ]
         earlier_overlaps.append(overlaps)
 
-    # By depth: the colour that was tried last, and the number of colours on all earlier arcs.
+    # By depth: the colour that was tried last, and the number of colours on all earlier arcs. The
+    # value -1 stands for no colour.
     last_tried = [-1] * (len(order) + 1)
     colours_used = [0] * (len(order) + 1)
     colours = np.full(len(start), -1, dtype=np.int64)

@@ -69,9 +69,10 @@ class Graph:
 
     def __init__(self, network: Network) -> None:
         self.length = [float(length) for length in network.length]
-        """Per link, its fibre length, which the owner of a graph may replace by another cost."""
+        """The length of each link's fibre. A caller with its own graph may put other costs here."""
         self.adjacency: list[list[tuple[int, int]]] = [[] for _ in network.names]
         """Per node: neighbour and link."""
+        # `network.ends` has the two nodes of each link, (links, 2).
         for link, (first, second) in enumerate(network.ends.tolist()):
             self.adjacency[first].append((second, link))
             self.adjacency[second].append((first, link))
@@ -87,7 +88,7 @@ class Graph:
             length, hops, node = heapq.heappop(queue)
             if node == target:
                 return RankedPath(length, hops, self.trace_back(predecessor, source, target))
-            if (length, hops) > best[node]:
+            if (length, hops) > best[node]:  # A shorter path has superseded this entry.
                 continue
 
             for other, link in self.adjacency[node]:
@@ -115,8 +116,8 @@ class Graph:
     ) -> list[RankedPath]:
         """Return the shortest deviation from the last accepted path at each of its nodes.
 
-        A deviation follows that path up to the node (the root), and continues on a link that no
-        accepted path with the same root takes (the spur).
+        A deviation has two parts. Its *root* follows that path up to the node. Its *spur* leaves
+        the node on a link that no accepted path with the same root takes, and ends at `target`.
         """
         latest = accepted[-1].links
         deviations = []
@@ -132,6 +133,7 @@ class Graph:
                 length = sum(self.length[edge] for edge in root) + spur.length
                 deviations.append(RankedPath(length, index + spur.hops, root + spur.links))
 
+            # Advance to the far end of `link`.
             node = next(other for other, edge in self.adjacency[node] if edge == link)
             root_nodes.append(node)
         return deviations

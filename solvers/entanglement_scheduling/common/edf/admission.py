@@ -1,5 +1,8 @@
 """First-come, first-served admission control, with a scheduler as the feasibility test.
 
+A task runs a protocol once per period, and each such *repetition* holds given qubits for given
+slots. Its deadline is the end of its period.
+
 A task is rejected if it would raise a qubit's utilisation above 1. Otherwise it is scheduled
 together with the admitted tasks, and accepted if no deadline is missed. Only its connected
 component of tasks that share qubits is rescheduled, since the others are independent of it.
@@ -18,9 +21,11 @@ from planner.solvers.entanglement_scheduling.common.edf.tasks import PeriodicTas
 T = TypeVar("T")
 
 Tick = Callable[[], None]
-"""Called for every repetition; raises `StoppedError` where the time is up."""
+"""Checks the time limit, and raises `StoppedError` once it has passed. Schedulers call it for every
+repetition."""
 TaskSchedules = Mapping[int, Sequence[T]]
-"""Demand index -> start or pieces of each repetition within the component's hyperperiod."""
+"""`task.index` -> when each repetition runs within the component's hyperperiod. `T` is a start
+slot, or for a preemptive scheduler the pieces into which the repetition is divided."""
 Scheduler = Callable[[Sequence[PeriodicTask], Tick], TaskSchedules[T] | None]
 """Returns the schedule of some tasks, or `None` where a deadline is missed."""
 
@@ -98,6 +103,7 @@ def admit(
 
 
 def _arrival(task: PeriodicTask) -> int:
+    """Return the task's position in the workload, which is its order of arrival."""
     return task.index
 
 
@@ -117,6 +123,7 @@ class _QubitUtilisation:
             self._held[qubit] += slots
 
     def _required(self, task: PeriodicTask) -> dict[int, int]:
+        """Return for how many slots of the hyperperiod all repetitions of a task hold each qubit."""
         required: defaultdict[int, int] = defaultdict(int)
         for qubit, begin, end in task.spans:
             required[qubit] += (end - begin) * (self._slots // task.period)

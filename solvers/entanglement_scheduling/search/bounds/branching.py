@@ -87,6 +87,7 @@ class BranchAndCutTree:
     table: Alternatives
     """The usable protocols of all demands, which are the LP's columns."""
     oracle: ConflictSetOracle
+    """The verifier's search. `oracle.spent` counts the starts that it has tried so far."""
     rng: np.random.Generator
     conflict_sets: list[tuple[int, ...]] = field(default_factory=list)
     leaves: list[Leaf] = field(default_factory=list)
@@ -147,13 +148,13 @@ def _process_node(tree: BranchAndCutTree, node: Node) -> list[Node] | None:
             tree.leaves.append(leaf)
             return []
 
-        fractional = [
+        undecided = [
             demand
             for demand, value in fraction.items()
             if INTEGRALITY_TOLERANCE < value < 1 - INTEGRALITY_TOLERANCE
         ]
-        if fractional:
-            demand = min(fractional, key=lambda j: (abs(fraction[j] - BRANCHING_FRACTION), j))
+        if undecided:
+            demand = min(undecided, key=lambda j: (abs(fraction[j] - BRANCHING_FRACTION), j))
             return [
                 Node((*node.admitted, demand), node.left_out),
                 Node(node.admitted, (*node.left_out, demand)),
@@ -171,8 +172,8 @@ def _process_node(tree: BranchAndCutTree, node: Node) -> list[Node] | None:
 def _solve_node_lp(tree: BranchAndCutTree, node: Node) -> tuple[Leaf | None, dict[int, float]]:
     """Return a node with the duals of its LP, and the admitted fraction of each demand.
 
-    The leaf is `None` if the solve fails. Required demands have a slack variable with a big-M
-    penalty, so the LP is always feasible.
+    The leaf is `None` if the solve fails. A demand is *required* if it is mandatory, or admitted by
+    a branching decision. Its row has a slack with a big-M penalty, so the LP is always feasible.
     """
     from scipy import sparse
 
@@ -181,6 +182,7 @@ def _solve_node_lp(tree: BranchAndCutTree, node: Node) -> tuple[Leaf | None, dic
     demands = len(view.demands)
     is_required = np.array([demand.mandatory for demand in view.demands])
     is_required[list(node.admitted)] = True
+    # `table.demand` and `table.value` have the demand and the value of each alternative.
     is_allowed = ~np.isin(table.demand, node.left_out)
 
     # The rows are the pools, the demands, the cliques and the conflict sets. All but one member of
@@ -207,6 +209,7 @@ def _solve_node_lp(tree: BranchAndCutTree, node: Node) -> tuple[Leaf | None, dic
     if outcome.duals is None or outcome.values is None:
         return None, {}
 
+    # The solver minimises the negated value, so its duals have the opposite sign.
     duals = np.maximum(0.0, -outcome.duals)
     leaf = Leaf(node, duals[:pools], duals[first_clique:first_conflict], duals[first_conflict:])
     # Sum the values of each demand's alternatives.
@@ -273,6 +276,8 @@ def _certificate(tree: BranchAndCutTree) -> BranchingCertificate:
         row[: len(leaf.conflict_duals)] = leaf.conflict_duals
     used = np.flatnonzero(conflict_duals.any(axis=0))
 
+    # A certificate calls duals `price`, and conflict sets `crowds`. Its `value` is a placeholder
+    # until `tree_bound` has computed the weakest bound of any leaf.
     certificate = BranchingCertificate(
         value=tree.target,
         admitted=tuple(leaf.node.admitted for leaf in tree.leaves),
