@@ -1,9 +1,11 @@
 """The switch topology of a cluster's fabric, and the bandwidth of its uplinks.
 
-A fabric is a leaf-spine network, a fat tree or a general graph. `Fabric` is the input record; it
-accepts all fields of a `flow_splitting` topology, but reads only those that decide how
-oversubscribed the fabric is. If it lists its hosts, `Fabric.cabled` gives their wiring. Otherwise
-the nodes fill the leaves in order, and `Switches.tiers` gives the uplinks that a job crosses.
+A fabric is a leaf-spine network, a fat tree or a general graph. `Fabric` is the input record. It
+accepts all fields of a topology of the routing problem `flow_splitting`, but declares only a few;
+pydantic keeps the others in `model_extra`. Only the fields that decide oversubscription are read.
+
+If a fabric lists its hosts, `Fabric.cabled` gives their wiring. Otherwise the nodes fill the leaves
+in order, and `Switches.tiers` gives the uplinks that a job crosses.
 
 In a rail-optimised fabric, each NIC of a node is on a different leaf, its rail. Planes are parallel
 copies of the switches.
@@ -27,7 +29,8 @@ from planner.models.descriptions.cabled.leaf_spine import (
 from planner.models.descriptions.cabled.oversubscription import Cabled
 
 PLAIN_FABRIC = {"rails", "latency", "hosts_per_leaf"}
-"""Further fields of a fabric that are accepted without importing `flow_splitting`."""
+"""Undeclared fields of a `Fabric` that the loader accepts without checking the fabric as a topology
+of `flow_splitting`, which saves importing that problem."""
 
 _IRREGULAR = ("failed_core_links", "planes.failed_ports", "host_rates")
 """Fields that make single links differ from the rest."""
@@ -69,6 +72,7 @@ class Fabric(Record):
         if self.kind == "graph":
             return []
         needed = ["leaves"]
+        # A rail-only fabric (0 spines) has no uplinks, and `spine_groups` state their own rates.
         if self.spines != 0 and not getattr(self, "spine_groups", None):
             needed += ["spines", "link_rate"]
         if self.kind == "fat_tree":
@@ -82,9 +86,10 @@ class Fabric(Record):
 
     @property
     def irregular(self) -> list[str]:
-        """The given fields about single links, which `switches` or `cabled` ignores."""
-        # Failed ports of planes are always reported, and the other fields only without listed
-        # hosts.
+        """The given fields about single links that the user is warned are not modelled.
+
+        These are `planes.failed_ports`, and in a fabric without listed hosts all of `_IRREGULAR`.
+        """
         planes = getattr(self, "planes", None)
         given = {} if self.lists_hosts else dict(self.model_extra or {})
         if isinstance(planes, dict):
@@ -97,8 +102,9 @@ class Fabric(Record):
         if self.kind == "graph" or self.missing:
             return None
         try:
-            # Without hosts, `uplinks` has only the leaves with failed or overridden links.
             fields = self._with_spine_groups()
+            # The reader of cabled fabrics returns the uplink rate of each leaf that has hosts,
+            # failed links or overridden links. Passing no hosts leaves just the irregular leaves.
             uplinks = cabled_leaf_spine(fields | {"hosts": {}}).uplinks
             return Switches.model_validate(
                 fields | {"leaves": self.leaves, "irregular_uplinks": uplinks}
@@ -119,7 +125,10 @@ class Fabric(Record):
             return None
 
     def _with_spine_groups(self) -> dict[str, Any]:
-        """Return the undeclared fields, with plain `spines` written as one of `spine_groups`."""
+        """Return the undeclared fields and `spines`, with the links given as `spine_groups`.
+
+        A spine group is a set of spines with equal links. A fabric without groups gets one.
+        """
         extra = self.model_extra or {}
         spine_groups = extra.get("spine_groups") or []
         if not spine_groups and self.spines:
@@ -166,7 +175,7 @@ class CrossedTier(NamedTuple):
 
 
 class Switches(BaseModel, defer_build=True):
-    """The fields of a leaf-spine fabric or fat tree that decide how much it blocks.
+    """The fields of a leaf-spine fabric or fat tree that decide how oversubscribed it is.
 
     With rails, the leaves that the NICs of one node are cabled to count as one.
     """
@@ -178,7 +187,9 @@ class Switches(BaseModel, defer_build=True):
     hosts_per_leaf: Count | None = None
     planes: Planes | None = None
     rails: Rails | None = None
+    """`None` unless it is rail-optimised. `rails.forward` says that NVLink relays between rails."""
     pods: Count = 1
+    """Groups of leaves and spines that core switches connect; 1 unless it is a fat tree."""
     cores_per_spine: Count | None = None
     core_rate: LinkRate | None = None
 
@@ -207,6 +218,7 @@ class Switches(BaseModel, defer_build=True):
         regular_uplinks = planes * sum(
             group.count * group.parallel_links * group.link_rate for group in self.spine_groups
         )
+        # Leaves that are only counted have the names `leaf0`, `leaf1` and so on.
         leaf_names = dict(enumerate(self.leaves)) if isinstance(self.leaves, tuple) else {}
 
         @functools.cache

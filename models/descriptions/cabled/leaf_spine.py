@@ -1,9 +1,10 @@
 """Reads the cables and working uplinks of a leaf-spine fabric or fat tree that lists its hosts.
 
 The result is a `Cabled`: the leaf of every server port, and the rate between each leaf and all
-spines after overrides and failures. A topology calls each port a `host`.
+spines after overrides and failures. The input calls each port a `host`, and its `servers`
+lists the ports of each server.
 
-Only the fields that decide this are read here. The loader validates the fabric as a topology.
+The records below declare only the fields that decide this, and ignore all others.
 """
 
 import math
@@ -27,7 +28,7 @@ class SpineGroup(BaseModel, defer_build=True):
 
 
 class Planes(BaseModel, defer_build=True):
-    """Copies of every leaf."""
+    """Parallel copies of the fabric, each with its own copy of every leaf."""
 
     count: Count
     joined: bool = False
@@ -35,7 +36,7 @@ class Planes(BaseModel, defer_build=True):
 
 
 class Rails(BaseModel, defer_build=True):
-    """Rail-optimised wiring."""
+    """Rail-optimised wiring: each port of a server is on a different leaf, its rail."""
 
     forward: bool = True
     """Whether NVLink relays traffic between the rails, so that it needs no spine."""
@@ -78,7 +79,7 @@ class _LeafSpine(BaseModel, defer_build=True):
 def cabled_leaf_spine(fields: Mapping[str, Any]) -> Cabled:
     """Read a leaf-spine fabric or fat tree with `spine_groups`; raises `ValidationError`."""
     fabric = _LeafSpine.model_validate(fields)
-    default_rate = fabric.nic_rate or math.inf
+    default_rate = fabric.nic_rate or math.inf  # A cable without a given rate limits nothing.
     cables = {}
     for leaf, hosts in fabric.hosts.items():
         for host in hosts:
@@ -88,7 +89,10 @@ def cabled_leaf_spine(fields: Mapping[str, Any]) -> Cabled:
 
 
 def _uplinks(fabric: _LeafSpine) -> dict[str, float]:
-    """Return the working rate between each named leaf and all spines, in the slower direction."""
+    """Return the working rate between each leaf and all spines, in the slower direction.
+
+    The result has the leaves with hosts, an overridden link or a failed link.
+    """
     group_of_spine = [group for group in fabric.spine_groups for _ in range(group.count)]
     if isinstance(fabric.spines, tuple):
         spines = list(fabric.spines)
@@ -104,7 +108,6 @@ def _uplinks(fabric: _LeafSpine) -> dict[str, float]:
         for plane in failed_planes:
             failed[failure.leaf, failure.spine, plane] += failure.links or math.inf
 
-    # A leaf is named if it has hosts, an overridden link or a failed link.
     leaves = {*fabric.hosts, *(leaf for leaf, _ in overrides), *(leaf for leaf, _, _ in failed)}
     uplinks = {}
     for leaf in leaves:

@@ -2,7 +2,7 @@
 
 A `Cabled` has the switch of every server port, and the working uplink rate of every switch. For the
 servers of a job, a switch's "share" is its uplink rate over the rate of the job's ports on it;
-below 1, it is oversubscribed. A topology calls each port a `host`. In a rail-optimised fabric, each
+below 1, it is oversubscribed. The input calls each port a `host`. In a rail-optimised fabric, each
 port of a server is on a different leaf, its rail.
 """
 
@@ -74,8 +74,9 @@ class Cabled:
     def leaves(self, nics: Mapping[str, Nic]) -> dict[str, NodeSwitch]:
         """Return the leaf of each server of a job; empty if the job needs no uplinks.
 
-        `nics` has the NICs of each server. The leaves of a server's rails count as one, which is as
-        oversubscribed as the worst.
+        `nics` has the number of NICs of each server, and the bandwidth of one. The leaves of a
+        server's rails are merged into one *leaf group*, which is as oversubscribed as the worst of
+        them. It is returned as a single leaf, whose uplink rate is at most that of its NICs.
         """
         shares = self.shares({server: nic.bandwidth for server, nic in nics.items()})
         if not shares:
@@ -98,7 +99,8 @@ class Cabled:
 
 def _servers_by_leaf_group(switches_of: Mapping[str, tuple[str, ...]]) -> list[list[str]]:
     """Group the servers that share their leaves, given the switches that each is cabled to."""
-    # A switch belongs to the most common set of switches that contains it.
+    # A group is identified by its tuple of switches. Each switch is assigned to the most common
+    # tuple that contains it, which is taken to be the intended cabling.
     group_of: dict[str, tuple[str, ...]] = {}
     for switches, _ in Counter(switches_of.values()).most_common():
         for switch in switches:
@@ -108,7 +110,7 @@ def _servers_by_leaf_group(switches_of: Mapping[str, tuple[str, ...]]) -> list[l
     members = defaultdict(list)
     for server, switches in switches_of.items():
         groups = [group_of[switch] for switch in switches]
-        group = mode(groups) if groups else ()
+        group = mode(groups) if groups else ()  # A server may have no working cable.
         members[group].append(server)
     return list(members.values())
 

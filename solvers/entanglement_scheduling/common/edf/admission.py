@@ -123,7 +123,7 @@ class _QubitUtilisation:
             self._held[qubit] += slots
 
     def _required(self, task: PeriodicTask) -> dict[int, int]:
-        """Return for how many slots of the hyperperiod all repetitions of a task hold each qubit."""
+        """Return for how many slots of the hyperperiod a task holds each qubit."""
         required: defaultdict[int, int] = defaultdict(int)
         for qubit, begin, end in task.spans:
             required[qubit] += (end - begin) * (self._slots // task.period)
