@@ -41,11 +41,12 @@ FINE = Precision(exact_subflows=1_000, batch_share=0.03, max_delay=0.05, band=1.
 COARSE = Precision(exact_subflows=100, batch_share=0.9, max_delay=0.1, band=1.1)
 """For samples of ECMP, which differ from each other by more than this approximation's error."""
 MAX_STRETCH = 1.5
-"""A batch ends by this multiple of the time of its first completion of any kind."""
+"""A batch ends no later than this multiple of the time of its first completion."""
 SIGNIFICANCE = 6
-"""Completions are significant if together they free more than 1 / SIGNIFICANCE of a link."""
+"""The completions on a link are *significant*, which means that they noticeably speed up other
+subflows, if together they free more than 1 / SIGNIFICANCE of its capacity."""
 MIN_BANDED_SUBFLOWS = 4_000
-"""Active subflows from which `banded_speeds` and `SIGNIFICANCE` apply."""
+"""With fewer active subflows there is no banding, and every completion counts as significant."""
 TIE = 1 + 1e-9
 """Completion times within this factor count as simultaneous."""
 
@@ -79,7 +80,7 @@ class FluidSimulation:
         self.rate = rate
         self.precision = precision
         self.is_exact = True
-        """Whether speeds have been recomputed at every completion so far."""
+        """Whether speeds have been recomputed at every completion, in all calls of `ends`."""
 
     def ends(self, active: IntArray) -> FloatArray:
         """Return completion time[flow] if only the subflows with the indices `active` are sent.
@@ -111,7 +112,8 @@ class FluidSimulation:
             if batch_end > first_due * TIE:  # The batch has completions at different times.
                 self.is_exact = False
 
-                # Spread each completing subflow evenly over the whole batch.
+                # Spread each completing subflow evenly over the whole batch, and subtract the sum
+                # of these speeds on each link from its capacity.
                 mean_speed = remaining[done] / (batch_end - now)
                 residual = capacity - link_sums(links[:, done], mean_speed, len(capacity))
 
@@ -146,6 +148,8 @@ class FluidSimulation:
 
         `due` is the completion time of each subflow at its current `speed`. A batch is full once
         `batch_share` of the subflows are complete, or at the first completion if that share is 0.
+        It ends earlier if it would outlast its first completion, or its first significant one, by
+        too much.
         """
         batch_size = int(batch_share * len(due))
         full_batch_end = float(np.partition(due, batch_size)[batch_size])

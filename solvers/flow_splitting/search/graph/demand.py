@@ -4,10 +4,12 @@ Flows are summed into a matrix with a row per sending node and a column per targ
 shortest-path tree per row gives the distances of all flows. A flow that is pinned to a path gets a
 row of its own. A cell is an entry of the matrix, numbered row * nodes + target.
 
-For any arc lengths, sum(demand * distance) / sum(length * rate) is a lower bound on the maximum
-utilisation: the metric bound, from LP duality.
+Give each arc any length, and each cell the distance of its shortest path. By LP duality, the maximum
+utilisation (load over rate) of the arcs is then at least the *metric bound*:
 
-Only the flows that leave their node count here; `flows.crosses` lists them.
+    sum over cells of (demand * distance) / sum over arcs of (length * rate)
+
+Only the flows that leave their node count here; `flows.crosses` has their indices.
 """
 
 from collections.abc import Sequence
@@ -33,6 +35,7 @@ class Demand:
     amount: FloatArray
     """Traffic[row, target node]."""
     pins: Pins | None = None
+    """The paths that the user has fixed; the keys of `pins.hops` are the pinned flows."""
     pinned: Sequence[int] = ()
     """The pinned flows, in the order of their rows, which are the last ones."""
 
@@ -47,6 +50,7 @@ class Demand:
             assert self.pins is not None
             arcs = self.pins.shortest(flow, length)
             nodes_on_path = self.network.head[arcs]
+            # `into[row, node]` is the arc by which the row's tree enters a node, or -1 for none.
             trees.into[row] = -1
             trees.into[row, nodes_on_path] = arcs
             distance[row, nodes_on_path] = np.cumsum(length[arcs])
@@ -95,7 +99,7 @@ class Commodities:
     first_paths: Paths
     """The path that each commodity starts on."""
     clos: Clos | None = None
-    """The Clos network, if the graph is one; `flows` then run between its switches."""
+    """The graph as a Clos network, or `None`. If it is set, `flows` run between its switches."""
 
 
 def commodities_on_trees(demand: Demand, flows: Flows, trees: Trees) -> Commodities:
@@ -106,7 +110,7 @@ def commodities_on_trees(demand: Demand, flows: Flows, trees: Trees) -> Commodit
 
 
 def commodities_on_clos(clos: Clos, path_of_flow: IntArray) -> Commodities:
-    """Return a commodity per path in use, given each flow's path as a row of `clos.table`."""
+    """Return a commodity per path in use, given each flow's index among the paths of `clos`."""
     flows = clos.flows
     demand = demand_of(clos.network, flows)
 
@@ -120,9 +124,10 @@ def commodities_on_clos(clos: Clos, path_of_flow: IntArray) -> Commodities:
 
 def _cells_of_flows(demand: Demand, flows: Flows) -> IntArray:
     """Return the cell of each flow in `flows.crosses`."""
-    source, target, _ = flows.crossing
+    source, target, _ = flows.crossing  # The ends and the sizes of these flows.
     if demand.pinned:
         _, row, _ = _assign_rows(demand.network, flows)
     else:
+        # Without pins, the rows are just the sending nodes in ascending order.
         row = np.searchsorted(demand.sources, source)
     return row * demand.network.nodes + target

@@ -2,8 +2,13 @@
 
 Each flow is split equally over some of its candidate paths, and the objective is the highest
 utilisation (load over rate) of any arc. All heuristics modify an `EqualSplitRouting` in place.
-`routing.chosen[flow]` numbers the candidates that a flow uses, and `routing.put(flow, ())` removes
-a flow. `IMPROVEMENT_FACTOR` is 1 - 1e-12; utilisations within that ratio count as equal.
+
+A *split* is a tuple of indices of candidate paths, and `routing.chosen[flow]` is a flow's current
+one. `put(flow, split)` sets it, so the empty split removes the flow. For a removed flow, `place`
+sets the split with the least utilised bottleneck. `fewest_within` instead returns the smallest
+split that stays within a target utilisation, or the empty split if none does.
+
+`IMPROVEMENT_FACTOR` is 1 - 1e-12; utilisations within that ratio count as equal.
 """
 
 from collections.abc import Iterator
@@ -123,17 +128,18 @@ def recreate(
 
 def reduce_subflows(routing: EqualSplitRouting, run: Run) -> None:
     """Give each split flow the fewest subflows that keep the maximum utilisation."""
-    limit = routing.utilisation()
+    target = routing.utilisation()
     most_split_first = sorted(
         routing.flows.largest_first, key=lambda flow: -len(routing.chosen[flow])
     )
 
     for flow in most_split_first:
         old_split = routing.chosen[flow]
+        # In this order, the first unsplit flow is followed only by unsplit flows.
         if len(old_split) < 2 or run.stopping() is not None:
             return
 
         routing.put(flow, ())
-        new_split = routing.fewest_within(flow, limit)
+        new_split = routing.fewest_within(flow, target)
         has_fewer_subflows = 0 < len(new_split) < len(old_split)
         routing.put(flow, new_split if has_fewer_subflows else old_split)

@@ -11,6 +11,8 @@ subflows, and x(k, p) of those flows have a subflow on path p:
 A class with one value of k is called an option. Any solution can be realised: list the subflows of
 an option path by path and assign them to its flows cyclically, so that no flow gets a path twice
 (McNaughton's wrap-around rule). Sizes and rates are scaled to integers.
+
+A path is a spine, with one of the parallel links (*lanes*) up to it and one down from it.
 """
 
 from collections import Counter, defaultdict
@@ -49,7 +51,8 @@ class EqualSplitModel:
 
 def count_columns(classes: FlowClasses, fabric: Fabric) -> int:
     """Return the number of variables n and x: P (P + 1) for each class with P paths."""
-    up_lanes = (fabric.up > 0).sum(axis=2)  # Working links[leaf, spine].
+    # `up` and `down` are rate[leaf, spine, lane], which is 0 where no link works.
+    up_lanes = (fabric.up > 0).sum(axis=2)  # [leaf, spine]
     down_lanes = (fabric.down > 0).sum(axis=2)
     path_count = (up_lanes[classes.source] * down_lanes[classes.target]).sum(axis=1)
     return int((path_count * (path_count + 1)).sum())
@@ -64,6 +67,7 @@ def build_model(
     """
     cp_model = load_cp_model()
 
+    # Each option counts as a class of subflows, so `scale.size[option]` is size / k as an integer.
     scale = find_scale(options.subflow_classes(), fabric)
     if scale is None:
         return None
@@ -127,8 +131,8 @@ def _add_capacities(built: EqualSplitModel) -> None:
             uplink_loads[source, path.spine, path.up_lane].append(size * variable)
             downlink_loads[target, path.spine, path.down_lane].append(size * variable)
 
-    # The row of a link is load / rate <= time. `scale.multiple` is a common multiple of the rates,
-    # and the time variable counts in units of its inverse, so all coefficients are integers.
+    # A link needs load / rate <= t. With M = `scale.multiple`, a common multiple of all rates, the
+    # time variable is M t. The row is thus load * (M / rate) <= M t, with integer coefficients.
     for loads, rate in ((uplink_loads, scale.up), (downlink_loads, scale.down)):
         for link, terms in loads.items():
             built.model.add(sum(terms) * (scale.multiple // int(rate[link])) <= built.time)
@@ -160,7 +164,8 @@ def subflow_objective(built: EqualSplitModel) -> Any:
 def read_subflows(built: EqualSplitModel, fabric: Fabric, values: FloatArray) -> Routed:
     """Return the subflows of a solution, given the value of each variable by its index."""
     classes = built.options.classes
-    next_flow = (np.cumsum(classes.count) - classes.count).tolist()  # Position in `classes.flow`.
+    # `classes.flow` lists the flows class by class. This is the first unassigned position of each.
+    next_flow = (np.cumsum(classes.count) - classes.count).tolist()
 
     flow: list[IntArray] = []
     paths: list[Path] = []
@@ -189,7 +194,7 @@ def add_hint(built: EqualSplitModel, fabric: Fabric, subflows: Routed) -> None:
     class_of_flow[classes.flow] = np.repeat(np.arange(len(classes)), classes.count)
     k_of_flow = np.bincount(subflows.flow, minlength=len(class_of_flow))
 
-    # Count the subflows by (class, k, path).
+    # Count the subflows by (class, k, path). `choices` decodes a route number into its path.
     up_lane, spine, _, down_lane = Routes(fabric).choices(subflows.route)
     subflow_class = class_of_flow[subflows.flow].tolist()
     subflow_k = k_of_flow[subflows.flow].tolist()
