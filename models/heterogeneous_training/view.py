@@ -3,9 +3,13 @@
 A `View` fills in the defaults of an instance, and caches what is derived from it. Evaluator, bounds
 and searches all read the instance through it. Clusters are referred to by their index.
 
-An instance has either `profiles` of measured layers, or a `model` whose costs are predicted, by
-version 1 or 2 of the formulas (`cost_model`). A *configuration* fixes the parallelism degrees and
-the number of stages, and a `Place` is the GPUs of one stage.
+An instance has either `profiles` of measured layers, or a `model` whose costs are predicted. There
+are two sets of formulas (`cost_model`); the second also covers CP, EP, FSDP and a framework's
+kernels. A *configuration* fixes the parallelism degrees and the number of stages, and a `Place` is
+the GPUs of one stage.
+
+`BaseView` provides the instance (`given`) with its sections `model`, `training` and `search`, the
+`network`, each cluster's calibration `constants`, and in `costs` the rules of the cost model.
 """
 
 import functools
@@ -61,7 +65,9 @@ class Configuration(NamedTuple):
     interleave: int
     recomputes: tuple[Recompute, ...]
     sharded: bool
+    """Whether the optimizer state is sharded over the replicas (ZeRO-1)."""
     stages: int = 0
+    """The number of stages; 0 leaves it open."""
 
     def __str__(self) -> str:
         return (
@@ -87,7 +93,7 @@ class View(BaseView):
 
     def __init__(self, given: Fields) -> None:
         super().__init__(given)
-        given = self.given
+        given = self.given  # The base class has removed the nodes that the user excludes.
 
         self.profiles = {
             (profile.gpu, profile.tensor, profile.micro_batch): profile
@@ -108,7 +114,8 @@ class View(BaseView):
 
         self.sailor_fits: dict[tuple[int, int, int, int], tuple[float, ...]] = {}
         """The bandwidth curves of Sailor, a published planner. If there are any, its closed formula
-        replaces the simulation."""
+        replaces the simulation. A key is the sending cluster, its number of senders, and the same
+        two for the receiving side."""
         for fit in given.sailor_network:
             key = self.index[fit.sender], fit.senders, self.index[fit.receiver], fit.receivers
             self.sailor_fits[key] = fit.coefficients
@@ -170,7 +177,8 @@ class View(BaseView):
     def uncorrected(self) -> "View":
         """The view that gives plain predictions, with which measured times are compared.
 
-        It has no measurements, no time margin on Megatron-FSDP, and no chosen expert load.
+        It has no measurements and none of the two safety margins: that on the time of
+        Megatron-FSDP, and the imbalance of the experts' load that a solve has chosen to allow for.
         """
         margins = {"megatron_fsdp_margin": 0.0, "chosen_expert_load": None}
         training = self.training.model_copy(update=margins)
@@ -189,7 +197,8 @@ class View(BaseView):
             if allocated > 0:
                 limits["limits.reserved"] = allocated
 
-        # Measured runs that ran out of memory give a limit too; it is infinite without any.
+        # Measured runs that ran out of memory give a limit too, as a share of the capacity. That
+        # share is infinite if there are no such runs.
         return limits | {"measurements": capacity * self.corrections.common_share}
 
     def memory_limit(self, index: int, tensor: int) -> float:
@@ -233,6 +242,7 @@ class View(BaseView):
         if key not in self._costs:
             cluster = self.clusters[index]
             if self.model is None:
+                # A profile of the cluster itself takes precedence over one of its type of GPU.
                 profile = self.profiles.get((cluster.name, tensor, micro_batch))
                 layers = measured_costs(
                     profile or self.profiles[cluster.gpu.name, tensor, micro_batch], recompute
@@ -255,6 +265,7 @@ class View(BaseView):
 
         Plain 1F1B does so in today's frameworks.
         """
+        # Neither the interleaved schedule nor Sailor's formula is modelled with blocking sends.
         if interleave != 1 or self.sailor_fits:
             return False
         if self.search.extra_warmup:
@@ -264,6 +275,7 @@ class View(BaseView):
     @functools.cached_property
     def shared_rings(self) -> SharedRings:
         """The contention between the gradient rings of different stages."""
+        # `shared_ring_nics` asks that the rings of stages on one node share its NICs.
         counts_nics = self.training.shared_ring_nics and self.model and self.given.cost_model == 2
         return SharedRings(self.network, self.clusters, counts_nics=bool(counts_nics))
 
@@ -273,6 +285,7 @@ class View(BaseView):
 
     def sends(self, places: Sequence[Place], interleave: int) -> list[Send | None]:
         """Return the boundary after each stage; with interleaving the last leads to the first."""
+        # `shared_nics` asks that the sends of a pipeline compete for NICs and uplinks.
         if self.training.shared_nics and self.model and self.given.cost_model == 2:
             is_blocking = self.blocks_sends(interleave)
             return self._shared_nics.sends(places, interleave, is_blocking=is_blocking)
@@ -292,7 +305,7 @@ class View(BaseView):
     def islands(self) -> list[set[int]]:
         """The connected components of the clusters; a plan lies in one of them."""
         components: list[set[int]] = []
-        for index in self.alive:
+        for index in self.alive:  # The clusters that have nodes.
             # Merge the cluster with all components to which it has a network path (`hop`).
             reached = [
                 component
@@ -306,6 +319,7 @@ class View(BaseView):
     @functools.cached_property
     def most_gpus(self) -> int:
         """The most GPUs that one plan can have."""
+        # If every cluster must be used but they are not all connected, there is no plan.
         if self.search.every_cluster and len(self.islands) > 1:
             return 0
         return max(

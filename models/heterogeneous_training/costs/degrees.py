@@ -17,7 +17,7 @@ from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePl
 
 
 def with_loss_chunks(training: Training, chunks: int | None) -> Training:
-    """Return the recipe with the loss computed in `chunks` pieces; `None` leaves it unchanged."""
+    """Return `training` with the loss computed in `chunks` pieces; `None` leaves it unchanged."""
     return training if chunks is None else training.model_copy(update={"loss_chunks": chunks})
 
 
@@ -39,7 +39,7 @@ class Degrees(NamedTuple):
     """The virtual stages (chunks) of each stage."""
     stages: int
     loss_chunks: int | None = None
-    """The number of pieces in which the loss is computed; `None` leaves that to the recipe."""
+    """The number of pieces in which the loss is computed; `None` leaves that to `training`."""
 
     @classmethod
     def of(cls, plan: PipelinePlan) -> "Degrees":
@@ -119,6 +119,7 @@ class Kind(NamedTuple):
     @classmethod
     def of(cls, given: Fields, degrees: Degrees) -> Self:
         """Return the kind of a configuration."""
+        # `search.per_stage` names the settings in which the stages of a plan may differ.
         tensor = None if "tensor" in given.search.per_stage else degrees.tensors[0]
         return cls(tensor, degrees.stages, degrees.expert, _adds_fsdp(given, degrees))
 
@@ -142,12 +143,16 @@ class Kind(NamedTuple):
         if shardings:
             return fields | {"sharding": shardings}
 
-        # Only FSDP is offered, but the kind does not use it. Over one replica it shards nothing.
+        # Only FSDP is offered, but this kind does not use it. FSDP over a single replica shards
+        # nothing, so the search is restricted to that.
         return fields | {"data": (1,), "context": (1,)}
 
 
 def _adds_fsdp(given: Fields, degrees: Degrees) -> bool:
-    """Return whether FSDP is used by choice; TorchTitan has it under every `sharding`."""
+    """Return whether a configuration chooses FSDP, over more than one replica.
+
+    TorchTitan uses FSDP under every `sharding`, so there it is never a choice.
+    """
     assert given.training is not None
     is_sharded = degrees.sharding in FSDP and degrees.data * degrees.context > 1
     return is_sharded and given.training.framework != "torchtitan"
@@ -155,6 +160,7 @@ def _adds_fsdp(given: Fields, degrees: Degrees) -> bool:
 
 def block_gpus(layout: Layout) -> Values:
     """Return the size of a block: the fewest GPUs that split no TP, CP, EP or HSDP shard group."""
+    # `expert_gpus` is the EP degree times the TP degree of the experts.
     block = np.lcm(layout.tensor * layout.context, layout.expert_gpus)
     if layout.shard_group is None:
         return block

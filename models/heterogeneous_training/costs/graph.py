@@ -23,6 +23,7 @@ def layer_seconds(graph: LayerGraph, name: str, variant: Variant, stage: Collect
     An edge to another stage carries its own bytes, and makes the layer's tensor-parallel group
     exchange the bytes in `variant.sync`. Both count twice, for the forward and the backward pass.
     """
+    # `graph.neighbours[name]` has the bytes of each edge into or out of the layer, by its other end.
     sent_bytes = sum(
         edge_bytes + variant.sync.get(neighbour, 0.0)
         for neighbour, edge_bytes in graph.neighbours[name].items()
@@ -34,15 +35,16 @@ def layer_seconds(graph: LayerGraph, name: str, variant: Variant, stage: Collect
 def sync_seconds(graph: LayerGraph, data: int) -> float:
     """Return the seconds that a byte of weights adds to each micro-batch, with `data` replicas.
 
-    Per byte of weights and optimizer step, the model charges 4 (data - 1) / data bytes. That is
-    what a replica sends plus what it receives in a ring all-reduce. A replica runs
-    micro_batches / data micro-batches per step, and dividing by this number cancels `data`.
+    Let d = `data`, and let an optimizer step have m = `graph.micro_batches` micro-batches. In each
+    step's ring all-reduce, a replica sends and receives 4 (d - 1) / d bytes per byte of weights.
+    It runs m / d micro-batches per step, so each of them is charged 4 (d - 1) / m bytes.
     """
     return 4 * (data - 1) / graph.micro_batches / graph.bandwidth
 
 
 def graph_bound(graph: LayerGraph) -> float:
     """Return a lower bound on the time per micro-batch: the least work, evenly on all devices."""
+    # A variant occupies `tensor` devices for `time` seconds.
     device_seconds = [
         min(variant.time * variant.tensor for variant in layer.variants) for layer in graph.layers
     ]
@@ -55,6 +57,8 @@ def stage_loads(graph: LayerGraph, plan: GraphPlan) -> tuple[list[float], list[f
     memory = []
     remaining_replicas = sum(stage.data for stage in plan.stages)
     for stage in plan.stages:
+        # `stage.layers` maps each layer to the name of its variant. `graph.variants` is indexed by
+        # layer and TP degree, and then by that name.
         variants = {
             name: graph.variants[name, stage.tensor][variant_name]
             for name, variant_name in stage.layers.items()
@@ -81,7 +85,7 @@ def stage_loads(graph: LayerGraph, plan: GraphPlan) -> tuple[list[float], list[f
 def _structure_errors(graph: LayerGraph, plan: GraphPlan) -> Iterator[str]:
     """Yield the inconsistencies that prevent a plan from being timed."""
     placed_layers = Counter(name for stage in plan.stages for name in stage.layers)
-    if placed_layers != Counter(graph.neighbours.keys()):
+    if placed_layers != Counter(graph.neighbours.keys()):  # Its keys are all layers.
         yield "the stages do not contain every layer exactly once"
         return
 

@@ -4,9 +4,12 @@ A *label* is a suffix of a pipeline, and the stages that must still precede it a
 `next_round` prepends every possible stage to each label, drops the results that another dominates,
 and bounds the iteration time of the others by `PrefixBounds`.
 
-The *kind* of a stage is its pool of clusters, its TP degree and its recomputation. A *limit* is a
-set of clusters, from which the stages cannot take more GPUs than it has. The arguments of
-`effort.spend` are tuning values that estimate microseconds.
+The *kind* of a stage is the set of clusters that it may use, its TP degree and its recomputation.
+A *limit* is a constraint on a set of clusters: the stages that must lie in the set cannot take more
+GPUs than it has. The bounds are computed case by case, and each case is called a *box*: it confines
+the times of a plan's slowest stages to intervals.
+
+The arguments of `effort.spend` are tuning values that estimate microseconds.
 """
 
 from typing import NamedTuple
@@ -41,8 +44,8 @@ class Labels(NamedTuple):
     free_gpus: IntArray
     """The GPUs per replica left for earlier stages under each limit, `[label, limit]`."""
     times: FloatArray
-    """A few critical-path times of the suffix, as `[label, component]`. `PrefixBounds` defines
-    them, and takes them transposed."""
+    """A few critical-path times of the suffix, as `[label, component]`. This module only compares
+    and passes them on. The methods of `PrefixBounds` take them as `[component, label]`."""
 
     def take(self, rows: IntArray) -> "Labels":
         """Return the given labels."""
@@ -52,20 +55,22 @@ class Labels(NamedTuple):
 def next_round(
     prefixes: PrefixBounds, previous: Labels, stage_count: int, cutoff: float
 ) -> tuple[Labels, FloatArray]:
-    """Return the undominated labels of `stage_count` stages, and the bound of each."""
+    """Return the undominated labels of `stage_count` stages, and the bound of each.
+
+    A label is left out if a quick bound on its iteration time is at least `cutoff`.
+    """
     batches = [
         _extend(prefixes, previous, rows, stage_count, cutoff) for rows in _batches(previous)
     ]
     labels = Labels._make(map(np.concatenate, zip(*batches, strict=True)))
     labels = labels.take(_undominated(prefixes, labels))
 
-    # `prefixes` divides the plans into cases, called *boxes*, by the times of their slowest stages.
     # A suffix may be completed to a plan in any box, so the lowest of their bounds counts.
     bounds = []
     for rows in _batches(labels):
         batch = labels.take(rows)
         bounds_by_box = prefixes.bounds(batch.start, batch.free_gpus, batch.times.T)
-        bounds.append(bounds_by_box.min(axis=0))
+        bounds.append(bounds_by_box.min(axis=0))  # The axes are [box, label].
     return labels, np.concatenate(bounds)
 
 
@@ -85,18 +90,20 @@ def _extend(
     """
     options = prefixes.options
 
-    # The new stage must have memory for its micro-batches in flight.
+    # The new stage must have memory for its micro-batches in flight. An option is a kind with the
+    # layers from `start` to before `end`, and `depth` is how many micro-batches then fit.
     max_in_flight = prefixes.tables.depth[options.kind, options.start, options.end]
     fitting = np.flatnonzero(max_in_flight >= prefixes.in_flight(stage_count))
 
-    # It must end where the label starts. The options are sorted by their end.
+    # It must end where the label starts. The options are sorted by their end, so those that match
+    # a label are a range of `fitting`. The ranges of all labels are concatenated.
     first_match, match_counts = find_equal(options.end[fitting], labels.start[rows])
     prefixes.effort.spend(200 + int(match_counts.sum()) // 30)
     parents = np.repeat(rows, match_counts)
     choices = fitting[concatenated_ranges(first_match, match_counts)]
 
-    # The label must leave enough GPUs for it and for some prefix before it. For this quick test,
-    # the GPUs under all limits are reduced to one weighted sum, by the first vector of weights.
+    # The label must leave enough GPUs for the new stage and for some prefix before it. This quick
+    # test weights GPUs by their speed, which is column 0 of `gpu_weights`, [label, weighting].
     needed_gpu_weight, prefix_seconds = prefixes.prefix_requirements()  # Both are by option.
     free_gpu_weight = prefixes.gpu_weights(labels.free_gpus[rows])[:, 0]
     may_have_gpus = needed_gpu_weight[choices] <= np.repeat(free_gpu_weight, match_counts)
@@ -108,6 +115,7 @@ def _extend(
     times = prefixes.extend_labels(
         labels.times[parents].T, labels.kind[parents], stages, stage_count
     )
+    # `demand[kind, limit]` is the GPUs per replica that a stage takes under each limit.
     free_gpus = labels.free_gpus[parents] - prefixes.pools.demand[stages.kind]
     extended = Labels(parents, stages.kind, stages.start, free_gpus, times.T)
 
@@ -130,7 +138,8 @@ def _undominated(prefixes: PrefixBounds, labels: Labels) -> IntArray:
     times = labels.times
     rows, group = _group_by_state(prefixes, labels)
 
-    # Accept the leader of each group, and remove all that it dominates, including itself.
+    # The leader of a group is its first remaining row. Accept it, and remove all rows that it
+    # dominates, including itself.
     accepted = []
     for _ in range(_DOMINANCE_TESTS):
         group_start = group.searchsorted(group)  # The groups [1, 1, 2, 2] give [0, 0, 2, 2].
@@ -151,6 +160,7 @@ def _group_by_state(prefixes: PrefixBounds, labels: Labels) -> tuple[IntArray, I
     """
     state = np.column_stack([labels.kind, labels.start, labels.free_gpus])
     state_hash = state @ _HASH_BASE ** np.arange(state.shape[1])
+    # Within a group, labels are ranked by their bound with a prefix that takes no time.
     suffix_bound = _quick_bound(prefixes, labels, prefix_seconds=np.zeros(1))
     rows = np.lexsort((labels.times.sum(axis=1), suffix_bound, state_hash))  # The last key leads.
 

@@ -2,7 +2,8 @@
 
 The relaxation does not choose the clusters of a stage, but only a *pool* of them. A pool is given
 by the slowest *tier* (class of GPU speed) among the stage's replicas, and by whether these lie in
-one *region* (set of well-linked clusters) or span several.
+one *region* (set of well-linked clusters) or span several. Each cost of a stage is the lowest that
+its pool allows, so the relaxation gives a lower bound for every choice of clusters.
 """
 
 from typing import NamedTuple
@@ -18,11 +19,14 @@ _TINY_BYTES = 1e-30
 
 
 class Pool(NamedTuple):
-    """The stages whose replicas are all in the clusters `members`, at least one in `slowest`."""
+    """The clusters that a stage may use.
+
+    All its replicas are in `members`, and at least one is in `slowest`.
+    """
 
     members: tuple[int, ...]
     slowest: tuple[int, ...]
-    """The members of the pool's own tier."""
+    """The members in `tier`, which is the slowest tier of any member."""
     tier: int
     spans_regions: bool
 
@@ -61,7 +65,10 @@ class StageTables(NamedTuple):
 def stage_tables(
     view: View, kinds: list[StageKind], micro_batch: int, state_bytes: float
 ) -> StageTables:
-    """Return the lowest costs of every kind of stage for every range of layers."""
+    """Return the lowest costs of every kind of stage for every range of layers.
+
+    `state_bytes` is the bytes of weight, gradient and optimizer state per parameter.
+    """
     size = view.layers + 1
     lowest_costs = np.full((5, len(kinds), size, size), np.inf)  # All fields but `depth`.
     depth = np.zeros((len(kinds), size, size))
@@ -96,13 +103,16 @@ def _costs_on(
             layers.backward,
             layers.update,
             layers.parameters,
-            layers.kept,
+            layers.kept,  # Bytes of activations per micro-batch in flight.
         ]
     )
-    if view.sailor_fits:  # The model of the planner Sailor updates only a stage's first layer.
+    if view.sailor_fits:
+        # The instance uses the cost model of the planner Sailor, which counts the update of a
+        # stage's first layer only. The appended 0 is for the last `start`, which has no layer.
         update = np.broadcast_to(np.append(layers.update, 0)[start], work.shape)
 
-    # The micro-batches whose activations fit beside the state; 0 for an empty range.
+    # The micro-batches whose activations fit beside the state and the buffers that every stage
+    # needs (`workspace`); 0 for an empty range.
     usable_memory = view.memory_limit(cluster, kind.tensor) - layers.workspace
     free_memory = usable_memory - parameters * state_bytes
     in_flight = np.where(end > start, free_memory / np.maximum(activations, _TINY_BYTES), 0)
