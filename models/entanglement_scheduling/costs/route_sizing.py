@@ -48,7 +48,8 @@ class Route:
         _, _, self.min_fidelity = view.demands[demand].ends_and_fidelity
 
         # Either end may make the request. That matters from three links on, where it changes the
-        # nesting of the swaps, and for links with `speedups`, whose rate depends on the direction.
+        # nesting of the entanglement swaps. It also matters on the links in `speedups`, whose rate
+        # depends on the direction.
         is_directed = len(links) > 2 or any(link in view.network.speedups for link in links)
         directions = (1, -1) if is_directed else (1,)
         self.variants = [
@@ -69,9 +70,11 @@ class Route:
     def most_beside(self, held: IntArray | int) -> int:
         """Return the largest size that fits if each node has `held` memories in use already."""
         network = self.view.network
-        per_size = memories_held(self.view, self.variants[:1])  # All variants hold the same.
-        limit = network.communication.max()
-        # `affords` tests whether the nodes have these qubits, or can get them from a qubit budget.
+        # The memories at each node for size 1, (nodes,), which are the same for all variants.
+        per_size = memories_held(self.view, self.variants[:1])
+        limit = network.communication.max()  # The most memories that any node can have.
+
+        # `affords` tests whether the nodes have these qubits, or can get them from a shared budget.
         too_large = _first_true(lambda size: not network.affords(held + size * per_size), limit)
         return too_large - 1
 
@@ -90,7 +93,10 @@ class Route:
         ]
 
     def _needs_no_more(self, variant: int, rate: float, memories: int) -> bool:
-        """Return whether a rate is reached, and the fidelity suffices or has passed its peak."""
+        """Return whether the search for a variant's size can stop at `memories`.
+
+        It can if `rate` is reached, and the fidelity either suffices or has passed its peak.
+        """
         promise = self._promise(variant, memories)
         # The fidelity has passed its peak if one more memory would not raise it.
         return promise.rate >= rate and (
@@ -110,11 +116,11 @@ class Route:
         if limit == 0:
             return 1  # There is no size to try.
 
+        # The rate rises with the size, but the fidelity has a peak: on unequal links, the pairs of
+        # many memories wait in a queue. The search for each variant therefore stops at that peak.
         fewest = limit + 1
         for variant in range(len(self.variants)):
-            # The rate rises with the size, but the fidelity has a peak: on unequal links, the
-            # pairs of many memories wait in a queue. The search therefore stops at that peak, and
-            # its result counts only if it has the fidelity. Only sizes below `fewest` are tried.
+            # This tries only sizes below `fewest`, and gives `fewest` itself if none will do.
             memories = _first_true(partial(self._needs_no_more, variant, rate), fewest - 1)
             if self._promise(variant, memories).fidelity >= self.min_fidelity:
                 fewest = memories
@@ -169,16 +175,17 @@ def _settings_to_try(view: View, links: Path, min_fidelity: float) -> Iterator[t
         slowest = min(upgrades, key=lambda hop: chosen[hop].rate)
         chosen[slowest] = upgrades[slowest]
 
-        # Swaps multiply the Werner parameters of the links.
+        # Swaps multiply the links' Werner parameters, `parameter(F)` = (4 F - 1) / 3.
         if math.prod(parameter(setting.fidelity) for setting in chosen) < parameter(min_fidelity):
             return
 
 
 def routes_for(view: View, demand: int) -> list[Route]:
-    """Return the routes that `protocols.routes` selects, the shortest first."""
+    """Return the candidate routes of a demand, the shortest first; the view caches them."""
     if demand not in view.known_routes:
         source, target, _ = view.demands[demand].ends_and_fidelity
-        # `reservation_routes`, if it is set, replaces `routes` for reservations.
+        # The input's `routes` is a number of routes, or `auto`. Its `reservation_routes`, if set,
+        # takes precedence here.
         count = view.instance.protocols.reservation_routes or view.instance.protocols.routes
         is_large = len(view.demands) * len(view.network.ends) > FULL_ROUTING_WORK
         paths = reservation_routes(view.network, source, target, count, is_large=is_large)

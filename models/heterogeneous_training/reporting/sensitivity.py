@@ -2,7 +2,8 @@
 
 The sensitivity to a bandwidth is a finite difference of the simulated iteration time. Robustness is
 a Monte Carlo estimate under uniform errors in all speeds and bandwidths. A value of the instance is
-named by its *path*, such as `links[0].trunk`.
+named by its *path*, such as `links[0].trunk`. A *trunk* is the rate that all traffic between two
+clusters shares.
 """
 
 from collections.abc import Mapping
@@ -68,9 +69,10 @@ def scaled_view(instance: HeterogeneousTraining, factors: Mapping[str, float]) -
 
 
 def link_groups(instance: HeterogeneousTraining) -> dict[str, list[str]]:
-    """Return the paths of the rates that are raised together, by a path or by a fabric's name.
+    """Return the named groups of paths whose rates `sensitivity` raises together.
 
-    Equal NICs at both ends of a link save nothing alone, so a fabric is also raised as a whole.
+    Each NIC and trunk is a group of its own, named by its path. A faster NIC saves nothing if the
+    NIC at the other end is as slow as before, so all NICs of a fabric also form a group.
     """
     paths = list(rated_links(instance))
     nics = (nic for cluster in instance.clusters for nic in cluster.nics)
@@ -89,6 +91,7 @@ def sensitivity(instance: HeterogeneousTraining, plan: PipelinePlan) -> dict[str
 
     savings = {}
     for name, paths in link_groups(instance).items():
+        # All rates of a group rise by the same bytes per second, which is 1 % of the lowest.
         rise = 0.01 * min(links[path].rate for path in paths)
         view = scaled_view(instance, {path: 1 + rise / links[path].rate for path in paths})
         savings[name] = (time - Iteration(view, plan).time) / rise * 1e9
@@ -98,7 +101,8 @@ def sensitivity(instance: HeterogeneousTraining, plan: PipelinePlan) -> dict[str
 def robustness(instance: HeterogeneousTraining, plan: PipelinePlan) -> dict[str, float]:
     """Return times under uniform noise on each speed, NIC and trunk, from a fixed seed.
 
-    Regret is the share by which the plan is slower than the same stages with rebalanced layers.
+    The regret of a sample is T / T' - 1, where T is the plan's time, and T' the time of the same
+    stages after their layers are rebalanced for that sample.
     """
     speeds = [f"clusters[{index}].speed" for index in range(len(instance.clusters))]
     paths = [*rated_links(instance), *speeds]
@@ -124,7 +128,7 @@ def robustness(instance: HeterogeneousTraining, plan: PipelinePlan) -> dict[str,
 
 
 def _rebalanced_time(iteration: Iteration) -> float:
-    """Return the least time on the way, when layers are moved greedily off the slowest stage."""
+    """Move layers greedily off the slowest stage; return the least time of any plan on the way."""
     best_time = iteration.time
     for _ in range(MOVES_PER_STAGE * len(iteration.stages)):
         moved = _with_layer_moved(iteration)
@@ -142,6 +146,7 @@ def _with_layer_moved(iteration: Iteration) -> PipelinePlan | None:
     plan = iteration.plan
     costs = iteration.stages
     layers = [stage.layers for stage in plan.stages]
+    # The `work` of a stage is the time of both passes of one micro-batch.
     slowest = int(np.argmax([cost.work for cost in costs]))
 
     # Time and memory are estimated as proportional to a stage's layers.

@@ -3,6 +3,9 @@
 There are up to three: the newer GPUs alone, the best single *pool* (a cluster of identical nodes),
 and the best even split of the layers. An `Outcome` holds the step times of the baselines that have
 already been solved.
+
+A `Baseline` has either a known step time (`value`), or the name of the `method` that finds it. Its
+`plan`, if given, is a function that is called in place of that method.
 """
 
 import math
@@ -29,9 +32,9 @@ _EVEN_SPLIT_MAX_BATCH = 1_024
 def baselines_for(
     instance: HeterogeneousTraining, plan: PipelinePlan, outcome: Outcome
 ) -> tuple[list[Baseline], bool]:
-    """Return the baselines to compare with, and whether there are none as the job is too large.
+    """Return the baselines, and whether the list is empty only because the job is too large.
 
-    A baseline's `plan` is a function, so that its search runs only if the comparison is shown.
+    No search runs here, so that a baseline costs time only if its comparison is shown.
     """
     baselines = []
 
@@ -47,7 +50,8 @@ def baselines_for(
 
     # The best even split often uses a single pool too, and then has the same time as the best pool.
     # The pool is listed first, so that it is the one that the answer names in such a tie.
-    compares_pools = len(used_pools) > 1 and not instance.search.every_cluster
+    must_use_every_pool = instance.search.every_cluster
+    compares_pools = len(used_pools) > 1 and not must_use_every_pool
     pool_plan = cache(partial(_plan_on_one_pool, instance))
     if compares_pools:
         best_pool = Baseline(
@@ -59,14 +63,16 @@ def baselines_for(
         )
         baselines.append(best_pool)
 
-    has_layer_split = not instance.view.training.uses_trainer  # The Trainer has no pipeline.
+    # Hugging Face's Trainer has no pipeline, so a job that uses it has no layers to split.
+    has_layer_split = not instance.view.training.uses_trainer
     if has_layer_split and _is_quick_to_split_evenly(instance):
         name = "the best even layer split"
-        if instance.search.is_pinned:
+        if instance.search.is_pinned:  # The user has fixed the parallelism degrees.
             name += " at these degrees"
 
-        # Without a `plan`, the method `uniform` runs in full. The search of cost model 2
-        # (`prices_layouts`) takes a cutoff, so it skips the splits that the best pool beats.
+        # One of the two cost models prices whole parallel layouts (`prices_layouts`), the other
+        # single layers. Only the search of the first takes a cutoff, with which it skips the splits
+        # that the best pool beats. Otherwise the method `uniform` runs in full.
         even_plan = None
         if compares_pools and instance.view.costs.prices_layouts:
             even_plan = partial(_even_split_faster_than, instance, pool_plan)
@@ -98,7 +104,8 @@ def _even_split_faster_than(
 
 def _plan_on_one_pool(instance: HeterogeneousTraining) -> Plan | None:
     """Return the best feasible plan found inside any one pool, or `None`."""
-    if not instance.view.costs.prices_layouts:  # Per-layer costs have a brief search of their own.
+    # The cost model that prices single layers has a brief search of its own for this.
+    if not instance.view.costs.prices_layouts:
         return best_pool_plan(instance)
 
     # If the baseline finds no plan, it returns an arbitrary infeasible one.
@@ -112,6 +119,6 @@ def _is_quick_to_split_evenly(instance: HeterogeneousTraining) -> bool:
     view = instance.view
     return (
         view.gpus <= _EVEN_SPLIT_MAX_GPUS
-        and len(view.alive) <= _EVEN_SPLIT_MAX_CLUSTERS
+        and len(view.alive) <= _EVEN_SPLIT_MAX_CLUSTERS  # Those that have nodes.
         and view.training.global_batch <= _EVEN_SPLIT_MAX_BATCH
     )

@@ -73,8 +73,9 @@ class OptionTable:
 
     def is_strict(self, demand: int, option: Option) -> bool:
         """Return whether an option must repeat strictly periodically to keep the jitter limit."""
-        # A run that ends within its period can start at any offset from 0 to period - length. Free
-        # starts are therefore safe only if the jitter limit allows that whole range.
+        # The jitter limit is the most slots by which the time between two starts may differ from
+        # the period; `None` means no limit. A run of `length` slots can start at any offset from 0
+        # to period - length, so free starts are safe only if the limit allows that whole range.
         jitter = self.view.demands[demand].jitter
         return jitter is not None and jitter < option.period - option.shape.length
 
@@ -87,7 +88,7 @@ class OptionTable:
         period, as a fraction of its cost.
         """
         # The weight of a pool is the cost of holding one of its qubits. It rises with the cube of
-        # the utilisation, which steers demands away from the fullest pools.
+        # the utilisation, which steers demands away from the fullest pools. Both are (pools,).
         utilisation = expected_use / self.pool_size
         pool_weight = (utilisation + BASE_UTILISATION * utilisation.max()) ** 3 / self.pool_size
 
@@ -113,10 +114,11 @@ def _nominal_pool_sizes(view: View) -> IntArray:
     Under a *qubit budget* the sizes are not fixed: each node has a minimum, and the search places
     the spare qubits. The nominal sizes are then those with the spare qubits spread evenly.
     """
-    evenly_allocated = view.network.even  # `None` without spare qubits.
+    evenly_allocated = view.network.even  # A copy of the network; `None` without spare qubits.
     return np.maximum((evenly_allocated or view.network).capacity, 1)
 
 
 def _mean_use(option: Option, pools: int) -> FloatArray:
     """Return the mean number of qubits that all lanes of an option hold of each pool."""
+    # `busy` is the qubit-slots that one run of one lane takes of each pool, (pools,).
     return np.asarray(option.shape.busy(pools) * (option.lanes / option.period), dtype=np.float64)

@@ -19,7 +19,9 @@ class LongestPaths:
     """The subproblem of one group: the longest path in its automaton, by dynamic programming.
 
     The automaton merges protocols that behave alike into K *kinds*. Each of its edges makes a
-    *move*, which starts a set of kinds, and then waits for some slots.
+    *move*, which starts a set of kinds, and then waits for some slots. Edge e leads from the state
+    `source[e]` to `target[e]`, makes the move `move[e]`, and lasts `slots[e]`. Paths begin in
+    state 0.
 
     Attributes
     ----------
@@ -34,13 +36,18 @@ class LongestPaths:
         self.windows = windows
         self.automaton = automaton
         self.states = len(automaton.states)
+
+        # `windows.shape` is, for each alternative, the index of its pattern of qubit use, and
+        # `automaton.kind` maps these patterns to kinds.
         self.kind = automaton.kind[windows.shape]
+        kind_count = len(automaton.forbids)
         self._alternatives_of_kind = [
-            np.flatnonzero(self.kind == kind) for kind in range(len(automaton.forbids))
+            np.flatnonzero(self.kind == kind) for kind in range(kind_count)
         ]
 
         # The last edges may end after slot H, so `to_go` has zeros for one more protocol's length.
-        longest_protocol = windows.collide.shape[2] // 2  # That axis has the offsets -L to L.
+        # The last axis of the collision table has the offsets -L to L, for the longest length L.
+        longest_protocol = windows.collide.shape[2] // 2
         self.to_go = np.zeros((windows.view.hyperperiod + longest_protocol + 1) * self.states)
 
         # An edge that leaves in slot t arrives at the index `t * states + _arrival` of `to_go`.
@@ -54,8 +61,9 @@ class LongestPaths:
         """Fill `to_go`; return how often a longest path starts in each window, (W,).
 
         `multipliers` (W,) are those of this group, and `allowed` (A, H) are the permitted starts.
+        `temperature` is that of the softmax which shares a start among alternatives of one kind.
         """
-        window = self.windows.window  # (A, H)
+        window = self.windows.window  # (A, H): the window in which each possible start lies.
 
         # A start earns its window's multiplier. One that is not allowed gets a negative reward, so
         # that no longest path makes it.
@@ -84,7 +92,12 @@ class LongestPaths:
         return by_window.astype(np.float64)
 
     def _fill_to_go(self, move_reward: FloatArray) -> None:
-        """Compute, from the last slot back, each state's best edge reward plus value on arrival."""
+        """Fill `to_go` from the last slot back, given the reward of each move, (H, moves).
+
+        to_go[t, s] is the maximum, over the edges e that leave the state s, of
+
+            move_reward[t, move[e]] + to_go[t + slots[e], target[e]].
+        """
         to_go, states, arrival = self.to_go, self.states, self._arrival
         source, move = self.automaton.source, self.automaton.move
 
