@@ -4,8 +4,9 @@ A formulation is a PuLP, CVXPY or CP-SAT model of an instance, which the user ma
 solutions are decoded into plans and evaluated again, and plans that violate a limit are dropped.
 
 The solver's bound, or its proof of infeasibility, is passed on only if it holds for the instance.
-That is so for an exact model or a relaxation. For a restriction it holds within a *scope*: the
-named class of plans that the model covers in full. Added constraints narrow that scope.
+That depends on the formulation's `accuracy`. It holds for an exact model and for a relaxation, but
+not for an approximation. A restriction covers only some plans. If these are a named class
+(`bound_scope`), its proofs hold within that *scope*. Added constraints narrow the scope.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -91,7 +92,8 @@ def solve_model(
     outcome, notes = solve_from(start, formulation, solve, limited_run, report_incumbent)
     on_outcome(outcome)
 
-    # By default, CP-SAT uses several threads and the other backends use one.
+    # Only a solve on one thread is reproducible. If the run sets no number of workers, CP-SAT uses
+    # several threads and the other backends use one.
     workers = run.budget.workers
     is_single_threaded = workers == 1 if workers else backend != "cpsat"
 
@@ -132,11 +134,12 @@ def _blank_answer(formulation: Formulation, backend: str, change: Change) -> Ans
     scope = formulation.bound_scope
     # A changed model proves something only about the plans that meet the added constraints.
     if change:
-        scope = f"{scope} and {ADDED}" if scope else ADDED
+        scope = f"{scope} and {ADDED}" if scope else ADDED  # `ADDED` is "the added constraints".
 
     answer = Answer(solver=SOLVER_NAMES[backend], solver_scope=scope)
     if _gives_proofs(formulation):
         return answer
+    # Unlike `bound_scope`, `formulation.scope` is free text on what the model covers and omits.
     note = f"The model proves nothing about the instance; it covers {formulation.scope}."
     return replace(answer, notes=(note,))
 
@@ -150,6 +153,7 @@ def _with_decoded_plan(
 ) -> Answer:
     """Add the plan of a solution to the answer, or a note that says why the plan was dropped."""
     if formulation.library == "pulp":
+        # Store the solution in the model's variables, where a decoder may read and change it.
         put_values(formulation.model, values)
     plan = formulation.decode(values)
     evaluation = evaluate(plan)
@@ -177,7 +181,8 @@ def _plan_violates_model(
     if bound and objective.value and sign * (bound - objective.value) > TOLERANCE * abs(bound):
         return True
 
-    # A decoder that changes a PuLP solution writes it back, so it can be checked again.
+    # If decoding has changed the values of a PuLP model's variables, check them again:
+    # `pulp_values` raises an error if they violate the model.
     if formulation.library == "pulp" and (values_of(formulation.model.variables()) != values).any():
         try:
             pulp_values(formulation.model, None)
@@ -206,7 +211,11 @@ def _run_engine(
     report: OnSolution | None = None,
     hint: FloatArray | None = None,
 ) -> Outcome:
-    """Solve a model of any library. `hint` has a start value per variable; CVXPY ignores it."""
+    """Solve a model of any library.
+
+    `report` is called with each improving solution, and `hint` has a start value per variable.
+    CVXPY ignores both.
+    """
     if library == "pulp":
         names = (variable.name for variable in model.variables())
         start = None if hint is None else dict(zip(names, hint.tolist(), strict=True))

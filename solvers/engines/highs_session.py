@@ -25,7 +25,8 @@ _SEED_MODULUS = 2**31
 def open_highs(run: Run, tail: LogTail, options: Mapping[str, Any]) -> Any:
     """Return a HiGHS object that keeps to the limits of `run` and logs to `tail` only.
 
-    Raises `BackendError` for an option that HiGHS refuses and for a HiGHS that is not trusted.
+    `tail` keeps the last lines of the log, for error messages. Raises `BackendError` for an option
+    that HiGHS refuses, and for a version of HiGHS that this package's requirements exclude.
     """
     import highspy
 
@@ -34,7 +35,7 @@ def open_highs(run: Run, tail: LogTail, options: Mapping[str, Any]) -> Any:
         raise BackendError(f"the HiGHS {highs.version()} that was imported gives wrong optima")
 
     workers = run.budget.workers or 1
-    remaining = run.remaining()
+    remaining = run.remaining()  # Seconds; `None` without a time limit.
 
     # The console is silenced first, because HiGHS prints the options that it rejects. It fires
     # logging callbacks only if it also logs to a console or a file, hence the null file.
@@ -48,6 +49,7 @@ def open_highs(run: Run, tail: LogTail, options: Mapping[str, Any]) -> Any:
             "parallel": "on" if workers > 1 else "off",
             "random_seed": run.seed % _SEED_MODULUS,
             "time_limit": highspy.kHighsInf if remaining is None else remaining,
+            # The run's gap is relative to the bound, and that of HiGHS to the objective.
             "mip_rel_gap": gap_of_objective(run.budget.gap),
             # An absolute gap would depend on the unit of the objective.
             "mip_abs_gap": 0.0,
@@ -124,7 +126,10 @@ def read_basis(highs: Any) -> Basis | None:
 
 
 def read_claim(highs: Any, status: Status, stopped_by: StopReason | None, scaled: Linear) -> Claim:
-    """Return the primal values, the dual values and the MIP dual bound."""
+    """Return what HiGHS reports, unchecked: primal values, row duals (`prices`) and MIP bound.
+
+    `scaled` is the program as HiGHS solved it, and all values are in its units.
+    """
     solution = highs.getSolution()
     bound = float(highs.getInfo().mip_dual_bound)
     has_duals = solution.dual_valid and not scaled.is_mixed_integer
@@ -157,6 +162,7 @@ def listen(
 
     def relay_solution(event: Any) -> None:
         assert on_solution is not None
+        # This is `None` if the solution violates the program.
         checked = checked_values(np.array(event.data_out.mip_solution), scaled)
         if checked is not None:
             values = scaling.values_out(checked)
@@ -177,7 +183,7 @@ def listen(
 def run_highs(highs: Any, run: Run, tail: LogTail) -> str | None:
     """Solve, asking at every iteration whether to stop; return the name of the model status.
 
-    Returns `None` where HiGHS failed while stopping, so that its solution cannot be trusted.
+    Returns `None` if HiGHS failed while it was being stopped. Its solution is then not reliable.
     """
     import highspy
 

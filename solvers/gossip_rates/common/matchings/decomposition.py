@@ -6,7 +6,10 @@ rounds, such that the shares of the matchings that contain an edge add up to its
 schedule is feasible if all shares together are at most 1.
 
 The master LP minimises the total share of the known matchings. Pricing is a maximum-weight matching
-with the LP's duals as edge weights: a matching of weight above 1 enters the LP.
+with the LP's duals as edge weights: a matching of weight above 1 enters the LP. The heuristic
+`peel` supplies further columns, by subtracting one matching after another from the demand.
+
+A matching is an array of indices of the network's m edges.
 """
 
 from typing import Any
@@ -51,18 +54,20 @@ def decompose_rates(
     The search ends once the total share is at most `target_share`, or is minimal. The total may
     exceed 1: by rounding, if the demand is outside the matching polytope, or if the run stops.
     """
-    # `support` lists the edges with a demand, each of which is one row of the LP.
-    # The first columns are the single edges, which make the LP feasible for every demand.
-    support = np.flatnonzero(demand > 0)
+    support = np.flatnonzero(demand > 0)  # The edges with a demand; each is one row of the LP.
     rng = run.rng("rounds")
-    greedy = peel(view, demand, rng, run=None)  # Without a run, its matchings are greedy.
+
+    # Without a run, `peel` takes greedy matchings, which are much faster to find than maximum-weight
+    # ones. The first columns are the single edges, which make the LP feasible for every demand.
+    greedy = peel(view, demand, rng, run=None)
     matchings = [*(np.array([edge]) for edge in support.tolist()), *greedy.matchings]
     share = np.append(np.zeros(len(support)), greedy.shares)
 
-    # No schedule is shorter than the load of the busiest node.
-    target_share = max(target_share, float(node_sums(view.nodes, view.ends, demand).max()))
+    # No total share is below the summed demand of the edges at any one node.
+    sufficient_share = max(target_share, float(node_sums(view.nodes, view.ends, demand).max()))
     for iteration in range(MAX_ITERATIONS):
-        if share.sum() <= target_share * (1 + OPTIMALITY_TOLERANCE) or run.stopping() is not None:
+        is_sufficient = share.sum() <= sufficient_share * (1 + OPTIMALITY_TOLERANCE)
+        if is_sufficient or run.stopping() is not None:
             break
 
         if iteration % PEEL_EVERY == 0:
@@ -86,8 +91,12 @@ def decompose_rates(
 
     # Matchings that were added after the last LP have no share yet.
     share = np.pad(share, (0, len(matchings) - len(share)))
+
+    # An edge's demand is its rate times the duration of an exchange, and likewise for its minimum.
     min_demand = (view.min_rate * view.duration)[support]
-    # Polishing forces the total share to at most 1, which suits only a schedule that nearly fits.
+
+    # Polishing removes the LP's rounding errors. It forces the total share to at most 1, which
+    # suits only a schedule that nearly fits.
     if share.sum() <= 1 + POLISH_TOLERANCE:
         share = _polished(matchings, share, support, demand[support], min_demand)
     share[share < NEGLIGIBLE_SHARE] = 0.0
@@ -102,6 +111,7 @@ def decompose_rates(
 
 def blended(plan: MatchingPlan, other: MatchingPlan, fraction: float) -> MatchingPlan:
     """Return the convex combination (1 - fraction) * plan + fraction * other of two schedules."""
+    # Matching k of a plan consists of the edges `edge[start[k]:start[k + 1]]`.
     return MatchingPlan(
         share=np.concatenate([(1 - fraction) * plan.share, fraction * other.share]),
         start=np.concatenate([plan.start, plan.start[-1] + other.start[1:]]),

@@ -6,6 +6,8 @@ multisets of the colours of (i, k) and (k, j), over all k, agree (Weisfeiler and
 random matrix product hashes these multisets.
 
 Edges in one orbit always share a class, but the converse can fail, as on strongly regular graphs.
+
+The network has n nodes and m edges. `view.ends`, of shape (m, 2), has the two nodes of each edge.
 """
 
 import numpy as np
@@ -21,14 +23,16 @@ HASHES_PER_ROUND = 2
 
 def edge_classes(view: NetworkView) -> IntArray:
     """Return the class of each edge, shape (m,), numbered from 0 without gaps."""
-    # Initial colours: 0 for non-edges, 1 on the diagonal, and from 2 for each kind of edge.
+    # Initial colours: 0 for non-edges, 1 on the diagonal, and from 2 for each kind of edge. Edges
+    # are of one kind if they agree in their cost, their duration and the limits on their rate.
     i, j = view.ends.T
     edge_kind = _label_rows([view.cost, view.duration, view.min_rate, view.max_rate])
     colour = np.zeros((view.nodes, view.nodes), dtype=np.int64)
     colour[i, j] = colour[j, i] = edge_kind + 2
     np.fill_diagonal(colour, 1)
 
-    # Nodes with different limits are not equivalent either.
+    # Nodes are not equivalent either if they differ in their limit on concurrent exchanges, or in
+    # the NIC time of an exchange. Each has shape (n,), or is `None` if the instance lacks it.
     node_limits = [limit for limit in (view.concurrency, view.nic_time) if limit is not None]
     if node_limits:
         np.fill_diagonal(colour, int(colour.max()) + 1 + _label_rows(node_limits))
@@ -53,7 +57,7 @@ def min_class_count(view: NetworkView) -> int:
         # Hash the multiset of a node's neighbours as the sum of a random number for each colour.
         # The new colour is the pair of the old colour and that hash, as two digits in base PRIME.
         node_hash = rng.integers(1, PRIME, colour_count)[colour]
-        opposite_hash = node_hash[view.ends[:, ::-1]]
+        opposite_hash = node_hash[view.ends[:, ::-1]]  # (m, 2): for each end, the other end's hash.
         neighbour_sum = np.bincount(view.ends.ravel(), opposite_hash.ravel(), view.nodes)
         colour = _compact(colour * PRIME + neighbour_sum.astype(np.int64) % PRIME)
 
@@ -76,7 +80,8 @@ def _refine(colour: IntArray) -> IntArray:
             colour = _compact(colour * PRIME + pair_hash)
 
         new_count = int(colour.max()) + 1
-        if new_count == colour_count or new_count == colour.size:
+        has_only_single_pairs = new_count == colour.size
+        if new_count == colour_count or has_only_single_pairs:
             return colour
         colour_count = new_count
 

@@ -1,14 +1,16 @@
 """Closed-form fastest mixing on Cartesian products of paths, cycles and complete graphs.
 
 Fastest mixing maximises the algebraic connectivity lambda_2 over edge rates with a total of 1. Its
-dual embeds the nodes as points of maximum variance, such that no edge is longer than 1.
+dual embeds the nodes as points of maximum variance, such that no edge is longer than 1. At the optimum, 1 / lambda_2 is the sum of the squared norms of the centred points.
 
-Grids, tori and hypercubes are such products. Concatenating the optimal embeddings of the factors
-preserves edge lengths and adds the variances. The optimal 1 / lambda_2 of a graph is the sum of the
-squared norms of its points, and the product repeats each point of one factor for every node of the
-other. Factors with n_1 and n_2 nodes and optimal connectivities l_1 and l_2 thus give
-1 / lambda_2 = n_2 / l_1 + n_1 / l_2. Every copy of a factor gets that factor's optimal rates,
-scaled so that all factors have the same connectivity.
+Grids, tori and hypercubes are such products. Take two factors with n_1 and n_2 nodes, and optimal
+connectivities l_1 and l_2. Concatenating their points preserves the edge lengths. It repeats each
+point of the first factor n_2 times, and each point of the second n_1 times, so
+
+    1 / lambda_2 = n_2 / l_1 + n_1 / l_2.
+
+Every copy of a factor gets that factor's optimal rates, scaled so that all factors have the same
+connectivity.
 """
 
 import math
@@ -70,7 +72,11 @@ def complete(nodes: int) -> Factor:
 
 
 def factors_of(family: Family) -> tuple[Factor, ...] | None:
-    """Return the factors in the row-major order of the nodes; `None` for other families."""
+    """Return the factors of a named family of graphs, or `None` if it has no closed form here.
+
+    The nodes of the product are numbered in row-major order of these factors. `family.size` has the
+    sides of a grid or torus, the dimension of a hypercube, the rungs of a ladder, or else the nodes.
+    """
     name, size = family.family, family.size
     if name == "path":
         return (path(size[0]),)
@@ -100,15 +106,15 @@ def is_edge_transitive(family: Family) -> bool:
 
 
 def product_mixing(view: NetworkView, factors: tuple[Factor, ...]) -> tuple[FloatArray, FloatArray]:
-    """Return the optimal rates up to scale, shape (m,), and the embedding, shape (n, r)."""
-    # A node's coordinate on each axis is a node of that factor, shape (n, factors).
+    """Return the optimal rate of each edge, up to a common factor, and the point of each node."""
+    # A node's coordinate on each axis is a node of that factor, shape (nodes, factors).
     sides = tuple(factor.nodes for factor in factors)
     coordinates = np.stack(np.unravel_index(np.arange(view.nodes), sides), axis=1)
     points = np.hstack([factor.points[coordinates[:, axis]] for axis, factor in enumerate(factors)])
 
     # The ends of an edge differ on exactly one axis, and the edge belongs to that factor.
-    i, j = view.ends.T
-    first, second = coordinates[i], coordinates[j]
+    i, j = view.ends.T  # The two nodes of each edge.
+    first, second = coordinates[i], coordinates[j]  # Both have shape (edges, factors).
     axis_of_edge = (first != second).argmax(axis=1)
     rate = np.empty(view.edges)
     for axis, factor in enumerate(factors):
@@ -124,7 +130,7 @@ def bipartite_points(left: int, right: int) -> FloatArray:
     The nodes of the larger side lie on a unit circle, and those of the smaller side at its centre.
     """
     small, large = sorted((left, right))
-    if large == 1:
+    if large == 1:  # A single edge; a circle of one point would not be centred.
         return np.array([[0.5], [-0.5]])
 
     angle = 2 * math.pi * np.arange(large) / large
