@@ -44,16 +44,22 @@ def state_traffic(
     """Return the traffic of the data-parallel rings, which gather weights and reduce gradients.
 
     `dense`, `routed` and `adapters` are numbers of parameters of one GPU, before sharding. The keys
-    are `data` (or `shards` under hybrid sharding), `expert_gradients` and `replicas`.
+    name the rings:
+
+    - `data`, or `shards` under hybrid sharding: the dense state, within a shard group;
+    - `expert_gradients`: the state of the routed experts, within a shard group;
+    - `replicas`: both, among the copies of a shard.
     """
+    # `Weights` tells trained from frozen parameters. Only those of layers can be quantised.
     dense_units = {
         unit: Weights.of(layout, parameters, adapters.get(unit, 0), is_quantisable=unit == "layer")
         for unit, parameters in dense.items()
     }
     expert_units: dict[Unit, Weights] = {"layer": routed_weights(layout, routed)}
 
-    # A shard group with its tensor ranks has `shard_gpus` GPUs. One copy of the routed experts
-    # takes `expert_gpus` of them, so the state of each expert is divided `expert_shards` ways.
+    # A shard group has `layout.shards` replicas, which with their tensor ranks are `shard_gpus`
+    # GPUs. One full set of routed experts takes `expert_gpus` of them, so the state of each expert
+    # is divided `expert_shards` ways.
     shard_gpus = layout.shards * layout.tensor
     expert_shards = shard_gpus // layout.expert_gpus
     copies = layout.replicas // layout.shards
@@ -78,8 +84,11 @@ def _collective_bytes(
     """Return the summed buffer sizes of an iteration's collectives, by default in a shard group."""
     size = 0.0
     for unit, weights in units.items():
+        # These are the bytes of one all-gather and one reduction. `scheduled` repeats them in the
+        # passes that need them, and calls the collectives among copies "outer".
         gathered = weights.gathered(layout)
         reduced = weights.reduced(layout)
+
         if among_copies:
             transfers = scheduled(
                 layout, unit, 0.0, 0.0, outer_gather=gathered, outer_reduction=reduced
@@ -105,29 +114,32 @@ def stage_traffic(
     """
     layout = setting.layout
     widths = widths_of(model)
-    kinds = [widths.layers[layer] for layer in layers if 0 <= layer < model.layers]
+    # Layers with equal widths are of one kind. `widths.layers` has each layer's index in `.kinds`.
+    kind_indices = [widths.layers[layer] for layer in layers if 0 <= layer < model.layers]
 
-    # The parameters before the first layer and after the last. `dense` counts a GPU's weights by
-    # unit, and `adapters` the parameters that LoRA trains beside them. The stage with the output
-    # also holds any multi-token prediction layers.
+    # `dense` counts a GPU's weights by unit, and `adapters` the parameters that LoRA trains beside
+    # them. They start with the embedding and the output, whose units depend on weight tying.
     embedding_unit, output_unit = end_units(layout, is_tied=model.tied)
     dense = defaultdict[Unit, float](float)
     adapters = defaultdict[Unit, float](float)
     adapters[embedding_unit], adapters[output_unit] = trained_copies(model, layout.recipe)
-    dense[embedding_unit] = only_if(-1 in layers, model.vocabulary * model.hidden / layout.tensor)
+    has_embedding = -1 in layers
+    dense[embedding_unit] = only_if(has_embedding, model.vocabulary * model.hidden / layout.tensor)
     if model.layers in layers:
-        kinds += [widths.prediction_kind] * (model.prediction_layers or 0)
+        # The stage with the output also holds any multi-token prediction layers.
+        kind_indices += [widths.prediction_kind] * (model.prediction_layers or 0)
         dense[output_unit] += output_parameters(model, layout)
 
     # The parameters of the layers, and the activations that they send per micro-batch.
     expert_nodes = max(layout.expert_gpus / node_gpus, 1)
     routed = context_bytes = expert_bytes = 0.0
-    for kind_index in kinds:
+    for kind_index in kind_indices:
         kind = widths.kinds[kind_index]
         dense["layer"] += setting.dense_parameters(kind)
         routed += setting.routed_parameters(kind)
         adapters["layer"] += setting.adapter_parameters(kind)
 
+        # `sent_in_passes` extends the bytes of the forward pass to both passes and recomputation.
         forward_context = groups.context_bytes(setting, kind)
         context_bytes += sent_in_passes(setting, kind, context=forward_context, experts=0.0)
         if kind.experts:

@@ -4,8 +4,11 @@
 yields each weight once, with the layers that have it and the dimension that tensor parallelism
 divides.
 
-Small vectors of single families are left out (norms of queries and keys, biases of only some
-matrices, short convolutions): less than 0.1 % of the published models.
+Small vectors that only some model families have are left out: norms of queries and keys, biases of
+only some matrices, and short convolutions. They are less than 0.1 % of a published model.
+
+A size of a `Transformer` is `None` if the model lacks the feature, or leaves the size to its
+default. The `effective_` properties fill in these defaults.
 """
 
 import math
@@ -28,8 +31,9 @@ Kind = Literal[
     "shared_experts",
     "output",
 ]
-"""The block of a tensor. A norm counts to the block that follows it, in an MoE layer `router`.
-Attention is `full_attention` only where `full_head_size` gives it other heads."""
+"""The block that a tensor belongs to. A norm belongs to the block that follows it; before a mixture
+of experts (MoE), that is `router`. `full_attention` occurs only in a model whose layers without a
+sliding window have heads of another size (`full_head_size`) than those with one."""
 
 # The dimensions of a matrix of shape (outputs, inputs).
 ROWS = 0
@@ -78,6 +82,7 @@ class _Block:
 
     def matrix(self, name: str, outputs: int, inputs: int, cut: int | None) -> Iterator[Tensor]:
         """Yield a matrix and any bias; tensor parallelism divides `cut`: ROWS, COLUMNS or None."""
+        # Routed experts are stacked on a first axis, which shifts the other axes by one.
         stack = (self.model.experts or 1,) if self.kind == "experts" else ()
         name = f"{self.kind}.{name}"
         matrix_cut = None if cut is None else len(stack) + cut
@@ -100,6 +105,7 @@ class _Block:
 
     def feed_forward(self, width: int) -> Iterator[Tensor]:
         """Yield the matrices of a feed-forward network with this inner width."""
+        # Some models compress a token to a latent width before it goes to the routed experts.
         outer = self.model.effective_expert_latent if self.kind == "experts" else self.model.hidden
         if self.model.gated:
             yield from self.matrix("gate", width, outer, ROWS)
@@ -111,10 +117,11 @@ def tensors_of(model: "Transformer") -> Iterator[Tensor]:
     """Yield the embeddings, the tensors of the layers, and those of the output."""
     table_shape = (model.vocabulary, model.hidden)
     yield Tensor("embedding", table_shape, ROWS, "embedding")
-    if model.positions:
+    if model.positions:  # The rows of a learned position embedding.
         yield Tensor("positions", (model.positions, model.hidden), None, "embedding")
 
-    # Layers with full attention are a block of their own only if they have other heads.
+    # If the layers without a sliding window have other heads, they form the block `full_attention`,
+    # and `with_full_heads` gives the model with their heads. Otherwise `full_layers` is empty.
     usual_layers = model.window_layers if model.full_head_size else model.attention_layers
     full_layers = tuple(sorted(set(model.attention_layers).difference(usual_layers)))
     blocks = (
@@ -123,7 +130,7 @@ def tensors_of(model: "Transformer") -> Iterator[Tensor]:
         (_Block(model, "linear_attention", model.linear_attention_layers), _linear_attention),
         (_Block(model, "mamba", model.mamba_layers), _mamba),
         (_Block(model, "feed_forward", model.feed_forward_layers), _dense),
-        (_Block(model, "router", model.moe_layers), _mixture),
+        (_Block(model, "router", model.moe_layers), _mixture_of_experts),
     )
     for block, matrices_of in blocks:
         if block.layers:
@@ -131,21 +138,23 @@ def tensors_of(model: "Transformer") -> Iterator[Tensor]:
             yield from matrices_of(block, block.model)
 
     yield from _Block(model, "output").norm()
-    if not model.tied:
+    if not model.tied:  # A tied output layer reuses the embedding's matrix.
         yield Tensor("output", table_shape, ROWS, "output")
 
 
 def _attention(block: _Block, model: "Transformer") -> Iterator[Tensor]:
     """Yield the matrices of softmax attention: multi-head, grouped-query or latent."""
-    values = model.heads * model.effective_value_size
+    values = model.heads * model.effective_value_size  # The width of all heads together.
     if model.key_value_rank:
         yield from _latent_projections(block, model, model.key_value_rank)
     else:
-        # Outside latent attention, queries, keys and values all have the same size per head.
+        # Here queries, keys and values have the same size per head. The queries are thus as wide as
+        # `values`, while the key and value matrices may have fewer heads.
         keys = model.effective_key_value_heads * model.effective_head_size
         yield from block.matrix("query", values, model.hidden, ROWS)
         yield from block.matrix("key", keys, model.hidden, ROWS)
-        if not (block.kind == "full_attention" and model.full_keys_as_values):
+        keys_serve_as_values = block.kind == "full_attention" and model.full_keys_as_values
+        if not keys_serve_as_values:
             yield from block.matrix("value", keys, model.hidden, ROWS)
 
     if model.attention_gate:
@@ -158,9 +167,9 @@ def _latent_projections(block: _Block, model: "Transformer", rank: int) -> Itera
 
     `rank` is the width of the compressed keys and values.
     """
-    rope = model.rope_size or 0
+    rope = model.rope_size or 0  # The extra width per head that carries the rotary embedding.
     queries = model.heads * (model.effective_head_size + rope)
-    if model.query_rank:
+    if model.query_rank:  # The queries are compressed too, to this width.
         yield from block.matrix("query_down", model.query_rank, model.hidden, None)
         yield from block.matrix("query_up", queries, model.query_rank, ROWS)
     else:
@@ -206,7 +215,7 @@ def _dense(block: _Block, model: "Transformer") -> Iterator[Tensor]:
     yield from block.feed_forward(model.effective_feed_forward)
 
 
-def _mixture(block: _Block, model: "Transformer") -> Iterator[Tensor]:
+def _mixture_of_experts(block: _Block, model: "Transformer") -> Iterator[Tensor]:
     """Yield the router, the routed experts and the shared experts of a mixture-of-experts layer."""
     yield from block.matrix("weight", model.experts or 1, model.hidden, None)
     if model.expert_latent:

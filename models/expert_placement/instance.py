@@ -4,7 +4,11 @@ The input fields are declared in `input/fields.py`. `ExpertPlacement` adds the d
 on other fields, the validation across fields, and `view`, which holds the instance as arrays.
 
 A *step* is one batch or time window of the recorded routing. A *move* copies an expert to a GPU
-that does not hold it in the current placement, `migration.placement`.
+that does not hold it in the current placement, `migration.placement`. The objective penalises each
+move by `migration.price`, or if that is 0 by `relative_price`, a share of a GPU's mean load.
+
+Files of schema version 1 keep the defaults that they were written for, so that their answers do not
+change. The defaults set here, for the objective and the move price, are those of version 2.
 """
 
 import contextlib
@@ -26,8 +30,12 @@ from planner.models.expert_placement.view import View, compile_view
 
 
 def _default_objective(fields: Fields) -> Goal:
-    """Return `step_load` if the recording has several steps, and otherwise `load`."""
-    # Invalid input is reported by `cross_check`. `workload.risk` applies only to `load`.
+    """Return `step_load` if the recording has several steps, and otherwise `load`.
+
+    A `workload.risk`, which adds standard deviations to the mean loads, also selects `load`, the
+    only objective that uses it.
+    """
+    # Invalid input gets `load` as a placeholder; `cross_check` reports its errors later.
     with contextlib.suppress(InvalidFieldError):
         if not fields.workload.risk and not any(find_issues(fields)):
             recording, _, _ = read_routing(fields, fields.model.completed())
@@ -43,7 +51,11 @@ class ExpertPlacement(Fields):
     )
 
     def corrected(self) -> Self:
-        """Return the instance for a new solve: with the default move price and all corrections."""
+        """Return the instance for a new solve, with the default move price and current formulas.
+
+        A *correction* is a formula that has changed since a release. It is off in stored results,
+        so that they still evaluate to the same values, and is switched on here.
+        """
         return former.with_corrections(self._with_move_price())
 
     def _with_move_price(self) -> Self:
@@ -53,13 +65,13 @@ class ExpertPlacement(Fields):
         if not migration or not self.balances or migration.price:
             return self
 
-        # From schema version 2 on, moves have a price by default, unless they are limited.
+        # Moves have a price by default, unless the user limits their number.
         relative_price = migration.relative_price
         if relative_price is None and self.schema_version > 1 and not self.limits_moves:
             relative_price = MOVE_PRICE
 
-        # An explicit `price: 0` makes moves free. Stored data omits that value, because it is the
-        # default, so the choice is recorded as `relative_price: 0`.
+        # `price` is 0 here. If the user wrote that explicitly, moves are free. A saved instance
+        # omits default values such as this one, so the choice is recorded as `relative_price: 0`.
         if relative_price and "price" in migration.model_fields_set:
             relative_price = 0.0
 
@@ -84,10 +96,11 @@ class ExpertPlacement(Fields):
         return tuple(array for array in arrays if isinstance(array, Sidecar))
 
     def _named_figures(self) -> dict[str, Any]:
-        """Return the model with the sizes that its name stands for, if it has a name."""
+        """Return the `model` with its sizes filled in, if it names an entry of the catalogue."""
         return {"model": self.model.completed()} if self.model.name else {}
 
     def _unused(self) -> Iterator[tuple[str, str]]:
+        """Yield the path of each field that has no effect in this instance, with the reason."""
         return unused(self)
 
     def summary(self) -> str:

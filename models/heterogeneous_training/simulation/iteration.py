@@ -8,7 +8,8 @@ the simulation.
 The model is cut into *chunks* of consecutive layers. With p stages, chunk c is on stage c mod p,
 and is that stage's *turn* c div p. A *boundary* is the connection between two consecutive chunks.
 
-This is the evaluator's implementation; searches and bounds use `costs.recurrence`.
+The base class `PlacedPlan` provides each stage's GPUs (`places`), each chunk's range of layers
+(`spans`), the micro-batches per pipeline (`batches`), and the `trials` of this very plan.
 """
 
 import functools
@@ -55,10 +56,13 @@ class Iteration(PlacedPlan):
     def __init__(self, view: View, plan: PipelinePlan, *, simulate: bool = True) -> None:
         super().__init__(view, plan)
 
+        # The cost model prices either a stage's whole parallel layout, or its layers one by one.
         stage_costs = layout_stage if view.costs.prices_layouts else per_layer_stage
         self.stages = [stage_costs(self, index) for index in range(len(plan.stages))]
         self._correct_memory_limits()
 
+        # Only the first of these models has the exchange. It prolongs the gradient synchronisation
+        # (`sync`) of the stages that wait for it.
         self.exchange = 0.0
         if view.costs.prices_layouts:
             self.exchange = view.prices.embedding_exchange(self.places)
@@ -66,16 +70,18 @@ class Iteration(PlacedPlan):
             self.stages[index].sync += self.exchange
         self.boundaries = [] if view.sailor_fits else self._boundaries()
 
-        # Trials of this very plan take precedence over those of similar plans. A trial is current
-        # if the instance still predicts the time that it predicted when the trial ran.
+        # `scaling` derives a ratio of measured to predicted time from trials of similar plans.
         self.ratio = self.scaling.factor(self.degrees)
+
+        # Trials of this very plan take precedence. Such a trial is *current* if the prediction
+        # without any trials (`view.uncorrected`) is still what it was when the trial ran.
         current_trials = []
         if self.trials:
             predicted = Iteration(view.uncorrected, plan).time
             current_trials = [trial for trial in self.trials if trial.is_current(predicted)]
             self.ratio = median(trial.ratio for trial in current_trials or self.trials)
         self.is_measured = bool(current_trials)
-        self.evidence = current_trials or self.scaling.sample
+        self.evidence = current_trials or self.scaling.sample  # The trials behind `scaling`.
         self._scale_times(self.ratio)
 
         self.time: float = self.simulate() if simulate else math.nan
@@ -150,6 +156,8 @@ class Iteration(PlacedPlan):
                 boundaries.append(Boundary(math.inf, math.inf, ""))
                 continue
 
+            # `size` is in bytes. `send.busy` (time on the link) and `send.handling` (software
+            # overhead) are in seconds per byte.
             size = self.stages[index].output[turn]
             delay = send.latency + size * send.handling
             boundaries.append(Boundary(size * send.busy, delay, send.fabric))
@@ -164,6 +172,8 @@ class Iteration(PlacedPlan):
         loads = [stage.work for stage in self.stages]
         for index, (start, end) in enumerate(self.spans):
             replicas = self.replica_costs(index)
+            # Sailor charges each send 0, 1 or 2 times, depending on the stage's position. Its size
+            # is the output of the stage's last layer forwards, and of its first layer backwards.
             sends_to_next, sends_to_previous = sailor.send_counts(index, len(loads))
             for send_count, neighbour, layer in (
                 (sends_to_next, index + 1, end - 1),
