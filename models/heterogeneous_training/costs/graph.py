@@ -23,7 +23,7 @@ def layer_seconds(graph: LayerGraph, name: str, variant: Variant, stage: Collect
     An edge to another stage carries its own bytes, and makes the layer's tensor-parallel group
     exchange the bytes in `variant.sync`. Both count twice, for the forward and the backward pass.
     """
-    # `graph.neighbours[name]` has the bytes of each edge into or out of the layer, by its other end.
+    # `graph.neighbours[name]` maps each adjacent layer to the bytes of the edge between them.
     sent_bytes = sum(
         edge_bytes + variant.sync.get(neighbour, 0.0)
         for neighbour, edge_bytes in graph.neighbours[name].items()

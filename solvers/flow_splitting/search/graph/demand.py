@@ -4,8 +4,8 @@ Flows are summed into a matrix with a row per sending node and a column per targ
 shortest-path tree per row gives the distances of all flows. A flow that is pinned to a path gets a
 row of its own. A cell is an entry of the matrix, numbered row * nodes + target.
 
-Give each arc any length, and each cell the distance of its shortest path. By LP duality, the maximum
-utilisation (load over rate) of the arcs is then at least the *metric bound*:
+Give each arc any length, and each cell the distance of its shortest path. By LP duality, the
+maximum utilisation (load over rate) of the arcs is then at least the *metric bound*:
 
     sum over cells of (demand * distance) / sum over arcs of (length * rate)
 

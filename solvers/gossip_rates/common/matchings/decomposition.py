@@ -57,9 +57,9 @@ def decompose_rates(
     support = np.flatnonzero(demand > 0)  # The edges with a demand; each is one row of the LP.
     rng = run.rng("rounds")
 
-    # Without a run, `peel` takes greedy matchings, which are much faster to find than maximum-weight
-    # ones. The first columns are the single edges, which make the LP feasible for every demand.
+    # Without a run, `peel` takes greedy matchings, which is much faster than maximum-weight ones.
     greedy = peel(view, demand, rng, run=None)
+    # The first columns are the single edges, which make the LP feasible for every demand.
     matchings = [*(np.array([edge]) for edge in support.tolist()), *greedy.matchings]
     share = np.append(np.zeros(len(support)), greedy.shares)
 

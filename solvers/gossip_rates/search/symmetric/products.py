@@ -1,7 +1,8 @@
 """Closed-form fastest mixing on Cartesian products of paths, cycles and complete graphs.
 
 Fastest mixing maximises the algebraic connectivity lambda_2 over edge rates with a total of 1. Its
-dual embeds the nodes as points of maximum variance, such that no edge is longer than 1. At the optimum, 1 / lambda_2 is the sum of the squared norms of the centred points.
+dual embeds the nodes as points of maximum variance, such that no edge is longer than 1. At the
+optimum, 1 / lambda_2 is the sum of the squared norms of the centred points.
 
 Grids, tori and hypercubes are such products. Take two factors with n_1 and n_2 nodes, and optimal
 connectivities l_1 and l_2. Concatenating their points preserves the edge lengths. It repeats each
@@ -75,7 +76,8 @@ def factors_of(family: Family) -> tuple[Factor, ...] | None:
     """Return the factors of a named family of graphs, or `None` if it has no closed form here.
 
     The nodes of the product are numbered in row-major order of these factors. `family.size` has the
-    sides of a grid or torus, the dimension of a hypercube, the rungs of a ladder, or else the nodes.
+    sides of a grid or torus, the dimension of a hypercube, the rungs of a ladder, or else the
+    number of nodes.
     """
     name, size = family.family, family.size
     if name == "path":
