@@ -4,8 +4,8 @@ The parent sends the worker a request, and passes its progress reports on to the
 the best answer so far (the incumbent). At the time limit or on Ctrl-C, the worker gets a short
 grace period to answer, and is then killed. If it is killed or crashes, the incumbent is the answer.
 
-`run_isolated` does all of this. Studies and the service supervise their workers themselves, with
-`ask`, `kept`, `failed` and `crashed`.
+`run_isolated` does all of this. A caller that supervises its own worker starts it with `ask`, and
+gets the answer after a stop from `kept`, after an exception from `failed`, or else from `crashed`.
 """
 
 import os
@@ -59,6 +59,7 @@ def run_isolated(entry: str, instance: Any, run: Run) -> Answer:
 
     with counting_interrupts() as interrupts, worker() as child:
         ask(child, entry, instance, run)
+        # This waits for the worker's last message. `reason` says why it was stopped, if it was.
         message, reason = supervise(child, run, interrupts)
 
     if isinstance(message, Answer):
@@ -92,12 +93,13 @@ def parts_isolated(entry: str, instance: Any, run: Run) -> Iterator[Any]:
     with worker(run.budget.workers) as child:
         ask(child, entry, instance, run)
         while run.stopping() is None:
-            message = child.next_message(POLL_SECONDS)
-            if isinstance(message, Part):
+            message = child.next_message(POLL_SECONDS)  # `None` if nothing has arrived yet.
+            if isinstance(message, Part):  # One value of the generator.
                 yield message.value
             elif isinstance(message, Failure):
                 raise _exception_of(message)
-            elif isinstance(message, Gone):
+            elif isinstance(message, Gone):  # The worker has exited without an answer.
+                # SIGKILL is taken to come from our memory limit, or else from the system's.
                 if child.end() == -signal.SIGKILL:
                     raise MemoryError(limit_message() if child.is_over_limit else "")
                 raise BackendError(f"the process ended without a word:\n{child.tail.text}")
@@ -156,6 +158,7 @@ def _merged_with_incumbent(answer: Answer, run: Run) -> Answer:
     if answer.infeasible or finished_with_plan:
         return answer
 
+    # `better` chooses the plan whose objective is closer to the last reported bound.
     last_bound = run.trace[-1].bound if run.trace else None
     best = run.better(answer, last_bound)
 
@@ -192,7 +195,8 @@ def failed(failure: Failure, run: Run) -> Answer:
     if failure.kind == "memory":
         return kept(run, "memory", "The method ran out of memory.")
 
-    # The user must fix bad input or a missing package, so an incumbent does not hide these.
+    # An incumbent makes up only for a failure of the solver or of the method's own code. The user
+    # must hear of the others, such as bad input or a missing package.
     if failure.kind not in ("backend", "crash") or not run.has_plan:
         raise _exception_of(failure)
 
@@ -205,11 +209,11 @@ def crashed(child: Child, run: Run) -> Answer:
 
     Raises `BackendError` if there is no plan, unless the worker is known to have run out of memory.
     """
-    exit_code = child.end()
-    log = child.tail.text
+    exit_code = child.end()  # If a signal ended the worker, this is minus its number.
+    log = child.tail.text  # The end of the worker's output.
     cause = f"exit code {exit_code}" if exit_code >= 0 else signal.Signals(-exit_code).name
 
-    if child.is_over_limit:
+    if child.is_over_limit:  # We killed it for exceeding the memory limit.
         return kept(run, "memory", f"The search ended early: {limit_message()}.")
     if "bad_alloc" in log or "MemoryError" in log:
         return kept(run, "memory", f"The solver process ran out of memory ({cause}).")

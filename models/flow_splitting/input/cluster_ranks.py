@@ -51,6 +51,7 @@ def _use_all_nics(expansion: Expansion, fabric: JobFabric) -> None:
 
 def _leaves_keep_node_order(topology: Mapping[str, Any], fabric: JobFabric) -> bool:
     """Return whether the nodes' first NICs, read leaf by leaf, are in the order of the nodes."""
+    # `servers` maps each node to its NICs, and `topology["hosts"]` maps each leaf to its hosts.
     nics_per_node = max(map(len, fabric.servers.values()))
     first_nics = fabric.ports[::nics_per_node]
     first_nic_set = set(first_nics)
@@ -74,12 +75,16 @@ def _list_chosen_nics(expansion: Expansion, fabric: JobFabric, given: Mapping[st
         return
     rewritten = {key: value for key, value in collective.items() if key not in _RANK_FIELDS}
 
-    # The list replaces the stride, so what a stride implies must be written out.
+    # The list replaces the stride, so the two things that a stride implies must be written out.
+    # First, a stride above 1 selects single GPUs, so a listed NIC stands for only one rank.
     is_each_rank_one_gpu = collective.get("stride", 1) > 1
     if is_each_rank_one_gpu:
         workload = {"gpus_per_nic": 1, **workload}
+
+    # Second, a stride asks for a single ring or tree. Listed NICs that share a server would by
+    # default turn on `per_nic`, which runs one copy for each NIC of a server.
     if _asks_for_single_copy(collective, given) and share_a_server(ranks, fabric):
-        rewritten.setdefault("per_nic", False)  # For such ranks, it would be on by default.
+        rewritten.setdefault("per_nic", False)
 
     expansion.rewritten["workload"] = {**workload, "collective": rewritten | {"ranks": ranks}}
     expansion.notes.append(
@@ -110,9 +115,11 @@ def _chosen_nics(collective: Mapping[str, Any], fabric: JobFabric) -> list[str] 
 def _asks_for_single_copy(collective: Mapping[str, Any], given: Mapping[str, Any]) -> bool:
     """Return whether the collective is a ring or tree with a `stride`, which runs only once."""
     operation = collective.get("operation")
+    # Files of schema version 1 keep their old default, so that their stored results still match.
     default_algorithm = "direct" if is_version_1(given) else nccl_algorithm(operation)
     algorithm = collective.get("algorithm") or default_algorithm
-    return "stride" in collective and algorithm in ONCE_PER_NIC
+    is_ring_or_tree = algorithm in ONCE_PER_NIC
+    return "stride" in collective and is_ring_or_tree
 
 
 def share_a_server(ranks: Iterable[object], fabric: JobFabric) -> bool:

@@ -2,7 +2,8 @@
 
 A *pin* restricts an expert to some GPUs: the mask `allowed` [G, E] says which of G GPUs may hold
 which of E experts. A layer [G, c] holds the expert in each of a GPU's c slots, or -1 for none, and
-a placement [L, G, c] has L layers.
+a placement [L, G, c] has L layers. The instance's masks are `view.allowed` [L, G, E], which is
+`None` without pins. `holdings` turns slots [..., c] into the mask [..., E] of the experts in them.
 
 `repair_pins` repairs a whole placement by linear assignment. `repair_by_swaps` changes the GPUs'
 loads less, and serves the local search. In both, `distinct` forbids two replicas of an expert on
@@ -94,15 +95,16 @@ def assign_groups(view: View, layer: int, preference: FloatArray) -> BoolArray:
     """
     costs = -1.0 * preference
     if view.allowed is not None:
-        # Putting a group on a node that its pins exclude outweighs all preferences together.
+        # `group_nodes` [nodes, groups] says whether each expert of a group may use some GPU of a
+        # node. Putting a group on any other node outweighs all preferences together.
         costs[~group_nodes(view, layer)] += (np.ptp(preference) + 1) * view.groups
 
-    # A node has one column for each group that it takes.
+    # `linear_assignment` returns a column for each row. A node has one column per group it takes.
     groups_per_node = view.groups // view.nodes
     column_costs = costs.T.repeat(groups_per_node, axis=1)  # [groups, columns]
     node_of_group = linear_assignment(column_costs) // groups_per_node
     node_of_expert = node_of_group.repeat(view.experts // view.groups)
-    is_on_its_node = view.node[:, None] == node_of_expert
+    is_on_its_node = view.node[:, None] == node_of_expert  # `view.node` [G] is each GPU's node.
     if view.allowed is None:
         return np.asarray(is_on_its_node)
     return np.asarray(is_on_its_node & view.allowed[layer])
@@ -225,7 +227,7 @@ def _fix_one_replica(
     is_eligible = may_host[:, :, None] & may_replace[layer[:, None, None], placed]
 
     # Way 1: find the partner of the swap.
-    loads = slot_loads(weights, placed)
+    loads = slot_loads(weights, placed)  # [n, G, c]: a weight is divided equally among replicas.
     load_difference = np.abs(loads - loads[layer, gpu, slot, None, None])
     load_difference[~is_eligible] = np.inf
     closest = load_difference.reshape(len(placed), -1).argmin(axis=1)
@@ -235,7 +237,7 @@ def _fix_one_replica(
 
     # Way 2: the substitute is the expert with the highest load per replica that may take the slot.
     # It must not overwrite the last replica of the misplaced expert.
-    replica_counts = by_expert(placed, experts)
+    replica_counts = by_expert(placed, experts)  # [n, E]
     substitute = np.where(may_replace, weights / replica_counts, -1).argmax(axis=1)
     can_substitute = may_replace[layer, substitute] & (replica_counts[layer, misplaced] > 1)
 
@@ -260,11 +262,12 @@ def padded_pins(view: View) -> BoolArray | None:
     """
     if view.allowed is None:
         return None
-    padding = ((0, 0), (0, view.width - view.experts), (0, 0))
+    spare_slots = view.width - view.experts  # G c - E
+    padding = ((0, 0), (0, spare_slots), (0, 0))
     return np.pad(view.allowed.swapaxes(1, 2), padding, constant_values=True)
 
 
 def may_swap(allowed: BoolArray, gpu_of: IntArray) -> BoolArray:
     """Return [n, n]: whether the pins [n, G] let two of n experts exchange their GPUs [n]."""
-    may_take_place = allowed[:, gpu_of]
+    may_take_place = allowed[:, gpu_of]  # [i, j]: whether expert i may move to the GPU of j.
     return np.asarray(may_take_place & may_take_place.T)

@@ -5,7 +5,8 @@ There are L layers of E experts. A layer has `view.width` slots on all GPUs, and
 load / speed. A *group* of experts may have to stay on one node, and *pins* restrict experts to some
 GPUs. Each of these functions builds on the one before:
 
-1. `peak_bounds` applies the counting bound, and strengthens it for groups and pins.
+1. `peak_bounds` applies the counting bound, which needs only the weights, the slots and the speeds.
+   It then strengthens that bound for groups and pins.
 2. `layer_bounds` applies that to each recorded batch, if the objective sums their peaks.
 3. `load_bound` adds up the layers, and accounts for the cost of changing the current placement.
 """
@@ -37,6 +38,7 @@ EXACT_INTEGER_SUM = 2**40
 
 def slot_weights(view: View) -> FloatArray:
     """Return each layer's expert weights, padded with a zero for each slot that stays empty."""
+    # The spare slots are either all filled with replicas, or all left empty.
     empty_slots = 0 if view.fills_slots else view.width - view.experts
     return np.pad(view.profile.weights, ((0, 0), (0, empty_slots)))
 
@@ -44,14 +46,16 @@ def slot_weights(view: View) -> FloatArray:
 def peak_bounds(view: View) -> FloatArray:
     """Return a lower bound [L] on each layer's peak of the total load, up to rounding."""
     bound = _unpinned_bounds(view)
-    return bound if view.allowed is None else np.maximum(bound, pinned_peak_bounds(view))
+    has_pins = view.allowed is not None
+    return np.maximum(bound, pinned_peak_bounds(view)) if has_pins else bound
 
 
 def _unpinned_bounds(view: View) -> FloatArray:
     """Return the counting bound [L], strengthened if groups stay on nodes."""
-    if not view.groups:
+    if not view.groups:  # This is the number of groups, or 0 if they need not stay on nodes.
         return counting_bound(view, slot_weights(view), view.speed)
 
+    # Bound each assignment of groups to nodes, as [L, assignment]. A plan may choose the best.
     assignments = group_assignments(view)
     if assignments is not None:
         return np.asarray(assignment_bounds(view, assignments).min(axis=1))
@@ -91,8 +95,9 @@ def layer_bounds(view: View) -> FloatArray:
 
     step_sum = np.zeros(view.layers)
     for step in step_weights(view, affordable_steps):
-        routing = replace(view.profile, trace=None, steps=step[None])
-        step_sum += peak_bounds(replace(view, profile=routing))
+        # Bound a copy of the instance whose recorded load is this step [L, E] alone.
+        step_profile = replace(view.profile, trace=None, steps=step[None])
+        step_sum += peak_bounds(replace(view, profile=step_profile))
     return np.maximum(peak_bounds(view), step_sum)
 
 
@@ -114,8 +119,11 @@ def _work_per_step(view: View) -> int:
 
 def load_bound(view: View, bounds: FloatArray) -> float:
     """Return the bound on the objective from the layers' bounds [L], rounded down."""
+    # A *move* copies an expert to a GPU that lacks it. `counts_moves` says that moves are limited,
+    # or that each adds `view.price` to the objective.
     total = bound_with_moves(view, bounds) if view.counts_moves else float(bounds.sum())
 
+    # A sum of integers is exact, unless the price of moves has entered it.
     is_sum_of_integers = total.is_integer() and (bounds == np.rint(bounds)).all()
     if is_sum_of_integers and total < EXACT_INTEGER_SUM and not view.price:
         return total

@@ -1,10 +1,10 @@
 """Routing of leaf-pair demands by recursive bisection of the set of spines.
 
-The spines are divided in two, and so is their traffic, until single spines remain. Each division is
-a transportation problem between sending and receiving leaves (see `transport`), whose basic
-solutions split fewer pairs than there are leaves on both sides (Dantzig 1951). So s spines and L
-leaves add at most (s - 1)(2 L - 1) subflows, like a vertex of the flow LP, and integer data give
-integer amounts.
+A *pair* is a sending and a receiving leaf, and a *subflow* is its traffic through one spine. The
+spines are divided in two, and so is their traffic, until single spines remain. Each division is a
+transportation problem between the L sending and the L receiving leaves, whose basic solutions split
+at most 2 L - 1 pairs (Dantzig 1951). The s - 1 divisions of s spines thus add at most
+(s - 1)(2 L - 1) subflows, and integer data give integer amounts.
 
 A division respects the total capacity of every leaf in each half of the spines, and the capacity of
 each pair's paths there. It does not see that, after failures, several pairs may depend on the same
@@ -56,7 +56,7 @@ def route_by_bisection(
         Traffic of each pair of leaves; no pair twice, and each has a spine with both links up.
         If there are no pairs, `capacity` is not used.
     capacity
-        The capacity of each link; zero if it is down.
+        The capacities `up` and `down` of the links, by [leaf, spine]; zero for a failed link.
     integral
         Whether sizes and capacities are integers, and the amounts are to be as well.
     skip_lp
@@ -142,6 +142,7 @@ def share_between(
 def _group_capacity(pairs: Items, capacity: LinkCapacity, spines: IntArray) -> GroupCapacity:
     """Return the capacity of a group of spines from each leaf, to each leaf, and for each pair."""
     subset = LinkCapacity(capacity.up[:, spines], capacity.down[:, spines])
+    # The width of a pair (i, j) is the sum over the spines k of min(up[i, k], down[j, k]).
     width = path_widths(pairs.source, pairs.target, subset.up, subset.down)
     return GroupCapacity(subset.up.sum(axis=1), subset.down.sum(axis=1), width)
 
@@ -201,7 +202,10 @@ def _add_amounts(one: PairAmounts, other: PairAmounts) -> PairAmounts:
 def _next_spine_pair(
     load: FloatArray, limit: FloatArray, tried: NDArray[np.bool_]
 ) -> list[int] | None:
-    """Return an overloaded spine and its partner; `None` if there is no untried such pair."""
+    """Return an overloaded spine and its partner; `None` if all partners have been tried.
+
+    `load` and `limit` are [link of a leaf, spine], and `tried` is [spine, partner].
+    """
     is_overloaded = load > limit * (1 + EXCESS_TOLERANCE)
     has_partner = ~tried.all(axis=1)
     excess = np.where(is_overloaded & has_partner, load - limit, 0.0)
