@@ -39,15 +39,15 @@ class RopeScaling(Record):
     original_context: Tokens | None = None
     """Context length before the extension; needed by `llama3`, `yarn` and `longrope`."""
     low_frequency_factor: Positive | None = None
-    """`llama3`: wavelengths above `original_context` over this are scaled in full."""
+    """`llama3`: wavelengths above `original_context` / `low_frequency_factor` are fully scaled."""
     high_frequency_factor: Positive | None = None
-    """`llama3`: wavelengths below `original_context` over this are not scaled."""
+    """`llama3`: wavelengths below `original_context` / `high_frequency_factor` are not scaled."""
     beta_fast: Positive = 32.0
     """`yarn`: frequencies with more rotations in the original context are not scaled."""
     beta_slow: Positive = 1.0
     """`yarn`: frequencies with fewer rotations in the original context are scaled in full."""
     truncate: bool = True
-    """`yarn`: whether the ends of the ramp between the two are rounded to integers."""
+    """`yarn`: whether the ramp from `beta_fast` to `beta_slow` has its ends rounded to integers."""
     mscale: Number | None = None
     """`yarn`: with m(x) = 0.1 x ln(`factor`) + 1, cosines and sines are multiplied by m(`mscale`) /
     m(`mscale_all_dim`) if neither is 0 or omitted, and otherwise by m(1)."""
@@ -150,22 +150,24 @@ class ModelSettings(Record):
     feed_forward_bias: bool = False
     """Whether the matrices of feed-forward blocks and experts have biases."""
     activation: Literal["silu", "gelu", "gelu_tanh", "quick_gelu", "relu", "squared_relu"] = "silu"
-    """If `gated`, that of the gate: `silu` gives SwiGLU. `quick_gelu` is x sigmoid(1.702 x)."""
+    """The activation function f. A `gated` block computes f(gate) times its linear half, so `silu`
+    gives SwiGLU. `quick_gelu` is f(x) = x sigmoid(1.702 x)."""
     activation_clamp: Positive | None = None
-    """Upper limit of the gate before the activation, and limit of the linear half on both sides."""
+    """A limit c in a gated block: the gate is capped at c before the activation, and the linear
+    half is clipped to [-c, c]."""
     activation_offset: Number = 0.0
     """Added to the linear half of a gated block."""
     attention_scale: Positive | None = None
-    """Multiplies the attention scores; one over the root of a query's width if omitted."""
+    """Multiplies the attention scores; if omitted, 1 / sqrt(d) for queries of width d."""
     query_scaling_after: Tokens | None = None
     """After so many tokens, queries grow with the logarithm of their position (Llama 4, Ministral
     3). Sequences up to this length are unaffected."""
     attention_sinks: bool = False
     """Whether each head has a trained logit in the denominator of its softmax."""
     attention_soft_cap: Positive | None = None
-    """c in c tanh(x / c), applied to the attention scores."""
+    """A cap c that replaces each attention score x by c tanh(x / c)."""
     logit_soft_cap: Positive | None = None
-    """c in c tanh(x / c), applied to the logits."""
+    """A cap c that replaces each logit x by c tanh(x / c)."""
     embedding_multiplier: Positive = 1.0
     """Multiplies the embeddings."""
     residual_multiplier: Positive = 1.0
@@ -187,6 +189,7 @@ def merged(base: Mapping[str, Any], overrides: Mapping[str, Any]) -> dict[str, A
     """Return `base` with `overrides`; nested mappings merge too, unless their `kind` differs."""
     fields = {**base, **overrides}
     for key, value in overrides.items():
+        # The fields of one `kind` of RoPE scaling do not carry over to another.
         is_nested = isinstance(value, Mapping) and isinstance(base.get(key), Mapping)
         if is_nested and value.get("kind") in (None, base[key].get("kind")):
             fields[key] = merged(base[key], value)

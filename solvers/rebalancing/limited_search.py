@@ -8,7 +8,8 @@ replica that a GPU has to fetch. Moves may be limited in total, and for each GPU
 3. The *descent*, which follows in the same function, lowers a bound on the expected peak GPU load.
 
 `forecast` models the experts' loads. `drift` is the relative standard deviation of their unforeseen
-change, and `DRIFT` its default. The constants are tuning values.
+change, and `DRIFT` its default. `rules.is_move` [L, G, E] says whether putting an expert on a GPU
+counts as a move. The constants are tuning values.
 """
 
 import numpy as np
@@ -40,9 +41,13 @@ SMALL_REPLICA = 0.5
 More replicas would cost moves, and engines that prefer a nearby replica split tokens unevenly.
 """
 GPUS_PER_EXTRA_PATIENCE = 8
-"""Under a limit on moves, the descent tolerates one more failure for every so many GPUs."""
+"""Under a limit on moves, the descent's `patience` grows by one for every so many GPUs."""
 EFFORT = Effort(patience=2, partners=288, replaces=False)
-"""The descent is kept small, because the serving engine waits for the result."""
+"""The size of the descent, which is small because the serving engine waits for the result.
+
+A layer is finished once `patience` GPUs in succession have no good change. A swap is sought among
+`partners` slots, and `replaces` says whether the replica counts may change.
+"""
 
 
 def regroup_within_limits(
@@ -58,15 +63,16 @@ def regroup_within_limits(
     max_moved_groups = None
     if max_moves is not None:
         budget = int(REGROUPING_SHARE * max_moves)
-        # A group that changes node takes about its share of a layer's slots in moves.
+        # A group that changes node takes about slots_per_layer / groups moves.
         slots_per_layer = old[0].size
         max_moved_groups = budget * groups // slots_per_layer
         if has_spread_group(old, nodes, groups).any():
             max_moved_groups = 0  # The budget first goes to gathering the spread groups.
-    new = reassign_groups(forecast, old, np.ones(nodes), groups, max_moved_groups)
+    node_speeds = np.ones(nodes)
+    new = reassign_groups(forecast, old, node_speeds, groups, max_moved_groups)
 
     # Accept whole layers, in their order, while the budget lasts.
-    moves = (new != old).sum(axis=2)
+    moves = (new != old).sum(axis=2)  # [L, G]
     is_accepted = np.ones(len(old), dtype=bool)
     if max_moves_per_gpu is not None:
         is_accepted = moves.max(axis=1) <= max_moves_per_gpu
@@ -78,6 +84,7 @@ def regroup_within_limits(
 
 def has_spread_group(placed: IntArray, nodes: int, groups: int) -> BoolArray:
     """Return [L]: whether some group is on several nodes."""
+    # `group_counts` [L, nodes, groups] counts the slots that each group has on each node.
     node_group_pairs = np.count_nonzero(group_counts(placed, nodes, groups), axis=(1, 2))
     return np.asarray(node_group_pairs > groups)
 
@@ -99,6 +106,7 @@ def search_within_limits(
         return start  # A swap would only exchange the loads of two GPUs.
 
     state = Neighbourhood(forecast, rules, start)
+    # The least gain that justifies a move. `forecast.mean` [L, E] holds the expected loads.
     price = MOVE_PRICE * forecast.mean.sum(axis=1).mean() / gpus
 
     has_few_moves = total_limit <= FEW_MOVES * layers or gpu_limit == 1
@@ -145,11 +153,12 @@ def _apportion_within_limits(
     if gpu_limit < slots_per_gpu:
         gpu_budget = gpu_limit // 2 - moves_made
 
+    # The less certain the forecast, the more a change in the replica counts must gain.
     usual_hysteresis = HYSTERESIS if total_limit == np.inf else LIMITED_HYSTERESIS
     hysteresis = usual_hysteresis * drift / DRIFT
 
-    # Small replicas are usually not split, since swaps can balance them. With groups on nodes they
-    # are, because no swap relieves a whole node.
+    # Small replicas are usually not split, since swaps can balance them. If `rules.nodes` > 1,
+    # swaps stay within a node and cannot relieve it as a whole, so any replica may be split.
     max_unsplit_share = SMALL_REPLICA if rules.nodes == 1 else 0.0
     return apportion(
         forecast, start, rules.allowed, hysteresis, total_budget, gpu_budget, max_unsplit_share

@@ -5,7 +5,8 @@ with a violation, or `None` if it passes.
 
 A pool is the communication or storage qubits of one node. A clique is a set of demands of which at
 most one can be admitted, and a conflict set (`crowds`) is one whose demands cannot all be admitted.
-Fields named `price` hold dual variables.
+Fields named `price` hold dual variables. A branch-and-bound tree branches on whether a demand is
+admitted, and has one row of dual variables for each leaf.
 """
 
 from planner.models.base.arrays import FloatArray
@@ -31,6 +32,7 @@ from planner.models.entanglement_scheduling.proofs.conflict_sets import Conflict
 from planner.models.entanglement_scheduling.proofs.conflicts import ConflictOracle
 from planner.models.entanglement_scheduling.view import View
 
+# The codes of refusals, each with its meaning and an example.
 CLAIMS = {
     "certificate-cases": (
         "The leaves of a branch-and-bound tree do not cover all cases.",
@@ -61,15 +63,16 @@ def check_well_formed(view: View, certificate: EntanglementCertificate) -> Check
             or _check_cliques(view, certificate.cliques)
             or _check_conflict_sets(view, certificate.crowds)
         )
-    if isinstance(certificate, SequencesCertificate):
+    if isinstance(certificate, SequencesCertificate):  # A tree with dual variables of time windows.
         return _check_tree(view, certificate)
-    if isinstance(certificate, OverloadCertificate):
+    if isinstance(certificate, OverloadCertificate):  # The mandatory demands overload the pools.
         return _check_dual_vector(certificate.price, len(view.pools), "pools")
     if isinstance(certificate, NodeUseCertificate):
         return _check_dual_vector(certificate.price, len(view.network.names), "nodes")
     if isinstance(certificate, KnapsackCertificate) and certificate.pool >= len(view.pools):
         return refused("certificate-shape", f"there is no pool {certificate.pool}")
 
+    # Indices are non-negative by their type, so only their upper limit needs a check.
     for demand in named_demands(certificate):
         if demand >= len(view.demands):
             return refused("certificate-shape", f"there is no demand {demand}")
@@ -93,7 +96,8 @@ def _check_tree(
     if isinstance(certificate, SequencesCertificate):
         if any(pool >= len(view.pools) for group in certificate.groups for pool in group):
             return refused("certificate-shape", "a group names a pool that does not exist")
-        # A window is one period of one demand. Each has a dual variable per group of pools.
+        # A window is one period of one demand within the hyperperiod, after which the schedule
+        # repeats. Each window has a dual variable for each of the certificate's `groups` of pools.
         windows = sum(view.hyperperiod // demand.period for demand in view.demands)
         tables = [(certificate.price, len(certificate.groups) * windows)]
     else:
@@ -117,7 +121,8 @@ def _check_tree(
         if refusal is not None:
             return refusal
 
-    # `fixings` has these decisions per leaf, or is `None` if a leaf contradicts itself.
+    # `fixings` has each leaf's decisions by demand. It is `None` if a leaf both admits a demand and
+    # leaves it out.
     fixings = leaf_fixings(certificate)
     highest_demand = max((demand for leaf in fixings or () for demand in leaf), default=0)
     if fixings is None or highest_demand >= len(view.demands):

@@ -1,6 +1,7 @@
 """Closed-form link loads of static routing rules: rotation, source-mod-k and destination-mod-k.
 
-A rule gives each flow of a leaf-spine fabric one of s spines, without splitting it:
+The traffic is either listed `Flows`, or `AllPairs`, in which every rank sends `size` to every other
+rank. A rule gives each flow one of the first s spines, where s is `rule.spines`, or else all:
 
 - `source_index` and `target_index` take the position of the sending or receiving host below its
   leaf, modulo s.
@@ -57,6 +58,7 @@ def rule_loads(rule: Rule, fabric: Fabric, traffic: Traffic) -> tuple[FloatArray
         zeros = np.zeros((fabric.leaves, fabric.spines))
         return zeros, zeros
 
+    # The common size of the flows between leaves; `None` if they differ.
     size = traffic.size if isinstance(traffic, AllPairs) else traffic.equal_size
     if rule.rule == "rotation" and size is not None:
         return _rotation_loads(rule, fabric, traffic, size)
@@ -70,7 +72,7 @@ def rule_loads(rule: Rule, fabric: Fabric, traffic: Traffic) -> tuple[FloatArray
 
 def rule_spines(rule: Rule, fabric: Fabric, traffic: Flows) -> IntArray:
     """Return the spine of each flow that leaves its leaf, in the order of `traffic.crosses`."""
-    flows = traffic.crosses
+    flows = traffic.crosses  # The indices of the flows that leave their leaf.
     spines = rule.spines or fabric.spines
     if rule.rule == "local" or not len(flows):
         return np.zeros(len(flows), dtype=np.int64)
@@ -94,11 +96,12 @@ def rule_spines(rule: Rule, fabric: Fabric, traffic: Flows) -> IntArray:
 def _flows_per_pair(fabric: Fabric, traffic: Traffic) -> int | None:
     """Return n where every ordered pair of the leaves in use has n flows, else `None`."""
     if isinstance(traffic, AllPairs):
+        # Two leaves with r ranks each have r^2 flows in each direction.
         ranks = traffic.ranks_per_leaf(fabric.leaves)
         ranks = ranks[ranks > 0]
         return int(ranks[0]) ** 2 if (ranks == ranks[0]).all() else None
 
-    source, target, _ = traffic.crossing
+    source, target, _ = traffic.crossing  # The two leaves of each flow that leaves its leaf.
     leaves = len(_leaves_in_use(traffic))
     counts = np.bincount(source * fabric.leaves + target)
     counts = counts[counts > 0]  # One entry for each ordered pair of leaves that has flows.
@@ -109,7 +112,7 @@ def _flows_per_pair(fabric: Fabric, traffic: Traffic) -> int | None:
 
 def _leaves_in_use(traffic: Flows) -> IntArray:
     """Return the leaves that send or receive, in order."""
-    sent, received = traffic.degrees
+    sent, received = traffic.degrees  # Each leaf's number of flows to and from other leaves.
     return np.union1d(np.flatnonzero(sent), np.flatnonzero(received))
 
 
@@ -142,6 +145,7 @@ def _source_index_loads(
 ) -> tuple[FloatArray, FloatArray]:
     """Return uplink and downlink load[leaf, spine] of all-to-all traffic under source-mod-k."""
     spines = rule.spines or fabric.spines
+    # `traffic.host` and `traffic.leaf` are by rank. `host_place` is a host's position on its leaf.
     spine = fabric.host_place[traffic.host] % spines
     senders = np.zeros((fabric.leaves, fabric.spines), dtype=np.int64)  # Ranks that use each link.
     np.add.at(senders, (traffic.leaf, spine), 1)

@@ -26,6 +26,7 @@ from planner.models.gossip_rates.laplacian.matrices import components
 from planner.models.gossip_rates.plan import GossipPlan, MatchingPlan
 from planner.models.gossip_rates.view import NetworkView
 
+# The codes of violations, each with its meaning and an example.
 VIOLATIONS = {
     "rates-count": ("There is not one rate per edge.", "3 rates for 4 edges"),
     "rates-unreadable": (
@@ -97,7 +98,7 @@ def shape_violations(view: NetworkView, plan: GossipPlan) -> Iterator[Violation]
         yield Violation(code="rates-count", constraint="plan.rate", where=where)
         return
 
-    dropped = plan.dropped
+    dropped = plan.dropped  # The indices of the edges that the plan removes from the network.
     is_unknown = (dropped < 0) | (dropped >= view.edges)
     if is_unknown.any() or len(np.unique(dropped)) < len(dropped):
         where = "an edge that does not exist, or one twice"
@@ -106,7 +107,7 @@ def shape_violations(view: NetworkView, plan: GossipPlan) -> Iterator[Violation]
         where = "a dropped edge has a rate"
         yield Violation(code="dropped-used", constraint="plan.dropped", where=where)
 
-    # Synchronous averaging has weights in place of rates, and those of `fdla` may be negative.
+    # Under the `SYNCHRONOUS` objectives, `rate` holds averaging weights, which may be negative.
     if view.objective not in SYNCHRONOUS and (plan.rate < 0).any():
         worst = int(plan.rate.argmin())
         yield Violation(
@@ -131,7 +132,7 @@ def limit_violations(view: NetworkView, rate: FloatArray) -> Iterator[Violation]
 
 
 def listed_violations(view: NetworkView, constraints: Iterable[Constraint]) -> Iterator[Violation]:
-    """Yield the first violated rows of each constraint of one plan."""
+    """Yield the first violated rows of each constraint; a row limits the `load` of one item."""
     for constraint in constraints:
         for row in np.flatnonzero(constraint.is_violated)[:MAX_LISTED].tolist():
             # `constraint.where` is a template, or the marker `EDGE` if the rows are edges.
@@ -148,7 +149,11 @@ def listed_violations(view: NetworkView, constraints: Iterable[Constraint]) -> I
 def connectivity_violations(
     view: NetworkView, rate: FloatArray, kept: np.ndarray
 ) -> Iterator[Violation]:
-    """Yield a violation if the edges in use do not connect the network."""
+    """Yield a violation if the edges in use do not connect the network.
+
+    `kept` marks the edges that are neither forbidden by the instance nor dropped by the plan.
+    """
+    # `view.ends` (edges, 2) has the nodes of each edge. Components are numbered from 0.
     label = components(view.nodes, view.ends[kept & (rate > 0)])
     if label.max() > 0:
         where = f"the edges in use form {int(label.max()) + 1} connected components"
@@ -175,12 +180,13 @@ def matching_violations(view: NetworkView, plan: MatchingPlan) -> Iterator[Viola
         yield Violation(code="matchings-shape", constraint="plan.edge", where=where)
         return
 
+    # `COMBINATORIAL` is the relative tolerance for rounding errors in sums.
     if (plan.share < 0).any() or plan.share.sum() > 1 + COMBINATORIAL:
         amount = float(plan.share.sum() - 1)
         where = f"the shares sum to {plan.share.sum():g}"
         yield Violation(code="matchings-share", constraint="plan.share", where=where, amount=amount)
 
-    # Both ends of each edge get the key matching * n + node. A repeated key is a clash.
+    # Both ends of each edge get the key matching * view.nodes + node. A repeated key is a clash.
     matching_of = np.repeat(np.arange(len(plan.share)), np.diff(start))
     endpoint_key = (matching_of[:, None] * view.nodes + view.ends[edge]).ravel()
     ordered = np.sort(endpoint_key)
