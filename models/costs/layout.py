@@ -107,7 +107,7 @@ class Layout:
     @property
     def optimizer_shards(self) -> int:
         """Among how many GPUs of a shard group the dense optimizer state is divided."""
-        return self.shards if self.zero_stage else 1
+        return self.shards if self.zero_stage else 1  # ZeRO stage 0 shards nothing.
 
     @property
     def has_outer_sharding(self) -> bool:
@@ -125,9 +125,9 @@ class Layout:
     def uses_fsdp(self) -> bool:
         """Whether the weights are stored in shards, and gathered to compute with them."""
         # DeepSpeed shards weights only in ZeRO-3. The other frameworks run ZeRO-2 with FSDP too,
-        # and the exported recipe of TorchTitan uses FSDP at every stage.
-        first_stage = 3 if self.framework == "deepspeed" else 2
-        return self.zero_stage >= first_stage or self.follows_torchtitan
+        # and the exported recipe of TorchTitan uses FSDP whatever the sharding is.
+        min_zero_stage = 3 if self.framework == "deepspeed" else 2
+        return self.zero_stage >= min_zero_stage or self.follows_torchtitan
 
     @property
     def margin(self) -> float:
@@ -138,12 +138,12 @@ class Layout:
 
     @cached_property
     def uses_trainer_fsdp(self) -> bool:
-        """Whether FSDP2 runs the replicas as Accelerate sets it up."""
+        """Whether Trainer shards the model with FSDP2, as its Accelerate library sets that up."""
         return self.framework == "transformers" and self.uses_fsdp
 
     @cached_property
     def uses_autocast(self) -> bool:
-        """Whether each product casts its 32-bit trained weights and its input to 16 bits."""
+        """Whether each matrix product casts its 32-bit trained weights and its input to 16 bits."""
         return self.recipe.uses_trainer and self.recipe.parameter_bytes == 4 and not self.uses_fsdp
 
     @cached_property
@@ -155,7 +155,8 @@ class Layout:
         Megatron-LM preallocates its gradients, so that it holds them in every phase.
         """
         is_summed = self.framework in ("megatron", "torchtitan") or self.pipeline > 1
-        return bool(self.recipe.fine_tuning_options) and not is_summed
+        is_fine_tuning = bool(self.recipe.fine_tuning_options)
+        return is_fine_tuning and not is_summed
 
     @property
     def chunks_loss(self) -> bool:
@@ -163,9 +164,8 @@ class Layout:
         if self.recipe.loss_chunks is not None:
             return self.recipe.loss_chunks > 1
 
-        # A plan written by hand may not give the number. Like recomputation, chunks trade time for
-        # memory, so the export then uses them if the plan recomputes. Without `as_exported`, the
-        # loss always counts as chunked.
+        # Without a stated number, TorchTitan chunks the loss by default. Our launch files keep that
+        # default only if the plan recomputes, since both trade time for memory.
         return self.recompute != "none" or not self.recipe.as_exported
 
     def loss_chunks(self, sequence: int) -> Values:
@@ -173,6 +173,7 @@ class Layout:
         if not self.chunks_loss:
             return 1
         rank_tokens = self.micro_batch * sequence // self.context
+        # The greatest common divisor is the requested number itself if that divides the tokens.
         return np.gcd(self.recipe.loss_chunks or LOSS_CHUNKS, rank_tokens)
 
     @property

@@ -41,13 +41,13 @@ class Forwarding:
     Parameters
     ----------
     routes
-        The candidate paths of the step's flows.
+        The candidate paths of the step's flows, and the rate[link], which is 0 for a failed link.
     pinned
         The flows that the plan pins, with their routes.
     hops
         The pinned next hops of all steps, which hashed traffic follows too where it meets them.
     subflows
-        The queue pairs of each flow if it is hashed.
+        The number of queue pairs of a hashed flow: one number for all flows, or one for each.
     stream
         Selects the random numbers; each step has its own stream.
 
@@ -64,19 +64,21 @@ class Forwarding:
         self.routes = routes
         self._first_counter = stream * STREAM_LENGTH
 
+        # A route's width is the rate of its slowest link. `routed` lists the flows that need one.
         is_working = routes.width(pinned.flow, pinned.route) > 0
         self.pinned = pinned.take(np.flatnonzero(is_working))
         self.hashed = np.setdiff1d(routes.routed, self.pinned.flow, assume_unique=True)
         """The flows that are hashed."""
         self.subflows = np.broadcast_to(count_of(subflows, self.hashed), self.hashed.shape)
-        """Subflows[hashed flow]."""
+        """The number of subflows of each hashed flow."""
 
+        # Divide the hashed flows into groups. The first flow of each group represents it.
         target = targets(routes)
         representative, group_of_flow = routes.commodities(target, among=self.hashed)
         self._group = group_of_flow[self.hashed]
 
         # All flows of a group have the same paths, so list those of its representative flow.
-        uplinks_per_leaf = routes.fabric.up[0].size
+        uplinks_per_leaf = routes.fabric.up[0].size  # `up` is [leaf, spine, parallel link].
         *_, self._parallel_downlinks = routes.shape
         shape = (len(routes.tiers), len(representative), uplinks_per_leaf, self._parallel_downlinks)
         links = routes.every(representative).reshape(shape)  # [tier, group, uplink, downlink]
@@ -98,12 +100,13 @@ class Forwarding:
         path_load = (group_size[:, None, None] * up_share[:, :, None] * down_share).ravel()
 
         load = self.routes.loads(self.pinned)
-        for links in self._links:
+        for links in self._links:  # One tier at a time.
             load += sum_by(links, path_load, len(load))
         return load
 
     def times(self, samples: int, first: int = 0) -> FloatArray:
         """Return the busiest link's time[sample], from the sample `first` on."""
+        # Failed links carry nothing. An infinite rate gives them the time 0 instead of 0 / 0.
         rate = np.where(self.routes.rate > 0, self.routes.rate, np.inf)
         pinned_load = self.routes.loads(self.pinned)
         size = self._subflow_sizes()
@@ -163,6 +166,7 @@ class Forwarding:
         batch = 1 + BATCH_WORK // (len(group) + len(self.routes.rate))
         for start in range(first, first + samples, batch):
             count = min(batch, first + samples - start)
+            # The generator has one counter for each [sample, subflow].
             counter = self._first_counter + start * len(group)
             bits = random_bits(counter, count * len(group)).reshape(count, -1)
 

@@ -4,8 +4,11 @@ Most certificates consist of an embedding, which places each node at a point, an
 for the budgets. Any embedding and any non-negative duals give a valid bound, so the mapping affects
 only how tight it is. These certificates share field names, and are mapped field by field.
 
-Proofs of infeasibility list nodes, which are renumbered. Branch-and-bound trees are left to
-`branch_tree_map`.
+Proofs of infeasibility list nodes, which are renumbered. Branch-and-bound trees
+(`CasesCertificate`) have a function of their own.
+
+`mapping.view` is the new graph. `mapping.old_node` and `mapping.old_edge` hold the old index of
+each of its nodes and edges, or -1 for an added one, to which `reindex` gives the value 0.
 """
 
 import numpy as np
@@ -43,6 +46,7 @@ _NODE_LIST_FIELDS = ("side", "set_node", "members")
 def proof_fits(view: NetworkView, proof: GossipCertificate) -> bool:
     """Return whether the arrays of a certificate are well formed for the old network."""
     if isinstance(proof, CasesCertificate):
+        # A tree stacks several embeddings, each with one point per node.
         return proof.points.size > 0 and len(proof.points) % view.nodes == 0
 
     fields = dict(proof)
@@ -75,7 +79,10 @@ def _odd_sets_fit(proof: GossipCertificate) -> bool:
 
 
 def map_certificate(mapping: IndexMap, proof: GossipCertificate) -> GossipCertificate | None:
-    """Return the mapped certificate; `None` for a malformed tree, or a removed `node`."""
+    """Return the certificate for the new graph.
+
+    The result is `None` for a malformed tree, or for a proof about one node that has been removed.
+    """
     if isinstance(proof, CasesCertificate):
         return map_branch_certificate(mapping, proof)
     if isinstance(proof, LeastCertificate):
@@ -92,6 +99,8 @@ def map_certificate(mapping: IndexMap, proof: GossipCertificate) -> GossipCertif
     if "reference" in fields:
         fields |= _map_edge_multipliers(mapping, fields)
     if isinstance(proof, DualCertificate):
+        # This dual charges each edge in proportion to its cost. Multiplying it by the largest ratio
+        # of an old cost to a new one keeps every charge at least as high as before.
         fields["total_price"] = proof.total_price * mapping.cost_ratio
         fields |= _map_odd_sets(mapping, proof)
     if isinstance(proof, MessagesCertificate):
@@ -119,7 +128,8 @@ def _surviving_nodes(mapping: IndexMap, old_nodes: IntArray) -> IntArray:
 
 def _map_node_duals(mapping: IndexMap, values: dict[str, FloatArray]) -> dict[str, FloatArray]:
     """Return the reindexed duals of the nodes, adjusted for changed exchange durations."""
-    # Only the limit on concurrent exchanges (`node_price`) involves the durations.
+    # Only the dual of the limit on concurrent exchanges (`node_price`) charges by duration. It is
+    # multiplied by the largest ratio of an old duration to a new one, so that no charge falls.
     scales = {"node_price": mapping.duration_ratio, "clock_price": 1.0, "nic_price": 1.0}
     return {
         name: reindex(mapping.old_node, values[name]) * scale
@@ -131,14 +141,18 @@ def _map_node_duals(mapping: IndexMap, values: dict[str, FloatArray]) -> dict[st
 def _best_beta(view: NetworkView, proof: MessagesCertificate) -> float:
     """Return the parameter beta that gives the tightest lower bound on the number of messages.
 
-    That bound is a constant divided by the largest (stretch / beta + sensitivity x beta) / cost of
-    any edge. An edge's stretch is its squared length in the embedding. Its sensitivity is the fall
-    of a weighted mean of the effective resistances, per unit of the edge's rate.
+    Let R be the mean effective resistance of the edges, weighted by `theta`, at the `reference`
+    rates. Edge e has the cost c_e, the stretch s_e (its squared length in the embedding), and the
+    sensitivity g_e = -dR / d rate_e. For any beta > 0, the bound is
 
-    For another objective, or if these terms cannot be computed, the old beta is kept.
+        2 R / max_e ((s_e / beta + g_e beta) / c_e),
+
+    so the best beta minimises that maximum. The old beta is kept if the objective is not the number
+    of messages, or if the terms cannot be computed.
     """
+    uses_dense_inverse = proof.inverse == "whole"
     terms = lagrangian_terms(
-        view, proof.points, proof.theta, proof.reference, dense=proof.inverse == "whole"
+        view, proof.points, proof.theta, proof.reference, dense=uses_dense_inverse
     )
     if terms is None or view.objective != "fewest_messages":
         return proof.beta
@@ -147,7 +161,7 @@ def _best_beta(view: NetworkView, proof: MessagesCertificate) -> float:
     largest_rate = terms.rate
     sensitivity = terms.sensitivity / largest_rate / largest_rate
 
-    cost = view.cost[view.usable]
+    cost = view.cost[view.usable]  # The usable edges are those that may have a rate.
     return minimax_scale(terms.stretch[view.usable] / cost, sensitivity[view.usable] / cost)
 
 

@@ -4,11 +4,12 @@ The graph has n nodes, and m edges with the nodes `ends` (m, 2) and the weights 
 b_e its incidence vector, the sensitivity of edge e is -d tr L^+ / d rate_e = |L^+ b_e|^2.
 
 - Trees have closed forms.
-- Symmetric graphs whose sparse factors would fill in use one solve per orbit of nodes or edges.
+- If sparse factors would fill in heavily, symmetric graphs use one solve per orbit (set of
+  equivalent nodes or edges). The functions of `by_orbit` return `None` where they do not apply.
 - Other graphs use the dense L^+ if they are small, and otherwise sparse factors.
 
 Z is the inverse of the grounded Laplacian, which lacks the last row and column of L. Selected
-inversion computes single entries of Z from the factors. h is the tiny `COMPLEX_STEP`.
+inversion computes the diagonal of Z, and its entries for given pairs of nodes, from the factors.
 """
 
 import numpy as np
@@ -47,10 +48,11 @@ WIDENING_FACTOR = 16
 
 
 def inverse_trace(nodes: int, ends: IntArray, rate: FloatArray) -> float:
-    """Return tr L^+ of rates that connect the network: the sum of all pairs' resistances over n."""
+    """Return tr L^+ of rates that connect the network: (sum of all pairs' resistances) / n."""
     ends, rate = ends[rate > 0], rate[rate > 0]
     is_tree = len(ends) == nodes - 1
     if is_tree:
+        # An edge adds 1 / rate to the resistance of each pair of nodes that it separates.
         return float((_separated_pairs(nodes, ends) / rate).sum()) / nodes
 
     if has_heavy_fill(nodes, ends):
@@ -59,9 +61,10 @@ def inverse_trace(nodes: int, ends: IntArray, rate: FloatArray) -> float:
             return orbit_trace
 
     if nodes > DENSE_SOLVE_NODES:
+        # The rates are scaled to a mean of 1, which multiplies the trace by `scale`.
         scale = float(rate.mean())
         factors = factorise(grounded_laplacian(nodes, ends, rate / scale))
-        if factors is not None:
+        if factors is not None:  # `None` means that the factorisation failed.
             # tr L^+ = tr Z - 1^T Z 1 / n.
             no_pairs = np.zeros(0, dtype=np.int64)
             diagonal, _ = selected_inverse(factors, no_pairs, no_pairs)
@@ -93,6 +96,7 @@ def trace_sensitivities(nodes: int, ends: IntArray, rate: FloatArray) -> tuple[f
         if orbit_trace is not None and sensitivity is not None:
             return orbit_trace, sensitivity
 
+    # Sparse factors save little if they fill in, so the dense inverse then serves larger graphs.
     max_dense_nodes = MAX_DENSE_SENSITIVITY_NODES
     if fills_in:
         max_dense_nodes *= DENSE_GRAPH_FACTOR
@@ -128,8 +132,12 @@ def complex_step_sensitivities(
 ) -> tuple[float, FloatArray]:
     """Return tr L^+ and the sensitivities, rounded up, from one selected inversion.
 
-    The grounded L + i h I has the inverse Z - i h Z^2, and the sensitivity of an edge is
-    |L^+ b|^2 = b^T Z^2 b - (1^T Z b)^2 / n.
+    The sensitivity of an edge with the incidence vector b is
+
+        |L^+ b|^2 = b^T Z^2 b - (1^T Z b)^2 / n.
+
+    A complex step gives the entries of Z^2. For the imaginary unit i and the tiny h =
+    `COMPLEX_STEP`, the grounded L + i h I has the inverse Z - i h Z^2, up to terms in h^2.
     """
     from scipy import sparse
 
@@ -139,13 +147,15 @@ def complex_step_sensitivities(
     if factors is None:
         raise ArithmeticError("the rates span too wide a range to factorise the Laplacian")
 
-    # The real parts give tr L^+ = tr Z - 1^T Z 1 / n.
+    # The real parts give tr L^+ = tr Z - 1^T Z 1 / n. The last node is the ground, and only the
+    # `ungrounded` edges, which do not touch it, have an entry in Z.
     ungrounded = (ends < nodes - 1).all(axis=1)
     diagonal, off_diagonal = selected_inverse(factors, ends[ungrounded, 0], ends[ungrounded, 1])
     row_sums = np.append(factors.solve(np.ones(nodes - 1, dtype=complex)).real, 0.0)
     trace = float(diagonal.real.sum()) - float(row_sums.sum()) / nodes
 
-    # The imaginary parts are -h Z^2, and b^T Z^2 b = (Z^2)_ii + (Z^2)_jj - 2 (Z^2)_ij.
+    # The imaginary parts are -h Z^2.
+    # For the edge (u, v), b^T Z^2 b = (Z^2)_uu + (Z^2)_vv - 2 (Z^2)_uv.
     square_diagonal = np.append(-diagonal.imag / COMPLEX_STEP, 0.0)  # It is 0 at the ground.
     square_off_diagonal = -off_diagonal.imag / COMPLEX_STEP
     diagonal_sum = square_diagonal[ends].sum(axis=1)
@@ -161,6 +171,7 @@ def complex_step_sensitivities(
         safety_factor = WIDENING_FACTOR * float(rate.max() / rate.min())
 
     # The margin has a relative part, and a part for cancellation in the subtractions above.
+    # `ROUNDING` is the error of a difference, relative to its operands.
     rounded_up = (1 + SENSITIVITY_MARGIN) * sensitivity + safety_factor * ROUNDING * diagonal_sum
     return trace / scale, rounded_up / scale**2
 

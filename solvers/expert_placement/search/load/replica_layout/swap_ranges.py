@@ -33,7 +33,8 @@ def swap_ranges(rule: ReplicaRule, placed: IntArray, ids: IntArray | None = None
     differ from those in `placed`.
     """
     # `replicas` lists the slots of all replicated experts, sorted by layer, expert and GPU. Its
-    # arrays, and the masks below, have one entry per replica.
+    # arrays, and the masks below, have one entry per replica. `slot` indexes the flattened
+    # placement, `count` is the expert's number of replicas, and `is_first` marks the first of them.
     replicas = Replicas(placed, ids)
     last_gpu = placed.shape[1] - 1
     if isinstance(rule, Nearest):
@@ -42,14 +43,17 @@ def swap_ranges(rule: ReplicaRule, placed: IntArray, ids: IntArray | None = None
         is_unrestricted = (replicas.count == 2) & (np.ptp(rule.node_sizes) == 0)
     else:
         limits = _ranges_keeping_order(replicas, last_gpu)
-        # The order does not matter if every replica serves equally many ranks.
+        # The order does not matter if every replica serves equally many of the G = `rule.ranks`
+        # ranks. `senders` is the number that each one serves.
         has_unequal_share = rule.senders(replicas) * replicas.count != rule.ranks
         is_unrestricted = _count_per_expert(replicas, has_unequal_share) == 0
 
+    # All other slots, including those of experts with a single replica, may move anywhere.
     ranges = np.tile([0, last_gpu], (placed.size, 1))
     ranges[replicas.slot[~is_unrestricted]] = limits[~is_unrestricted]
 
-    # An expert with two replicas on one GPU does not move at all.
+    # An expert with two replicas on one GPU does not move at all. `first_in(place)` marks each
+    # expert's first replica in every place, which is a GPU or a node.
     is_duplicate = ~replicas.first_in(replicas.gpu)
     is_fixed = _count_per_expert(replicas, is_duplicate) > 0
     ranges[replicas.slot[is_fixed]] = replicas.gpu[is_fixed, None]
@@ -71,6 +75,7 @@ def _ranges_within_node(rule: Nearest, replicas: Replicas) -> IntArray:
     the leader also serves the node's ranks that have no replica, so it has to remain the first. For
     example, with replicas on GPUs 2 and 5 of 8, the ranges are then 0 to 2 and 3 to 7.
     """
+    # `rule.node` [G] is the node of each GPU, in ascending order. Start with the node's whole range.
     node = rule.node[replicas.gpu]
     lowest = np.searchsorted(rule.node, node)
     highest = lowest + rule.node_sizes[node] - 1
