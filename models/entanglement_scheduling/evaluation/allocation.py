@@ -36,6 +36,7 @@ MAX_PHASES = 64
 def peak_occupation(view: View, timetable: Timetable, pools: int) -> IntArray:
     """Return the most qubits of each pool that a timetable holds at once, (pools,)."""
     peak = np.zeros(pools, dtype=np.int64)
+    # Each batch is an array of pools, and `in_use` has their qubits by [pool of the batch, slot].
     for batch, in_use in occupations(view, timetable):
         peak[batch] = in_use.max(axis=1)
     return peak
@@ -59,12 +60,13 @@ def allocation_metrics(view: View, needed: IntArray) -> dict[str, Metric]:
         return {}
 
     allocation = np.maximum(needed, view.network.minimum)
-    use = needed if needed.any() else allocation
+    # The unused qubits are apportioned by peak use, or by the allocation if no node uses any.
+    weights = needed if needed.any() else allocation
     return {
         "routers": list(view.network.names),
         "allocation": allocation.tolist(),
         "qubits_needed": int(allocation.sum()),
-        "full_allocation": apportion(allocation, budget, use.astype(float)).tolist(),
+        "full_allocation": apportion(allocation, budget, weights.astype(float)).tolist(),
     }
 
 
@@ -97,8 +99,9 @@ def budget_to_admit(view: View, held: IntArray, demand: int) -> int | None:
     busiest = held.reshape(len(pools), -1, period).max(axis=1)
 
     budgets = []
+    # A shape is the use of qubits by one of the demand's protocols, over its `length` slots.
     for shape in view.shapes[demand]:
-        protocol_use = shape.profile(pools, shape.length)
+        protocol_use = shape.profile(pools, shape.length)  # (P, length)
         latest_start = period - shape.length
         step = 1 + latest_start // MAX_PHASES
         for start in range(0, latest_start + 1, step):

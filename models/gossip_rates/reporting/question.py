@@ -1,7 +1,8 @@
 """The rows that restate a gossip instance in its answer, each as a label and a text.
 
 Limits that the user wrote appear under `budget`. Defaults and simplifications of the model appear
-under `assumed`.
+under `assumed`. The `SYNCHRONOUS` objectives choose averaging weights for whole rounds instead of
+exchange rates, and so have no budget.
 """
 
 from collections.abc import Iterator
@@ -27,7 +28,7 @@ def question(instance: GossipRates) -> Iterator[tuple[str, str]]:
     """Yield the network, the objective, the duration of an exchange, the limits and defaults."""
     view = instance.view
     links = counted(view.edges, "link")
-    if instance.overlay == "complete":
+    if instance.overlay == "complete":  # Any two workers may exchange, over a route of links.
         links = f"{counted(view.edges, 'route')}, one for each pair"
     yield "network", f"{counted(view.nodes, 'worker')}, {links}"
 
@@ -64,6 +65,8 @@ def _exchange_times(view: NetworkView) -> str:
 def _budgets(fields: Fields, view: NetworkView) -> Iterator[str]:
     """Yield the limits that the user has stated."""
     budget = fields.budget
+    # `view.total` limits the cost of all exchanges per unit of time. It may be a default, and is
+    # then listed among the assumptions instead.
     if view.total and fields._is_written("budget.total"):
         yield _total(view)
     if budget.node:

@@ -142,8 +142,8 @@ def _best_beta(view: NetworkView, proof: MessagesCertificate) -> float:
     """Return the parameter beta that gives the tightest lower bound on the number of messages.
 
     Let R be the mean effective resistance of the edges, weighted by `theta`, at the `reference`
-    rates. Edge e has the cost c_e, the stretch s_e (its squared length in the embedding), and the
-    sensitivity g_e = -dR / d rate_e. For any beta > 0, the bound is
+    rates. Edge e has the cost c_e, the stretch s_e (its squared length in the normalised
+    embedding), and the sensitivity g_e = -dR / d rate_e. For any beta > 0, the bound is
 
         2 R / max_e ((s_e / beta + g_e beta) / c_e),
 

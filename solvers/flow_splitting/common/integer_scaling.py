@@ -1,6 +1,9 @@
 """Scaling of sizes and rates to integers for CP-SAT, exact where they have a common unit.
 
-Otherwise they are rounded down, and a correction factor keeps the model's bounds valid.
+Otherwise they are rounded down, and a correction factor keeps the CP-SAT model's bounds valid.
+
+The flows come in *classes*: class k has `count[k]` flows of the size `size[k]` between the same two
+leaves. A link's load is the total size of its flows, and its time is load / rate.
 """
 
 import math
@@ -39,14 +42,15 @@ class IntegerScale:
     size: IntArray
     """Size of the flows of each class."""
     up: IntArray
-    """Rate[leaf, spine, lane] of the uplinks, and likewise `down`; 0 where there is no link."""
+    """Rate[leaf, spine, parallel link] of the uplinks, and likewise `down`; 0 for no link."""
     down: IntArray
     multiple: int
-    """A common multiple of all rates: `load * multiple / rate` is a time in `unit`."""
+    """A common multiple of all rates, so that the model's time `load * multiple / rate` is an
+    integer."""
     unit: float
     """Seconds (or normalised time) per unit of the model's time."""
     shrink: float
-    """Factor that keeps a bound of the model a bound of the instance; 1 if all is exact."""
+    """Multiplies a lower bound of the model to give one of the instance; 1 if rates are exact."""
 
 
 def to_integers(values: FloatArray) -> ScaledValues:
@@ -86,6 +90,7 @@ def find_scale(classes: FlowClasses, fabric: Fabric) -> IntegerScale | None:
     up, down = (side.reshape(fabric.up.shape) for side in np.split(integer_rates, 2))
 
     multiple = math.lcm(*np.unique(rate.number).tolist())
+    # No link carries more than all flows, so no time in the model exceeds total_size * multiple.
     total_size = sum(
         count * number
         for count, number in zip(classes.count.tolist(), size.number.tolist(), strict=True)

@@ -75,7 +75,7 @@ def _ranges_within_node(rule: Nearest, replicas: Replicas) -> IntArray:
     the leader also serves the node's ranks that have no replica, so it has to remain the first. For
     example, with replicas on GPUs 2 and 5 of 8, the ranges are then 0 to 2 and 3 to 7.
     """
-    # `rule.node` [G] is the node of each GPU, in ascending order. Start with the node's whole range.
+    # `rule.node` [G] is the node of each GPU, in ascending order. Start with the whole node.
     node = rule.node[replicas.gpu]
     lowest = np.searchsorted(rule.node, node)
     highest = lowest + rule.node_sizes[node] - 1
