@@ -1,7 +1,8 @@
 """Maps the native status codes of every backend to a `Status` and a stop reason.
 
-A limit maps to `UNKNOWN` with the name of the limit: the engine turns it into `FEASIBLE` if there
-is a solution that passes its check. A code that is not in the table is an error, never a guess.
+A *backend* is a third-party solver, and its *engine* is our wrapper of it. A stop at a limit maps
+to `UNKNOWN`, with a reason for time, memory and interrupts. The engine turns that into `FEASIBLE`
+if there is a solution that passes its check. A code that is not in the table is an error.
 """
 
 from typing import NamedTuple
@@ -66,7 +67,7 @@ TABLE: dict[str, dict[str, Verdict]] = {
         "INFEASIBLE": _INFEASIBLE,
         "UNKNOWN": _UNKNOWN,
     },
-    # clarabel.SolverStatus, before CVXPY folds limits and failures together
+    # clarabel.SolverStatus, which tells limits from failures
     "clarabel": {
         "Solved": _OPTIMAL,
         "AlmostSolved": _UNKNOWN,
@@ -80,7 +81,7 @@ TABLE: dict[str, dict[str, Verdict]] = {
         "InsufficientProgress": _UNKNOWN,
         "NumericalError": _UNKNOWN,
     },
-    # scs status_val; a first-order value is never optimal, since nothing bounds it
+    # The `status_val` of SCS. This first-order method proves no bound, so it is never `OPTIMAL`.
     "scs": {
         "1": _FEASIBLE,  # SOLVED
         "2": _UNKNOWN,  # SOLVED_INACCURATE

@@ -7,6 +7,9 @@ unfused kernels, as in `transformers` 5.27.
 Each term is bytes per element, times a width in elements per token, times a number of tokens. An
 element has 2 bytes (`ACTIVATION_BYTES`) or, in 32 bits, 4 (`MASTER_BYTES`). Sizes may be arrays,
 one entry per layout; `only_if(condition, value)` is `value` where the condition holds, else 0.
+
+`Kept` holds the bytes by kind of tensor, and `Widths` the layer's widths. `group_tokens` are those
+of a tensor-parallel group, and `gpu_tokens` those in one GPU's norms and residuals.
 """
 
 from collections import Counter
@@ -34,7 +37,8 @@ def whole_layer(setting: Setting, widths: Widths) -> Kept:
     layout = setting.layout
     recipe = layout.recipe
 
-    # Bytes per element of a matrix's saved input, which Megatron keeps in the narrow precision.
+    # Bytes per element of a matrix's saved input, which Megatron keeps in the narrow precision
+    # (below 16 bits) if the recipe has one.
     is_narrow = recipe.precision != "bf16" and layout.framework == "megatron"
     input_bytes = 1 if is_narrow else ACTIVATION_BYTES
     whole = standard_layer(setting, widths, input_bytes)
@@ -46,7 +50,8 @@ def whole_layer(setting: Setting, widths: Widths) -> Kept:
     elif layout.uses_autocast:
         whole = _with_autocast_inputs(widths, whole)
 
-    # Hugging Face's Trainer runs the model's own code, which may save more than Llama's.
+    # Hugging Face's Trainer runs the model's own code, which may save more than Llama's. The
+    # recipe's `follows_family` says whether to count that difference.
     if recipe.uses_trainer:
         per_token = family_bytes(setting, widths) if recipe.follows_family else 0.0
         further = setting.gpu_tokens * per_token + _weight_copies(setting, widths)
@@ -60,7 +65,10 @@ def whole_layer(setting: Setting, widths: Widths) -> Kept:
 
 
 def _weight_copies(setting: Setting, widths: Widths) -> Values:
-    """Return the bytes of dequantised or merged experts, which their products save."""
+    """Return the bytes of the temporary copies of experts' weights that the backward pass needs.
+
+    A copy arises when quantised weights are dequantised, or when an adapter is merged into them.
+    """
     recipe = setting.layout.recipe
     dequantised = only_if(recipe.quantised_experts, setting.routed_parameters(widths))
     return ACTIVATION_BYTES * np.maximum(dequantised, merged_parameters(widths, recipe))
@@ -79,8 +87,9 @@ def _with_autocast_inputs(widths: Widths, whole: Kept) -> Kept:
 
     For example, separate query, key and value matrices save three copies.
     """
+    # `source` names the tensor that a matrix reads. Only the matrices that an adapter could select
+    # (those with `targets`) are counted, but each output is saved at least once.
     copies = Counter(matrix.source for matrix in widths.projections if matrix.targets)
-    # The count omits matrices that have no `targets`, but each output is saved at least once.
     copies_per_norm = max(_copies_per_norm(copies, widths), 1)
     return whole._replace(norm_outputs=copies_per_norm * whole.norm_outputs)
 
@@ -90,14 +99,14 @@ def _with_adapter_inputs(setting: Setting, widths: Widths, whole: Kept, input_by
     layout = setting.layout
     adapter = layout.recipe.adapter
     assert adapter is not None
-    trained = list(adapted(widths, layout.recipe))
+    trained = list(adapted(widths, layout.recipe))  # The matrices that have an adapter.
 
     # Adapters that read the same tensor share it, unless autocast or dropout gives each a copy.
     input_names = [matrix.source for matrix in trained]
     has_own_copies = layout.uses_autocast or bool(adapter.dropout)
     copies = Counter(input_names if has_own_copies else set(input_names))
 
-    # The attention core saves its output itself, so sharing that output costs nothing.
+    # The attention core, softmax(Q K^T) V, saves its output itself, so sharing that output costs nothing.
     further_core_outputs = copies["core"] if has_own_copies else 0
 
     # The output of the activation function is kept only if an adapter reads it.
@@ -129,7 +138,8 @@ def _with_unfused_experts(setting: Setting, widths: Widths, whole: Kept) -> Kept
         return whole
 
     # Weighting and combining their results saves two more copies of the routed tokens.
-    results = 2 * experts_per_token(setting, widths) * widths.experts.token
+    token_width = widths.experts.token
+    results = 2 * experts_per_token(setting, widths) * token_width
     whole = whole._replace(
         expert_inputs=whole.expert_inputs + ACTIVATION_BYTES * results * setting.gpu_tokens
     )
@@ -142,6 +152,8 @@ def _with_unfused_experts(setting: Setting, widths: Widths, whole: Kept) -> Kept
 def _with_norm_and_gate_kernels(setting: Setting, widths: Widths, whole: Kept) -> Kept:
     """Return `whole` with what the recipe's kernels save in the norms and in a gated block."""
     recipe = setting.layout.recipe
+    # `norms` counts the norms before a block, and `further_norms` is the total width of the others.
+    # `stream_bytes` is the size of an element of the residual stream.
     norm_elements = setting.gpu_tokens * (widths.norms * widths.hidden + widths.further_norms)
     if recipe.effective_kernels == "fused":
         return whole._replace(norm_inputs=stream_bytes(setting) * norm_elements)

@@ -35,7 +35,7 @@ class Striping:
 
     def __init__(self, topology: LeafSpine) -> None:
         folded = compile_fabric(topology)
-        assert folded.port is not None
+        assert folded.port is not None  # The rate[NIC, plane] of the ports; 0 for a failed one.
         self.fabric = unfold_planes(topology)
         self._leaf_copy = leaf_copies(topology)  # The unfolded leaf[plane, leaf].
         self._nics, self._planes = folded.port.shape
@@ -45,7 +45,11 @@ class Striping:
         self._port_works = np.append(folded.port.T.ravel() > 0, True)
 
     def of(self, step: Step) -> Step | None:
-        """Return the step with a flow for each stripe; `None` if some flow has no path at all."""
+        """Return the step with a flow for each stripe; `None` if some flow has no path at all.
+
+        A step is a set of concurrent flows. Each stripe gets an equal share of its flow's size,
+        and the same job, pinned spine and number of connections as the flow.
+        """
         flows = step.flows
         stripes = self._choose_planes(flows)
         flow = stripes.flow
@@ -67,7 +71,8 @@ class Striping:
         """Return the stripes of all flows, leaving out those without a path."""
         sender, receiver = flows.nics  # -1 for an end without a NIC.
         uses_nic = np.maximum(sender, receiver) >= 0
-        uses_network = uses_nic | (flows.source != flows.target)
+        changes_leaf = flows.source != flows.target
+        uses_network = uses_nic | changes_leaf
         is_same_plane = np.eye(self._planes, dtype=bool)
 
         # A flow on the network has a stripe within each plane in which it has a path.
@@ -107,6 +112,7 @@ class Striping:
         flow, source_plane, target_plane = stripes
 
         def port(nic: IntArray, plane: IntArray) -> IntArray:
+            """Return the unfolded host of each stripe, given nic[flow] and plane[stripe]."""
             return np.where(nic[flow] < 0, -1, plane * self._nics + nic[flow])
 
         # A relay is a host of the sending server that takes the flow over and sends it on its NIC.
@@ -122,7 +128,8 @@ class Striping:
 
 def _pins_of_stripes(pins: Pins, flow_of_stripe: IntArray) -> Pins:
     """Return pins that keep every stripe on the spine of its flow, in the stripe's own plane."""
-    # `key` maps each pinned flow to the entry of the instance's `pin` that selects it.
+    # A pin is the user's choice of a spine for a flow. `pins.spine` is by flow, and `pins.key` maps
+    # each pinned flow to the entry of the input that pins it.
     key = {
         stripe: pins.key[flow]
         for stripe, flow in enumerate(flow_of_stripe.tolist())

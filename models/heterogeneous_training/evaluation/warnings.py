@@ -4,8 +4,9 @@
 assumption of the cost model that may not hold for the plan. `WARNINGS` documents each code, with
 its meaning, an example and a suggested fix.
 
-The layers of an instance are either measured (`profiles`) or predicted from a `model`, by cost
-model 1 or by cost model 2 (`prices_layouts`). MFU is model FLOP utilisation.
+The layers of an instance are either profiled (`profiles`) or predicted from a `model`. There are
+two cost models for such predictions, and `prices_layouts` is true under cost model 2. MFU is model
+FLOP utilisation. Messages call a cluster a *pool*.
 """
 
 from collections.abc import Iterator
@@ -97,6 +98,7 @@ are tuning values."""
 def warnings_of(iteration: Iteration, mfu: Metric) -> Iterator[PlanWarning]:
     """Yield the warnings of a simulated iteration; `mfu` is `None` for profiled layers."""
     yield from _modified_software(iteration)
+    # A high MFU is not suspect if the user has measured this very plan.
     if isinstance(mfu, float) and not iteration.is_measured:
         yield from mfu_warnings(iteration, mfu)
     yield from _outliers(iteration.view)
@@ -114,6 +116,7 @@ def warnings_of(iteration: Iteration, mfu: Metric) -> Iterator[PlanWarning]:
 
 def _outliers(view: View) -> Iterator[PlanWarning]:
     """Warn of measured runs that are far from their predictions."""
+    # These are the user's runs that completed. `run.on` records a run's system and prediction.
     for run in view.corrections.timed:
         ratio = run.seconds / run.on.predicted_time
         if not LOWEST_USUAL_RATIO <= ratio <= HIGHEST_USUAL_RATIO:
@@ -121,6 +124,8 @@ def _outliers(view: View) -> Iterator[PlanWarning]:
             message += "It is used as given: check the time and the job of that run, or repeat it."
             yield PlanWarning(code="measurement-outlier", field="measurements", message=message)
 
+    # The median ratio of the runs across pools, divided by that of the runs within one pool. It is
+    # `None` unless there are runs of both kinds.
     slowdown = view.corrections.link_slowdown()
     if slowdown is not None and slowdown > SLOW_LINK:
         message = f"Relative to their predictions, the runs across pools took {slowdown:.2f} times "
@@ -159,10 +164,12 @@ def _missing_feature(field: str, feature: str, fix: str) -> PlanWarning:
 
 def _model_code(view: View) -> Iterator[PlanWarning]:
     """Warn of any known caveat of the `transformers` code of the model's family."""
+    # The caveats apply only if the job is priced as the model's own `transformers` code runs it.
     if not view.model or not view.training.follows_family:
         return
 
-    # Without the fused kernels of Gated DeltaNet, the caveat on the fallback code comes first.
+    # Gated DeltaNet layers run fallback code without their fused kernels. The caveat on that code
+    # then replaces the family's general one.
     family = family_of(view.transformer)
     fallback_caveat = None if view.training.fused_deltanet else family.get("fallback_caveat")
     if caveat := fallback_caveat or family.get("caveat"):

@@ -8,7 +8,8 @@ decides how fast its stage can send:
 2. A *mixed* slot holds a mixed stage, which sends over NICs.
 3. A *sharing* slot is a mixed one whose stage has a neighbour in the same NVLink domains.
 
-A *variant* is a stage's choice of TP degree and recomputation.
+A *variant* is a stage's choice of TP degree and recomputation. `BestCaseCosts` has the axes
+`[kind of stage, cluster, variant, ...]`, where the kinds are `PURE`, `MIXED` and `SHARING`.
 """
 
 import numpy as np
@@ -42,7 +43,7 @@ def variant_sizes(best_case: BestCaseModel, costs: BestCaseCosts) -> FloatArray:
     """Return the slots that a stage of each variant takes; a slot suits the smallest TP degree."""
     view = best_case.view
     variant_count = costs.work.shape[2]
-    if "tensor" not in view.search.per_stage:
+    if "tensor" not in view.search.per_stage:  # All stages have the same TP degree.
         return np.ones(variant_count)
 
     # The variants are ordered by TP degree, the smallest first, and then by recomputation.
@@ -53,8 +54,12 @@ def variant_sizes(best_case: BestCaseModel, costs: BestCaseCosts) -> FloatArray:
 def count_slots(
     best_case: BestCaseModel, inputs: ConfigurationCosts, stage_gpus: IntArray, stages: IntArray
 ) -> FloatArray:
-    """Return the inner, edge and mixed slots, as `[type of slot, cluster, configuration]`."""
-    is_possible = np.asarray(inputs.costs.is_possible.any(axis=2))  # With any variant.
+    """Return the inner, edge and mixed slots, as `[type of slot, cluster, configuration]`.
+
+    Each configuration has a number of `stages`, and `stage_gpus` GPUs in each of them.
+    """
+    # Whether a stage can run with some variant, as `[kind of stage, cluster, configuration]`.
+    is_possible = np.asarray(inputs.costs.is_possible.any(axis=2))
     cluster_gpus = best_case.gpus[:, None]
 
     if "tensor" in best_case.view.search.per_stage:
@@ -68,7 +73,8 @@ def count_slots(
     pure = np.where(is_possible[PURE], cluster_gpus // stage_gpus, 0)
     edges = np.where(pure < stages, np.minimum(pure, 2), 0)
 
-    # Mixed stages take the GPUs that the pure slots leave over, in whole blocks.
+    # Mixed stages, sharing or not, take the GPUs that the pure slots leave over. Such a stage has a
+    # multiple of `inputs.block` GPUs in each cluster.
     can_mix = is_possible[MIXED:].any(axis=0)
     gpus_in_blocks = cluster_gpus // inputs.block * inputs.block
     left_over = np.where(can_mix, gpus_in_blocks - pure * stage_gpus, 0)
@@ -88,7 +94,12 @@ def _mixed_slots(left_over: IntArray, stage_gpus: IntArray) -> IntArray:
 def transfers_by_slot(
     boundaries: BoundaryTimes, slots: FloatArray, positions: Positions
 ) -> FloatArray:
-    """Return the total time of a stage's boundaries; the result has no `variant` axis."""
+    """Return a stage's transfer time, as `[type of slot, cluster, position, configuration]`.
+
+    A position is the first stage, a run of middle stages, or the last stage. `boundaries` has the
+    least time of one transfer to a neighbour, as `[cluster, configuration]`, for each type of
+    boundary.
+    """
     # An edge slot has a neighbour in another cluster, behind an `outer` boundary. Its other
     # neighbour can be in the same cluster only if that has a second pure slot.
     is_only_slot = slots[INNER] + slots[EDGE] < 2
@@ -110,7 +121,7 @@ def round_trip_transfers(
     best_case: BestCaseModel, boundaries: BoundaryTimes, stages: IntArray, blocks_sends: BoolArray
 ) -> FloatArray:
     """Return the least time for which all stages together wait for one micro-batch's transfers."""
-    # The micro-batch crosses each of the p - 1 boundaries forward and backward.
+    # The micro-batch crosses each boundary forward and backward. Stages wait only if sends block.
     blocking_sends = np.where(blocks_sends, 2 * (stages - 1), 0)
 
     # Each counts at the speed of the fastest type of boundary that the instance allows.
