@@ -34,11 +34,11 @@ class Budget:
     """Solver threads; `None` uses the engine's default (CP-SAT: 8, others: 1)."""
     cutoff: float | None = None
     """Seconds after which a run is stopped once it has a plan; nine minutes more without one.
-    Methods spread their work over `time_limit`, but not over this. `auto` sets it when there is no
-    time limit."""
+    Methods spread their work over `time_limit`, but not over this. The default method, `auto`, sets
+    it when there is no time limit."""
     is_safeguard: bool = False
-    """Whether the limit is a default of a study or a server, and not a request for more effort.
-    Their workers pass it on as `cutoff`, so that a case gets at most the effort of `solve`."""
+    """Whether the time limit is only a default of a batch study or a server, not the user's choice.
+    Methods then receive it as `cutoff`, so that they work no longer than they would without it."""
     is_default_effort: bool = False
     """Whether a method may skip work that gains little. `auto` sets it unless the user states a
     limit."""
@@ -168,7 +168,7 @@ class Run:
         return Part(self, seconds, recheck)
 
     def _is_cut_off(self) -> bool:
-        """Return whether the cutoff has passed, which is `WITHOUT_PLAN` later without a plan."""
+        """Return whether the cutoff has passed; a run without a plan gets `WITHOUT_PLAN` more."""
         cutoff = self.budget.cutoff
         if cutoff is None:
             return False
@@ -286,7 +286,8 @@ class Part(Run):
         if slice_remaining is None or parent_remaining is None:
             return slice_remaining
 
-        # The parent may already reserve some of the time for verification.
+        # Convert the CPU seconds of verification to wall-clock seconds. Only the part that the
+        # parent does not already reserve shortens this slice.
         verification = self._verification_seconds * self._slowdown()
         extra_reserve = max(0.0, verification - self._parent.reserve)
         return max(0.0, min(slice_remaining, parent_remaining - extra_reserve))

@@ -2,8 +2,8 @@
 
 A schedule admits demands for entangled pairs, and gives each a protocol (its generations, swaps and
 distillations) and a start slot in each of its periods. `evaluate` expands the schedule into a
-timetable of qubit reservations, checks each constraint on it, and computes the metrics. The longer
-steps are in `evaluation/`, as are the evaluators of the two kinds of plan without a timetable.
+timetable of the qubits in use, checks each constraint on it, and computes the metrics. The
+timetable has one row per admitted demand. A *pool* is a node's communication or storage qubits.
 """
 
 from collections.abc import Iterator
@@ -55,6 +55,7 @@ from planner.models.entanglement_scheduling.protocols.physics import reaches
 from planner.models.entanglement_scheduling.protocols.quality import Quality
 from planner.models.entanglement_scheduling.view import View
 
+# The codes of violations, each with its meaning and an example.
 VIOLATIONS = {
     "mandatory-missing": ("A mandatory demand is not admitted.", "`mandatory: true`, left out"),
     "protocol-too-long": (
@@ -72,7 +73,8 @@ VIOLATIONS = {
 }
 
 
-# The decorator passes the two kinds of plan without a timetable to their own evaluators.
+# Plans of the kinds `reservations` and `allocation` are not schedules, and have no timetable. The
+# decorator passes them to their own evaluators.
 @by_kind(reservations=evaluate_reservations, allocation=evaluate_allocation)
 def evaluate(instance: EntanglementScheduling, plan: EntanglementPlan) -> Evaluation:
     """Return the objective, metrics and violations of a schedule.
@@ -89,7 +91,7 @@ def evaluate(instance: EntanglementScheduling, plan: EntanglementPlan) -> Evalua
 
     parsed = parse_plan(view, plan)
     timetable = parsed.rows
-    if timetable is None:
+    if timetable is None:  # The plan is malformed.
         objective = objective_of(view, None)
         return Evaluation(objectives=(objective,), metrics={}, violations=parsed.violations)
 
@@ -99,7 +101,8 @@ def evaluate(instance: EntanglementScheduling, plan: EntanglementPlan) -> Evalua
     allocated = with_allocation(view, timetable)
 
     violations = list(rate_violations(view, timetable))
-    if view.counts_pairs:  # Rates count delivered pairs, rather than attempts.
+    if view.counts_pairs:
+        # Rates count delivered pairs, so a demand needs enough parallel attempts (lanes).
         violations += lane_violations(view, timetable, qualities)
     violations += mandatory_violations(view, timetable.demand)
     violations += _length_violations(view, timetable)
@@ -109,6 +112,7 @@ def evaluate(instance: EntanglementScheduling, plan: EntanglementPlan) -> Evalua
     violations += pool_violations(view, timetable)
     violations += budget_violations(allocated)
 
+    # These records of the admitted demands are the input of the notes and warnings below.
     served = served_demands(view, timetable, parsed.protocols, qualities)
     metrics = measure(allocated, timetable, qualities)
     if instance.topology.qubit_budget:
@@ -119,6 +123,7 @@ def evaluate(instance: EntanglementScheduling, plan: EntanglementPlan) -> Evalua
         objectives=(objective_of(view, timetable, qualities),),
         metrics=metrics,
         violations=tuple(violations),
+        # The scope is the class of plans that this one belongs to, for which a bound must hold.
         scope=scope_of(view, parsed, paused=isinstance(plan, PreemptedPlan)),
         notes=(*period_notes(view), *shortfall_notes(served)),
         warnings=shortfall_warnings(view, served),
@@ -141,7 +146,10 @@ def _length_violations(view: View, timetable: Timetable) -> Iterator[Violation]:
 def _fidelity_violations(
     view: View, timetable: Timetable, qualities: tuple[Quality, ...]
 ) -> Iterator[Violation]:
-    """Yield the demands below their fidelity; tasks without protocols have no `qualities`."""
+    """Yield the demands whose pairs are below their minimum fidelity.
+
+    `qualities` has one entry per row, or none if the input gives qubit use instead of protocols.
+    """
     counts_decoherence = view.instance.protocols.fidelity == "decohered"
     for demand, quality in zip(timetable.demand.tolist(), qualities, strict=False):
         spec = view.demands[demand]
@@ -157,6 +165,7 @@ def _fidelity_violations(
 
 def _distillation_violations(view: View, plan: EntanglementPlan) -> Iterator[Violation]:
     """Yield protocols that use an unlisted distillation scheme; BBPSSW is always allowed."""
+    # `plan.protocol` has each admitted demand's index into `plan.protocols`, if there are any.
     if plan.protocol is None:
         return
 

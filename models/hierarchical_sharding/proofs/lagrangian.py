@@ -5,8 +5,8 @@ fixes the number A of micro-batches, their compute times t_forward and t_backwar
 the activations.
 
 An option communicates for f seconds in each forward pass, b in each backward pass and u once per
-step, and it holds m bytes. The row (f, b, u, m) is its `terms`. If x_cj of the mu_c layers of class
-c take option j, the best plan of a schedule solves
+step, and it holds m bytes. The row (f, b, u, m) is its `terms`. Let x_cj of the mu_c identical
+layers of class c take option j, and let F and B be the times of the passes. The best plan solves
 
     min  A F + A B + sum u x
     s.t. F >= sum f x,  B >= sum b x       (with overlap, also F >= t_forward and B >= t_backward)
@@ -57,13 +57,16 @@ _CHUNK_ENTRIES = 1 << 22
 
 @dataclass(frozen=True, slots=True)
 class BufferSizes:
-    """The largest units, in parameters, that may be all-gathered and reduce-scattered."""
+    """The largest units, in parameters, that may be all-gathered and reduce-scattered.
+
+    A layer's `unit` is the most parameters that it gathers at once.
+    """
 
     gather_unit: float
     scatter_unit: float
 
     def allowed_buffers(self, layer: Layers) -> list[int]:
-        """Return the `BUFFER_SETS` that the options of a layer class may need."""
+        """Return the buffer sets that a layer class may use, as masks of `GATHER` and `SCATTER`."""
         gathers = (0, GATHER) if layer.unit <= self.gather_unit else (0,)
         scatters = (0, SCATTER) if layer.unit <= self.scatter_unit else (0,)
         return [gather | scatter for gather in gathers for scatter in scatters]
@@ -92,6 +95,7 @@ def has_overlap(view: View) -> bool:
 
 def state_budget(view: View, schedule: Schedule, case: BufferSizes) -> float:
     """Return the bytes available for model state; meaningless if memory is unlimited."""
+    # `TIE` is a tolerance for rounding. The reserve is set aside for whatever is not modelled.
     limit = (view.memory or 0.0) * (1 + TIE)
     return limit - schedule.activations - view.reserve - case.memory(view)
 
@@ -104,7 +108,7 @@ def term_weights(schedule: Schedule, duals: Multipliers) -> FloatArray:
 
 def compute_term(view: View, schedule: Schedule, duals: Multipliers) -> float:
     """Return the seconds of compute in the Lagrangian, which do not depend on the options."""
-    if not view.minimises_step_time:
+    if not view.minimises_step_time:  # The objective is then the communication time alone.
         return 0.0
 
     forward, backward = schedule.forward, schedule.backward
@@ -157,6 +161,7 @@ def lagrangian_bounds(
     `batches` holds the options of all classes, and `multipliers` is indexed by schedule and case.
     A bound is infinite if some class has no option in that case.
     """
+    # A branch is one schedule with one case. Its multipliers also record the case's buffer sizes.
     branches = []
     for schedule, row in zip(view.schedules, multipliers, strict=True):
         for duals in row:
@@ -165,13 +170,14 @@ def lagrangian_bounds(
     cases = [BufferSizes(duals.gather_unit, duals.scatter_unit) for _, duals in branches]
     weights = np.array([term_weights(schedule, duals) for schedule, duals in branches])
     compute = np.array([compute_term(view, schedule, duals) for schedule, duals in branches])
+    # Add up the classes' rows. Each total is the bound of a branch without the term lambda budget.
     totals = sum(_solve_subproblems(view, batches, cases, weights), start=compute)
 
     for (schedule, duals), case, total in zip(branches, cases, totals.tolist(), strict=True):
         memory_term = duals.memory * state_budget(view, schedule, case)
         # The two terms may cancel, so the rounding error is relative to their magnitudes.
         magnitude = total + abs(memory_term)
-        error = magnitude - lower(magnitude, ROUNDINGS)
+        error = magnitude - lower(magnitude, ROUNDINGS)  # The most that so many roundings can lose.
         yield total - memory_term - error if math.isfinite(total) else math.inf
 
 
@@ -185,13 +191,17 @@ def min_state_bytes(view: View, batches: Iterable[LayerOptions]) -> dict[BufferS
 
 
 def uniform_only_frameworks(view: View) -> tuple[str, ...]:
-    """Return the frameworks of the policy whose plans the per-layer options do not cover."""
+    """Return the allowed frameworks that need one sharding for the whole model (a uniform plan).
+
+    The per-layer options do not cover their plans, unless `any` lifts all limits of frameworks.
+    """
     if "any" in view.frameworks or not has_uniform_plans(view):
         return ()
     return tuple(name for name in view.frameworks if name in UNIFORM_ONLY)
 
 
 def _uniform_only_front(view: View) -> Points:
+    """Return the Pareto front of time and memory over the plans of `uniform_only_frameworks`."""
     return uniform_front(replace(view, frameworks=uniform_only_frameworks(view)))
 
 
@@ -217,7 +227,8 @@ def mixed_bound(view: View, multipliers: Sequence[Sequence[Multipliers]]) -> flo
 def min_allowed_memory(view: View) -> float | None:
     """Return the least memory of a plan that the policy allows, in bytes; `None` without plans.
 
-    For mixed plans this is a lower bound: the limit on communicators is applied per layer.
+    If mixed plans are allowed (`view.mixed`), this is only a lower bound, because the policy's
+    limit on the number of process groups is applied to each layer separately.
     """
     front = _uniform_only_front(view) if view.mixed else uniform_front(view)
     smallest = float(front.memory.min(initial=np.inf))

@@ -1,7 +1,9 @@
 """Plans by earliest deadline first (EDF), for the baselines and as a start of the searches.
 
-Admission control schedules each component of tasks that share qubits over its own hyperperiod. A
+Each demand becomes a periodic *task*, and tasks that share qubits form a *component*. Admission
+control schedules each component over its own *hyperperiod*, the common multiple of its periods. A
 plan lists the starts over the hyperperiod of the whole instance, so `schedule_of` repeats them.
+
 `edf_plan` runs the published scheduler once, and `tuned_edf_plan` takes the best of several runs
 with different protocols and orders of admission.
 """
@@ -52,17 +54,18 @@ def schedule_of(view: View, admitted: AdmissionResult[int]) -> SchedulePlan:
     scheduled = scheduled_tasks(admitted)
     tasks = [row.task for row in scheduled]
     starts = [_tiled(view, row.repetitions, row.hyperperiod) for row in scheduled]
+    # In a *rigid* instance, the input states each task's use of qubits, so there are no protocols.
     protocol, protocols = protocol_column(tasks)
     return SchedulePlan(
         demand=np.array([task.index for task in tasks], dtype=np.int64),
         start=np.concatenate([np.zeros(0, np.int64), *starts]),
-        protocol=None if view.is_rigid else protocol,  # Rigid tasks have no protocols.
+        protocol=None if view.is_rigid else protocol,
         protocols=protocols,
     )
 
 
 def scheduled_tasks(admitted: AdmissionResult[T]) -> list[ScheduledTask[T]]:
-    """Return the admitted tasks of all components, in order of arrival."""
+    """Return the admitted tasks of all components, in the order of their demands (`index`)."""
     scheduled = [
         ScheduledTask(task, component.schedules[task.index], component.hyperperiod)
         for component in admitted.components
@@ -72,7 +75,10 @@ def scheduled_tasks(admitted: AdmissionResult[T]) -> list[ScheduledTask[T]]:
 
 
 def protocol_column(tasks: list[PeriodicTask]) -> tuple[IntArray, tuple[Protocol, ...]]:
-    """Return the index of each task's protocol among the distinct protocols, and these."""
+    """Return each task's index into the distinct protocols, followed by those protocols.
+
+    A task's `candidate` holds its chosen protocol. Tasks without one get no entry.
+    """
     index_of: dict[Protocol, int] = {}
     chosen = [task.candidate.protocol for task in tasks if task.candidate is not None]
     column = [index_of.setdefault(protocol, len(index_of)) for protocol in chosen]
@@ -87,7 +93,7 @@ def _tiled(view: View, start: Sequence[int], hyperperiod: int) -> IntArray:
 
 
 def edf_plan(instance: EntanglementScheduling) -> SchedulePlan:
-    """Return the plan of the method `rcpsp_np_edf`, without the bound, which needs a solver."""
+    """Return the plan of non-preemptive EDF, in which each demand uses its shortest protocol."""
     tasks = periodic_tasks(instance.view, choose_shortest)
     return schedule_of(instance.view, admit(tasks, rcpsp.np_edf))
 
@@ -95,6 +101,7 @@ def edf_plan(instance: EntanglementScheduling) -> SchedulePlan:
 def tuned_edf_plan(instance: EntanglementScheduling) -> SchedulePlan:
     """Return the best EDF plan over protocols and orders of admission, in the given periods."""
     view = instance.view
+    # The choices of demand j: its period is fixed, and `shapes` has each protocol's use of qubits.
     modes = {j: Modes(int(view.period[j]), shapes) for j, shapes in enumerate(view.shapes)}
     return plan_of(view, dict(tuned_edf(view, modes)))
 
@@ -109,7 +116,7 @@ def edf_starts(instance: EntanglementScheduling, run: Run) -> Starts:
         return {}
 
     with suppress(StoppedError), stop_when(lambda: run.stopping() is not None):
-        # As in the answer's table, EDF is tuned if rates count delivered pairs, not attempts.
+        # The baseline is the tuned EDF if requested rates count delivered pairs, not attempts.
         plan = tuned_edf_plan(instance) if instance.view.counts_pairs else edf_plan(instance)
         if not evaluate(instance, plan).violations:
             return starts_of(instance.view, plan) or {}

@@ -1,4 +1,6 @@
-"""The method `operations`: solves and decodes the model of `formulation/operations.py`.
+"""The method `operations`: schedules the single operations of entanglement protocols by CP-SAT.
+
+A protocol generates an entangled pair on each link of a path, and joins these pairs by swaps.
 
 Other methods choose among fixed candidate protocols. This one lets CP-SAT time every generation and
 every swap on the k shortest paths of each demand, subject to the fidelity after decoherence. The
@@ -43,7 +45,11 @@ TimedProtocols = dict[int, tuple[Protocol, int]]
 
 
 def protocol_of(view: View, route: RouteVariables, values: FloatArray) -> tuple[Protocol, int]:
-    """Return a route's protocol in a solution, and the slot of its first operation."""
+    """Return a route's protocol in a solution, and the slot of its first operation.
+
+    `route` holds the CP-SAT variables of one path: `start`, `setting` and `halves` by link, and the
+    start of the `swap` at each inner node. `values` is the solution, by the index of the variable.
+    """
 
     def value(variable: Any) -> int:
         return round(float(values[variable.index]))
@@ -67,7 +73,8 @@ def protocol_of(view: View, route: RouteVariables, values: FloatArray) -> tuple[
             )
         )
 
-    # Each swap extends the pair from the source by one link. Inputs are indices of operations.
+    # Each swap extends the pair from the source by one link. Inputs are indices of operations,
+    # and operation k is the generation on the path's link k.
     swap_slots = view.network.physics_on(route.links).swap_slots
     pair_from_source = 0
     for next_link, variable in enumerate(route.swap, start=1):
@@ -85,6 +92,7 @@ def solve(instance: EntanglementScheduling, run: Run) -> Answer:
     view = instance.view
     proof = any_protocol_bound(view, run)
 
+    # The most slots for which a qubit may wait for its next operation; `None` for no limit.
     max_wait = run.options.get("waiting")
     builder = OperationModel(view, None if max_wait is None else int(max_wait))
     for demand in range(len(view.demands)):
@@ -93,7 +101,7 @@ def solve(instance: EntanglementScheduling, run: Run) -> Answer:
         for links, nodes in _paths(view, demand):
             builder.add_route(demand, links, nodes)
     model = builder.finish()
-    scale = set_objective(builder)
+    scale = set_objective(builder)  # The factor that makes the objective an integer.
 
     def on_solution(values: FloatArray, objective: float, bound: float | None) -> None:
         answer = _answer(view, _decode(builder, values), proof)
@@ -107,7 +115,8 @@ def solve(instance: EntanglementScheduling, run: Run) -> Answer:
         "deterministic": run.budget.workers == 1 and outcome.stopped_by is None,
         "notes": ("Every protocol meets its fidelity with decoherence; repetitions are periodic.",),
     }
-    if outcome.values is None and outcome.stopped_by is None:
+    is_model_infeasible = outcome.values is None and outcome.stopped_by is None
+    if is_model_infeasible:
         fields["notes"] = (
             "The mandatory demands cannot be served by swaps alone under decoherence; "
             "`windows` also tries protocols with distillation.",
@@ -133,6 +142,7 @@ def _decode(builder: OperationModel, values: FloatArray) -> TimedProtocols:
         if values[route.used.index] > 0.5:
             protocol, first = protocol_of(view, route, values)
             source, target, min_fidelity = view.demands[route.demand].ends_and_fidelity
+            # `assess` returns a `Quality` only for a valid protocol.
             quality = assess(view.network, protocol, source, target)
             if isinstance(quality, Quality) and reaches(quality.decohered, min_fidelity):
                 protocols[route.demand] = (protocol, first)
@@ -156,6 +166,7 @@ def _answer(
     for demand in admitted:
         protocol, first = protocols[demand]
         protocol_indices.append(index_of.setdefault(protocol, len(index_of)))
+        # The plan lists each repetition in the hyperperiod, after which the whole schedule repeats.
         starts.append(np.arange(first, view.hyperperiod, view.period[demand]))
 
     plan = SchedulePlan(
