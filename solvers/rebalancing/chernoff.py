@@ -20,7 +20,7 @@ SHARPNESS = 2.0
 """A tuning value in the choice of b, which is 1 / sqrt((d / SHARPNESS)^2 + v).
 
 Here d is the standard deviation of the mean times across the GPUs, and v is their mean variance
-between steps. So b is SHARPNESS / d if loads do not vary, and 1 / sqrt(v) if that variation
+over time. So b is SHARPNESS / d if loads do not vary, and 1 / sqrt(v) if that variation
 dominates. A larger b would overrate the variation, because the GPUs' loads are correlated.
 """
 RESCALE_FACTOR = 1.4
@@ -41,7 +41,8 @@ MAX_DEVIATION = 8
 MIN_EXPONENT = -2 * MAX_MEAN
 """Limit on the exponent of a nearly idle GPU."""
 
-# The components of the vectors in the table at `ChernoffBound`.
+# The components of the two vectors whose dot product is a GPU's exponent: `replica` describes one
+# replica, and `rest` the other slots of the GPU. `ChernoffBound` lists their entries in a table.
 CONSTANT = 0
 MEAN = 1
 VARIANCE = 2
@@ -49,10 +50,10 @@ FACTORS = slice(3, None)
 
 
 def fast_exp(exponents: Float32Array) -> Float32Array:
-    """Return (1 + x / 32)^32 in place. It ranks as exp(x) does, and is equal on all processors."""
+    """Approximate exp(x) by (1 + x / 32)^32, in place, with equal results on all processors."""
     exponents *= 2.0**-SQUARINGS
     exponents += 1
-    exponents.clip(0.25, 2, out=exponents)  # Terms beyond these limits decide nothing.
+    exponents.clip(0.25, 2, out=exponents)  # This limits x to [-24, 32].
     for _ in range(SQUARINGS):
         np.square(exponents, out=exponents)
     return exponents
@@ -84,7 +85,8 @@ def _rest_vectors(
     `other_slots` is the sum of the `replica` vectors in the other slots of the same GPU, and
     `exponent` [..., GPUs] is that of the GPU with all its slots.
     """
-    # FACTORS and VARIANCE are divided by s^2 together.
+    # With the GPU's speed s, the components become FACTORS / s^2, VARIANCE = 1 / (2 s^2) and
+    # MEAN = 1 / s. The first two are scaled in one operation.
     rest = other_slots
     rest[..., VARIANCE] = 0.5
     rest *= (inverse_speed**2).astype(np.float32)[:, None, None]
@@ -165,13 +167,13 @@ class ChernoffBound:
         self._time_variance = slot_variance.sum(axis=2) / speed**2
 
         self._min_inverse_beta = _min_inverse_beta(slot_mean, slot_variance, speed)
-        self.rescale(layers)
+        self.rescale(layers)  # Since b is still 0, this computes every layer.
 
     def _ideal_beta(self, layers: IntArray) -> FloatArray:
         """Return b for each of the layers by the formula at `SHARPNESS`, up to its limit."""
         variance_between_gpus = self._mean_time[layers].var(axis=1)
-        variance_between_steps = self._time_variance[layers].mean(axis=1)
-        inverse_beta = np.sqrt(variance_between_gpus / SHARPNESS**2 + variance_between_steps)
+        variance_over_time = self._time_variance[layers].mean(axis=1)
+        inverse_beta = np.sqrt(variance_between_gpus / SHARPNESS**2 + variance_over_time)
         return np.asarray(1 / np.maximum(inverse_beta, self._min_inverse_beta[layers]))
 
     def rescale(self, layers: IntArray) -> IntArray:
@@ -195,7 +197,7 @@ class ChernoffBound:
 
         The three arguments are broadcast together.
         """
-        mean, factors, independent = self.forecast
+        mean, factors, independent = self.forecast  # [L, experts], and a last axis for `factors`.
         flat_index = layers * mean.shape[1] + experts  # Into the forecast's arrays [L, experts].
         scale = self.beta[layers] * shares
 
@@ -247,6 +249,7 @@ class ChernoffBound:
         exponent = scaled_mean + scaled_variance / 2
         if normalise:
             self._offset[layers] = exponent.max(axis=1, keepdims=True)
+        # A common offset divides all terms of a layer by one factor, and so keeps their ranking.
         lowered = np.maximum(exponent - self._offset[layers], MIN_EXPONENT).astype(np.float32)
 
         self.rest[layers, gpus] = _rest_vectors(other_slots, replica, lowered, inverse_speed)

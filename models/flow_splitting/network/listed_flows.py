@@ -59,18 +59,24 @@ def _end_finder(topology: LeafSpine | Graph) -> Callable[[str], tuple[int, int]]
 
 
 def flows_from_table(sidecar: Sidecar, topology: LeafSpine | Graph, *, normalised: bool) -> Flows:
-    """Return a flow for each row of a file, between hosts of a fabric or nodes of a graph."""
+    """Return a flow for each row of the file `sidecar`, between hosts or a graph's nodes."""
     names = topology.host_names() if isinstance(topology, LeafSpine) else topology.node_names()
-    loc = ("workload", "flow_table")
+    loc = ("workload", "flow_table")  # The input field that error messages cite.
     rows = read_rows(sidecar, loc, names, "host", normalised=normalised)
     if not isinstance(topology, LeafSpine):
         return _between_nodes(rows.source, rows.target, rows.size)
     leaf = host_leaves(topology)
-    return Flows(leaf[rows.source], leaf[rows.target], rows.size, rows.source, rows.target)
+    source_leaf, target_leaf = leaf[rows.source], leaf[rows.target]
+    return Flows(
+        source_leaf, target_leaf, rows.size, source_host=rows.source, target_host=rows.target
+    )
 
 
 def flows_from_demands(demands: Demands, topology: LeafSpine | Graph, *, normalised: bool) -> Flows:
-    """Return flows between leaves or nodes, from pairs, a table, a matrix or a uniform amount."""
+    """Return flows between leaves or nodes, from pairs, a table, a matrix or a uniform amount.
+
+    A demand's amount is either a size or a steady rate, and becomes the flow's `size` either way.
+    """
     is_fabric = isinstance(topology, LeafSpine)
     names = topology.leaf_names() if isinstance(topology, LeafSpine) else topology.node_names()
     if demands.pairs:
@@ -85,7 +91,7 @@ def flows_from_demands(demands: Demands, topology: LeafSpine | Graph, *, normali
     if demands.table is not None:
         loc = ("workload", "demands", "table")
         kind = "leaf" if is_fabric else "node"
-        rates = demands._rate_column
+        rates = demands._rate_column  # The column that holds rates instead of sizes, if any.
         rows = read_rows(demands.table, loc, names, kind, normalised=normalised, rates=rates)
         return _between_rows(rows)
 
@@ -100,6 +106,7 @@ def _between_matrix(matrix: FloatArray) -> Flows:
     """Return a flow for each positive entry of amount[source, target] off the diagonal."""
     sends = matrix > 0
     np.fill_diagonal(sends, val=False)
+    # The row and the column of every entry, as views that need no memory of their own.
     source, target = np.broadcast_arrays(*np.indices(matrix.shape, sparse=True))
     return _between_nodes(source[sends], target[sends], matrix[sends])
 

@@ -56,17 +56,19 @@ def _enumerate_contents(
     """Return each stage's contents as `[content, turn, kind]`, and why they are approximate."""
     # A stage has its minimum of layers, plus up to all the layers that no stage requires.
     spare_layers = max(pipeline.view.layers - pipeline.min_layers.sum(), 0)
-    layer_counts = pipeline.min_layers + np.arange(spare_layers + 1)[:, None]
+    layer_counts = pipeline.min_layers + np.arange(spare_layers + 1)[:, None]  # [count, stage]
     chunk_sizes = pipeline.chunk_sizes(layer_counts).transpose(1, 2, 0)  # [stage, count, turn]
 
-    # mixes[n] has the distinct kind counts of any n consecutive layers, as [mix, kind].
+    # A *mix* is a number of layers of each kind. windows[n] has the mix of every run of n
+    # consecutive layers, and mixes[n] the distinct ones among them, as [mix, kind].
     mixes = [np.unique(windows, axis=0) for windows in pipeline.windows]
     mix_counts = np.array([len(mixes_of_size) for mixes_of_size in mixes], float)
     # A stage with a given layer count has as many contents as the product of its chunks' mixes.
     content_count = mix_counts[chunk_sizes].prod(axis=2).sum()
 
     approximation = None
-    if content_count > max_contents and mix_counts.max() > 1:
+    has_unequal_layers = mix_counts.max() > 1
+    if content_count > max_contents and has_unequal_layers:
         # The last row of the prefix sums counts the layers of each kind in the whole model.
         mean_layer = pipeline.kind_prefix_sums[-1:] / pipeline.view.layers
         mixes = [size * mean_layer for size in range(len(mixes))]
@@ -88,7 +90,11 @@ def _enumerate_contents(
 def content_durations(
     pipeline: PlacedPipeline, contents: list[Contents], binaries: list[list[Any]]
 ) -> Durations:
-    """Return the durations of passes and transfers, given a binary for each content of a stage."""
+    """Return the durations of passes and transfers, given a binary for each content of a stage.
+
+    `Duration(seconds, binaries)` is the linear expression sum_k seconds[k] binaries[k] over the
+    contents k. Without binaries, it is a constant.
+    """
     chunks = list(np.ndindex(pipeline.chunks, pipeline.stages))  # (turn, stage) in model order.
     costs = [stage_contents.costs for stage_contents in contents]
     return Durations(
@@ -98,13 +104,15 @@ def content_durations(
         backward=[
             Duration(costs[stage].backward[turn, stage], binaries[stage]) for turn, stage in chunks
         ],
-        # Transfers take the same time whatever the contents are.
+        # A transfer occupies its link for `busy` seconds, and arrives after a further `delay`,
+        # whatever the contents are.
         busy=[Duration([pipeline.busy[stage]]) for _, stage in chunks[:-1]],
         delay=[Duration([pipeline.delay[stage]]) for _, stage in chunks[:-1]],
+        # The gradient synchronisation and optimizer step, once per iteration.
         closing=[
             Duration(costs[stage].closing[stage], binaries[stage]) for stage in range(len(costs))
         ],
-        depths=tuple(pipeline.depths.tolist()),
+        depths=tuple(pipeline.depths.tolist()),  # Forward passes before the first backward pass.
         batches=pipeline.batches,
         blocks_sends=pipeline.blocks_sends,
     )

@@ -1,14 +1,14 @@
 """Exhaustive search of the plans with contiguous stage placement, pruned by lower bounds.
 
 A configuration fixes the parallelism degrees and the number of stages. For each configuration that
-the lower bounds of `table` cannot rule out, three choices are enumerated, one inside the other:
+tabulated lower bounds cannot rule out, three choices are enumerated, one inside the other:
 
 1. The placement: the GPUs of each stage, taken consecutively from one cluster after another.
 2. The extra warm-up: the forward passes that each stage adds before its first backward pass.
 3. The partition: the number of layers of each stage.
 
-A partition is simulated only if it fits into memory and its critical paths beat the cutoff. This
-search both finds and verifies an `ExhaustionCertificate`.
+A partition is simulated only if it fits into memory, and if the lower bounds from the critical
+paths of its schedule are below the *cutoff*, the iteration time to beat.
 
 The arguments of `effort.spend` are tuning values that estimate the microseconds of the work beside
 them. The search raises `SpentError` when the effort is used up.
@@ -42,6 +42,7 @@ def faster_layout(view: View, value: float, effort: Effort) -> float | None:
     table = table_of(view)
     factory = PipelineFactory(view)
 
+    # The open configurations are those whose lower bounds leave room for a plan below `value`.
     for degrees in table.degrees(table.open_configurations(value)):
         faster = fastest_plan(factory, degrees, value, effort)
         if faster is not None:
@@ -56,7 +57,8 @@ def fastest_plan(
     best = None
     searched_costs: set[bytes] = set()
 
-    # The extra warm-up never rises along the pipeline, and the last stage has none.
+    # The extra warm-up never rises along the pipeline. The last stage has none, and neither has an
+    # interleaved pipeline, in which each stage holds several chunks of layers.
     max_extra_warmup = factory.view.search.extra_warmup if degrees.interleave == 1 else 0
     descending_warmups = range(max_extra_warmup, -1, -1)
 
@@ -84,6 +86,8 @@ def fastest_plan(
 
 def _cost_signature(pipeline: PlacedPipeline) -> bytes:
     """Return a key that is equal for pipelines with the same costs."""
+    # A transfer occupies its link for `busy` seconds, and arrives after a further `delay`.
+    # `part_costs` prices each part of the model on each stage, and `depths` counts chunks in flight.
     transfers = pipeline.busy, pipeline.delay
     arrays = pipeline.part_costs, pipeline.memory_limit, *transfers, pipeline.depths
     return b"".join(array.tobytes() for array in arrays)
@@ -99,6 +103,7 @@ def _placements(view: View, degrees: Degrees, effort: Effort) -> Iterator[list[P
     while stack:
         placed = stack.pop()
         if len(placed) == degrees.stages:
+            # `entered` is the bit mask of the clusters used so far, and `unused` lists the others.
             omits_required_cluster = view.search.every_cluster and rules.unused(placed[-1].entered)
             if not omits_required_cluster:
                 yield [state.place for state in placed]
@@ -109,7 +114,8 @@ def _placements(view: View, degrees: Degrees, effort: Effort) -> Iterator[list[P
         for state in next_states:
             effort.spend(15)
 
-            # Later stages can use the clusters not yet entered, and the rest of this stage's.
+            # Later stages can use the clusters not yet entered, and the GPUs that follow this
+            # stage in each cluster where it has a part.
             free_gpus = sum(rules.gpus[cluster] for cluster in rules.unused(state.entered))
             for cluster, first_gpu, replicas in state.place.parts:
                 free_gpus += rules.gpus[cluster] - first_gpu - replicas * state.place.tensor
@@ -120,19 +126,20 @@ def _placements(view: View, degrees: Degrees, effort: Effort) -> Iterator[list[P
 
 def _fastest_partition(pipeline: PlacedPipeline, cutoff: float, effort: Effort) -> Candidate | None:
     """Return the best layer partition of a pipeline if it is below `cutoff`, or else `None`."""
-    # The effort grows with the cost tables, whose shape `[recomputation, cluster, stage]` is that
-    # of the array `handoff`.
-    effort.spend(150 + 20 * pipeline.handoff.size)
+    # The effort grows with the cost tables, which are `[recomputation, cluster, stage]`.
+    cost_table = pipeline.handoff
+    effort.spend(150 + 20 * cost_table.size)
     partitions = partitions_below(pipeline, cutoff)
 
     batch_size = max(_CHUNKS_PER_BATCH // (pipeline.stages * pipeline.chunks), _MIN_BATCH_SIZE)
-    recomputations, clusters, _ = pipeline.handoff.shape
+    recomputations, clusters, _ = cost_table.shape
     best = None
 
     for start in range(0, len(partitions), batch_size):
-        layers = partitions[start : start + batch_size]
+        layers = partitions[start : start + batch_size]  # [partition, stage]
         effort.spend(300 + layers.size * (3 + pipeline.chunks) * recomputations * clusters // 16)
 
+        # `overflow`, the memory above the limit, and the bounds have the partitions as last axis.
         costs = pipeline.stage_costs(layers)
         fits_memory = (costs.overflow <= 0).all(axis=0)
         may_be_faster = path_bounds(pipeline, costs).max(axis=0) * _ROUNDING < cutoff

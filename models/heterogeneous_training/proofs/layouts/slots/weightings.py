@@ -5,6 +5,10 @@ must hold the model's total weight, so several are tried.
 
 A layer's *work* is its forward and backward time for one micro-batch. Its *closing* is its gradient
 synchronisation and optimizer step, once per iteration.
+
+A *slot* is a set of GPUs for one stage. Costs are `[type of slot, cluster, variant, part,
+configuration]`, where a variant is a choice of TP degree and recomputation. The *parts* of the
+model are the kinds of layer, followed from the index `EMBEDDING` on by the embedding and output.
 """
 
 from collections.abc import Iterator
@@ -39,20 +43,25 @@ def layer_weightings(
 ) -> tuple[LayerWeighting, ...]:
     """Return the weightings of the kinds of layer, each with its costs per unit of weight.
 
-    `min_work` is the work of each part on its fastest slot, and `layer_counts` is the number of
-    layers of each kind. With `is_fine`, there are more weightings.
+    `min_work` is the work on the fastest slot, as `[part, configuration]`, and `layer_counts` is
+    the number of layers of each kind. Each configuration has `batches` micro-batches, and `chunks`
+    chunks of layers per stage. With `is_fine`, there are more weightings.
     """
     work = costs.work[LAYER_PARTS]
     closing = costs.closing[LAYER_PARTS]
     total_time = batches * work + closing
     min_layer_work = min_work[:EMBEDDING]
 
-    # These costs only choose the weights, so the mean depth over the positions will do.
+    # A layer needs `resident` bytes, plus `activations` for each micro-batch in flight. `depth`
+    # counts the chunks in flight at each position in the pipeline. Its mean will do here, because
+    # these bytes only choose the weights.
     mean_in_flight = memory.depth.mean(axis=0) / chunks
     typical_bytes = min_over_slots(costs, memory.resident + mean_in_flight * memory.activations)
     min_total_time = min_over_slots(costs, total_time)
     all_weights = _layer_weights(min_layer_work, min_total_time, typical_bytes, is_fine=is_fine)
 
+    # `per_weight` is the least cost / weight over the kinds of layer. `TINY` keeps it positive, so
+    # that it can be a divisor. `excess` is the work beyond that on the fastest slot.
     return tuple(
         LayerWeighting(
             model_weight=(layer_counts * weights).sum(axis=0),
@@ -77,7 +86,8 @@ def _layer_weights(
     if len(work) == 1:
         return
 
-    # Count only the layers that have at least some amount of work.
+    # Count only the layers whose work reaches a threshold. The threshold is the work of the
+    # heaviest kind or, with `is_fine`, of each kind but the lightest in turn.
     sorted_work = np.sort(work, axis=0)
     thresholds = sorted_work[1:] if is_fine else sorted_work[-1:]
     for threshold in thresholds:
