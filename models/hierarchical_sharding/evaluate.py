@@ -1,9 +1,10 @@
 """Evaluator of one sharding plan: step time, memory per device, and violated constraints.
 
-Every plan is evaluated as a list of shares. A `Share` is some layers of one class with their
-sharding. The collective times and the memory of each share come from counting bytes over explicit
-process groups (`evaluation/`). The plan's *schedule*, its micro-batch size and recomputation, adds
-the compute times and the activations.
+Every plan is evaluated as a list of shares. A `Share` is some layers of one class (identical
+layers) with their sharding. A *uniform* plan has the same sharding in all shares, and a *mixed* one
+need not. The collective times and the memory of each share come from counting bytes over explicit
+process groups. The plan's *schedule*, its micro-batch size and recomputation, adds the compute
+times and the activations.
 """
 
 from collections.abc import Sequence
@@ -61,11 +62,14 @@ def evaluate(instance: HierarchicalSharding, plan: ShardingPlan) -> Evaluation:
 
     memory = _memory_terms(view, schedule, costs)
     if view.counts_framework_memory:
-        # The user can choose the allowed framework that adds the least memory.
+        # Each allowed framework that can run the plan adds memory of its own, and the user can
+        # choose the one that adds least. Only the part that the reserve does not cover counts.
         smallest_overhead = min(overheads(view, shares, memory).values(), default=0.0)
         memory["framework"] = beyond_reserve(view, smallest_overhead)
     used = sum(memory.values())
 
+    # The rules for the time that depend on the sharding apply only to uniform plans, so the first
+    # share can stand for all.
     times = time_metrics(view, schedule, costs, shares[0])
     time = times[view.objective_name]
     violations = [*policy_violations(view, shares, costs), *_memory_violations(view, used)]
@@ -121,6 +125,7 @@ def _objectives(view: View, time: float | None, memory: float | None) -> tuple[O
 
 
 def _memory_terms(view: View, schedule: Schedule, costs: PlanCosts) -> dict[str, float]:
+    """Return the bytes per device by kind; `reserve` is set aside for what is not modelled."""
     return {
         **costs.memory,
         "gather_buffer": costs.gather_buffer,
@@ -131,6 +136,7 @@ def _memory_terms(view: View, schedule: Schedule, costs: PlanCosts) -> dict[str,
 
 
 def _memory_violations(view: View, used: float) -> Sequence[Violation]:
+    # `view.memory` is the limit per device, if there is one. `TIE` is a tolerance for rounding.
     if view.memory is None or used <= view.memory * (1 + TIE):
         return ()
     over = Violation(

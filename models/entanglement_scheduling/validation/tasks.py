@@ -13,6 +13,7 @@ from planner.models.entanglement_scheduling.compiled.periods import RATE_SLACK
 from planner.models.entanglement_scheduling.input.topology import Graph
 from planner.models.entanglement_scheduling.input.workload import Task
 
+# The codes of validation errors, each with its meaning, an example and a suggested fix.
 INPUT_ERRORS = {
     "task-rate": (
         "A rigid task requests more than one pair per period.",
@@ -46,7 +47,7 @@ def qubit_names(graph: Graph) -> set[str]:
     for node in graph.nodes:
         for key, kind in (("communication_qubits", "C"), ("storage_qubits", "S")):
             count = getattr(node, key)
-            if count is None:
+            if count is None:  # The node takes the network's default.
                 count = getattr(graph, key)
             qubits |= {f"{node.name}-{kind}{index}" for index in range(count)}
     return qubits
@@ -74,13 +75,16 @@ def _task_rate_issues(task: Task, loc: Loc, slot: float) -> Iterator[Issue]:
     """Yield a rate above one pair per period, which no run of the task could deliver."""
     if task.rate is None:
         return
-    most = 1 / (task.period * Fraction(repr(slot)))
-    if Fraction(task.rate) > most * (1 + RATE_SLACK):
+
+    # The period is in slots. `repr` gives the slot's decimal value, so that 0.01 is exactly 1/100.
+    # `RATE_SLACK` is a relative tolerance for the rounding of the requested rate.
+    max_rate = 1 / (task.period * Fraction(repr(slot)))
+    if Fraction(task.rate) > max_rate * (1 + RATE_SLACK):
         yield Issue(
             code="task-rate",
             loc=(*loc, "rate"),
             message=f"{task.rate:g} pairs per second are more than one per period of "
-            f"{task.period} slots, {float(most):g} Hz",
+            f"{task.period} slots, {float(max_rate):g} Hz",
             fix="Leave the rate out, lower it, or shorten the period.",
         )
 
@@ -88,6 +92,7 @@ def _task_rate_issues(task: Task, loc: Loc, slot: float) -> Iterator[Issue]:
 def _interval_issues(
     task: Task, qubit_loc: Loc, spans: tuple[tuple[int, int], ...]
 ) -> Iterator[Issue]:
+    """Yield the intervals of one qubit that are empty, lie outside the task, or overlap."""
     for index, (begin, end) in enumerate(spans):
         if not 0 <= begin < end <= task.length:
             yield Issue(

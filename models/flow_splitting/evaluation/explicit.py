@@ -4,10 +4,10 @@ Such a plan lists the flow, size, spine and lanes of every subflow. A lane is on
 links between a leaf and a spine, or a plane. On fat-trees and multi-plane fabrics the plan is
 tiered, and also lists a core switch.
 
-A step is evaluated in three stages. Subflows that name an unknown flow, switch or lane are reported
-and dropped. The others are summed into link loads, whose largest load / rate is theta. Lastly, each
-flow must be sent in full, on distinct paths, and split only as `workload.splitting` allows. In
-violation codes, a subflow is called a part.
+A step is a set of concurrent flows. Its subflows that name an unknown flow, switch or lane are
+reported and dropped. The others are summed into link loads, whose largest load / rate is the step's
+time, theta. Lastly, each flow must be sent in full, on distinct paths, and split only as
+`workload.splitting` allows. In violation codes, a subflow is called a part.
 """
 
 from collections.abc import Callable
@@ -50,7 +50,8 @@ def evaluate_explicit(
     source, target = flows.source[subflows.flow], flows.target[subflows.flow]
     loads = subflow_loads(fabric, (source, target), spine, (up_lane, down_lane), size)
 
-    # Sizes are positive, so the subflows need only be searched if a failed link has a load.
+    # `fabric.up` and `fabric.down` are rate[leaf, spine, lane], and 0 for a failed link. Sizes are
+    # positive, so the subflows need only be searched if such a link has a load.
     if loads.up[fabric.up == 0].any():
         subflows.violations += _absent_links(subflows, source, up_lane, fabric.up, labels.uplink)
     if loads.down[fabric.down == 0].any():
@@ -70,6 +71,7 @@ def evaluate_tiered(
     context: EvaluationContext, plan: TieredPlan, step: int, rows: IntArray
 ) -> StepOutcome:
     """Evaluate one step on a fat-tree or a multi-plane fabric, from the given `rows` of a plan."""
+    # `Routes` numbers the candidate paths and the links. `routed` lists the flows that need a path.
     routes = Routes(context.fabric, context.steps[step].flows)
     subflows = _valid_subflows(context, plan, step, rows, routes.flows, routes.routed)
 
@@ -86,14 +88,14 @@ def evaluate_tiered(
     if context.fabric.keeps_lane:  # The planes are separate, so no path changes between them.
         subflows.drop(subflows.up_lane != subflows.down_lane, "path-broken", "down_lane")
     # `Routes` marks a route that a flow cannot take by `NO_PATH` in place of its first link.
-    uplink = routes.links(subflows.flow, remaining_routes())[0]
+    uplink = routes.links(subflows.flow, remaining_routes())[0]  # The links are [tier, subflow].
     subflows.drop(uplink == NO_PATH, "path-broken", "flow")
 
     route = remaining_routes()
     counts = _count_and_check(subflows, routes.flows, routes.routed, route)
 
     load = routes.loads(Routed(subflows.flow, route, subflows.size))
-    times = routes.times(load)
+    times = routes.times(load)  # By link; infinite for a failed link that has a load.
     absent = np.flatnonzero(np.isinf(times))
     subflows.violations += name_each(
         "link-absent", "topology", absent, link_name, load[absent], context.unit
@@ -116,6 +118,7 @@ def _count_and_check(
     """
     context, step, flow = subflows.context, subflows.step, subflows.flow
 
+    # The subflows of each routed flow must add up to its size.
     served = sum_by(flow, subflows.size, len(flows))
     selected = _selection(routed, len(flows))
     subflows.violations += context.service_violations(
@@ -134,7 +137,7 @@ def _count_and_check(
         "part-repeated", "plan.spine", step, np.unique(flow[repeated])
     )
 
-    if context.splitting != "free":
+    if context.splitting != "free":  # Flows must then be split equally, or not at all.
         unequal = unequal_flows(flow, subflows.size, len(flows))
         subflows.violations += context.split_violations(step, np.flatnonzero(is_split), unequal)
     return counts

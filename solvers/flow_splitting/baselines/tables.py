@@ -2,7 +2,8 @@
 
 The tables are imported from the switches, as `topology.forwarding`. `table_paths` follows them over
 the cabling, the physical switches and links, and gives each path as a row of links padded with -1.
-This file converts those paths into a plan for the instance's kind of topology.
+This file converts those paths into a plan for the instance's kind of topology: either a *fabric*
+(`view.fabric`, a leaf-spine or fat-tree) or a *graph* (`view.network`). The other field is `None`.
 """
 
 import numpy as np
@@ -37,7 +38,7 @@ def refuses(instance: FlowSplitting) -> str | None:
 
 
 def solve(instance: FlowSplitting, run: Run) -> Answer:
-    """Return the paths of the tables."""
+    """Return the plan that the tables give, unless some flow has no path in the topology at all."""
     if (unreachable := unreachable_answer(instance)) is not None:
         return unreachable
 
@@ -73,9 +74,9 @@ def _trace_flows(instance: FlowSplitting) -> tuple[FlowPlan, list[float]]:
     if view.is_steady:
         raise CapabilityError("it needs sizes, and these demands are rates")
 
-    # Find the switch of the cabling for each leaf or node. On a fabric, the leaves are the first
-    # switches. On a graph, the arcs are the links of the cabling, in the same order, so the tail of
-    # each arc pairs a node with its switch.
+    # Find the switch of the cabling for each leaf or node. On a fabric, leaf i is switch i. On a
+    # graph, arc k is link k of the cabling, so the node at which the arc starts (its `tail`) is the
+    # switch at which that link starts.
     cabling = compile_cabling(instance.topology)
     switch = np.arange(len(cabling.switches))
     if view.network is not None:
@@ -87,6 +88,8 @@ def _trace_flows(instance: FlowSplitting) -> tuple[FlowPlan, list[float]]:
     link_times = []
     for step in view.steps:
         flows = step.flows
+        # Only the flows that leave their leaf or node need a path. `crosses` lists their indices,
+        # and `crossing` their sources, targets and sizes.
         source, _, size = flows.crossing
         paths = table_paths(cabling, forwarding, switch[source], flows.target_host[flows.crosses])
         link_times.append(link_time(paths, size, cabling.rate))
@@ -118,12 +121,14 @@ def _as_routes(fabric: Fabric, cabling: Cabling, flows: Flows, paths: IntArray) 
             "kind of topology cannot express; describe the fabric as a `graph`"
         )
 
-    # Switches are numbered leaves first, then spines pod by pod, then cores spine by spine.
+    # Switches are numbered leaves first, then spines pod by pod, then cores spine by spine. A route
+    # names its spine within the pod, and its core among those of that spine. `head` is the switch
+    # at which a link ends, and `lane` is the link's position among parallel ones.
     uplink = paths[:, 0]
     downlink = paths[np.arange(len(paths)), hops - 1]
     spine = (cabling.head[uplink] - fabric.leaves) % fabric.spines
     core = np.zeros_like(spine)
-    if fabric.core is not None:
+    if fabric.core is not None:  # Only a fat-tree has core links.
         pods, spines, cores, _ = fabric.core.shape
         core_switch = cabling.head[paths[changes_pod, 1]]  # Where the second link ends.
         core[changes_pod] = (core_switch - fabric.leaves - pods * spines) % cores

@@ -4,6 +4,9 @@ A *standard* plan is a published one, such as ZeRO-2 or HSDP. `EXPORTED` maps th
 which the planner writes configuration files to their display names; a plan that no framework runs
 needs custom code. A secondary copy (hpZ) is a second, more local sharding of the parameters for the
 backward pass. An `Aside` is a detail that the short answer leaves out.
+
+A *uniform* plan gives all layers the same `Sharding`. Each field of a sharding has one factor per
+level of the network, and their product is the number of shards.
 """
 
 import math
@@ -30,8 +33,9 @@ MAX_COMPARED = 5_000_000
 
 def runnable_remark(view: View) -> str:
     """Return a sentence on the fastest plan that any exported framework runs."""
-    optima = {words: framework_optimum(view, name) for name, words in EXPORTED.items()}
-    times = {words: best.time for words, best in optima.items() if not isinstance(best, str)}
+    # A framework without a plan that fits has the reason, a string, in place of its optimum.
+    optima = {label: framework_optimum(view, name) for name, label in EXPORTED.items()}
+    times = {label: best.time for label, best in optima.items() if not isinstance(best, str)}
     if not times:
         return "No supported framework runs a uniform plan that fits."
 
@@ -42,6 +46,7 @@ def runnable_remark(view: View) -> str:
 
 def simpler_remark(instance: HierarchicalSharding, chosen: set[Sharding], time: float) -> str:
     """Return a sentence on the first standard plan that is almost as fast, if there is one."""
+    # `chosen` holds the shardings of the chosen plan, which needs no remark if it is standard.
     if standard_name(instance.view, chosen):
         return ""
 
@@ -59,18 +64,20 @@ def simpler_remark(instance: HierarchicalSharding, chosen: set[Sharding], time: 
 
 def _opening_words(method: str, standard: UniformPlan, chosen: set[Sharding]) -> str:
     """Name a standard plan, and call it simpler unless the chosen plan is of the same kind."""
+    # Without a secondary copy, `secondary` equals `parameters`.
     uses_hpz = any(sharding.secondary != sharding.parameters for sharding in chosen)
     if method == "hpz" and uses_hpz:
         return f"Standard hpZ, {math.prod(standard.sharding.secondary):,}-way, is"
 
     is_hsdp = all(map(_shards_all_states_alike, chosen))
-    if method == "mics" and is_hsdp:
+    if method == "mics" and is_hsdp:  # `mics` is the name of the method for standard HSDP.
         return f"Standard HSDP, {math.prod(standard.sharding.parameters):,}-way, is"
     return f"{STANDARD_NAMES[method]} is simpler and"
 
 
 def _shards_all_states_alike(sharding: Sharding) -> bool:
-    # The secondary copy has the fewest shards, and the optimizer state the most.
+    # The secondary copy has the fewest shards, and the optimizer state the most. If these two are
+    # equal, so are the parameters and gradients between them.
     return sharding.secondary == sharding.optimizer
 
 
@@ -79,10 +86,12 @@ def custom_code_remark(instance: HierarchicalSharding, plan: ShardingPlan) -> st
     view = instance.view
     time = _time_without_margin(instance, plan)
     unrestricted = replace(view, frameworks=("any",))
+    # The comparison is made only among uniform plans, and only if it is quick. `view.mixed` means
+    # that layers may differ in their sharding.
     if view.mixed or uniform_plan_count(unrestricted) > MAX_COMPARED:
         return Aside("`policy.frameworks: [any]` also tries shardings that need custom code.")
 
-    optimum = find_optimum(unrestricted)
+    optimum = find_optimum(unrestricted)  # Its `best` is `None` if no plan fits into memory.
     if optimum is None or optimum.best is None or optimum.time >= time * (1 - TIE):
         return Aside("No sharding is faster, even with custom code.")
     if optimum.time >= time * (1 - NEGLIGIBLE):
