@@ -6,6 +6,7 @@ k workers would. All three metrics are informative only, and need dense linear a
 graphs go without them.
 
 L is the Laplacian of the exchange rates on n nodes, and lambda_2 its second smallest eigenvalue.
+The m edges have the nodes `ends` (m, 2) and the rates `rate` (m,).
 """
 
 import math
@@ -27,7 +28,7 @@ MAX_PLAIN_NODES, MAX_ACCELERATED_NODES, MAX_NEIGHBOURS_NODES = 50, 16, 200
 """Sizes up to which each metric takes well below a second."""
 
 NOISE_DECAY = 0.9
-"""Share of the noise that stays from one step to the next, unless asked otherwise."""
+"""Default share of a worker's noise that remains from one step to the next."""
 
 
 def convergence_metrics(
@@ -94,10 +95,14 @@ def mixing_matrix(
 
 
 def effective_neighbours(matrix: FloatArray, decay: float = NOISE_DECAY) -> float:
-    """Return by how much averaging with W shrinks noise that decays by `decay` per step.
+    """Return the factor by which averaging with the mixing `matrix` W reduces the noise variance.
 
-    (1 / (1 - decay)) / ((1/n) sum_i w_i^2 / (1 - decay w_i^2)) with the eigenvalues w_i of W: 1 for
-    no communication, n for exact averaging (Vogels, Hendrikx, Jaggi 2023, arXiv 2301.02151).
+    Let a share g = `decay` of the noise remain after each step, and let W have the eigenvalues w_i.
+    The result is V_alone / V_gossip (Vogels, Hendrikx, Jaggi 2023, arXiv 2301.02151), where
+
+        V_alone = 1 / (1 - g),    V_gossip = (1 / n) sum_i w_i^2 / (1 - g w_i^2).
+
+    It is 1 without communication, and n for exact averaging.
     """
     square = np.linalg.eigvalsh(matrix) ** 2
     return float(1 / ((1 - decay) * np.mean(square / (1 - decay * square))))

@@ -16,12 +16,11 @@ Minimise the iteration time T subject to
     (2) boundary_out   sum_{k ends at v} x[s,k] = sum_{b leaves v} z[s,b]
         boundary_in    sum_{k begins at v} x[s+1,k] = sum_{b enters v} z[s,b]
 
-and `duration`, `precedence` and `finish`, which `schedule` states for the binaries x and z. With
-interleaving, (2) also joins the last stage to the first.
+and the constraints `duration`, `precedence` and `finish` of `add_schedule`, which time the passes
+and so give T. With interleaving, (2) also joins the last stage to the first.
 
-The program serves per-layer costs, for one configuration. It chooses among stages that the
-`StageGraph` has enumerated and priced before, and all of them fit into memory. A configuration
-fixes the parallelism degrees and the number of stages.
+The parallelism degrees and the number of stages are fixed. The `StageGraph` lists and prices the
+candidates, all of which fit into memory.
 """
 
 from collections import defaultdict
@@ -73,9 +72,12 @@ def stage_assignment_ilp(
     rows, stages = with_warmup(graph, extra_warmup)  # Only the candidates with that warm-up.
     last = len(stages) - 1
     boundaries = list(graph.boundaries[:last])
+    # With interleaving, a micro-batch returns from the last stage to the first for its next chunk.
     if graph.config.interleave > 1:
         boundaries.append(wraparound(graph, stages))
 
+    # A table of boundaries has one entry per boundary in each column: its transfer time `busy`, and
+    # the nodes `source` and `target` that it leaves and enters.
     picks = [
         _binaries(problem, f"pick_{stage}", len(indices)) for stage, indices in enumerate(rows)
     ]
@@ -109,7 +111,8 @@ def _nodes(
     before: Candidates, after: Candidates, *, is_wraparound: bool
 ) -> tuple[IntArray, IntArray]:
     """Return the nodes at which the candidates before a boundary end, and those after it begin."""
-    # `state` numbers the placements, and `label` packs a placement and a layer into one integer.
+    # Each candidate has the number `state` of its placement, and the layers from `start` to `end`.
+    # `label` packs a placement and a layer into the number of a node.
     if is_wraparound:  # From the last stage to the first, only the placements must match.
         return before.state, after.state
     return label(before.state, before.end), label(after.state, after.start)
@@ -128,7 +131,11 @@ def _boundary(
     join_nodes: IntArray,
     joins: list[Any],
 ) -> None:
-    """(2) Flow is conserved at each node on one side of a boundary."""
+    """(2) Flow is conserved at each node on one side of a boundary.
+
+    `picks` are the binaries x and `joins` the binaries z. `pick_nodes` and `join_nodes` give the
+    node of each on this side.
+    """
     balance = defaultdict(list)
     for node, pick in zip(pick_nodes, picks, strict=True):
         balance[node].append(pick)

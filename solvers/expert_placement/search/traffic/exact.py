@@ -10,7 +10,8 @@ matching.
 In `viterbi`, a *state* is a partition of a layer's experts over the GPUs, and the optimum is a
 shortest path through one state per layer. States that differ only by a permutation of
 interchangeable GPUs form an *orbit*. They are reached at the same cost, so that cost is computed
-only for one *representative* of each orbit.
+only for one *representative* of each orbit. `relabelled` finally renames interchangeable GPUs, so
+that the fewest experts move from the current placement.
 """
 
 import functools
@@ -44,18 +45,20 @@ MIN_BLOCK_ROWS = 16
 def assignment(view: View, run: Run) -> Answer:
     """Match each layer's experts to the next layer's so that the most tokens stay on their GPU."""
     # `transitions` [L - 1, G, G] counts the tokens from each expert to each one of the next layer.
-    gpu_level, _ = levels(view)
+    gpu_level, _ = levels(view)  # The GPUs and the nodes, as two levels at which tokens can stay.
     transitions = gpu_level.padded(view.profile.transitions)  # Dummy experts fill empty GPUs.
-    gpu_of = np.tile(np.arange(view.gpus), (view.layers, 1))
+    gpu_of = np.tile(np.arange(view.gpus), (view.layers, 1))  # [L, expert]
 
     windows = []
     for layer, counts in enumerate(transitions):
         if run.stopping():
             break
+        # Each expert's successor in the next layer joins it on its GPU.
         successor = linear_assignment(-counts)
         gpu_of[layer + 1, successor] = gpu_of[layer]
 
-        # The duals of the matching prove it optimal for this window of two layers.
+        # The duals of the matching prove it optimal for this *window* of two layers, and
+        # `chain_bound` combines the windows into a lower bound on the objective.
         is_matched = np.eye(view.gpus, dtype=bool)[successor]
         windows.append(Window(layers=2, prices=column_duals(counts, is_matched)))
 
@@ -86,6 +89,7 @@ def viterbi(view: View, run: Run) -> Answer:
             break
         cost_by_state = path_cost[layer, states.orbit]
         blocks = states.transition_costs(layer, targets=states.representatives)
+        # A block is [representative in the next layer, state of this layer].
         cheapest = [(block + cost_by_state).min(axis=1) for block in blocks]
         path_cost[layer + 1] += np.concatenate(cheapest)
     is_complete = not run.stopping()
@@ -135,7 +139,9 @@ class PartitionStates:
         view = self.view
         holds = self.holds[self.representatives]
 
-        gpu_loads = holds @ view.profile.loads[layer]
+        # `load_cap` is the limit on the tokens of a GPU of speed 1, and `allowed` [L, G, E] says
+        # which GPU may hold which expert.
+        gpu_loads = holds @ view.profile.loads[layer]  # [orbits, G]
         is_infeasible = (gpu_loads > view.load_cap[layer] * view.speed).any(axis=1)
         if view.allowed is not None:
             breaks_pin = (holds > 0) & ~view.allowed[layer]
@@ -154,7 +160,7 @@ class PartitionStates:
         """
         view = self.view
         holds = self.holds
-        counts = view.profile.transitions[layer]
+        counts = view.profile.transitions[layer]  # Tokens by [expert, expert of the next layer].
         block_costs = _affinity_costs if view.fields.objective == "affinity" else _max_link_costs
         block_rows = max(MIN_BLOCK_ROWS, BLOCK_ENTRIES // len(holds))
 
@@ -166,6 +172,7 @@ class PartitionStates:
         """Return [L]: the busiest GPU's load relative to the load cap, in a layer's best state."""
         view = self.view
         loads = view.profile.loads / np.maximum(view.load_cap, 1e-300)[:, None]
+        # The utilisation is [orbits, G, L].
         utilisation = self.holds[self.representatives] @ loads.T / view.speed[:, None]
         return np.asarray(utilisation.max(axis=1).min(axis=0))
 
@@ -174,7 +181,8 @@ def _affinity_costs(view: View, holds: FloatArray, received: FloatArray) -> Floa
     """Return [targets, states]: the tokens between two layers, weighted by their distance.
 
     `holds` [states, G, E] describes the earlier layer. `received` [targets, G, E] counts the tokens
-    that each GPU of the later layer receives from each expert of the earlier one.
+    that each GPU of the later layer receives from each expert of the earlier one. `view.distance`
+    [G, G] is the cost of sending one token between two GPUs.
     """
     # [targets, G, E]: the cost of an expert's outgoing tokens if it is on a given GPU. A state's
     # cost sums the entries for which its `holds` is 1.
@@ -220,10 +228,10 @@ def _fan_out_costs(view: View, layer: int, holds: FloatArray) -> FloatArray:
 
 def all_states(view: View) -> PartitionStates:
     """Return the states of an instance that is small enough to enumerate them."""
-    experts = labelled_partitions(view.gpus, view.slots)
+    experts = labelled_partitions(view.gpus, view.slots)  # [states, G, c]
 
-    # Write each GPU's experts as a bit mask. Sorting the masks of interchangeable GPUs then gives
-    # all states of an orbit the same row.
+    # Write each GPU's experts as a bit mask. Sorting the masks within each class of interchangeable
+    # GPUs then gives all states of an orbit the same row.
     masks = (1 << experts).sum(axis=2)
     for gpus in view.gpu_classes:
         masks[:, gpus] = np.sort(masks[:, gpus], axis=1)

@@ -1,4 +1,4 @@
-"""Construction of the relaxation behind the period bound: pipeline stages assigned to GPU slots.
+"""The relaxation behind a lower bound on the iteration time: pipeline stages assigned to GPU slots.
 
 The bound refutes an iteration time by showing that the stages cannot hold all layers in that time.
 The pipeline has m micro-batches, and v chunks (virtual stages) per stage.
@@ -66,11 +66,12 @@ def build_relaxation(
     families
         The table of parallelism degrees to which `configs.family` refers.
     configs
-        The configurations.
+        The configurations, each of which is a family with a number of stages and of chunks.
     inputs
         The best-case costs of these configurations.
     middle_positions
-        The most positions between the first and the last stage, such as `COARSE` or `FINE`.
+        The most positions between the first and the last stage. More give a tighter but slower
+        bound, and `COARSE` is the number for a quick one.
     """
     view = best_case.view
     degrees = families.take(configs.family)
@@ -86,8 +87,8 @@ def build_relaxation(
     positions = group_stages(stages, middle_positions)
     costs = BestCaseCosts._make(values[cost_rows] for values in inputs.costs)
 
-    # A stage waits for its transfers only if sends block. Their times are known only between
-    # stages of equal size.
+    # A stage waits for its transfers only if sends block. The bound counts that wait only without
+    # interleaving, and only between stages of equal size, for which the times are known.
     blocks_sends = (chunks == 1) & view.blocks_sends(interleave=1) & (not sizes_differ)
     slot_transfers = transfers_by_slot(inputs.boundaries, slots, positions)[:slot_types]
     transfers = np.where(blocks_sends, slot_transfers[:, :, None], 0)  # Equal for all variants.
@@ -98,12 +99,13 @@ def build_relaxation(
     # The *load* of a stage is its time per micro-batch: its *work* (the forward and the backward
     # pass), handoffs and transfers. Once per iteration it also *closes*, by its gradient
     # synchronisation and optimizer step. These are the two times of a stage without layers.
+    # `end_costs` charges the embedding to the first position, and the output layer to the last.
     fixed_load = end_costs(costs.work, positions) + handoffs + transfers
     fixed_closing = end_costs(costs.closing, positions) + costs.sync_latency[:, :, :, None]
 
     # The times and the memory that layers add.
-    layer_counts = np.bincount(view.prices.kinds)[:, None]
-    min_work = min_over_slots(costs, costs.work)
+    layer_counts = np.bincount(view.prices.kinds)[:, None]  # The model's layers of each kind.
+    min_work = min_over_slots(costs, costs.work)  # [part, configuration]
     memory = stage_memory(costs, positions, configs, batches)
     weightings = layer_weightings(
         costs, memory, min_work, layer_counts, batches, chunks, is_fine=middle_positions > COARSE
@@ -117,12 +119,18 @@ def build_relaxation(
     all_transfers = round_trip_transfers(best_case, inputs.boundaries, stages, blocks_sends)
     min_round_trip = all_layers_work + embedding_and_output_work + (all_handoffs + all_transfers)
 
-    # The delays that the order of the passes imposes.
+    # The order of the passes imposes delays. With the round trip R and the largest load q, plain
+    # 1F1B takes at least `path.round_trips` R + `path.periods` q. The shares are the least
+    # fractions of the time that the forward and the backward pass take.
     forward_share, backward_share = min_pass_shares(costs)
-    path = critical_path(batches, stages + view.search.extra_warmup, forward_share)
+    max_in_flight = stages + view.search.extra_warmup
+    path = critical_path(batches, max_in_flight, forward_share)
+
+    # A stage cannot start until the stages before it have run their first chunks (the *lead*).
     first_chunks = first_chunk_bound(costs, layer_counts, chunks)
 
-    # The link out of a cluster with edge slots carries m v transfers, one after the other.
+    # A stage in an *edge* slot must send to another cluster. The link out of its cluster carries
+    # m v transfers one after the other, and each occupies it for `outer_busy` seconds.
     crossing_time = np.where(slots[EDGE] > 0, batches * chunks * inputs.boundaries.outer_busy, 0)
 
     relaxation = Relaxation(
@@ -171,5 +179,6 @@ def _can_bound_crossings(best_case: BestCaseModel, *, sizes_differ: bool) -> boo
     if not best_case.view.training.shared_nics or sizes_differ:
         return False
 
-    # Stages whose replicas are spread over the nodes can all send over NVLink.
+    # With `covers_spread`, the bound must also hold for stages whose replicas go round-robin to the
+    # nodes. Such stages can all send over NVLink.
     return not best_case.covers_spread
