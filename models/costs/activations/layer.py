@@ -106,7 +106,7 @@ def _with_adapter_inputs(setting: Setting, widths: Widths, whole: Kept, input_by
     has_own_copies = layout.uses_autocast or bool(adapter.dropout)
     copies = Counter(input_names if has_own_copies else set(input_names))
 
-    # The attention core, softmax(Q K^T) V, saves its output itself, so sharing that output costs nothing.
+    # The attention core, softmax(Q K^T) V, saves its output itself, so sharing it costs nothing.
     further_core_outputs = copies["core"] if has_own_copies else 0
 
     # The output of the activation function is kept only if an adapter reads it.

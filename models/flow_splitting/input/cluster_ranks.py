@@ -118,8 +118,7 @@ def _asks_for_single_copy(collective: Mapping[str, Any], given: Mapping[str, Any
     # Files of schema version 1 keep their old default, so that their stored results still match.
     default_algorithm = "direct" if is_version_1(given) else nccl_algorithm(operation)
     algorithm = collective.get("algorithm") or default_algorithm
-    is_ring_or_tree = algorithm in ONCE_PER_NIC
-    return "stride" in collective and is_ring_or_tree
+    return "stride" in collective and algorithm in ONCE_PER_NIC  # These are rings and trees.
 
 
 def share_a_server(ranks: Iterable[object], fabric: JobFabric) -> bool:

@@ -67,8 +67,8 @@ def _enumerate_contents(
     content_count = mix_counts[chunk_sizes].prod(axis=2).sum()
 
     approximation = None
-    has_unequal_layers = mix_counts.max() > 1
-    if content_count > max_contents and has_unequal_layers:
+    # With only one mix of each size, the mean layer would not reduce the number of contents.
+    if content_count > max_contents and mix_counts.max() > 1:
         # The last row of the prefix sums counts the layers of each kind in the whole model.
         mean_layer = pipeline.kind_prefix_sums[-1:] / pipeline.view.layers
         mixes = [size * mean_layer for size in range(len(mixes))]

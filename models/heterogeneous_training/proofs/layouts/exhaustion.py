@@ -87,7 +87,7 @@ def fastest_plan(
 def _cost_signature(pipeline: PlacedPipeline) -> bytes:
     """Return a key that is equal for pipelines with the same costs."""
     # A transfer occupies its link for `busy` seconds, and arrives after a further `delay`.
-    # `part_costs` prices each part of the model on each stage, and `depths` counts chunks in flight.
+    # `part_costs` prices each part of the model on each stage, and `depths` is chunks in flight.
     transfers = pipeline.busy, pipeline.delay
     arrays = pipeline.part_costs, pipeline.memory_limit, *transfers, pipeline.depths
     return b"".join(array.tobytes() for array in arrays)
