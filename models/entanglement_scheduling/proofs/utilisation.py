@@ -49,7 +49,8 @@ def value_grid(values: FloatArray) -> Fraction | None:
 def round_down(bound: float, values: FloatArray) -> float:
     """Round an upper bound down to a multiple of the gcd of the objective's coefficients.
 
-    The bound is unchanged if that grid is too fine to matter. Conversion to float rounds up.
+    A plan's objective is a sum of the coefficients `values`, so it lies on that grid. The bound is
+    unchanged if the grid is too fine to matter. Conversion to float rounds up.
     """
     grid = value_grid(values)
     if grid is None:  # There is no non-zero value, so every plan is worth zero.
@@ -64,26 +65,26 @@ def round_down(bound: float, values: FloatArray) -> float:
 
 @dataclass(frozen=True, slots=True)
 class Alternatives:
-    """The a usable alternatives of all demands, and their s segments, as one table.
+    """The usable alternatives of all demands, A in number, and their S segments, as one table.
 
     A segment is an interval in which an alternative holds one qubit of a pool.
     """
 
     demand: IntArray
-    """(a,): the demand of each alternative, ascending."""
+    """(A,): the demand of each alternative, ascending."""
     index: IntArray
-    """(a,): index among the alternatives of the demand."""
+    """(A,): index among the alternatives of the demand."""
     value: FloatArray
-    """(a,): objective coefficient."""
+    """(A,): objective coefficient."""
     pools: IntArray
-    """(s,): pool of each segment."""
+    """(S,): pool of each segment."""
     share: FloatArray
-    """(s,): fraction of the time for which a segment holds its qubit."""
+    """(S,): fraction of the time for which a segment holds its qubit."""
     owner: IntArray
-    """(s,): alternative of each segment."""
+    """(S,): alternative of each segment."""
 
     def cost(self, duals: FloatArray) -> FloatArray:
-        """Return the dual cost of each alternative's pool usage, (a,)."""
+        """Return the dual cost sum_q y_q busy_jaq / p_j of each alternative, (A,)."""
         by_segment = self.share * duals[self.pools]
         return np.bincount(self.owner, by_segment, minlength=len(self.demand)).astype(np.float64)
 
@@ -96,7 +97,8 @@ def alternatives_of(view: View) -> Alternatives:
     shapes = [view.shapes[j][index] for j, index in usable]
     demand = np.array([j for j, _ in usable], dtype=np.int64)
 
-    # List the segments of all shapes. `empty` lets the concatenation work without any shape.
+    # An alternative's shape has the arrays `pool`, `begin` and `end`, with one entry per segment.
+    # `empty` lets the concatenation work without any shape.
     empty = np.zeros(0, dtype=np.int64)
     owner = np.repeat(np.arange(len(usable)), [len(shape.pool) for shape in shapes])
     pools = np.concatenate([empty, *(shape.pool for shape in shapes)])
@@ -114,9 +116,9 @@ def alternatives_of(view: View) -> Alternatives:
 
 def capacity_value(view: View, duals: FloatArray) -> FloatArray:
     """Return y_q C_q for each pool, (P,), under the best allocation of a qubit budget."""
-    # A budget lets the plan distribute `spare` qubits over the communication pools, which have the
-    # even indices. `view.capacity` counts all of them in each such pool. The bound must hold for
-    # every distribution, and sum_q y_q C_q is greatest if all go to the pool of the largest dual.
+    # A budget lets the plan distribute `spare` qubits over the communication pools; that of node v
+    # is pool 2v. `view.capacity` includes all spare qubits in each of these pools. The bound must
+    # hold for every distribution, and sum_q y_q C_q is greatest if all go to the largest dual.
     capacity = view.capacity.copy()
     capacity[COMMUNICATION_POOLS] -= view.network.spare
     capacity[2 * np.argmax(duals[COMMUNICATION_POOLS])] += view.network.spare
@@ -166,7 +168,7 @@ def dual_bound(
     if conflict_duals is None:
         conflict_duals = np.zeros(0)
 
-    # The reduced value g_j; it stays -inf for a demand without alternatives.
+    # `gain` is the reduced value g_j. It stays -inf for a demand without alternatives.
     cost = table.cost(duals)
     gain = np.full(len(view.demands), -np.inf)
     np.maximum.at(gain, table.demand, table.value - cost)
@@ -188,7 +190,8 @@ def dual_bound(
     )
 
     # The rounding error of a sum grows with the size of its terms and the number of operations.
-    # Adding one margin for both keeps the computed bound above the exact one.
+    # Adding one margin for both keeps the computed bound above the exact one. The count has one
+    # operation per term and per segment, and a constant allowance for the rest.
     magnitude = float(np.abs(terms).sum() + np.abs(table.value).sum() + cost.sum())
     rounding_margin = upper(magnitude, len(terms) + len(table.owner) + 16) - magnitude
     return round_down(float(terms.sum()) + rounding_margin, table.value)

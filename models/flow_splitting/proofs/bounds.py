@@ -2,10 +2,12 @@
 
 - Degree: no NIC, leaf or pair of leaves can exceed the total rate of its links.
 - Counting: in time T, a link of rate c carries at most floor(T c / D) unsplittable flows of size D.
-- Metric: for any link lengths, the time is at least the sum of size * distance over the flows,
-  divided by the sum of rate * length over the links.
+- Metric: give each link e of rate c_e a length l_e, and let d_f be the length of the shortest path
+  of flow f, whose size is D_f. Then T >= sum_f D_f d_f / sum_e c_e l_e.
 
-This module combines them for a view and a step. All bounds are rounded down.
+A step is a set of concurrent flows, and its NIC time is the time that the busiest NIC needs. The
+topology is either a Clos fabric (`view.fabric`) or a general graph (`view.network`); the other of
+the two is `None`. All bounds are rounded down.
 """
 
 from planner.models.base.arrays import FloatArray, IntArray
@@ -49,12 +51,13 @@ def counting_bound(view: View, step: Step) -> float:
     # `group_time` and `pair_time` take the bound so far, and return one that is at least as high.
     seen: set[GroupKey] = set()
     for groups in groups_by_tier(view, step):
-        for group, _ in groups:
-            key = group.key
+        for group, _occurrences in groups:
+            key = group.key  # Groups with the same key give the same bound.
             if key not in seen:
                 seen.add(key)
                 time = group_time(group, time)
 
+    # `Flows` lists the flows one by one, as opposed to an implicit all-to-all.
     if view.network is not None and isinstance(step.traffic, Flows):
         return max(time, widest_time(view.network, step.traffic))
     return time if view.fabric is None else pair_time(view.fabric, step.traffic, time)
@@ -70,7 +73,10 @@ def metric_bound(
 ) -> float:
     """Return the larger of the NIC time and the metric bound; see `fabric_metric`.
 
-    `up` and `down` hold the non-negative length[leaf class, spine class] of uplinks and downlinks.
+    Links share a length if their leaves have the same leaf_class[leaf], and their spines the same
+    spine_class[spine]. `up` and `down` hold the non-negative length[leaf class, spine class] of
+    uplinks and downlinks.
+
     Raises `ValueError` on graphs, and if no working link has a positive length.
     """
     if view.fabric is None:
@@ -84,8 +90,11 @@ def metric_bound(
 def arc_metric_bound(view: View, step: Step, length: FloatArray) -> float:
     """Return the larger of the NIC time and the metric bound of length[arc]; see `arc_metric`.
 
-    On a fat-tree, on planes or on a fabric with pins, the arcs are the links of `Routes`. Raises
-    `ValueError` on any other fabric, and if every length is zero.
+    Besides graphs, this serves the fabrics that need a length for every link (`has_route_lengths`):
+    those with core switches, with parallel planes, or with flows whose path the user has pinned.
+    Their arcs are the links as `Routes` numbers them.
+
+    Raises `ValueError` on any other fabric, and if every length is zero.
     """
     whole = view.splitting == "whole"
     if view.fabric is not None and view.has_route_lengths:
@@ -104,6 +113,6 @@ def best_simple_proof(view: View, step: Step) -> DegreeProof | CountingProof:
     """Return the strongest proof that needs neither search nor lengths, the simpler if equal."""
     degree = degree_bound(view, step)
     counting = counting_bound(view, step) if view.splitting == "whole" else degree
-    if counting > degree * (1 + COMBINATORIAL):
+    if counting > degree * (1 + COMBINATORIAL):  # The gain must exceed this relative tolerance.
         return CountingProof(value=counting)
     return DegreeProof(value=degree)

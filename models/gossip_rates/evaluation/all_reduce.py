@@ -16,19 +16,22 @@ from planner.models.gossip_rates.instance import GossipRates
 def all_reduce_times(instance: GossipRates) -> dict[str, float]:
     """Return the metrics `ring_all_reduce` and `tree_all_reduce`, in seconds.
 
-    Both are left out without a message size, for edge selection, or if some pair has no edge. An
-    all-reduce that would use a forbidden edge is left out too.
+    Both are left out without a message size, if the plan selects a limited number of edges, or if
+    some pair has no edge. An all-reduce is also left out if it would use a forbidden edge, which is
+    one whose maximum rate is zero.
     """
     view = instance.view
     size = instance.message_size
     n = view.nodes
-    if size is None or view.max_edges is not None or view.edges < n * (n - 1) // 2:
+    selects_edges = view.max_edges is not None
+    if size is None or selects_edges or view.edges < n * (n - 1) // 2:
         return {}
 
-    # Each edge is limited by the slower NIC of its two ends. In a ring a NIC sends and receives at
-    # once, which halves its rate under half duplex. A link carries both directions only if there
-    # are just two workers.
+    # Each edge is limited by the slower NIC of its two workers, which are `view.ends[edge]`.
     nic_rate = by_worker(instance.topology, "nic_rate", NO_LIMIT)[view.ends].min(axis=1)
+
+    # In a ring a NIC sends and receives at once, which halves its rate under half duplex. The same
+    # goes for a link only if the ring uses it in both directions, as a ring of two workers does.
     nic_sharing = 2 if instance.duplex == "half" else 1
     link_sharing = nic_sharing if n == 2 else 1
     ring_bandwidth = np.minimum(view.bandwidth / link_sharing, nic_rate / nic_sharing)
@@ -44,9 +47,9 @@ def all_reduce_times(instance: GossipRates) -> dict[str, float]:
     # A forbidden edge takes longer than any all-reduce that avoids it, since that has at most
     # 2 (n - 1) steps.
     too_long = 4 * n * float(max(chunk_time.max(), message_time.max()))
-    i, j = view.ends[~view.usable].T
-    chunk_time[i, j] = chunk_time[j, i] = too_long
-    message_time[i, j] = message_time[j, i] = too_long
+    a, b = view.ends[~view.usable].T  # The two workers of each forbidden edge.
+    chunk_time[a, b] = chunk_time[b, a] = too_long
+    message_time[a, b] = message_time[b, a] = too_long
 
     ring = _ring_order(chunk_time)
     slowest_hop = float(chunk_time[ring, np.roll(ring, -1)].max())

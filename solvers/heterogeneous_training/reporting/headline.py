@@ -33,8 +33,13 @@ from planner.solvers.heterogeneous_training.reporting.remarks import (
 
 
 def headline(instance: HeterogeneousTraining, plan: AnyPlan, outcome: Outcome) -> Headline:
-    """Return the headline of a plan on scattered devices, of a layer graph, or on clusters."""
+    """Return the headline of a plan of any kind.
+
+    A `GridPlan` places single devices that are scattered over regions, and a `GraphPlan` divides a
+    graph of layers into stages. Only a `PipelinePlan`, which runs on GPU clusters, gets details.
+    """
     if isinstance(plan, GridPlan):
+        # `plan.regions[stage][replica]` names the region of each device.
         regions = counted(len({name for stage in plan.regions for name in stage}), "region")
         degrees = f"PP {len(plan.regions)} and DP {len(plan.regions[0])}"
         return Headline(decision=f"Train with {degrees} across {regions}", plan_note="predicted")
@@ -52,6 +57,7 @@ def headline(instance: HeterogeneousTraining, plan: AnyPlan, outcome: Outcome) -
         "network": socket_detail(iteration),
     }
 
+    # `is_too_large` says that there are no baselines because of the size of the job.
     baselines, is_too_large = baselines_for(instance, plan, outcome)
     remarks = [
         weak_bound_remark(plan, outcome),
@@ -61,15 +67,19 @@ def headline(instance: HeterogeneousTraining, plan: AnyPlan, outcome: Outcome) -
     if not (baselines or is_too_large):
         remarks.append(no_baseline_remark(instance, plan))
 
+    # The notes say where the step time comes from, and for which plans the bound holds.
+    is_measured = outcome.metrics.get("time_source") == "measured"
+    bounds_only_contiguous_placements = outcome.bound_scope == SCOPE
+    has_fixed_degrees = instance.search.is_pinned
     return Headline(
         decision=decision_sentence(instance, plan),
         baselines=baselines,
         is_too_large=is_too_large,
         failures={"memory-over-limit": "does not fit in memory"},
         remark=" ".join(filter(None, remarks)),
-        plan_note="measured" if outcome.metrics.get("time_source") == "measured" else "",
-        scope_note="if each stage takes adjacent GPUs" if outcome.bound_scope == SCOPE else "",
-        bound_note="at these degrees" if instance.search.is_pinned else "",
+        plan_note="measured" if is_measured else "",
+        scope_note="if each stage takes adjacent GPUs" if bounds_only_contiguous_placements else "",
+        bound_note="at these degrees" if has_fixed_degrees else "",
         details=[(label, text) for label, text in details.items() if text],
         exports=[instance.launch_format],
     )
@@ -80,6 +90,7 @@ def figures(instance: HeterogeneousTraining, plan: AnyPlan, outcome: Outcome) ->
     if not isinstance(plan, PipelinePlan):
         return None
 
+    # A job that Hugging Face's Trainer runs is described by its settings, any other by its degrees.
     degrees = ", ".join(degree_terms(plan)).removeprefix("TP 1, ").removeprefix("PP 1, ")
     short_decision = trainer_settings(instance.view.training, plan) or degrees
     tokens = outcome.metrics.get("tokens_per_second")

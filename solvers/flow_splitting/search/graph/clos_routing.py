@@ -1,8 +1,9 @@
 """Greedy shortest-path routing in a Clos network, repaired by ejection chains.
 
 A target time gives each arc the capacity rate * time. An item is a flow between two switches or,
-on request, all flows of such a pair. Paths are rows of `Clos.table`, which lists the arcs of every
-shortest path. No LP is solved:
+on request, all flows of such a pair. Paths are rows of `Clos.table`, which is arc[path, hop] for
+all shortest paths. Short paths are padded with -1, which indexes a last, dummy arc of infinite
+capacity. No LP is solved:
 
 1. Items are routed largest first, each on its least utilised shortest path.
 2. Items leave overloaded arcs and may displace others in turn, which pushes an overload along an
@@ -47,7 +48,7 @@ class ClosRouting:
         self._rng = run.rng("clos routing")
         self._items = ClosItems(clos, time, by_pair=by_pair)
         self._path = self._items.first_path.copy()
-        """The current path of each item."""
+        """The current path of each item. Its candidates are consecutive rows from `first_path`."""
         self._fixed_items: set[int] = set()
         self._load = np.zeros(len(self._items.capacity))
 
@@ -64,7 +65,8 @@ class ClosRouting:
         """Return the plan with one path per flow, even if it misses the target time."""
         flows = self._clos.flows
         paths = self._clos.paths(self.path_of_flow)
-        return self._clos.plan(flows.crosses, flows.size[flows.crosses], paths)
+        between_switches = flows.crosses  # The numbers of the flows that need a path.
+        return self._clos.plan(between_switches, flows.size[between_switches], paths)
 
     def split(self, *, is_equal: bool) -> ExplicitPathsPlan | None:
         """Return a plan within the time, in which flows on overloaded arcs are split.
@@ -78,9 +80,9 @@ class ClosRouting:
 
         plan = split_excess(self._items, self._path, self._load, self._run, is_equal=is_equal)
         if not is_equal:
-            return plan  # If free splitting fails, an LP takes over.
+            return plan
 
-        # Equal splitting is retried from other placements.
+        # Equal splitting is retried from other placements, which the repair's random ties give.
         for _ in range(RETRIES):
             if plan is not None:
                 break
@@ -106,9 +108,9 @@ class ClosRouting:
         throughput = self._uplink_capacities()
         hop_count = (table[self._items.first_path] >= 0).sum(axis=1)
         for item in np.flatnonzero(hop_count == HOPS_WITHIN_POD).tolist():
-            candidates = self._items.candidates(item)
+            candidates = self._items.candidates(item)  # Arc[candidate, hop].
             size = self._items.size[item]
-            middle_switch = self._clos.network.head[candidates[:, 0]]
+            middle_switch = self._clos.network.head[candidates[:, 0]]  # Where the first arc ends.
             fits = (self._load[candidates] + size <= self._items.capacity[candidates]).all(axis=1)
 
             # Take the switch that is furthest below the highest throughput, if the item brings it
@@ -133,16 +135,17 @@ class ClosRouting:
         return sum_by(network.tail[uplinks], self._items.capacity[uplinks], network.nodes)
 
     def _place_greedily(self) -> None:
-        """Place the items that are not fixed, largest first; after a stop, on their first paths."""
+        """Place the items that are not fixed, largest first, each on its least utilised path.
+
+        Once the run has to stop, the remaining items stay on their first paths.
+        """
         for item in np.argsort(-self._items.size, kind="stable").tolist():
             if item in self._fixed_items:
                 continue
 
             if self._run.stopping() is None:
-                candidates = self._items.candidates(item)
-                load_with_item = (
-                    self._load[candidates] + self._items.size[item]
-                )  # By [candidate, hop].
+                candidates = self._items.candidates(item)  # Arc[candidate, hop].
+                load_with_item = self._load[candidates] + self._items.size[item]
                 utilisation = load_with_item / self._items.capacity[candidates]
 
                 # The busiest arc decides, and the sum breaks the ties of a common bottleneck.
@@ -216,7 +219,7 @@ class ClosRouting:
 
     def _move(self, item: int, overloaded_arc: int, weight: FloatArray) -> list[int]:
         """Put an item on the path with the least weighted overload, and return that path's arcs."""
-        candidates = self._items.candidates(item)
+        candidates = self._items.candidates(item)  # Arc[candidate, hop].
         size = self._items.size[item]
         load = self._load
         load[self._clos.table[self._path[item]]] -= size
