@@ -31,24 +31,26 @@ REASONS = {
     ),
     "load-cap-too-low": ("No packing of a layer meets the load cap.", "`peak_to_average: 1.01`"),
 }
+"""For each code of a `Reason`, its meaning and an example of an input that causes it."""
 
 
 def shortage(view: View) -> Reason | None:
     """Return why slots, memory, pins or moves rule out every placement, if counting shows it."""
     reason = _slot_shortage(view) or _memory_shortage(view) or pin_shortage(view)
-    if reason is None and view.counts_moves:
+    if reason is None and view.counts_moves:  # Moves have a price or a limit.
         return _move_shortage(view)
     return reason
 
 
 def _slot_shortage(view: View) -> Reason | None:
     """Return a reason if a layer has fewer slots than experts."""
-    if view.width >= view.experts:
+    layer_slots = view.width  # The slots of all working GPUs, whose number is `view.gpus`.
+    if layer_slots >= view.experts:
         return None
 
     topology = view.fields.topology
     needed_slots = math.ceil(view.experts / view.gpus)
-    message = f"{view.width} slots cannot hold {view.experts} experts; "
+    message = f"{layer_slots} slots cannot hold {view.experts} experts; "
     message += f"this needs {slots_setting(view, topology.gpus, needed_slots)}"
     field = "topology.failed_gpus" if topology.failed_gpus else "limits.slots_per_gpu"
     return Reason(
@@ -58,9 +60,10 @@ def _slot_shortage(view: View) -> Reason | None:
 
 def _memory_shortage(view: View) -> Reason | None:
     """Return a reason if some GPU must hold more experts, over all layers, than it may."""
-    capacity, field = view.capacity
+    capacity, field = view.capacity  # The most experts on a GPU, and the input field that says so.
 
-    # Empty slots take memory too, except under the objective `distance`.
+    # A GPU has `view.slots` in each layer, and even empty ones take memory. Under the objective
+    # `distance` only the experts count, and the fullest GPU holds at least the mean number.
     needed = view.layers * view.slots
     if view.fields.objective == "distance":
         needed = math.ceil(view.layers * view.experts / view.gpus)
@@ -78,7 +81,8 @@ def _memory_shortage(view: View) -> Reason | None:
 def _move_shortage(view: View) -> Reason | None:
     """Return a reason if the moves that every placement needs exceed a limit on moves."""
     limits = view.fields.limits
-    total, per_gpu = needed_moves(view)  # Each has an entry per layer.
+    # Lower bounds by layer on the moves to all GPUs together, and on the most moves to one GPU.
+    total, per_gpu = needed_moves(view)
 
     if limits.moves is not None and total.sum() > limits.moves:
         field = "limits.moves"
@@ -100,15 +104,17 @@ def _move_shortage(view: View) -> Reason | None:
 
 def overload(view: View, layer: int) -> Reason | None:
     """Return why a layer cannot keep the load cap, if that can be shown."""
-    cap = float(view.load_cap[layer])
-    loads = view.profile.loads[layer]
+    # The cap and the peak are in tokens per unit of a GPU's relative speed.
+    cap = float(view.load_cap[layer])  # It is infinite if the user sets none.
+    loads = view.profile.loads[layer]  # The tokens of each expert.
     if math.isinf(cap):
         return None
 
     min_peak = _peak_lower_bound(view, layer)
     if min_peak > cap:
-        # Round the ratio up to four decimals, but not on account of floating-point error.
-        ratio = math.ceil(min_peak * view.speed.sum() / loads.sum() * 1e4 - 1e-6) / 1e4
+        peak_to_average = min_peak * view.speed.sum() / loads.sum()
+        # Round up to four decimals, but not on account of floating-point error.
+        ratio = math.ceil(peak_to_average * 1e4 - 1e-6) / 1e4
         message = f"its busiest GPU receives at least about {ratio:g} times the mean; raise the cap"
     elif can_pack(view, layer, cap) is False:  # `None` would mean that the search gave up.
         message = "every packing has a GPU above the cap; `objective: load` finds the minimum peak"
@@ -125,16 +131,18 @@ def overload(view: View, layer: int) -> Reason | None:
 
 def _peak_lower_bound(view: View, layer: int) -> float:
     """Return a lower bound on the load of a layer's busiest GPU; it is exact for a small layer."""
+    # The estimated work is infinite where the enumeration is too large or does not apply.
     can_enumerate = math.isfinite(partitions.work(view))
     if not can_enumerate:
         # The factor covers the rounding error of the counting bound.
         return float(peak_bounds(view)[layer] * (1 - 1e-13))
 
-    assignments = partitions.all_assignments(view)
+    assignments = partitions.all_assignments(view)  # GPU[assignment, expert].
     assignments = assignments[partitions.satisfy_pins(view, assignments, layer)]
     return float(partitions.peak_loads(view, assignments, layer).min())
 
 
 def _pin_remark(view: View) -> str:
     """Return the end of a message, which says that the proof assumes the pins, if any."""
-    return "" if view.allowed is None else " (with the experts placed as `pin` requires)"
+    has_pins = view.allowed is not None
+    return " (with the experts placed as `pin` requires)" if has_pins else ""

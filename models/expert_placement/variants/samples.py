@@ -28,7 +28,7 @@ def draw(rng: np.random.Generator) -> dict[str, Any]:
 
     # Each of 12 tokens goes to its 2 experts of lowest score, which favours the low expert ids.
     scores = rng.random((12, layers, experts)) * np.arange(1, experts + 1)
-    trace = scores.argsort(axis=2)[:, :, :2]
+    trace = scores.argsort(axis=2)[:, :, :2]  # [tokens, layers, 2]
 
     topology: dict[str, Any] = {"gpus": gpus}
     if rng.random() < OPTION_PROBABILITY:
@@ -45,13 +45,14 @@ def draw(rng: np.random.Generator) -> dict[str, Any]:
     elif objective != "distance" and rng.random() < OPTION_PROBABILITY:
         limits["peak_to_average"] = 1.3
 
-    # `split` is how an expert's tokens are divided among its replicas. `by_rank` is supported only
-    # if the replicas are on distinct GPUs.
+    # `split` is how an expert's tokens are divided among its replicas. With `by_rank`, each sending
+    # GPU uses one fixed replica; this is supported only if the replicas are on distinct GPUs.
     splits = ["even", "nearest"]
     if limits.get("distinct_gpus"):
         splits.append("by_rank")
     split = str(rng.choice(splits))
 
+    # A pin ties an expert to a GPU, in all layers or in one.
     pin = {}
     if rng.random() < OPTION_PROBABILITY:
         pin = {f"expert_{experts - 1}": "gpu_0", "layer_0_expert_0": f"gpu_{rng.integers(gpus)}"}
@@ -111,10 +112,12 @@ def synthetic_trace(
     primary = rng.choice(experts, tokens, p=popularity[0])
     for layer in range(layers):
         if layer > 0:
-            # Sinkhorn scaling: columns are scaled to this layer's popularities, and rows to sum 1.
+            # Sinkhorn scaling alternates two steps. Columns are scaled so that the share of tokens
+            # that arrives at each expert is its popularity. Rows are scaled to sum to 1.
             transition = np.exp(vectors[layer - 1] @ vectors[layer].T)  # [from expert, to expert]
             for _ in range(SINKHORN_ITERATIONS):
-                transition *= popularity[layer] / (popularity[layer - 1] @ transition)
+                arriving_share = popularity[layer - 1] @ transition
+                transition *= popularity[layer] / arriving_share
                 transition /= transition.sum(axis=1, keepdims=True)
 
             # Inverse transform sampling: count the cumulative probabilities below a uniform draw.
@@ -123,6 +126,7 @@ def synthetic_trace(
         trace[:, layer, 0] = primary
 
         if top_k > 1:
+            # The logits are [primary expert, further expert]; popularity is that of the latter.
             logits = np.log(popularity[layer]) + vectors[layer] @ vectors[layer].T
             np.fill_diagonal(logits, -np.inf)  # The primary expert is not drawn again.
 

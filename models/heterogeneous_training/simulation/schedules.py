@@ -27,6 +27,7 @@ class Boundary(NamedTuple):
     delay: float
     """Further seconds until the data arrives."""
     fabric: str
+    """The name of the network that carries the transfer; the simulations do not read it."""
 
 
 def _pass_order(
@@ -48,7 +49,8 @@ def _pass_order(
                 forwards.append((forward_chunk, batch, True))
                 backwards.append((backward_chunk, batch, False))
 
-    # A warm-up of forward passes, then both kinds in alternation, then the cool-down.
+    # A warm-up of `depth` forward passes, then both kinds in alternation, then the cool-down of the
+    # last `depth` backward passes.
     depth = stages[index].depth
     order = forwards[:depth]
     for backward_and_forward in zip(backwards, forwards[depth:], strict=False):
@@ -80,23 +82,27 @@ def overlapping_time(
         while remaining[index] and remaining[index][-1] in input_arrival:
             pass_id = remaining[index].pop()
             chunk, batch, is_forward = pass_id
+            turn = chunk // stage_count
             if is_forward:
-                seconds = stage.forward[chunk // stage_count]
+                seconds = stage.forward[turn]
                 next_chunk = chunk + 1
                 link_free = forward_link_free
             else:
-                seconds = stage.backward[chunk // stage_count]
+                seconds = stage.backward[turn]
                 next_chunk = chunk - 1
                 link_free = backward_link_free
 
             start = max(clock[index], input_arrival.pop(pass_id))
             end = clock[index] = start + seconds
 
+            # The result is `sent` once the link is free, and is at the next chunk at `arrival`.
+            # Without a transfer, both times are the end of the pass.
             sent = arrival = end
             if next_chunk > last_chunk:
                 # The micro-batch has reached the loss, and turns back without a transfer.
                 input_arrival[last_chunk, batch, False] = arrival
             elif next_chunk >= 0:
+                # Boundary c lies between the chunks c and c + 1.
                 busy, delay, _ = boundaries[chunk if is_forward else next_chunk]
                 sent = max(end, link_free[index])
                 link_free[index] = sent + busy
@@ -118,6 +124,8 @@ def blocking_time(
     As in Megatron-LM, a stage exchanges data with its two neighbours alternately. In step k it
     runs the forward pass of micro-batch k, sends the result to the next stage while it receives
     the gradient of an earlier micro-batch, and runs the backward pass of that one.
+
+    Each stage has a single chunk, so the chunk's number is the stage's index, and its turn is 0.
     """
     stage_count = len(stages)
     clock = [0.0] * stage_count
@@ -147,18 +155,25 @@ def blocking_time(
                     next_passes[-1] = next_passes[-1]._replace(sent=sent, arrival=clock[index])
 
             if has_forward:
-                stage.passes.append(Pass(index, step, True, start, end, sent, clock[index]))
+                arrival = clock[index]
+                stage.passes.append(Pass(index, step, True, start, end, sent, arrival))
 
             if has_backward:
                 start = clock[index]
                 end = clock[index] = start + stage.backward[0]
-                stage.passes.append(Pass(index, backward_batch, False, start, end, end, end))
+                # `sent` and `arrival` are placeholders until the previous stage takes the gradient.
+                stage.passes.append(
+                    Pass(index, backward_batch, False, start, end, sent=end, arrival=end)
+                )
 
     return _end_of_iteration(stages, clock)
 
 
 def _end_of_iteration(stages: Sequence[StageCosts], pass_ends: list[float]) -> float:
-    """Return when the last optimizer step ends, given when each stage ends its passes."""
+    """Return when the last optimizer step ends, given when each stage ends its passes.
+
+    A stage then needs `sync` seconds to synchronise gradients, and `update` for the optimizer.
+    """
     return max(
         end + stage.sync + stage.update for end, stage in zip(pass_ends, stages, strict=True)
     )

@@ -4,8 +4,11 @@ A swap-only protocol generates one entangled pair on each of the h links of a re
 then swaps at all repeaters at once. A *layout* fixes everything about it but the durations of the
 generations. `layouts` lists V of them, by combining a few choices of each kind.
 
-The quality of a pair is measured by its Werner parameter (4 F - 1) / 3, for the fidelity F. A swap
-multiplies the parameters of its inputs.
+The durations d are fitted later, by minimising the sum of d / w over the links, for the layout's
+*weights* w. A link with a higher weight thus gets a longer generation.
+
+The quality of a pair is measured by its Werner parameter, `parameter(F)` = (4 F - 1) / 3 for the
+fidelity F. A swap multiplies the parameters of its inputs.
 """
 
 import itertools
@@ -18,7 +21,7 @@ from planner.models.base.arrays import BoolArray, FloatArray, IntArray
 from planner.models.entanglement_scheduling.protocols.chain import Chain
 from planner.models.entanglement_scheduling.protocols.physics import ROUNDING, parameter
 
-# Tuning values. Stored bounds are verified against the protocols that they give.
+# These tuning values determine the protocols, against which stored bounds are verified.
 LATE_WEIGHTS = (1.0, 0.5, 0.2, 0.05)
 """Weights w that are tried for the links that run last. A lower weight shortens these links, so
 the pairs of the earlier links wait less."""
@@ -40,7 +43,7 @@ class Target(NamedTuple):
 
     @property
     def werner(self) -> float:
-        """The lowest Werner parameter that the evaluator surely accepts."""
+        """The Werner parameter to reach; it uses half of the evaluator's tolerance `ROUNDING`."""
         return parameter(self.fidelity - ROUNDING / 2)
 
 
@@ -67,6 +70,7 @@ class Layouts(NamedTuple):
 @lru_cache(maxsize=2048)
 def layouts(chain: Chain, target: Target) -> Layouts:
     """Return the distinct combinations of link order, weights, storage and settings."""
+    # The highest rate of each link, over the settings `chain.settings[link]` that it offers.
     rate = np.array([max(setting.rate for setting in settings) for settings in chain.settings])
 
     distinct: dict[object, tuple[object, ...]] = {}
@@ -105,8 +109,9 @@ def _upgraded_settings(chain: Chain, weight: FloatArray, target: Target) -> list
         if np.prod([parameter(setting.fidelity) for setting in chosen]) >= target.werner:
             sufficient.append(indices)
 
-        # Rank the upgrades by their cost per gain. The links' Werner parameters multiply, so the
-        # gain is proportional to the relative rise of this link's parameter.
+        # Rank the upgrades by their cost per gain. The cost is the added time over the weight. The
+        # links' Werner parameters W multiply, so the gain is the relative rise (W' - W) / W' of
+        # this link's parameter, up to the constant factor 4 / 3.
         cost_per_gain = {}
         for link, old in enumerate(chosen):
             for new in chain.settings[link]:
@@ -142,7 +147,7 @@ def _generation_orders(chain: Chain) -> list[BoolArray]:
     link = np.arange(chain.hops)[:, None]
 
     # A repeater with storage may generate its two links one after the other. It has to if it has
-    # only one communication qubit.
+    # only one communication qubit. `chain.storage` and `chain.communication` count qubits by node.
     may_be_sequential = np.array(chain.storage) > 0
     must_be_sequential = may_be_sequential & (np.array(chain.communication) == 1)
 
@@ -163,9 +168,11 @@ def _storage_choices(chain: Chain, precedes: BoolArray, rate: FloatArray) -> lis
     """
     node, is_repeater = _link_ends(chain)
     storage = np.array(chain.storage)
-    has_storage_for_all = storage[node] >= np.where(is_repeater, 2, 1)
+    links_at_node = np.where(is_repeater, 2, 1)
+    has_storage_for_all = storage[node] >= links_at_node  # (h, 2)
 
-    # A repeater's only storage qubit goes to its early link if it has one, or else to its slower.
+    # If a repeater has just one storage qubit, a link that goes first there claims it. Otherwise
+    # the slower of its two links gets it.
     unclaimed_storage = storage - sum_at_nodes(precedes)  # (h + 1,)
     is_unclaimed = unclaimed_storage[node] > 0
     can_store = has_storage_for_all | (is_unclaimed & _is_slower_than_neighbour(rate))

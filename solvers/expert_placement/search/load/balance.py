@@ -3,7 +3,7 @@
 A placement [L, G, c] holds the expert in each of c slots of G GPUs in L layers. An expert in
 several slots has several replicas, which share its load. Both methods minimise the *peak*, the
 highest load of a GPU divided by its speed, summed over the layers. If `view.sums_steps`, there is
-one peak for each step of the recording. The stages are:
+one peak for each recorded step of the serving engine. The stages are:
 
 1. `quick_placement`: the greedy replication and packing of DeepSeek's EPLB, then a few swaps.
 2. `improve_placement`, only in `balance`: other assignments of expert groups to nodes, and iterated
@@ -52,7 +52,8 @@ RESTART_WORK = 20
 SEARCH_TIME_SHARE = 0.85
 """Share of a time limit for the search that precedes `finish_answer`."""
 SEARCH_TIME_SHARE_WITH_MOVES = 0.3
-"""The same if moves count, since `finish_answer` then has a search of its own."""
+"""The same if moves have a price or a limit (`view.counts_moves`), since `finish_answer` then has a
+search of its own."""
 TOTAL_LOAD_TIME_SHARE = 0.3
 """Share of the search time for balancing the total loads, if each step has its own peak."""
 TOTAL_LOAD_DIVISOR = 5
@@ -60,17 +61,21 @@ TOTAL_LOAD_DIVISOR = 5
 RULE_GAP = 1e-4
 """Relative gap at which a large layer stops under a *replica rule*, where iterations are slow.
 
-Such a rule is a serving engine's way to choose among replicas, and makes their shares unequal.
+Such a rule (`view.planning_rule`) is a serving engine's way to choose among replicas, and makes
+their shares unequal.
 """
 LARGE_LAYER_SLOTS = 32
 """Slots of a layer above which `RULE_GAP` applies."""
 REGROUPING_DIVISOR = 12
-"""Each of these packings gets the iterations divided by this."""
+"""The search on each other assignment of groups to nodes gets the iterations divided by this."""
 
 
 @method
 def quick(view: View, run: Run) -> Answer:
-    """Return EPLB's placement after a few swaps, or with several steps after a short descent."""
+    """Return EPLB's placement after a few swaps, and a short descent if each step has a peak.
+
+    `QUICK` is the effort of a descent that gives up after a few GPUs without improvement.
+    """
     placed = quick_placement(view, run)
     if view.sums_steps and not view.counts_moves:
         placed = minimise_step_load(view, [placed], run, depth=QUICK)
@@ -82,7 +87,7 @@ def quick(view: View, run: Run) -> Answer:
 @method
 def solve(view: View, run: Run) -> Answer:
     """Return the placement of `quick`, improved by local search. This is the method `balance`."""
-    iterations = int(ITERATIONS * effort(run))
+    iterations = int(ITERATIONS * effort(run))  # The user's option `effort` is 1 by default.
     proof, _ = peak_certificate(view, run)
     wants_steady = _steady_option(view, run)
     search_run = run.part(SEARCH_TIME_SHARE_WITH_MOVES if view.counts_moves else SEARCH_TIME_SHARE)
@@ -135,6 +140,7 @@ def _short_descent_suffices(view: View, run: Run) -> bool:
     if wants_more_effort:
         return False
 
+    # `view.groups` counts the groups of experts that must each stay on one node; it may be 0.
     has_side_constraints = view.groups or view.counts_moves or view.planning_rule
     if has_side_constraints:
         return False
@@ -145,16 +151,19 @@ def _short_descent_suffices(view: View, run: Run) -> bool:
 
 def _restarts(view: View, iterations: int) -> int:
     """Return how often a descent restarts: small layers have poor local optima, and are cheap."""
-    slots = view.layers * view.width
+    slots = view.layers * view.width  # `width` is the G c slots of one layer.
     return min(iterations // ITERATIONS_PER_RESTART, RESTART_WORK * iterations // slots)
 
 
 def _steady_option(view: View, run: Run) -> bool:
-    """Return the option `steady`, or its default; raises `InputError`."""
+    """Return whether to trade some of the objective for lower peaks in the single steps.
+
+    That is the option `steady`. Raises `InputError` if it is set but does not apply.
+    """
     wanted = bool_option(run, "steady")
     if view.fields.objective == "step_load":
         return False  # The objective itself asks for steady loads.
-    if wanted is None:
+    if wanted is None:  # The user has not set it.
         has_held_out_tokens = view.evaluation is not None
         return view.can_steady and has_held_out_tokens
 
@@ -168,7 +177,7 @@ def _steady_option(view: View, run: Run) -> bool:
 
 
 def counting_certificate(view: View) -> PeakCertificate:
-    """Return the certificate of the counting bound, which needs no enumeration."""
+    """Return the certificate of a lower bound on the peaks that needs no enumeration."""
     return PeakCertificate(bound=load_bound(view, layer_bounds(view)))
 
 
@@ -198,12 +207,15 @@ def _search_total_loads(view: View, initial: IntArray, iterations: int, run: Run
     has_usual_effort = iterations <= ITERATIONS
     if view.planning_rule and has_usual_effort and view.width > LARGE_LAYER_SLOTS:
         gap = max(gap, RULE_GAP)
-    target = peak_bounds(view) * (1 + gap)
+    target = peak_bounds(view) * (1 + gap)  # [L]
 
     placed = initial.copy()
     if view.groups:
         reassign_groups(view, placed, target, iterations // REGROUPING_DIVISOR, run)
 
+    # Each layer is an independent packing problem, and with groups so is each of its nodes. `local`
+    # is the placement by problem, and its improvements are written back into `placed`.
     subproblems, local = Subproblems.of(view, np.arange(view.layers), placed)
-    subproblems.keep_if_better(subproblems.improve(local, target, iterations, run), placed)
+    improved = subproblems.improve(local, target, iterations, run)
+    subproblems.keep_if_better(improved, placed)
     return placed
