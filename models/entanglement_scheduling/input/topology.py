@@ -1,4 +1,10 @@
-"""Input schema of the topology: an explicit graph, or a named network of arXiv 2111.13124."""
+"""Input schema of a quantum network: an explicit graph, or a named network of arXiv 2111.13124.
+
+Links generate entangled pairs, which the planner assigns to demands in one of two ways. A timetable
+says when each protocol runs. A standing reservation gives a demand its qubits for the whole time.
+
+The markers `WHOLE`, `SHARE` and `NUMBER` say that a value is an integer, a fraction or any number.
+"""
 
 from typing import Annotated, Literal
 
@@ -26,7 +32,8 @@ class Capability(Record):
     rate: Frequency
     """Mean pairs per second."""
     bright: Annotated[float, Field(gt=0, lt=1), SHARE] | None = None
-    """Bright-state population of single-click generation, which distillation by `epl` needs."""
+    """Bright-state population with which the link runs single-click generation. It is needed for
+    distillation by the protocol `epl` (extreme photon loss)."""
 
 
 class Node(Record):
@@ -42,7 +49,10 @@ class Node(Record):
 
 
 class QuantumLink(Record):
-    """A fibre between two nodes; `fidelity` and `rate` on it stand for one capability."""
+    """A fibre between two nodes.
+
+    If it has one capability, `fidelity` and `rate` may be written directly on the link.
+    """
 
     a: NodeName
     """One of its nodes."""
@@ -51,14 +61,17 @@ class QuantumLink(Record):
     length: FibreLength | None = None
     """`topology.length` if not given."""
     delay: Annotated[Duration, Field(le=1e3)] | None = None
-    """One-way delay of classical messages. On a route with this link, swaps and distillations take
-    at least three of them. By default reservations assume the fibre's delay, and a timetable
-    assumes that `hardware.swap` includes the messages."""
+    """One-way delay of a classical message. On a route with this link, each swap and distillation
+    takes at least three times this delay. If it is not given, a standing reservation uses the time
+    that light takes through the fibre, and a timetable assumes that the duration `hardware.swap`
+    includes the messages."""
     speedup: tuple[Speedup, Speedup] | None = None
-    """Factors on the link's rates for a standing reservation that is requested from the side of
-    `a`, and from that of `b`. In SeQUeNCe, one direction saves a message in every attempt."""
+    """Two factors on the link's rates under a standing reservation. The first applies if the route
+    crosses the link from `a` to `b`, and the second if from `b` to `a`. They model the simulator
+    SeQUeNCe, in which one direction saves a message in every attempt."""
     capabilities: Annotated[tuple[Capability, ...], Field(min_length=1)] | None = None
-    """Operating points of this link; defaults to `hardware.capabilities`, else the link model."""
+    """Operating points of this link. The default is `hardware.capabilities` or, without those, what
+    the hardware's link model gives."""
 
 
 class _Defaults(Record):
@@ -101,12 +114,13 @@ class Generated(_Defaults):
 
     def graph(self) -> Graph:
         """Return the network with its nodes and links written out."""
-        ends, pairs = _FAMILIES[self.kind](self.size)
+        end_nodes, pairs = _FAMILIES[self.kind](self.size)
         names = [str(node) for node in range(1 + max(max(pair) for pair in pairs))]
-        # Quantities are in base units already, which validation would refuse.
+        # `model_construct` skips validation, which would refuse a length that has already been
+        # converted to a plain number of metres.
         return Graph.model_construct(
             kind="graph",
-            nodes=tuple(Node(name=name, end_node=int(name) in ends) for name in names),
+            nodes=tuple(Node(name=name, end_node=int(name) in end_nodes) for name in names),
             links=tuple(QuantumLink(a=names[a], b=names[b]) for a, b in pairs),
             **{key: getattr(self, key) for key in _Defaults.model_fields},
         )

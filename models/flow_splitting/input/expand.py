@@ -7,6 +7,9 @@ domains, the `ranks` of a collective, and `gpus_per_nic`. Each NIC (port) of a n
 `given` is the user's file before validation, so its values may have any type. The results are
 collected in an `Expansion`. Its `fields` are defaults, which the user's own values override. Its
 `rewritten` sections replace what the user wrote.
+
+Files of schema version 1 get fewer fields, because a new field would change the digest by which
+their stored results identify the instance.
 """
 
 from collections.abc import Mapping
@@ -46,8 +49,11 @@ def expand(
         return expansion
     _require_routable_nics(cluster)
 
-    # The answer lists the links' payload rate among its assumptions, so it needs no note here.
+    # `topology_of` adds the topology to the expansion. In its result, `servers` maps each of the
+    # job's nodes to its NICs; it is empty on a graph without hosts.
     fabric = topology_of(expansion, cluster, given, notes_rate=False)
+
+    # A pool is a set of equal machines, with a number of `nodes` and perhaps their names, `hosts`.
     expansion.notes += [
         f"`{pool.name}` has `nodes: {pool.nodes}`; remove that to use all of its `hosts`."
         for pool in cluster.pools
@@ -80,6 +86,8 @@ def _require_routable_nics(cluster: Cluster) -> None:
     """Raise `ExpansionError` if the job has NICs on a network that chooses its own paths."""
     for pool in cluster.selected:
         for nic in pool.nics:
+            # Paths can be planned for the protocols that NCCL has built in: InfiniBand, RoCE and
+            # TCP. `nccl_network` is `None` for any other.
             if not nic.count or nic.nccl_network:
                 continue
             message = f"the network chooses the paths of `{nic.protocol}` NICs on `{nic.fabric}`"
@@ -91,7 +99,7 @@ def _add_gpus_per_nic(
     expansion: Expansion, cluster: Cluster, fabric: JobFabric, given: Mapping[str, Any]
 ) -> None:
     """Make every GPU a rank where nodes have more or fewer NICs than GPUs."""
-    nics = usual_ports(fabric.servers)
+    nics = usual_ports(fabric.servers)  # Per node; if nodes differ, the prevailing number.
     gpus_per_nic = max(pool.gpus_per_node for pool in working_pools(cluster)) / nics
     if gpus_per_nic == 1 or given_at(given, "workload.gpus_per_nic"):
         return
@@ -126,6 +134,7 @@ def _add_scale_up(
     if rails is not None:
         return
 
+    # A file of version 1 gets the servers only if its traffic depends on them.
     if is_version_1(given) and not _servers_matter(topology, fabric, given):
         return
 
@@ -174,11 +183,12 @@ def _may_run_per_nic(collective: object, fabric: JobFabric) -> bool:
         return bool(collective["per_nic"])
 
     nics_per_server = max(map(len, fabric.servers.values()))
-    stride = collective.get("stride")
+    stride = collective.get("stride")  # The distance between the hosts of consecutive ranks.
     if isinstance(stride, int):
-        if collective.get("algorithm") in ONCE_PER_NIC:
+        is_ring_or_tree = collective.get("algorithm") in ONCE_PER_NIC
+        if is_ring_or_tree:
             return False  # Writing a `stride` asks for a single ring or tree.
-        return stride < nics_per_server
+        return stride < nics_per_server  # Consecutive ranks may then share a server.
 
     ranks = collective.get("ranks")
     if isinstance(ranks, list | tuple):

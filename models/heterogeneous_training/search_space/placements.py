@@ -1,7 +1,8 @@
 """Enumeration of contiguous stage placements: the GPUs that each pipeline stage may take next.
 
-A stage consists of `data` replicas with `tensor` GPUs each. Its `Place` has one `Part`, a range of
-consecutive GPUs, for each cluster that it uses. A stage with several parts is *mixed*.
+A stage consists of `data` replicas with `tensor` GPUs each. Its `Place` has one range of GPUs,
+`Part(cluster, first GPU, replicas)`, for each cluster that it uses. A stage with several parts is
+*mixed*, which is allowed only if `view.may_mix`.
 
 In a contiguous placement, the pipeline visits the clusters in any order, each at most once. A stage
 does one of the following:
@@ -14,8 +15,6 @@ does one of the following:
 *Striped* placements count as contiguous too. All their stages have the same mix of clusters, so
 each data-parallel pipeline stays in one cluster. All clusters but one hold as many pipelines as
 fit.
-
-The functions at the end test properties of a given placement.
 """
 
 from collections.abc import Iterator, Sequence
@@ -86,13 +85,14 @@ class Placements:
 
         for tensor in self.tensors:
             # A TP group starts at a multiple of its size.
-            next_gpu = -(-previous_end // tensor) * tensor
+            next_gpu = -(-previous_end // tensor) * tensor  # Rounded up.
             stage_gpus = self.data * tensor
 
             # The whole stage stays in the current cluster.
             starts = [next_gpu]
             offset_in_node = next_gpu % node_gpus
-            if stage_gpus <= node_gpus < offset_in_node + stage_gpus:
+            straddles_needlessly = stage_gpus <= node_gpus < offset_in_node + stage_gpus
+            if straddles_needlessly:
                 starts.append(next_gpu - offset_in_node + node_gpus)
             for start in starts:
                 if start + stage_gpus <= self.gpus[cluster]:
@@ -111,7 +111,7 @@ class Placements:
 
     def unused(self, entered: int) -> list[int]:
         """Return the allowed clusters that are not in the bit mask `entered`."""
-        clusters = self.order or self.view.alive
+        clusters = self.order or self.view.alive  # `alive` lists the clusters that have nodes.
         return [cluster for cluster in clusters if not entered >> cluster & 1]
 
     def _enter_clusters(
@@ -199,7 +199,7 @@ def has_consecutive_ranks(view: View, places: Sequence[Place]) -> bool:
             for node, _ in groupby(view.network.nodes(place, part)):
                 visited_nodes.append((part.cluster, node))
 
-    # `groupby` merges consecutive visits, so a node remains twice only if the ranks return to it.
+    # `groupby` merges consecutive visits, so a node is left twice only if the ranks return to it.
     return len(list(groupby(visited_nodes))) == len(set(visited_nodes))
 
 
@@ -234,6 +234,8 @@ def has_nic_bound_links(given: Fields) -> bool:
     That needs a cluster whose nodes reach another cluster more slowly than each other, and a trunk
     (the link between the two clusters) that the NICs of one node do not saturate.
     """
+    # Spread ranks leave a node and return to it, which `consecutive_ranks` forbids. Nor are stages
+    # spread without `training` settings, or if Hugging Face's Trainer runs the job.
     if given.training is None or given.training.uses_trainer or given.search.consecutive_ranks:
         return False
 
@@ -241,17 +243,19 @@ def has_nic_bound_links(given: Fields) -> bool:
     if len(with_nodes) < 2:
         return False
     if mixes_vendors([given.clusters[index].gpu.name for index in with_nodes]):
-        return False  # Only FlagScale joins vendors, and its export cannot spread stages.
+        # Only the framework FlagScale joins vendors, and its launch files cannot spread stages.
+        return False
 
     # Calibration constants do not affect the NICs, so the defaults will do.
     network = Network(given, [Calibration()] * len(given.clusters))
     for source, target in permutations(with_nodes, 2):
+        # A hop is the path between two nodes, or `None` if no fabric joins them.
         inside = network.hop((source,))
         across = network.hop((source, target))
         if inside is None or across is None or given.clusters[source].nodes == 1:
             continue
 
-        source_node_rate, _ = across.cards
+        source_node_rate, _ = across.cards  # The rate of all NICs of a node, at either end.
         if source_node_rate < min(inside.rate, across.trunk):
             return True
     return False

@@ -6,7 +6,8 @@ with the same shard counts need the same memory, so only the fastest of them can
 
 `level_dp` finds that plan's communication time, for one number of micro-batches and one `keep`
 setting (whether gathered parameters stay in memory for the backward pass). This module adds the
-memory and compute of each schedule. A variant is a schedule with a `keep` setting.
+memory and compute of each *schedule*, which is a choice of micro-batches and recomputation. A
+*variant* is the index of a schedule with a `keep` setting.
 """
 
 import functools
@@ -31,7 +32,11 @@ from planner.solvers.hierarchical_sharding.common.level_dp import LevelDP
 
 
 class LevelSpace:
-    """The fastest plan for each tuple of shard counts; used like a `PlanSpace`."""
+    """The fastest plan for each tuple of shard counts.
+
+    `front` returns the Pareto-optimal ones as `Points`: columns of memory and time, and two indices
+    from which `plans` recovers the plans themselves.
+    """
 
     def __init__(self, view: View) -> None:
         self.view = view
@@ -45,22 +50,25 @@ class LevelSpace:
         for keep in sorted({variant.keep for variant in self.variants}):
             for microbatches in microbatch_counts:
                 program = LevelDP(self.view, microbatches=microbatches, keep=keep)
-                time = _min_communication(program, stop)
-                if time is None:
+                communication = _min_communication(program, stop)
+                if communication is None:
                     return None
-                front = self._merge(front, program, time)
+                front = self._merge(front, program, communication)
         return front
 
-    def _merge(self, front: Points, program: LevelDP, time: FloatArray) -> Points:
-        """Merge a program's communication times into the front, under each matching schedule."""
+    def _merge(self, front: Points, program: LevelDP, communication: FloatArray) -> Points:
+        """Merge a program's plans into the front, under each matching schedule.
+
+        `communication` has the seconds of each row of `program.shard_counts`, which is (rows, 4).
+        """
         view = self.view
         keep = program.keep
         p, q, g, o = program.shard_counts.T.astype(np.float64)
         memory = state_bytes(view, (p, q, g, o), keep) + buffer_bytes(view, (p, q, g, o), keep)
-        time = time + optimizer_seconds(view, o)
+        time = communication + optimizer_seconds(view, o)
 
-        # Sharded parameters (p > 1) need a `keep` setting that the policy allows. Replicated ones
-        # are never gathered, so they are listed only with `keep` off, whatever the policy says.
+        # Sharded parameters (p > 1) need a `keep` setting that the user allows (`view.keeps`).
+        # Replicated ones are never gathered, so they are always listed with `keep` off, and only so.
         allowed = np.where(p > 1, keep in view.keeps, not keep)
 
         for index, variant in enumerate(self.variants):
@@ -69,8 +77,9 @@ class LevelSpace:
                 continue
 
             compute = 0.0
-            if view.minimises_step_time:
+            if view.minimises_step_time:  # Otherwise the objective is communication alone.
                 compute = program.microbatches * (schedule.forward + schedule.backward)
+            # `view.reserve` is the memory that is set aside for whatever is not modelled.
             used = memory + schedule.activations + view.reserve
             points = Points(
                 memory=used,
@@ -101,20 +110,27 @@ class LevelSpace:
                 best_time = time
                 best_tables = tables
                 best_bits = bits
-        degrees = program.backtrack(best_tables, row, best_bits)  # Shape (levels, states).
 
-        # `PlanFamily.sharding` builds the record, and chooses its fastest bit widths itself. It
-        # reads a batch of plans, in which each state's degrees are an index into `vectors`. So
-        # p, q, g and o are here such indices, as arrays of length 1.
+        # The shards of p, q, g and o at each level of the cluster, shape (levels, 4).
+        degrees = program.backtrack(best_tables, row, best_bits)
+
+        # A batch of plans stores each column of `degrees` as its index among all such `vectors`.
+        # This batch has a single plan, so each index is an array of length 1.
         vectors = vectors_of(program.fanout)
-        p, q, g, o = vectors.indices(degrees.T)[:, None]
+        p_index, q_index, g_index, o_index = vectors.indices(degrees.T)[:, None]
         family = PlanFamily(self.view)
-        sharding = family.sharding(batch_of(vectors, p, q, g, o), row=0, keep=variant.keep)
+        batch = batch_of(vectors, p_index, q_index, g_index, o_index)
+
+        # `sharding` builds the plan's record, and chooses its fastest bit widths itself.
+        sharding = family.sharding(batch, row=0, keep=variant.keep)
         return UniformPlan(sharding=sharding, schedule=variant.schedule)
 
 
 def _min_communication(program: LevelDP, stop: Callable[[], bool]) -> FloatArray | None:
-    """Return the least communication time over all bit widths, by tuple of shard counts."""
+    """Return the least communication time by tuple of shard counts; `None` if `stop` interrupts.
+
+    The minimum is over the allowed bit widths to which the collectives quantise their data.
+    """
     times = []
     for bits in bit_choices(program.view):
         tables = program.solve(bits, stop)

@@ -1,4 +1,12 @@
-"""Validation of pods, planes and rails."""
+"""Validation of pods, planes and rails.
+
+A *pod* is a group of leaves and spines in a fat-tree, and core switches join the pods. *Planes* are
+parallel copies of a fabric, with one port of every NIC in each; `joined` planes share their spines.
+With *rails*, the k-th NIC of every server is cabled to a leaf of rail k. A fabric's `planes` and
+`rails` are `None` if it has none.
+
+Each check yields an `Issue` per error. A `Loc` is the path of the field within `topology`.
+"""
 
 from collections.abc import Iterator
 
@@ -8,9 +16,9 @@ from planner.models.topologies.fabrics.validation.links import Loc
 from planner.models.topologies.naming import unknown_node
 
 MOST_ROUTES = 16_384
-"""Paths between two hosts of a fat-tree or of planes."""
+"""Limit on the paths between two hosts of a fat-tree or of planes."""
 MOST_PLANE_LEAVES = 16_384
-"""Leaves of all planes together; a matrix over them takes 2 GiB."""
+"""Limit on the leaves of all planes together; a matrix over them takes 2 GiB."""
 
 
 def check_tiers(fabric: LeafSpine) -> Iterator[Issue]:
@@ -55,7 +63,7 @@ def _check_rails(fabric: LeafSpine) -> Iterator[Issue]:
     if fabric.hosts_per_leaf is None and fabric.hosts is None:
         fix = "Give `hosts_per_leaf` or `hosts`."
         yield _issue("missing-key", ("hosts_per_leaf",), "rails need hosts", fix)
-    elif fabric.hosts and any(len({*map(len, group)}) > 1 for group in fabric.rail_groups()):
+    elif fabric.hosts and any(_differ_in_length(group) for group in fabric.rail_groups()):
         message = "the leaves that serve the same servers have different numbers of hosts"
         fix = (
             f"Give every server one host on each of {fabric.rails.count} neighbouring leaves, "
@@ -64,7 +72,13 @@ def _check_rails(fabric: LeafSpine) -> Iterator[Issue]:
         yield _issue("out-of-range", ("hosts",), message, fix)
 
 
+def _differ_in_length(hosts_by_leaf: list[tuple[str, ...]]) -> bool:
+    """Return whether the leaves of a group have different numbers of hosts."""
+    return len({*map(len, hosts_by_leaf)}) > 1
+
+
 def _check_planes(fabric: LeafSpine) -> Iterator[Issue]:
+    """Check the size of the planes, that they have NICs, and that their failed ports exist."""
     assert fabric.planes is not None
     if (leaves := len(fabric.leaf_names()) * fabric.planes.count) > MOST_PLANE_LEAVES:
         message = f"the planes have {leaves:,} leaves, and the limit is {MOST_PLANE_LEAVES:,}"
@@ -84,6 +98,7 @@ def _check_planes(fabric: LeafSpine) -> Iterator[Issue]:
 
 
 def _check_core(tree: FatTree) -> Iterator[Issue]:
+    """Check the pods and spines of a fat-tree, and that its failed core links exist."""
     yield from _divides(("pods",), tree.pods, tree)
     if tree.spines == 0:
         yield _issue("out-of-range", ("spines",), "a fat-tree needs spines", "Use a `leaf_spine`.")
@@ -99,7 +114,7 @@ def _check_core(tree: FatTree) -> Iterator[Issue]:
 
 
 def _among(loc: Loc, number: int | None, count: int) -> Iterator[Issue]:
-    """Check that a number, if it is given, is below `count`."""
+    """Check that the number of a pod, core or plane, if given, is among the `count` that exist."""
     if number is not None and number >= count:
         fix = f"Give 0 to {count - 1}." if count else f"Remove `{loc[-1]}`."
         yield _issue("out-of-range", loc, f"there is no {loc[-1]} {number} here", fix)
