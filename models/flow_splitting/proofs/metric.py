@@ -1,18 +1,13 @@
 """Metric lower bound on congestion, by weak duality of the multi-commodity flow LP.
 
 Give each link e of rate c_e a length l_e >= 0. A demand D_ij consumes a volume of at least
-D_ij dist(i, j), and in time theta the links supply the volume theta sum c_e l_e. Hence
+D_ij dist(i, j), and in time T the links supply the volume T sum c_e l_e. So the time T, which is
+the largest load / rate of a link, obeys
 
-    theta >= sum D_ij dist(i, j) / sum c_e l_e
+    T >= sum D_ij dist(i, j) / sum c_e l_e = `consumed` / `supplied`
 
-(the metric inequalities of Iri 1971, and Onaga and Kakusho 1971). The distance of a pinned flow is
-that of the shortest path that its pin allows. A flow without any path is left out.
-
-In the code, the numerator is `consumed` and the denominator is `supplied`.
-
-Theta is the largest load / rate of a link, and a pin is a spine or path that the user has fixed for
-a flow. On a leaf-spine fabric, the leaves and the spines are grouped into classes, and all uplinks
-(or downlinks) between two classes share one length.
+(the metric inequalities of Iri 1971, and Onaga and Kakusho 1971). A flow without any path is left
+out. If the user has *pinned* a flow to a spine or path, its distance is the shortest that obeys it.
 
 To stay valid in floating point, each bound is rounded down by `lower(value, n)`. Here n counts the
 terms of all sums behind the value, plus a constant margin for the remaining operations.
@@ -45,7 +40,10 @@ def fabric_metric(
     lengths: tuple[FloatArray, FloatArray],
     classes: tuple[IntArray, IntArray],
 ) -> float | None:
-    """Return the metric bound on theta of a leaf-spine fabric, rounded down.
+    """Return the metric bound of a leaf-spine fabric, rounded down.
+
+    The leaves and the spines are grouped into classes, and all uplinks (or downlinks) between two
+    classes share one length.
 
     Parameters
     ----------
@@ -61,7 +59,7 @@ def fabric_metric(
     leaf_class, spine_class = classes
     leaf_classes, spine_classes = up_length.shape
 
-    # Total rate[leaf class, spine class] in each direction.
+    # Sum `up_total` and `down_total`, each a rate[leaf, spine], into rate[leaf class, spine class].
     link_class = (leaf_class[:, None] * spine_classes + spine_class).ravel()
     up_rate = sum_by(link_class, fabric.up_total.ravel(), leaf_classes, spine_classes)
     down_rate = sum_by(link_class, fabric.down_total.ravel(), leaf_classes, spine_classes)
@@ -94,7 +92,10 @@ def fabric_metric(
 
 
 def _shortest(up: FloatArray, down: FloatArray) -> FloatArray:
-    """Return distance[source class, target class] over the best spine, 0 where there is none."""
+    """Return distance[source class, target class] over the best spine, 0 where there is none.
+
+    `up` is length[source class, spine class], and `down` is length[target class, spine class].
+    """
     best = np.full((len(up), len(down)), np.inf)
     for spine in range(up.shape[1]):
         np.minimum(best, up[:, spine, None] + down[None, :, spine], out=best)
@@ -111,7 +112,7 @@ def _class_demand(demand: FloatArray, leaf_class: IntArray, classes: int) -> Flo
 def arc_metric(
     network: ArcNetwork, traffic: Flows, length: FloatArray, *, whole: bool = False
 ) -> float | None:
-    """Return the metric bound on the utilisation of a graph, rounded down; see `fabric_metric`.
+    """Return the metric bound of a graph, rounded down; `None` if every length is zero.
 
     Parameters
     ----------
@@ -154,7 +155,8 @@ def route_metric(routes: Routes, length: FloatArray, *, whole: bool = False) -> 
 
     Raises `ValueError` if the number of lengths is wrong, or no working link has a positive one.
     """
-    # The first two links are the placeholders `NO_LINK` and `NO_PATH`, which have no length.
+    # `routes` numbers the links from 2. The numbers 0 and 1 are placeholders for a tier that a path
+    # skips and for an impossible path, and `length` has no entries for them.
     rate = routes.rate[2:]
     works = rate > 0
     if len(length) != len(rate) or not length[works].any():
@@ -166,8 +168,9 @@ def route_metric(routes: Routes, length: FloatArray, *, whole: bool = False) -> 
     representative, commodity_of_flow = routes.commodities()
     length_with_placeholders = np.append([0.0, 0.0], length)
     commodity_distance = routes.distances(representative, length_with_placeholders)
-    distance = commodity_distance[commodity_of_flow[routes.routed]]
-    size = routes.flows.size[routes.routed]
+    routed = routes.routed  # The numbers of the flows that use a link.
+    distance = commodity_distance[commodity_of_flow[routed]]
+    size = routes.flows.size[routed]
     consumed = float(size @ np.where(np.isinf(distance), 0.0, distance))
 
     terms = len(size) + len(rate) + 16
@@ -183,7 +186,7 @@ def route_metric(routes: Routes, length: FloatArray, *, whole: bool = False) -> 
 
 def _common_unit(traffic: Flows) -> float | None:
     """Return the common size of the routed flows, or the GCD of integer sizes, else `None`."""
-    sizes = traffic.size[traffic.crosses]
+    sizes = traffic.size[traffic.crosses]  # Those of the flows whose two ends differ.
     if traffic.equal_size is not None:
         return traffic.equal_size
 
@@ -263,7 +266,7 @@ def widest_time(network: ArcNetwork, traffic: Flows) -> float:
     if len(rates) < 2:
         return 0.0
 
-    source, target, size = traffic.crossing
+    source, target, size = traffic.crossing  # Only the flows whose two ends differ.
     sources, row = np.unique(source, return_inverse=True)
     levels = np.unique(np.linspace(1, len(rates) - 1, MAX_THRESHOLDS).astype(np.int64))
 

@@ -2,8 +2,8 @@
 
 A uniform plan shards all layers alike, and a mixed plan gives each layer its own sharding. A unit
 is a set of parameters that is gathered or reduced at once. A schedule is a choice of micro-batch
-size and recomputation. `check.py` verifies each certificate, and `lagrangian.py` derives the bound
-that `Multipliers` give.
+size and recomputation. The policy is the user's restriction on the plans, such as the frameworks
+that must be able to run them.
 """
 
 from typing import Literal
@@ -32,30 +32,42 @@ class FloorCertificate(Certificate):
 
     kind: Literal["floor"] = "floor"
     value: float
+    """The resulting lower bound on the objective, in seconds."""
 
 
 class Multipliers(Record):
-    """Lagrange multipliers under which each layer picks its sharding independently."""
+    """Lagrange multipliers under which each layer picks its sharding independently.
+
+    The layers are coupled by the memory limit, and by the overlap of communication with
+    computation. The multipliers replace both by costs, for one pair of buffer sizes.
+    """
 
     gather_unit: float
     """Valid for plans whose largest all-gather unit has at most this many parameters."""
     scatter_unit: float
     """The same limit for the largest reduce-scatter unit."""
     memory: float
-    """Seconds per byte of device memory, zero or more."""
+    """Multiplier of the memory limit, in seconds per byte; zero or more."""
     forward: float = 1.0
-    """Weight, from 0 to 1, of communication against computation in the forward pass."""
+    """Weight w, from 0 to 1, in the bound `w * communication + (1 - w) * computation` on the time
+    of the forward pass. It is 1 if the two do not overlap."""
     backward: float = 1.0
     """The same for the backward pass."""
 
 
 class MixedCertificate(Certificate):
-    """The Lagrangian bound of mixed plans, for each size of buffers."""
+    """The Lagrangian bound on mixed plans.
+
+    All layers share one all-gather buffer and one reduce-scatter buffer. Each schedule and pair of
+    buffer sizes is bounded separately, and the lowest of these bounds holds for all of them.
+    """
 
     kind: Literal["mixed"] = "mixed"
     value: float
+    """The lower bound on the objective, in seconds."""
     schedules: tuple[tuple[Multipliers, ...], ...]
-    """By schedule of the instance, then by case of buffer sizes, in ascending order."""
+    """For each schedule of the instance, the multipliers of each pair of buffer sizes. The pairs
+    are in ascending order."""
 
 
 class MemoryCertificate(Certificate):

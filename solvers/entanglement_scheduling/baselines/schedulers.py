@@ -1,13 +1,14 @@
 """Entry points of the earliest-deadline-first baselines of arXiv 2111.13124.
 
-Each combines admission in order of arrival with one scheduler. Demands use their shortest candidate
-protocol, so that the results are comparable with those of other methods; only `published_pipeline`
-uses the protocols of the published search.
+A demand for entangled pairs becomes a periodic task, which runs one protocol in each period. Tasks
+are admitted in order of arrival, if the baseline's scheduler can still meet all deadlines. Demands
+use their shortest candidate protocol, so that the results are comparable with those of other
+methods; only `published_pipeline` uses the protocols that the paper's own search finds.
 
 The periodic task schedulers (`pts_*`) treat the whole network as one processor, so all tasks are
-scheduled `together`. The `rcpsp_*` schedulers treat each qubit as a resource. In the names, NP is
-non-preemptive, CEDF clairvoyant earliest deadline first, FPR full protocol reservation, and PB a
-preemption budget. A piece is a part of a protocol between two points at which it may pause.
+scheduled `together`. Resource-constrained project scheduling (`rcpsp_*`) treats each qubit as a
+resource. In the names, NP is non-preemptive, FPR full protocol reservation, and PB a preemption
+budget. CEDF is clairvoyant EDF, which delays a task if it would make another miss its deadline.
 """
 
 from planner.models.base.errors import refuse
@@ -68,7 +69,10 @@ def rcpsp_cedf(instance: EntanglementScheduling, run: Run) -> Answer:
 
 
 def rcpsp_pb_block(instance: EntanglementScheduling, run: Run) -> Answer:
-    """Return the preemptive schedule in which a piece reserves all qubits of its protocol."""
+    """Return the preemptive schedule in which a piece reserves all qubits of its protocol.
+
+    A piece is a part of a protocol between two points at which it may pause.
+    """
     return _run_rcpsp_pb(instance, run, "all")
 
 
@@ -95,12 +99,14 @@ def _run_non_preemptive(
     choose: ProtocolChoice = choose_shortest,
     together: bool = False,
 ) -> Answer:
+    """Admit tasks with a scheduler whose result for each repetition is its start slot."""
     tasks = periodic_tasks(instance.view, choose)
     admitted = admit(tasks, schedule, run.check, together=together)
     return non_preemptive_answer(instance, admitted, run)
 
 
 def _run_rcpsp_pb(instance: EntanglementScheduling, run: Run, policy: ReservationPolicy) -> Answer:
+    """Run the preemptive RCPSP scheduler; `policy` says what a running piece reserves."""
     return _run_preemptive(instance, run, rcpsp_pb.preemptive_scheduler(policy, _budget(run)))
 
 
@@ -111,6 +117,7 @@ def _run_preemptive(
     *,
     together: bool = False,
 ) -> Answer:
+    """Admit tasks with a scheduler whose result for each repetition is the start of each piece."""
     tasks = periodic_tasks(instance.view, choose_shortest)
     admitted = admit(tasks, schedule, run.check, together=together)
     return preemptive_answer(instance, admitted, run)

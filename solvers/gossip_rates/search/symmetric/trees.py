@@ -1,7 +1,8 @@
 """Closed-form rates on trees: maximum algebraic connectivity and minimum total resistance.
 
-The tree has n nodes and m = n - 1 edges, each with a cost per exchange, and the total cost is
-limited. Both functions return the optimal rates up to a common factor.
+The tree has n nodes and m = n - 1 edges. Edge e joins the two nodes `view.ends[e]`, and each
+exchange on it costs `view.cost[e]`. The total of rate * cost is limited, and both functions return
+the optimal rates up to a common factor.
 
 `tree_mixing` maximises the algebraic connectivity lambda_2 (Fiedler 1990). Give each edge the
 length sqrt(cost). The centre of gravity is the point of the tree, on a node or inside an edge, with
@@ -80,9 +81,9 @@ def tree_mixing(view: NetworkView) -> tuple[FloatArray, FloatArray]:
     branch_moment = np.bincount(branch, distance).astype(np.float64)
     points = distance[:, None] * _directions(branch_moment)[branch]
 
-    # Sum the rows of the eigenvalue equation L X = lambda_2 X over the subtree below an edge. On
-    # the left, the edges within the subtree cancel, which leaves the edge's rate times its length.
-    # On the right, all points lie on one ray, so they add up to lambda_2 times the moment.
+    # With the Laplacian L of the rates, L X = lambda_2 X. Sum its rows over the subtree below an
+    # edge. On the left, the edges within the subtree cancel, and on the right all points lie on one
+    # ray. This leaves rate * length = lambda_2 * moment, and lambda_2 is the common factor.
     rate: FloatArray = tree.subtree_sums(distance)[tree.lower_end] / length
     return rate, points
 
@@ -132,7 +133,7 @@ def _centre_of_gravity(view: NetworkView, tree: RootedTree, length: FloatArray) 
 def _distances(
     view: NetworkView, tree: RootedTree, length: FloatArray, centre: _Centre
 ) -> tuple[FloatArray, IntArray]:
-    """Return each node's distance from the centre and its branch; `tree` is rooted at its node."""
+    """Return each node's distance from the centre, and its branch; the root is `centre.node`."""
     root, neighbour, offset = centre
     is_inside_edge = offset > 0
     parents = tree.parent.tolist()
@@ -176,7 +177,7 @@ def _directions(moment: FloatArray) -> FloatArray:
     a, b, c = sides.tolist()
     is_degenerate = c == 0 or a >= b + c or b >= a + c or c >= a + b
     if is_degenerate:
-        # The longest side balances the other two. Centring later absorbs the rounding error.
+        # The triangle is flat, so the longest side balances the other two, up to rounding.
         return opposite_directions[np.where(group == int(sides.argmax()), 0, 1)]
 
     # The directions must satisfy a first + b second + c third = 0. Then |a first + b second| = c,

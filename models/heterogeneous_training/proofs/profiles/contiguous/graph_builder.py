@@ -5,9 +5,10 @@ assigned so far. Each stage adds two kinds of arc: the *boundaries*, which are t
 and its *candidates*, which are its ranges of layers.
 
 An iteration takes at least as long as any critical path through its passes, such as the round trip
-of one micro-batch. For each of a few such paths, `prefix[critical path, node]` is its least length
-in any stages that lead to the node. An arc is pruned if the resulting bound reaches the cutoff, or
-if the remaining GPUs cannot run the remaining layers in time.
+of one micro-batch. For each of a few such paths, `prefix[critical path, node]` is the least time
+that it spends in the stages before the node, over all ways to reach the node. An arc is pruned if
+the resulting bound reaches the cutoff, or if the remaining GPUs cannot run the remaining layers in
+time.
 """
 
 import functools
@@ -77,8 +78,9 @@ class StageGraphBuilder:
     ) -> StageGraph:
         """Return the stage graph of the plans that may beat `cutoff` seconds.
 
-        `config` must be one of `bounded_configurations`. An `order` allows only these clusters,
-        and only in this order.
+        `config` is what all stages share: their number, the TP degrees to choose from (`tensors`),
+        the DP degree (`data`) and the chunks of layers per stage (`interleave`). It must come from
+        `bounded_configurations`. An `order` allows only these clusters, and only in this order.
         """
         # Only these values affect the placements and the costs of their rings and sends.
         key = config.tensors, config.data, config.interleave > 1, order
@@ -132,7 +134,7 @@ class _ForwardPass:
 
         self.graph.has_plans = len(labels) > 0
 
-        # The last stage sends nothing, so its only boundary takes no time.
+        # The last stage sends nothing, so it gets one placeholder boundary that takes no time.
         self.graph.boundaries.append(Boundaries(labels[:1], labels[:1], np.zeros(1), np.zeros(1)))
         return self.graph
 
@@ -148,16 +150,19 @@ class _ForwardPass:
     ) -> tuple[IntArray, FloatArray]:
         """Add the candidates of a stage that start at `labels`; return the nodes where they end."""
         tables = self.tables
-        state, start = state_and_layers(labels)
+        state, start = state_and_layers(labels)  # The stage will hold the layers [start, end).
         min_end, max_end = self._end_range(stage, state, start, prefix)
 
-        # The last stage has no extra warm-up.
+        # List every triple of a node (an index into `labels`), an end and an extra warm-up. That is
+        # the number of forward passes beyond those of 1F1B before the first backward pass. The last
+        # stage has only the choice 0.
         is_last = stage == self.config.stages - 1
         warmups = 1 if is_last else tables.max_extra_warmup + 1
         nodes, end, extra_warmup = ends_and_warmups(min_end, max_end, warmups)
         self.graph.arcs_examined += len(nodes) + self._end_range_effort(len(labels))
 
-        # Keep the candidates that fit into memory and whose bound beats the cutoff.
+        # Keep the candidates that fit into memory and whose bound beats the cutoff. `fitting`
+        # selects the triples that have become `candidates`.
         fitting, candidates = tables.candidates(
             stage, state[nodes], start[nodes], end, extra_warmup
         )
@@ -166,6 +171,7 @@ class _ForwardPass:
         end_labels = label(candidates.state, candidates.end)
         survivors = self._sorted_survivors(bound, end_labels)
 
+        # Store the arcs. Of those that end at one node, the shortest prefix of each path counts.
         self.graph.stages.append(Candidates._make(column[survivors] for column in candidates))
         self.graph.prefix.append(prefix_before[:, survivors])
         self.graph.end_labels.append(end_labels[survivors])
@@ -185,8 +191,8 @@ class _ForwardPass:
         chunks = self.config.interleave
         later_stages = self.config.stages - stage - 1
 
-        # The first micro-batch must come through the prefix, and the last must return through it.
-        # This stage and all later ones must process all micro-batches in the time that is left.
+        # The first micro-batch must come through the earlier stages, and the last must return
+        # through them. This stage and all later ones must process all micro-batches in between.
         seconds_per_batch = (self.cutoff - prefix[ROUND_TRIP]) / self.tables.batches
         max_own_layers, max_later_layers = self._capacity.max_layers(
             stage, placements.free_gpus[state], seconds_per_batch
@@ -196,8 +202,8 @@ class _ForwardPass:
         min_end = np.maximum(start + chunks, view.layers - max_later_layers)
         max_end = np.minimum(start + max_own_layers, view.layers - later_stages * chunks)
 
-        # If a plan must use every cluster, the last stage is possible only where the bit mask
-        # `entered` has them all. Elsewhere, an end of 0 leaves it no range of layers.
+        # A plan may have to use every cluster that has GPUs (`view.alive`). A state's `entered` is
+        # the bit mask of those used so far. If one is missing, an end of 0 rules the last stage out.
         if view.search.every_cluster and later_stages == 0:
             cluster_counts = [placements.states[number].entered.bit_count() for number in state]
             max_end = np.where(np.array(cluster_counts) == len(view.alive), max_end, 0)
@@ -207,10 +213,13 @@ class _ForwardPass:
         self, stage: int, labels: IntArray, prefix: FloatArray
     ) -> tuple[IntArray, FloatArray]:
         """Add the boundaries after a stage; return the nodes where the next stage starts."""
-        # Pair each node with every edge to a state that may follow its own.
+        # An edge leads from a state to one that may follow it. Pair each node with every edge from
+        # its state: pair k is labels[nodes[k]] with the edge number edge[k].
         state, end = state_and_layers(labels)
         edges = self.tables.placements.edges(np.unique(state))
         nodes, edge = join(state, edges.source)
+
+        # A send occupies the link for `busy` seconds, and arrives `delay` seconds after that.
         busy, delay = self.paths.boundary(stage, edges.take(edge), end[nodes])
         self.graph.arcs_examined += len(nodes)
 
