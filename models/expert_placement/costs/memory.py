@@ -4,8 +4,9 @@ A GPU holds one routed expert in each of its *slots* in each layer, and its part
 weights: attention, dense layers, shared experts and the vocabulary. `missing_memory` compares the
 sum with `topology.gpu_memory`. `memory_fix` suggests a lower precision, fewer slots or more GPUs.
 
-The argument `expert_memory` is the metric `memory_per_gpu`, the bytes of routed experts on the
-fullest GPU. It is `None` if the size of an expert is unknown.
+`view.gpus` counts the working GPUs, and `topology.gpus` includes failed ones. `view.slots` is per
+GPU and layer, and `view.experts` per layer. The argument `expert_memory` is the bytes of routed
+experts on the fullest GPU, or `None` if the size of an expert is unknown.
 """
 
 import functools
@@ -75,7 +76,8 @@ def other_weights(view: View, gpus: int) -> float | None:
     if model.name is None or family is None:
         return None
 
-    # The catalog's tensors do not describe a model whose sizes the user has overridden.
+    # The tensors come from the built-in catalog of models, in its "current" edition. They do not
+    # describe a model whose sizes the user has overridden.
     tensors = _other_tensors(model.name)
     catalog_sizes = named_sizes(model.name, "current")
     is_resized = any(getattr(model, key) != catalog_sizes[key] for key in ("layers", "hidden"))
@@ -98,10 +100,11 @@ def other_weights(view: View, gpus: int) -> float | None:
 
 def _tensor_parallel_degree(view: View, gpus: int) -> int:
     """Return over how many GPUs attention and the other dense weights are sharded."""
-    # The `TP_SIZES` divide the heads of every supported model. With another number of GPUs,
-    # attention is data-parallel, and each GPU holds all of it.
+    # The `TP_SIZES` (1, 2, 4 and 8) divide the heads of every supported model. With another number
+    # of GPUs, attention is data-parallel, and each GPU holds all of it.
     degree = gpus if gpus in TP_SIZES else 1
 
+    # `split` is how the serving engine divides tokens among replicas, and so identifies the engine.
     runs_vllm_ascend = view.fields.split == "by_rank"
     if runs_vllm_ascend:  # For this engine, the user gives a degree too.
         return max(degree, view.fields.topology.tensor_parallel)
@@ -110,7 +113,8 @@ def _tensor_parallel_degree(view: View, gpus: int) -> int:
 
 def _shards_shared_expert(view: View, family: Family, gpus: int) -> bool:
     """Return whether a shared expert is sharded over all GPUs, instead of whole on each."""
-    # SGLang's all-to-all backend DeepEP keeps a whole shared expert on each GPU.
+    # These two splits imply SGLang with the all-to-all backend DeepEP, which keeps a whole shared
+    # expert on each GPU. Other engines shard it if its size divides among the GPUs.
     runs_deepep = view.fields.split in ("nearest", "uneven")
     return not runs_deepep and shared_expert_divides(view.model, family, gpus)
 
@@ -121,7 +125,8 @@ def _bytes_per_weight(tensor: Tensor, model: Model, family: Family) -> float:
     if tensor.kind in ("embedding", "output"):
         return UNQUANTISED_WEIGHT
 
-    # The catalog's 4-bit checkpoints quantise only the routed experts.
+    # `model` has the user's precision, and `family` the published one. If both are below a byte,
+    # the published 4-bit checkpoint is in use, and that quantises only the routed experts.
     uses_4bit_checkpoint = max(model.bytes_per_weight, family.bytes_per_weight) < 1
     if uses_4bit_checkpoint:
         return UNQUANTISED_WEIGHT
@@ -205,7 +210,10 @@ def _max_slots(view: View, gpus: int) -> int:
 
 
 def slots_setting(view: View, gpus: int, slots: int) -> str:
-    """Return the text `field: value` that gives each GPU `slots`, in the instance's own field."""
+    """Return the text `field: value` that gives each of `gpus` GPUs this number of `slots`.
+
+    Three input fields can say so, and `view.slots_field` is the one that this instance uses.
+    """
     values = {
         "limits.slots_per_gpu": slots,
         "limits.redundant_experts": gpus * slots - view.experts,

@@ -16,6 +16,7 @@ import numpy as np
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.gossip_rates.laplacian.factorisation.factors import sparse_lu
 
+# The modules that build on these matrices share the next two thresholds.
 DENSE_SOLVE_NODES = 600
 """Number of nodes up to which dense linear algebra is used; a tuning value."""
 DENSE_DEGREE = 6
@@ -108,14 +109,14 @@ def laplacian_solver(nodes: int, ends: IntArray, rate: FloatArray) -> Any:
 def grounded_solver(factors: Any) -> Any:
     """Return a function that applies L^+, given the factors of L with its last node grounded.
 
-    The grounded solution differs from L^+ rhs by a constant, so its mean is subtracted. The
-    factors may have a tiny imaginary part, from complex-step differentiation; only the real part of
-    the solution is returned.
+    `factors.solve` solves the grounded system. Its solution differs from L^+ rhs by a constant, so
+    the mean is subtracted.
     """
 
     def apply(rhs: FloatArray) -> FloatArray:
         rhs = rhs - rhs.mean(axis=0)
         solution = np.zeros_like(rhs)
+        # A caller may have added a tiny imaginary part to L, to differentiate by a complex step.
         solution[:-1] = factors.solve(np.ascontiguousarray(rhs[:-1])).real
         result: FloatArray = solution - solution.mean(axis=0)
         return result
@@ -130,12 +131,13 @@ def pseudo_inverse(nodes: int, ends: IntArray, rate: FloatArray) -> FloatArray:
     """
     from scipy.linalg import cho_factor, cho_solve
 
-    # s becomes the eigenvalue of the constant vector. The mean rate keeps the matrix well scaled.
+    # `scale` is s, which becomes the eigenvalue of the constant vector. Taking the mean rate keeps
+    # the matrix well scaled.
     scale = rate.mean(axis=-1)[..., None, None]
     matrix = dense_laplacian(nodes, ends, rate) + scale / nodes
 
     inverse: FloatArray
-    if rate.ndim > 1:
+    if rate.ndim > 1:  # NumPy inverts a whole stack in one call.
         inverse = np.linalg.inv(matrix)
     else:
         inverse = cho_solve(cho_factor(matrix), np.eye(nodes))
@@ -161,10 +163,14 @@ def edge_gram(matrix: FloatArray, ends: IntArray) -> FloatArray:
 def coupling(
     matrix: FloatArray, ends: IntArray, weights: FloatArray
 ) -> tuple[FloatArray, FloatArray]:
-    """Return sum_e w_e (b_e^T A b_k)^2, rounded up, and b_k^T A b_k of every edge k, (m,) each.
+    """Return how strongly each edge is coupled to all edges, and to itself, (m,) each.
 
-    A is the symmetric `matrix` (n, n), and w the `weights` (m,). With the potentials x = A b_k, the
-    sum equals x^T L(w) x, so the (m, m) array of all pairs of edges is not needed.
+    Let A be the symmetric `matrix` (n, n), and w the `weights` (m,). For edge k, the results are
+
+        sum_e w_e (b_e^T A b_k)^2, rounded up,   and   b_k^T A b_k.
+
+    With the potentials x = A b_k and the Laplacian L(w) of the weights, the sum equals x^T L(w) x.
+    So the (m, m) array of all pairs of edges is not needed.
     """
     i, j = ends.T
     weight_laplacian = dense_laplacian(len(matrix), ends, weights)
@@ -177,7 +183,7 @@ def coupling(
     for first in range(0, len(ends), block_size):
         block = slice(first, first + block_size)
         potentials = matrix[i[block]] - matrix[j[block]]  # (edges of the block, n)
-        energy = np.einsum("ek,ek->e", potentials @ weight_laplacian, potentials)
+        energy = np.einsum("ek,ek->e", potentials @ weight_laplacian, potentials)  # x^T L(w) x
         sums[block] = energy + unit_error * (potentials * potentials).max(axis=1)
 
     return sums, edge_forms(matrix, ends)

@@ -1,16 +1,16 @@
 """The best certified bound on a timetable without branching, or a certificate of infeasibility.
 
-A demand's *alternatives* are its candidate protocols, and `table` lists those of all demands. Two
-demands *conflict* if no schedule has both. `root_bound` returns the best of three bounds:
+A timetable admits demands for entangled pairs, and must admit the *mandatory* ones. A demand's
+*alternatives* are its candidate protocols, and `table` lists those of all demands. The value of the
+admitted demands is maximised, so `root_bound` returns the lowest of three upper bounds:
 
-- that of the utilisation LP, which limits only the mean use of each pool of qubits. Its certificate
-  calls the duals of the pools `price`;
+- that of the utilisation LP, which limits only the mean use of each *pool*, the communication or
+  the storage qubits of one node. Its certificate calls the duals of the pools `price`;
 - the knapsack bound, which admits demands integrally, but considers only one pool of a high dual;
 - the node-use bound, which charges each demand, at multiples of the duals, for the least qubit time
   that any protocol needs. It is therefore not limited to the candidates.
 
-The objective `latency` is minimised, and does not use the LP. Its bound adds up, over the demands,
-either the shortest candidate or the least length of a protocol on any route (`chain_bound`).
+Only the objective `latency` is minimised. Its lower bound does not use the LP.
 """
 
 from collections.abc import Iterator
@@ -48,7 +48,7 @@ from planner.solvers.entanglement_scheduling.common.utilisation_lp import (
 DUAL_SCALES = (0.0, 0.5, 1.0, 1.5, 2.0, 3.0)
 """Multiples of the LP duals tried in the node-use bound, whose protocols may need less time."""
 KNAPSACK_POOLS = 4
-"""Number of pools, by decreasing dual value, whose knapsack bound is tried."""
+"""Number of pools, by decreasing dual * qubits, whose knapsack bound is tried."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,7 +59,7 @@ class CertifiedBound:
     bound: float | None = None
     infeasible: bool = False
     cliques: Cliques = ()
-    """Demands of which at most one can be admitted."""
+    """Sets of demands, from each of which at most one can be admitted."""
     fractional: dict[tuple[int, int], float] = field(default_factory=dict)
     """(demand, alternative) -> its non-zero value in the LP solution."""
 
@@ -71,12 +71,13 @@ def root_bound(view: View, run: Run) -> CertifiedBound:
     """Return the best verifiable bound without branching, or a certificate of infeasibility."""
     table = alternatives_of(view)
 
-    # The mandatory demands are infeasible if one has no protocol, two conflict, or all overload.
+    # The mandatory demands are infeasible if one has no usable protocol, if two of them conflict,
+    # or if together they need more qubit time than the pools have.
     unserved = _unserved_certificate(view, table)
     if unserved is not None:
         return CertifiedBound(unserved, infeasible=True)
 
-    conflicts = find_conflicts(view)
+    conflicts = find_conflicts(view)  # The pairs of demands that no schedule has together.
     mandatory = [demand.mandatory for demand in view.demands]
     for first, second in conflicts:
         if mandatory[first] and mandatory[second]:
@@ -100,14 +101,15 @@ def root_bound(view: View, run: Run) -> CertifiedBound:
 def any_protocol_bound(view: View, run: Run) -> CertifiedBound:
     """Return the best bound that holds for all plans, not only for candidate protocols.
 
-    Rigid tasks state their qubit usage directly, so they have no other protocols, and the LP bounds
-    all their plans. Without cliques the LP limits only mean use, so it also holds under preemption.
+    In general, only the node-use bound does. But a rigid workload (`view.is_rigid`) states its use
+    of qubits directly, and has no other protocols, so there the LP itself is such a bound.
     """
     if view.instance.objective == "latency":
         value = chain_bound(view)
         certificate = None if value is None else ChainCertificate(value=value)
         return CertifiedBound(certificate, value)
 
+    # Without cliques the LP limits only mean use, so it also holds if protocols may be preempted.
     utilisation, _ = solve_utilisation_lp(view, alternatives_of(view), (), run)
     certificates = [utilisation] if view.is_rigid else _node_use_certificates(view, utilisation)
     best = min(certificates, key=lambda option: option.value, default=None)
@@ -157,6 +159,7 @@ def _stronger_certificates(view: View, utilisation: Any) -> Iterator[Any]:
         if certificate.value <= utilisation.value:
             yield certificate
 
+    # `view.capacity` is the number of qubits in each pool.
     by_dual_value = np.argsort(-utilisation.price * view.capacity, kind="stable")
     for pool in by_dual_value[:KNAPSACK_POOLS].tolist():
         if utilisation.price[pool] > 0:
@@ -175,7 +178,11 @@ def _node_use_certificates(view: View, utilisation: Any) -> Iterator[NodeUseCert
 
 
 def _latency_bound(view: View, cliques: Cliques) -> CertifiedBound:
-    """Return the better latency bound: from the shortest candidates, or from any route."""
+    """Return the better of two lower bounds on the latency, each a sum over the demands.
+
+    `shortest_bound` sums the length of the shortest candidate, and is `None` if a demand has none.
+    `chain_bound` sums the least length of any protocol on any route.
+    """
     shortest, chain = shortest_bound(view), chain_bound(view)
     if shortest is None:
         return CertifiedBound(cliques=cliques)

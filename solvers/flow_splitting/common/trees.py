@@ -48,11 +48,11 @@ class Paths:
 
     def take(self, selected: IntArray) -> "Paths":
         """Return some of the paths, in the order given."""
-        lengths = np.diff(self.start)[selected]
-        start = np.concatenate([[0], np.cumsum(lengths)]).astype(np.int64)
+        arc_count = np.diff(self.start)[selected]
+        start = np.concatenate([[0], np.cumsum(arc_count)]).astype(np.int64)
 
         # All arcs of a path move by the distance between its new and its old start.
-        shift = np.repeat(start[:-1] - self.start[selected], lengths)
+        shift = np.repeat(start[:-1] - self.start[selected], arc_count)
         return Paths(start, self.arcs[np.arange(start[-1]) - shift])
 
     def lengths(self, length: FloatArray) -> FloatArray:
@@ -81,8 +81,8 @@ def spans(first: IntArray, count: IntArray) -> tuple[IntArray, IntArray]:
 
 def concatenate_paths(pieces: Sequence[Paths]) -> Paths:
     """Return the paths of several lists as one list."""
-    lengths = np.concatenate([np.diff(piece.start) for piece in pieces])
-    start = np.concatenate([[0], np.cumsum(lengths)]).astype(np.int64)
+    arc_count = np.concatenate([np.diff(piece.start) for piece in pieces])
+    start = np.concatenate([[0], np.cumsum(arc_count)]).astype(np.int64)
     return Paths(start, np.concatenate([piece.arcs for piece in pieces]))
 
 
@@ -95,6 +95,7 @@ class Trees:
     """
 
     network: ArcNetwork
+    """The graph, whose arrays `tail`, `head` and `rate` have one entry per arc."""
     into: IntArray
     """Arc[tree, node] by which the tree enters a node; -1 at the source and at unreached nodes."""
 
@@ -119,6 +120,7 @@ class Trees:
 
         by_depth = np.argsort(depth, kind="stable")
         max_depth = int(depth.max(initial=0))
+        # Where the depths 1, 2, ... begin in `by_depth`, and where the last one ends.
         boundaries = np.searchsorted(depth[by_depth], np.arange(1, max_depth + 2))
         return tuple(by_depth[begin:end] for begin, end in itertools.pairwise(boundaries.tolist()))
 
@@ -131,9 +133,9 @@ class Trees:
         return distance
 
     def entering(self, amount: FloatArray) -> FloatArray:
-        """Return traffic[cell] on the arc into each cell, if the sources send amount[tree, node].
+        """Return traffic[cell] on the arc into each cell: the sum of the amounts in its subtree.
 
-        That is the sum of the amounts in the cell's subtree.
+        `amount[tree, node]` is what the tree's source sends to the node.
         """
         traffic = amount.ravel().copy()
         for level in reversed(self.levels):
@@ -148,7 +150,8 @@ class Trees:
 
         cell = np.flatnonzero(into >= 0)
         tree = cell // nodes
-        return sum_by(tree * arcs + into[cell], self.entering(amount)[cell], trees, arcs)
+        flat_index = tree * arcs + into[cell]  # Into the result, of the shape (trees, arcs).
+        return sum_by(flat_index, self.entering(amount)[cell], trees, arcs)
 
     def paths(self, cell: IntArray) -> Paths:
         """Return the path from the source to each of the given cells."""
@@ -182,8 +185,8 @@ def shortest_trees(
 ) -> tuple[FloatArray, Trees]:
     """Return distance[tree, node], infinite if unreachable, and the trees (Dijkstra 1959).
 
-    Lengths are raised to a billionth of the largest, which rules out cycles and needless detours
-    over arcs of length zero.
+    Each length[arc] counts as at least a billionth of the largest, which rules out cycles and
+    needless detours over arcs of length zero.
     """
     min_length = 1e-9 * float(length.max(initial=0.0))
     distance, into = shortest_arcs(network, sources, np.maximum(length, min_length))

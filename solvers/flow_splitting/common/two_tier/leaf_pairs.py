@@ -1,8 +1,11 @@
 """The traffic of a step grouped by ordered pair of leaves; flows within a leaf are left out.
 
-A pair is identified by the key source * leaves + target. If the pairs form a matching, they share
-no link, and each is an independent scheduling problem on parallel machines. A lane is one of the
-parallel links between a leaf and a spine.
+A step is a set of concurrent flows. Its `Traffic` is either `Flows`, which lists the source leaf,
+target leaf and size of each, or `AllPairs`, an implicit all-to-all with one `size`. A pair is
+identified by the key source * leaves + target.
+
+A lane is one of the parallel links between a leaf and a spine. `fabric.up` and `fabric.down` are
+rate[leaf, spine, lane], and `up_total` and `down_total` are their sums over the lanes.
 """
 
 from dataclasses import dataclass
@@ -50,7 +53,7 @@ def group_by_pair(flows: Flows, leaves: int) -> tuple[LeafPairs, IntArray]:
 def count_pairs(traffic: Traffic, leaves: int) -> LeafPairs:
     """Return the pairs of a step without listing its flows."""
     if isinstance(traffic, Flows):
-        source, target, _ = traffic.crossing
+        source, target, _ = traffic.crossing  # Only the flows that leave their leaf.
         key = source * leaves + target
         # Shortcut for a demand matrix, which has one flow per pair, in order.
         if (key[1:] > key[:-1]).all():
@@ -77,7 +80,10 @@ def equal_size(traffic: Traffic) -> float | None:
 
 
 def is_matching(pairs: LeafPairs) -> bool:
-    """Return whether no two pairs of leaves share a sender or a receiver."""
+    """Return whether no two pairs of leaves share a sender or a receiver.
+
+    Such pairs share no link, so each can be routed by itself.
+    """
     return all(len(np.unique(end)) == len(end) for end in (pairs.source, pairs.target))
 
 
@@ -89,6 +95,8 @@ def has_matching_lanes(fabric: Fabric, pairs: LeafPairs) -> bool:
     """
     if fabric.lanes == 1:
         return True
+
+    # Both rates are [pair, spine].
     same_lane_rate = np.minimum(fabric.up[pairs.source], fabric.down[pairs.target]).sum(axis=2)
     any_lane_rate = np.minimum(fabric.up_total[pairs.source], fabric.down_total[pairs.target])
     return bool(np.allclose(same_lane_rate, any_lane_rate, rtol=RATE_TOLERANCE, atol=0.0))
