@@ -1,8 +1,9 @@
 """Reads a gossip plan from a networkx graph, a pandas table or a mixing matrix.
 
-The result is an array with one column for each edge, or for each direction of an edge. A mixing
-matrix has the shape (n, n) for n nodes, is symmetric, and has rows that sum to 1. An unlabelled
-square array leaves two questions open, which its entries must answer:
+A plan gives each edge a rate or a weight. The result is an array with one column for each edge, or
+for each direction of an edge, and a *stack* of plans has one row for each plan. A mixing matrix has
+the shape (n, n) for n nodes, is symmetric, and has rows that sum to 1. An unlabelled square array
+leaves two questions open, which its entries must answer:
 
 - In which order do its rows have the nodes? `node_row` gives the row of each node.
 - If a plan has n values, is it one mixing matrix, or a stack of n plans?
@@ -28,7 +29,7 @@ ROUNDED_ROW_SUM = 0.05
 
 @dataclass(frozen=True, slots=True)
 class NativePlans:
-    """The layout of an instance's arrays, into which it converts the native forms."""
+    """Converts graphs, tables and mixing matrices into the array of plans for one instance."""
 
     names: list[str]
     """The names of the nodes, in listed order."""
@@ -45,6 +46,8 @@ class NativePlans:
 
     def to_array(self, given: Any) -> Any:
         """Convert a networkx graph, a pandas table or mixing matrices; return others unchanged."""
+        # Attributes identify the types without an import: `adj` a networkx graph, `iloc` a pandas
+        # table, and `toarray` a sparse matrix.
         if hasattr(given, "adj"):
             return self._from_graph(given)
         if hasattr(given, "iloc"):
@@ -66,19 +69,19 @@ class NativePlans:
     def _node_rows(self, matrix: Any) -> IntArray:
         """Return the row of each node in an unlabelled matrix, judging by its pattern of zeros.
 
-        A matrix from networkx has the nodes in listed order, and an exported one has them by rank
-        in the training job. For example, if the nodes are listed as "1", "2", "0", the first is in
-        row 0 of the one and in row 1 of the other.
+        A matrix from networkx has the nodes in listed order. One that the planner has exported has
+        them by rank, which is a node's name if the names are 0 to n - 1. For example, nodes that are
+        listed as "1", "2", "0" have the rows [0, 1, 2] in listed order, and [1, 2, 0] by rank.
         """
         listed = np.arange(len(self.names))
         by_rank = np.argsort(rank_order(self.names))
         if not self._fits_order(matrix, listed):
-            return by_rank  # The caller checks whether this order fits.
+            return by_rank  # If this does not fit either, the later conversion finds out.
         if not self._has_only_edges(matrix, by_rank):
             return listed
 
         # Both orders fit, which is acceptable only if they give the same plan.
-        reordered = matrix[..., by_rank[:, None], by_rank]
+        reordered = matrix[..., by_rank[:, None], by_rank]  # Rows and columns are both permuted.
         if not _is_close(matrix, reordered):
             message = "the rows may follow the listed order of the nodes, or their numbers"
             raise refuse("array-shape", message, "Label them in a DataFrame.", "plan")
@@ -99,7 +102,7 @@ class NativePlans:
         if not plan_has_n_values or not _is_numeric(square):
             return False
 
-        # The graph's pattern is an entry on at least one edge, and none between other nodes.
+        # A mixing matrix has an entry on at least one edge, and none between nodes without an edge.
         i, j = node_row[self.ends].T
         has_pattern = square[..., i, j].any() and self._has_only_edges(square, node_row)
         is_stochastic = np.allclose(square.sum(axis=-1), 1, atol=ROUNDED_ROW_SUM)
@@ -133,7 +136,7 @@ class NativePlans:
         """Convert a pandas table that is labelled by nodes or by edges; return others unchanged."""
         matrix = self._matrix_in_table(table)
         if matrix is not None:
-            # A table may state the step of W = I - step L in its attributes.
+            # A table may state the step size, which turns rates into weights, in its attributes.
             return self._from_matrix(matrix, np.arange(len(table)), step=table.attrs.get("step"))
 
         # Otherwise the last axis may name every edge once, in any order.
@@ -164,9 +167,10 @@ class NativePlans:
     def _from_matrix(
         self, matrix: Any, node_row: IntArray, step: float | None = None
     ) -> FloatArray:
-        """Return the edges' values in W = I - step L, where L is their Laplacian.
+        """Return the value of each edge in a mixing matrix W.
 
-        `node_row` (n,) is the row of each node. Weights have a step of 1; rates need its value.
+        With the Laplacian L of the values, W = I - step L, so edge (i, j) has W_ij / step. Weights
+        have a step of 1, and for rates it must be given. `node_row` (n,) is the row of each node.
         """
         if self.has_calls or (self.has_rates and step is None):
             raise self._error("a mixing matrix does not determine rates")

@@ -41,14 +41,15 @@ class StageCosts:
     """The times of one stage in seconds, and its memory in bytes per GPU."""
 
     forward: list[float]
+    """The time of one micro-batch's forward pass through each chunk."""
     backward: list[float]
-    """The time of one micro-batch's forward and backward pass through each chunk."""
+    """The same for its backward pass."""
     collectives: float
     """The part of `work` that is spent in collectives."""
     update: float
     """The time of the optimizer step."""
     output: list[float]
-    """Bytes that a tensor group sends after each chunk."""
+    """Bytes that a tensor-parallel group sends after each chunk."""
     depth: int
     """Forward passes before the first backward pass, whose activations are held at once."""
     state: float
@@ -64,11 +65,11 @@ class StageCosts:
     ring: Ring | None = None
     """The ring over which the replicas reduce their gradients."""
     breakdown: Memory | None = None
-    """The terms of `memory`; only under cost model 2."""
+    """The terms of `memory`; `None` under `per_layer_model`, which does not list them."""
     peak_moment: Moment | None = None
-    """When the peak occurs; `None` where `memory` is the sum of all terms."""
+    """When in the iteration the memory peaks; `None` where `memory` is the sum of all terms."""
     headroom: float = 0.0
-    """The memory that uneven routing to experts would add. `Iteration` reserves it."""
+    """The memory that uneven routing to experts would add, and that is kept free for it."""
     whole_limit: float = math.inf
     """`memory_limit` before `headroom` is subtracted from it."""
     passes: list[Pass] = field(default_factory=list)
@@ -97,7 +98,7 @@ class PlacedPlan:
     degrees
         The parallelism degrees of the plan.
     trials
-        The successful measured runs of this very plan.
+        The successful runs of this very plan among those that the user has measured.
     layouts
         The parallel layout of each stage, as the cost formulas take it.
     sharing
@@ -115,7 +116,7 @@ class PlacedPlan:
         self.trials = self.scaling.trials_of(plan)
 
         # A plan that has run is corrected by its ratio of measured to predicted time. That ratio
-        # refers to the prediction without safety margins, so the margins are then left out.
+        # refers to the prediction without safety margins, whose settings `view.uncorrected` has.
         training = view.uncorrected.training if self.trials else view.training
         self.layouts = [
             self.degrees.layout(training, stage.tensor, stage.recompute) for stage in plan.stages
@@ -125,11 +126,13 @@ class PlacedPlan:
     def depth(self, index: int) -> int:
         """Return how many forward passes stage `index` runs before its first backward pass."""
         plan = self.plan
+
+        # The plan may add forward passes to those of 1F1B with `interleave` chunks per stage.
         depth = usual_depth(index, len(plan.stages), plan.interleave)
         depth += plan.stages[index].extra_warmup
 
         # With `sailor_fits`, the instance uses the formulas of the planner Sailor. These count the
-        # full depth, even if there are fewer micro-batches.
+        # full depth, even if it exceeds the forward passes that the stage has in an iteration.
         if self.view.sailor_fits:
             return int(depth)
         return int(min(depth, self.batches * plan.interleave))

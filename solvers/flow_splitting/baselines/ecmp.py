@@ -5,12 +5,13 @@ onto a shortest path. A sample, or draw, is one outcome of all hashes. It gives 
 busiest link, load over rate, in each step of the workload. `solve` answers in one of three ways:
 
 1. Usually its plan is the first sample, and its statistics cover all samples.
-2. Under `routes: per_target_or_ecmp`, its plan pins no flow, and the objective is the mean.
+2. If the instance lets a plan leave flows to ECMP (`routes: per_target_or_ecmp`), the plan fixes no
+   path at all, and the objective is the mean over the samples.
 3. On a graph that has no hosts, or whose demands are rates, nothing is random: every node splits
    traffic equally over its next hops on shortest paths.
 
-`ecmp_sampling.py` draws the samples. A tiered fabric is a fat-tree, or has several parallel
-networks (planes).
+The topology is a Clos fabric (`view.fabric`) or a graph (`view.network`); the other is `None`. A
+tiered fabric is a fat-tree, or has several parallel networks (planes).
 """
 
 from collections.abc import Mapping, Sequence
@@ -57,7 +58,7 @@ OSPF_NOTE = "Link costs are inverse to the rates, as in OSPF; hop counts give a 
 
 
 def can_weight(instance: FlowSplitting) -> bool:
-    """Return whether the fabric has two tiers of Ethernet, and spines of different speeds."""
+    """Return whether weighted ECMP applies: two tiers of Ethernet, with spines of unequal speed."""
     fabric = instance.view.fabric
     if fabric is None or fabric.is_tiered or instance.is_infiniband:
         return False
@@ -66,7 +67,10 @@ def can_weight(instance: FlowSplitting) -> bool:
 
 
 def nccl_connections(instance: FlowSplitting) -> list[PerFlow]:
-    """Return, by step, how many separately hashed connections NCCL has at least for each flow."""
+    """Return, by step, how many separately hashed connections NCCL has at least for each flow.
+
+    A `PerFlow` is one count for all flows of a step, or an array with a count for each.
+    """
     # On InfiniBand, all connections to one target take the same route.
     return [1 if instance.is_infiniband else step.connections for step in instance.view.steps]
 
@@ -78,12 +82,13 @@ def is_hashed(view: View) -> bool:
 
 
 def refuses(instance: FlowSplitting) -> str | None:
-    """Return why flows cannot be hashed one by one, or `None`."""
+    """Return why ECMP cannot be evaluated on an instance, or `None` if it can."""
+    # Hashing lists the flows one by one, so their number is limited.
     if instance.view.network is None:
         return cannot_list(instance)
     if is_hashed(instance.view):
         return None if all(map(is_listable, instance.view.steps)) else "there are too many flows"
-    if instance.view.splitting == "free":
+    if instance.view.splitting == "free":  # Flows may be split in any way, so also equally.
         return None
     return f"on graphs every node splits traffic, and splitting is `{instance.view.splitting}`"
 
@@ -91,14 +96,15 @@ def refuses(instance: FlowSplitting) -> str | None:
 def solve(instance: FlowSplitting, run: Run) -> Answer:
     """Return the routing under ECMP, in one of the three forms that the module describes.
 
-    Options: `draws`, `subflows` and `queue_pairs` (each at least 1), and `weighted`.
+    The options are `draws` (samples), `queue_pairs` (RDMA queue pairs per NCCL connection),
+    `subflows` (a further equal split), and `weighted` (faster spines get more of the hash).
     """
     if (unreachable := unreachable_answer(instance)) is not None:
         return unreachable
 
     view = instance.view
     draws = count_option(run, "draws", DRAWS)
-    per_connection = count_option(run, "subflows", 1)
+    per_connection = count_option(run, "subflows", 1)  # The subflows of one connection.
     is_weighted = _weighted_option(instance, run)
 
     # Find the subflows per flow in each step. Without the option `queue_pairs`, a flow counts as
@@ -147,7 +153,8 @@ def _sampled_answer(
 
     is_slow_to_sample = view.fabric is None or view.fabric.is_tiered
     if is_slow_to_sample and "draws" not in run.options:
-        draws = min(draws, max(MIN_DRAWS, MAX_SAMPLED_SUBFLOWS // (1 + len(plan.size))))
+        subflows_per_sample = len(plan.size)
+        draws = min(draws, max(MIN_DRAWS, MAX_SAMPLED_SUBFLOWS // (1 + subflows_per_sample)))
     work_per_sample = sum(sampler.work(subflows) for sampler, subflows in steps)
     batch_size = int(np.clip(MAX_BATCH_WORK // work_per_sample, 1, MAX_BATCH))
 
@@ -193,7 +200,7 @@ def as_plan(instance: FlowSplitting, options: Mapping[str, Any]) -> ExplicitPlan
 
 
 def _unused_limit(instance: FlowSplitting, per_connection: int) -> tuple[PlanWarning, ...]:
-    """Return a warning if the instance allows more queue pairs than plain ECMP opens."""
+    """Return a warning if the user allows several subflows per flow, but ECMP uses just one."""
     if per_connection > 1 or instance.limits.parts_per_flow in (None, 1):
         return ()
     message = (

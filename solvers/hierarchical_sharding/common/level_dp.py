@@ -1,8 +1,9 @@
 """Dynamic program over the levels: the least communication time for every tuple of shard counts.
 
-At each level of the cluster, a plan shards the parameters s_p ways, their secondary copy s_q ways,
-the gradients s_g ways and the optimizer state s_o ways. These degrees form a *chain*: in the order
-s_q, s_p, s_g, s_o, each divides the next, and the last divides the level's fanout.
+At each level of the cluster, a plan shards the parameters s_p ways, their secondary copy (hpZ) s_q
+ways, the gradients s_g ways and the optimizer state s_o ways. These degrees form a *chain*: in the
+order s_q, s_p, s_g, s_o, each divides the next, and the last divides the level's number of
+children, its *fanout*.
 
 A *shard count*, such as S_p, is the product of a degree over all levels. For example, s_p = 8 in a
 node and s_p = 2 across nodes give S_p = 16. Memory and quantisation time depend only on the four
@@ -43,7 +44,11 @@ MAX_CHAINS = 100_000
 
 
 def why_no_levels(view: View) -> str | None:
-    """Return why the dynamic program does not apply or is too large, or `None`."""
+    """Return why the dynamic program does not apply or is too large, or `None`.
+
+    It needs a time that is a sum over the levels, and no restriction that couples the levels. Each
+    message names the input field that breaks this.
+    """
     machine = view.machine
     if machine.algorithm != "sequential":
         return "collectives do not cross the levels sequentially (training.collectives)"
@@ -63,8 +68,9 @@ def why_no_levels(view: View) -> str | None:
 def _why_too_large(view: View) -> str | None:
     """Return why the program would exceed its limits on time or memory, or `None`."""
     # A secondary copy serves the backward all-gather, so it matters only for plans without `keep`.
-    secondary = view.secondary and False in view.keeps
-    fanout = view.layers[0].fanout
+    may_regather = False in view.keeps  # `keeps` lists the allowed values of `keep`.
+    secondary = view.secondary and may_regather
+    fanout = view.layers[0].fanout  # By level, innermost first; all layers have the same.
 
     def chains_on(devices: int) -> int:
         return chain_count((devices,), secondary=secondary)
@@ -110,7 +116,8 @@ class LevelDP:
         or only p, g, o if there is no secondary copy.
     below, above
         The possible tuples P and R at the cut after 0, 1, 2, ... levels. They index the rows and
-        the columns of T_0, T_1, T_2, ...
+        the columns of T_0, T_1, T_2, ... Each entry has its tuples as the rows of `table`, and
+        `find` returns the row numbers of given tuples.
     """
 
     def __init__(self, view: View, *, microbatches: int, keep: bool) -> None:
@@ -119,7 +126,8 @@ class LevelDP:
         self.keep = keep
         self.fanout = view.layers[0].fanout
 
-        states = 4 if view.secondary and not keep else 3
+        has_secondary_copy = view.secondary and not keep
+        states = 4 if has_secondary_copy else 3  # The length of a chain.
         self.chains = [level_chains(children, states) for children in self.fanout]
         self.below = prefix_shard_counts(self.fanout, self.chains, states)
         # The tuples R are the same products, accumulated from the outermost level inwards.
@@ -127,13 +135,19 @@ class LevelDP:
 
     @property
     def shard_counts(self) -> IntArray:
-        """S_p, S_q, S_g and S_o for each row of the last table, shape (rows, 4)."""
+        """S_p, S_q, S_g and S_o for each row of the last table, shape (rows, 4).
+
+        `by_state` puts the columns in this order, and sets S_q = S_p without a secondary copy.
+        """
         return by_state(self.below[-1].table)
 
     def solve(
         self, bits: Bits, stop: Callable[[], bool] = lambda: False
     ) -> list[FloatArray] | None:
-        """Return the tables T_0, T_1, ..., indexed by [P, R], or `None` if `stop` interrupts."""
+        """Return the tables T_0, T_1, ..., indexed by [P, R], or `None` if `stop` interrupts.
+
+        `bits` has the bit width to which each collective quantises its data.
+        """
         volumes = step_volumes(self.view, self.microbatches, self.keep, bits)
         tables = [np.zeros((1, len(self.above[0])))]
         for level in range(len(self.fanout)):

@@ -1,6 +1,8 @@
 """The restricted master LP of column generation on a fabric.
 
-x(c, p) is the share of commodity c on a known path p, and T is a target time:
+A *commodity* is a set of flows with the same candidate paths, which the LP routes as one flow.
+x(c, p) is the share of commodity c on a known path p. The *delay* of a link is the fraction by
+which it overruns a target time T:
 
     minimise    sum of delay(e) over the links e
     subject to  sum over p of x(c, p) = 1                                       for each c
@@ -37,9 +39,8 @@ MOVE_COST = 1e-4
 class RestrictedMaster:
     """The LP that minimises the sum of the links' delays on the paths known so far.
 
-    Flows with the same candidate paths form a *commodity*, which the LP routes as a single flow.
-    It has the number of its first flow. A commodity keeps its initial paths until a shorter one is
-    found for it, and only then becomes *active* in the LP.
+    A commodity has the number of its first flow. It keeps its `initial` paths until a shorter one
+    is found for it, and only then becomes *active* in the LP. Paths are measured by `link_lengths`.
 
     The columns are the shares of the active commodities' paths, and then one delay per link.
     """
@@ -62,17 +63,18 @@ class RestrictedMaster:
         self._has_dual = np.zeros(len(routes.rate), dtype=bool)
 
     def link_lengths(self, utilisation: FloatArray) -> FloatArray:
-        """Return dual / rate of each link."""
+        """Return dual / rate of each link, given its `utilisation` load / (rate T)."""
         # A link that has not been in the LP has no dual. If it is overloaded, the guess is 1, which
-        # is the cost of a unit of delay.
+        # is the cost of a unit of delay. `FIT_FACTOR` is 1 plus a rounding tolerance.
         guessed_dual = np.where(utilisation > FIT_FACTOR, 1.0, 0.0)
         dual = np.where(self._has_dual, self._dual, guessed_dual)
-        return self._routes.times(dual)  # A link's time is its load / rate, so this divides too.
+        return self._routes.times(dual)  # `times` divides each link's value by its rate.
 
     def improvable_commodities(self, length: FloatArray) -> IntArray:
         """Return the commodities whose shortest path is shorter than their mean used path."""
         routes, commodities, amounts = self._routes, self._commodities, self.amounts
-        path_length = length[routes.links(amounts.flow, amounts.route)].sum(axis=0)
+        path_links = routes.links(amounts.flow, amounts.route)  # [hop, path]
+        path_length = length[path_links].sum(axis=0)
         total_length = sum_by(amounts.flow, path_length * amounts.size, len(self._demand))
         mean_length = total_length[commodities] / self._demand[commodities]
 
@@ -80,7 +82,7 @@ class RestrictedMaster:
         has_length = mean_length > 0
         candidates = commodities[has_length]
         saving = mean_length[has_length] - routes.distances(candidates, length)
-        improvable: IntArray = candidates[saving > MIN_SHARE]
+        improvable: IntArray = candidates[saving > MIN_SHARE]  # Less is the solver's rounding.
         return improvable
 
     def add_columns(self, commodities: IntArray, paths: Routed) -> bool:
@@ -117,6 +119,7 @@ class RestrictedMaster:
         staying = moving.take(np.flatnonzero(initial_traffic))
 
         # A move costs in proportion to the utilisation that it adds on its path's slowest link.
+        # The coefficients are demand / (rate T), as an array [hop, path].
         _, entries = capacity_entries(self._routes, moving, self._demand, time)
         move_cost = MOVE_COST * entries.coefficient.max(axis=0)
         initial_share = staying.size / self._demand[staying.flow]
@@ -146,9 +149,10 @@ class RestrictedMaster:
         inactive = self._paths_of(~self._is_active)
         links, loads = capacity_entries(routes, paths, self._demand, time)
         link_row = np.arange(len(links))
-        delays = Entries(link_row, path_count + link_row, -1.0)
+        delays = Entries(row=link_row, column=path_count + link_row, coefficient=-1.0)
         program = SparseProgram()
-        program.add(1 - link_utilisation(routes, inactive, time)[links], loads, delays)
+        free_share = 1 - link_utilisation(routes, inactive, time)[links]
+        program.add(free_share, loads, delays)  # The rows are load - delay <= free share.
         add_demand_rows(program, paths)
 
         cost = np.append(path_cost, np.ones(len(links)))
