@@ -1,9 +1,14 @@
 """Registry of the methods of hierarchical sharding, in the order in which `auto` tries them.
 
 A uniform plan shards all layers alike, and a mixed plan gives each layer its own sharding. `auto`
-takes the first method that accepts the instance and suits it: `refuses` returns why a method cannot
-run, and `fits` returns why `auto` selects it; each returns `None` otherwise. `opening` reports an
-initial solution, and `wins_on` names a shipped instance on which the method is the best.
+takes the first method that accepts the instance and suits it. These fields describe a `Method`:
+
+- `refuses` returns why it cannot run, and `fits` why `auto` selects it; otherwise they give `None`.
+- `proves` is `exact` if it proves optimality, and `bounded` if it returns a lower bound.
+- `entry` names its function, and `opening` one that reports an initial solution.
+- It runs in a worker process if it is `isolated`, or if it has a time limit and not `is_quick`.
+- `wins_on` names a shipped instance on which it is the best.
+- `instead` names the method of which it is an alias.
 """
 
 import math
@@ -40,6 +45,7 @@ _BASELINES = {
 
 
 def _devices(instance: HierarchicalSharding) -> int:
+    """Return the most data-parallel devices of any layer; `fanout` has their number per level."""
     return max(math.prod(layer.fanout) for layer in instance.view.layers)
 
 
@@ -50,7 +56,7 @@ def _is_quick(instance: HierarchicalSharding) -> bool:
 def verification_seconds(instance: HierarchicalSharding, answer: Answer) -> float:
     """Estimate the time to evaluate the plan and check its certificate."""
     seconds = SECONDS_PER_DEVICE * _devices(instance)
-    if isinstance(answer.certificate, EnumerationCertificate):
+    if isinstance(answer.certificate, EnumerationCertificate):  # Its check enumerates again.
         seconds += SECONDS_PER_PLAN * verification_size(instance.view)
     return seconds
 
@@ -61,8 +67,9 @@ def _fits_exhaustive(instance: HierarchicalSharding) -> str | None:
 
 
 def _fits_uniform(instance: HierarchicalSharding) -> str | None:
-    """Return why `auto` has passed over both `exhaustive` and `mixed`."""
-    if not instance.view.mixed:
+    """Return why `auto` selects `uniform`, having passed over `exhaustive` and `mixed`."""
+    allows_mixed_plans = instance.view.mixed
+    if not allows_mixed_plans:
         return "there are too many plans to enumerate, but dynamic programming applies"
     return f"there are too many mixed plans: {branch_and_bound.refuses(instance)}"
 

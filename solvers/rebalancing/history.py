@@ -29,7 +29,7 @@ DECAYS = (DEFAULT_DECAY, 0.3, 0.02)
 JUMP = 5
 """A change this many times the usual one is a jump, which makes the earlier windows obsolete."""
 MIN_DRIFT = 0.005
-"""Lower limit on the estimated drift, and on the change that a jump is compared with."""
+"""Lower limit on `Prediction.drift`, and on the change that a jump is compared with."""
 MAX_TREND = 0.2
 """If the usual change is at least this, the default decay is kept without a backtest.
 
@@ -58,13 +58,15 @@ def sampled(window: np.ndarray, age: int) -> FloatArray:
     if np.count_nonzero(tokens) <= sample_size:
         return np.asarray(window[tokens != 0], dtype=float)
 
-    # Draw steps in proportion to their tokens, by inverting the cumulative distribution.
+    # Draw steps in proportion to their tokens, by inverting the cumulative distribution. Each drawn
+    # step is divided by its tokens, since its chance of being drawn already accounts for them.
     quantiles = np.arange(1, sample_size + 1) * GOLDEN_RATIO % 1
     drawn = np.searchsorted(tokens.cumsum(), quantiles * tokens.sum())
     steps = window[drawn] / tokens[drawn, None, None]
 
     # Scale to each expert's total. An expert that the sample missed is spread over all steps.
-    steps[:, ~steps.any(axis=0)] = 1
+    is_missed = ~steps.any(axis=0)  # [L, E]
+    steps[:, is_missed] = 1
     steps *= window.sum(axis=0) / steps.sum(axis=0)
     return np.asarray(steps)
 
@@ -73,10 +75,10 @@ def weighted_steps(windows: list[FloatArray]) -> Prediction:
     """Return the prediction of the next window from the `windows` so far, latest first."""
     mixes = np.array([window.sum(axis=0).ravel() for window in windows])
     tokens = mixes.sum(axis=1)
-    mixes /= tokens[:, None]
-    changes = np.abs(np.diff(mixes, axis=0)).sum(axis=1)
+    mixes /= tokens[:, None]  # [windows, L E]
+    changes = np.abs(np.diff(mixes, axis=0)).sum(axis=1)  # Entry k is between windows k and k + 1.
 
-    drift = DRIFT
+    drift = DRIFT  # This is both the default and the upper limit of the estimate.
     decay = DEFAULT_DECAY
     if len(changes):
         # The median is robust to a jump. If the latest change is smaller, it counts instead, so
@@ -95,6 +97,7 @@ def weighted_steps(windows: list[FloatArray]) -> Prediction:
             windows, mixes, tokens = windows[since_jump], mixes[since_jump], tokens[since_jump]
 
         if usual_change < MAX_TREND:
+            # Follow a trend with the decay that would have predicted the past windows best.
             decay = min(DECAYS, key=lambda candidate: _backtest_error(mixes, tokens, candidate))
 
     steps = np.concatenate(windows)
@@ -123,7 +126,8 @@ def _backtest_error(mixes: FloatArray, tokens: FloatArray, decay: float) -> floa
     """Return the error of smoothing with `decay`, if each mix is predicted from the older ones.
 
     `mixes` [windows, L E] and `tokens` [windows] start with the latest window. An error counts in
-    proportion to its window's tokens, and less with age.
+    proportion to its window's tokens. It fades by `DEFAULT_DECAY` per window whatever the `decay`,
+    so that all candidates are judged alike.
     """
     smoothed_mix = mixes[-1]
     smoothed_tokens = tokens[-1]

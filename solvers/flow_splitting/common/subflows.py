@@ -1,7 +1,8 @@
 """Conversions between the subflows of a step (`Routed`), their paths, and explicit plans.
 
-On two tiers, a path is an uplink lane, a spine and a downlink lane; lanes are parallel links. Its
-route number is that of `Routes`:
+A step is a set of concurrent flows, and a subflow is the part of a flow that takes one path.
+`Routed` has the arrays `flow`, `route` and `size`, with one entry per subflow. On two tiers, a path
+is an uplink lane, a spine and a downlink lane; lanes are parallel links. Its route number is
 
     route = (up_lane * spines + spine) * lanes + down_lane
 
@@ -35,13 +36,16 @@ def on_paths(
 
 
 def on_slots(fabric: Fabric, flow: IntArray, slot: IntArray, size: FloatArray) -> Routed:
-    """Return subflows on slots: slot = spine * lanes + lane, with the same lane up and down."""
+    """Return subflows that take the same lane up and down.
+
+    A *slot*, spine * lanes + lane, numbers the uplinks of one leaf, and likewise its downlinks.
+    """
     spine, lane = np.divmod(slot, fabric.lanes)
     return on_paths(fabric, flow, spine, size, lane, lane)
 
 
 def link_slots(fabric: Fabric, route: IntArray) -> tuple[IntArray, IntArray]:
-    """Return the uplink and the downlink of two-tier routes, each as spine * lanes + lane."""
+    """Return the slots of the uplink and of the downlink of two-tier routes."""
     if fabric.lanes == 1:
         return route, route
 
@@ -65,7 +69,11 @@ def concatenate_by_flow(pieces: Sequence[Routed]) -> Routed:
 
 
 def explicit_plan(fabric: Fabric, steps: Sequence[Routed]) -> ExplicitPlan:
-    """Return the plan with the given subflows in each step, on any fabric."""
+    """Return the plan with the given subflows in each step, on any fabric.
+
+    On a *tiered* fabric, a path also chooses a core switch or a NIC port. `Routes.choices` decodes
+    the route numbers of every kind of fabric.
+    """
     flow, route, size = map(np.concatenate, zip(*steps, strict=True))
     step = np.repeat(np.arange(len(steps)), [len(subflows.flow) for subflows in steps])
     if fabric.lanes == 1 and not fabric.is_tiered:
@@ -83,6 +91,7 @@ def explicit_plan(fabric: Fabric, steps: Sequence[Routed]) -> ExplicitPlan:
 def max_link_time(fabric: Fabric, flows: Flows, subflows: Routed) -> float:
     """Return the largest load over rate of any link of a two-tier fabric."""
     uplink, downlink = link_slots(fabric, subflows.route)
+    # Each direction has leaf[flow], slot[subflow] and rate[leaf, spine, lane].
     directions = (flows.source, uplink, fabric.up), (flows.target, downlink, fabric.down)
 
     times = [0.0]

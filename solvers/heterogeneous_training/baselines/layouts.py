@@ -1,4 +1,4 @@
-"""Baseline planners for a `model`: an even layer split, Holmes, and a closed-form time model.
+"""Baseline planners for a transformer: an even layer split, Holmes, and a closed-form time model.
 
 Each baseline is a `LayoutSearch` in which a published rule replaces one part of the search. The
 parallelism degrees are still searched, so every baseline is compared at its best configuration.
@@ -43,10 +43,13 @@ def even_partition(layers: int, stages: int) -> list[int]:
 
 
 class Baseline(LayoutSearch):
-    """A layout search that simulates its candidates without improving them."""
+    """A layout search that simulates its candidates without improving them.
+
+    It inherits `solution` and `objective`, the best plan so far and its iteration time.
+    """
 
     def improve_and_submit(self, candidate: Candidate, margin: float = 0.0) -> None:
-        """Submit a candidate unchanged, with its simulated time."""
+        """Submit a candidate unchanged, with its simulated time; `margin` is not needed."""
         if candidate.time < self.objective:
             self.spend(candidate.pipeline.simulation_steps(1))
             self.record(self.simulate(candidate))
@@ -65,17 +68,21 @@ class Uniform(Baseline):
     """Whether the rule allows mixed stages."""
 
     def candidates(self, degrees: Degrees, seconds: float) -> Iterator[Candidate]:
-        """Yield the rule's plan for each TP degree and recomputation; `seconds` is not needed."""
+        """Yield the rule's plan for each TP degree and recomputation that `degrees` offers.
+
+        `seconds`, the expected iteration time, is not needed.
+        """
         may_mix = self.may_mix and self.view.may_mix
         for tensor in degrees.tensors:
             for recompute in degrees.recomputes:
                 variant = degrees._replace(tensors=(tensor,), recomputes=(recompute,))
 
-                # Divide the GPUs into stages, cluster by cluster, and take the first of these.
+                # Divide the GPUs into as many stages as the clusters (`view.alive`) can supply, in
+                # their listed order. The pipeline takes the first `variant.stages` of them.
                 arranger = self.arranger(variant)
                 available = arranger.available_stages(tensor, self.view.alive, may_mix)
                 places = arranger.places(tuple(available[: variant.stages]))
-                self.spend(500 + 25 * variant.stages)
+                self.spend(500 + 25 * variant.stages)  # The estimated effort of this placement.
                 if places is None or len(places) < variant.stages:
                     continue
 
@@ -85,7 +92,7 @@ class Uniform(Baseline):
 
                 layers = self.layers(pipeline)
                 if (layers >= pipeline.min_layers).all():
-                    # Given a single partition, this only estimates its time.
+                    # With one row in [partition, stage] to choose from, this only estimates a time.
                     yield best_partition(pipeline, layers[None])
 
     def layers(self, pipeline: PlacedPipeline) -> IntArray:
@@ -104,10 +111,12 @@ class Holmes(Uniform):
 
     def layers(self, pipeline: PlacedPipeline) -> IntArray:
         """Return the layer count of each stage; the stages of a cluster split its share evenly."""
-        # `part_costs` is `[recomputation, cluster, stage, part, metric]`. The rule has one
-        # recomputation and one cluster per stage, so both of those axes have length 1. The parts
-        # before `OVERHEAD` are the kinds of layer, such as dense and MoE.
-        layers_by_kind = np.bincount(self.view.prices.kinds)
+        kind_of_layer = self.view.prices.kinds  # Layers of one kind, such as MoE, cost the same.
+        layers_by_kind = np.bincount(kind_of_layer)
+
+        # `part_costs` is `[recomputation, cluster, stage, model part, metric]`. The rule has one
+        # recomputation and one cluster per stage, so both of those axes have length 1. The model
+        # parts before the index `OVERHEAD` are the kinds of layer.
         layer_costs = pipeline.part_costs[0, 0, :, :OVERHEAD]  # [stage, kind of layer, metric]
 
         # A stage's speed is 1 / (the seconds of an iteration if it held all layers).
@@ -115,6 +124,7 @@ class Holmes(Uniform):
         pass_times = model_costs[:, FORWARD] + model_costs[:, BACKWARD]
         speeds = 1 / (pipeline.batches * pass_times + model_costs[:, SYNC])
 
+        # No stage is mixed, so its GPUs are a single range, `parts[0]`.
         cluster_of_stage = np.array([place.parts[0].cluster for place in pipeline.places])
         stage_masks = [cluster_of_stage == cluster for cluster in np.unique(cluster_of_stage)]
         cluster_speeds = [speeds[mask].sum() for mask in stage_masks]
@@ -134,11 +144,15 @@ class ClosedForm(Baseline):
     sum a + 2 sum c + (m - 1) max a, plus the longest gradient synchronisation and update.
     """
 
-    exploration_margin = 0.1  # The best plan by the closed form need not be the fastest.
+    exploration_margin = 0.1
+    """Share by which explored plans may be slower than the best so far. The best plan by the closed
+    form need not be the fastest."""
     best_estimate = math.inf
+    """The lowest closed-form time so far."""
 
     def explore(self, configs: Configurations, effort: float, *, may_overrun: bool = True) -> None:
         """Try the configurations with the fewest chunks: these planners do not interleave."""
+        # `view.interleaves` lists the allowed numbers of chunks per stage, in ascending order.
         has_fewest_chunks = configs.interleave == self.view.interleaves[0]
         super().explore(configs.take(has_fewest_chunks), effort, may_overrun=may_overrun)
 
@@ -146,13 +160,14 @@ class ClosedForm(Baseline):
         """Keep a candidate if its closed-form time is the lowest, even if it simulates slower."""
         pipeline = candidate.pipeline
         costs = pipeline.stage_costs(candidate.layers[None])
-        stage_times = (costs.forward + costs.backward).sum(axis=0)
-        transfers = (pipeline.busy + pipeline.delay).sum()
+        stage_times = (costs.forward + costs.backward).sum(axis=0)  # Summed over a stage's chunks.
+        transfers = (pipeline.busy + pipeline.delay).sum()  # Time on the link, plus latency.
         estimate = stage_times.sum() + 2 * transfers + (pipeline.batches - 1) * stage_times.max()
-        estimate += costs.closing.max()
+        estimate += costs.closing.max()  # `closing` is gradient synchronisation and update.
 
         if estimate < self.best_estimate:
             seconds = float(pipeline.simulate(costs, self.tick)[0])
             self.best_estimate = estimate
             self.solution = candidate.plan()
+            # If the user has measured runs, they correct the simulated time.
             self.objective = self.corrected(self.solution, seconds)

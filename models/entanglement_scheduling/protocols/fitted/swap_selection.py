@@ -36,16 +36,21 @@ LANES = sorted({round(1.25**power) for power in range(42)})
 
 
 class Generation(NamedTuple):
-    """The fields of a `Link` on a chain; a cheaper form, as most options never become protocols."""
+    """The generation of a pair on one link; times are in slots.
+
+    It is cheaper to build than the plan's record `Link`, which few generations ever become.
+    """
 
     start: int
     duration: int
     setting: int
+    """The index of the link's operating point, which is a fidelity and a rate."""
     stored: list[bool]
+    """Whether the qubit at the link's left end, and that at its right end, moves to storage."""
 
 
 class SwapFit(NamedTuple):
-    """A swap-only option on the pools of its chain, which routes of equal hardware share."""
+    """A selected protocol. It numbers nodes along the chain, so equal routes can share it."""
 
     period: int
     lanes: int
@@ -77,6 +82,7 @@ def select_swap_fits(
     cases = _possible_cases(chain, request, periods, lane_limits)
     fitted = fit(chain, target, cases.generation_success[:, None])  # By [case, layout].
 
+    # `werner` is the Werner parameter (4 F - 1) / 3 of the end-to-end fidelity F.
     reaches_fidelity = fitted.werner >= target.werner
     ends_in_period = fitted.length <= cases.period[:, None]
     has_qubits = cases.lanes[:, None] <= lane_limits
@@ -128,7 +134,7 @@ def _criteria(
     """Return six criteria, each with one value per feasible protocol; the lowest value wins."""
     lanes = cases.lanes[case_of]
     length = fitted.length[case_of, layout_of]
-    stored_qubits = all_layouts.stored[layout_of].sum(axis=(1, 2))
+    stored_qubits = all_layouts.stored[layout_of].sum(axis=(1, 2))  # Over links and their two ends.
 
     # A node's load is the time for which a lane keeps it busy, per qubit. The 4-norm stresses the
     # busiest nodes. Rounding makes ties the same on every machine.
@@ -136,7 +142,8 @@ def _criteria(
     load = (lanes * np.linalg.norm(node_load, 4, axis=1)).round(6)
 
     # The order of the links decides when each node is busy. So one winner should have a first link
-    # that ends before its right neighbour begins, and one should not.
+    # that ends before its right neighbour begins, and one should not. `precedes` says this for each
+    # [layout, link, side].
     first_link_is_early = all_layouts.precedes[layout_of, 0, RIGHT]
     return [load, length, first_link_is_early, ~first_link_is_early, lanes, stored_qubits]
 
@@ -164,7 +171,8 @@ def _swap_shape(generations: list[Generation], length: int) -> Shape:
             communication_pool = 2 * node
             storage_pool = 2 * node + 1
             if is_stored:
-                # The pair moves to storage, which frees the communication qubit early.
+                # The storage qubit is reserved from the start. The pair moves there when it has been
+                # generated, which frees the communication qubit early.
                 segments.append((storage_pool, start, length))
                 segments.append((communication_pool, start, start + duration))
             else:
