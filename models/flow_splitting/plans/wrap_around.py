@@ -1,8 +1,9 @@
 """McNaughton's wrap-around rule: derives subflows from the traffic of a leaf pair on each spine.
 
-The flows of a pair are laid end to end as intervals of an axis. The entries of an aggregated plan
-(the pair's spines, and their parallel links or lanes) partition the same axis. A flow is cut
-wherever an entry ends inside it (McNaughton 1959, "Scheduling with deadlines and loss functions").
+An aggregated plan lists no flows. Each of its *entries* is the traffic of a pair on one spine, and
+on one *lane* (parallel link) up and down. The flows of a pair are laid end to end as intervals of
+an axis, and so are its entries. A flow is cut wherever an entry ends inside it (McNaughton 1959,
+"Scheduling with deadlines and loss functions").
 Positions are 62-bit fixed-point integers, so that sums over millions of flows do not drift.
 
 For example, three flows of size 2 and two entries of size 3 give one cut, in the middle of the
@@ -27,7 +28,7 @@ AXIS_TOLERANCE = 1e-12
 
 @dataclass(frozen=True, eq=False, slots=True)
 class Entries:
-    """Amounts of one step, sorted by pair; spines and lanes of a pair in the order of the plan."""
+    """The entries of one step (a set of concurrent flows), by pair and then in the plan's order."""
 
     pair: IntArray
     """Source leaf times the number of leaves, plus target leaf."""
@@ -95,6 +96,7 @@ def with_lanes(fabric: Fabric, entries: Entries) -> Entries:
         return entries
 
     source, target = np.divmod(entries.pair, fabric.leaves)
+    # `fabric.up` and `fabric.down` are rate[leaf, spine, lane].
     up_ends = _lane_ends(fabric.up[source, entries.spine])
     down_ends = _lane_ends(fabric.down[target, entries.spine])
 
@@ -104,7 +106,8 @@ def with_lanes(fabric: Fabric, entries: Entries) -> Entries:
     piece_end.sort(axis=1)
     share = np.diff(piece_end, axis=1, prepend=0.0)
 
-    # The lane of a piece is the number of lanes that end before the piece's midpoint.
+    # The lane of a piece is the number of lanes that end before the piece's midpoint. The
+    # comparisons are [entry, piece, lane], without the last lane, which ends after every piece.
     midpoint = (piece_end - share / 2)[:, :, None]
     up_lane = (midpoint > up_ends[:, None, :-1]).sum(axis=2)
     down_lane = (midpoint > down_ends[:, None, :-1]).sum(axis=2)
@@ -134,7 +137,8 @@ def cuts_of(traffic: Traffic, entries: Entries, leaves: int) -> Cuts:
 
     # Find the flow that contains each candidate, and the share of that flow before it.
     if isinstance(traffic, AllPairs):
-        # The flows are equal, so a division finds the flow without listing any.
+        # This is an implicit all-to-all, with one flow from each rank of the source leaf to each of
+        # the target leaf. The flows are equal, so a division finds the flow without listing any.
         ranks = traffic.ranks_per_leaf(leaves)
         source, target = pair // leaves, pair % leaves
         flows = (ranks[source] * ranks[target]).astype(np.float64)  # In each candidate's pair.
@@ -160,6 +164,7 @@ def cuts_of(traffic: Traffic, entries: Entries, leaves: int) -> Cuts:
 
 def flow_intervals(flows: Flows, leaves: int) -> tuple[IntArray, Intervals]:
     """Return the flows that leave their leaf, sorted by pair, and the interval of each."""
+    # `flows.crosses` holds the numbers of those flows; `source` and `target` are leaf[flow].
     pair = flows.source[flows.crosses] * leaves + flows.target[flows.crosses]
     order = flows.crosses[np.argsort(pair, kind="stable")]
     return order, lay_out(np.sort(pair), flows.size[order])

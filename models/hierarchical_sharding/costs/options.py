@@ -5,8 +5,11 @@ and state add up over the layers, whereas communication buffers and process grou
 between them.
 
 An option consists of the sharding degrees (`plans`), whether gathered parameters are kept for the
-backward pass (`keep`), and a family, which is a framework with a choice of bit widths. In a
-`PlanBatch`, the degrees of a state are stored as an index, where 0 means replicated.
+backward pass (`keep`), and a family, which is a framework with a choice of bit widths.
+
+Each state (parameters, their secondary copy, gradients, optimizer state) has a *vector* of degrees,
+with its number of shards at each level of the cluster. A `PlanBatch` has one array per state, which
+holds each plan's vector as an index into the list of all vectors. The index 0 means replicated.
 """
 
 from collections.abc import Hashable, Iterator, Sequence
@@ -70,16 +73,17 @@ class LayerOptions:
 
 
 def per_layer_frameworks(view: View) -> tuple[str, ...]:
-    """Return the frameworks of the policy that can shard each layer differently."""
+    """Return those of the user's allowed frameworks that can shard each layer differently."""
     return tuple(name for name in view.frameworks if name not in UNIFORM_ONLY)
 
 
 def option_batches(
     view: View, layer: Layers, *, costs_only: bool = False
 ) -> Iterator[LayerOptions]:
-    """Yield the allowed options of a layer class, in the order of `all_chains`, which breaks ties.
+    """Yield the allowed options of a layer class, in batches.
 
-    `costs_only` is faster: the order is arbitrary, and dominated options may be missing.
+    They come in the order in which `all_chains` lists every valid sharding, and that order breaks
+    ties. `costs_only` is faster: the order is arbitrary, and dominated options may be missing.
     """
     # Cost tables price a whole model, so they are given a model of just one such layer.
     single_layer = replace(layer, count=1)
@@ -93,7 +97,7 @@ def option_batches(
     else:
         batches = all_chains(layer.fanout, secondary=view.secondary)
 
-    # Replicated parameters need `keep=False`, whatever the policy allows.
+    # Replicated parameters need `keep=False`, even if the user's choices, `view.keeps`, lack it.
     keeps = sorted({False, *view.keeps})
     for batch in batches:
         for keep in keeps:
@@ -112,17 +116,24 @@ def option_batches(
 
 def _cost_terms(family: PlanFamily, plans: PlanBatch, keep: bool) -> FloatArray:
     """Return the columns FORWARD, BACKWARD, ONCE and STATE, shape (plans, TERMS)."""
+    # `forward` and `backward` gather parameters, and `gradients` reduce-scatters, per micro-batch.
+    # Once per step, `sync` reduces the gradients fully, and `update` distributes the new weights.
     time = family.costs.durations(plans, keep)
     backward = time.backward + time.gradients
     once = time.sync + time.update + time.optimizer
 
+    # The product of a vector's degrees is the state's total number of shards.
     shard_counts = [family.costs.vectors.product[state] for state in plans.states]
     memory = state_bytes(family.view, shard_counts, keep)
     return np.stack([time.forward, backward, once, memory], axis=1)
 
 
 def _needed_buffers(plans: PlanBatch, keep: bool) -> IntArray:
-    """Return the flags of each plan's buffers; kept parameters count as state instead."""
+    """Return the flags of each plan's buffers.
+
+    Sharded parameters (an index above 0) need an all-gather buffer, unless they are kept, in which
+    case they count as state. Sharded gradients need a reduce-scatter buffer.
+    """
     gather = 0 if keep else np.where(plans.parameters > 0, GATHER, 0)
     return np.where(plans.gradients > 0, gather | SCATTER, gather)
 
@@ -154,6 +165,8 @@ def join_options(layer: Layers, batches: Sequence[LayerOptions]) -> LayerOptions
 def process_groups(options: LayerOptions, option: int) -> frozenset[Hashable]:
     """Return keys of an option's groups of more than one device, comparable between classes.
 
+    Options that need the same process group share it, and equal keys identify such groups.
+
     A key holds a pair (stride, extent) for each level: the group has every stride-th child of a
     block of `extent` children. For example, (2, 8) stands for the GPUs 0, 2, 4 and 6 of a node.
     Both numbers are multiplied by the level's expert-parallel degree, because devices with other
@@ -162,12 +175,12 @@ def process_groups(options: LayerOptions, option: int) -> frozenset[Hashable]:
     vectors = vectors_of(options.layer.fanout)
     plan = options.plans.take(slice(option, option + 1))
 
-    # Each collective moves data between an inner and an outer sharding, its span. Spans do not
-    # depend on the family, so the first one will do.
+    # Each collective moves data between two vectors, its *span*: an inner one with fewer shards,
+    # and an outer one with more. Spans do not depend on the family, so the first family will do.
     keys = set()
     for span in options.families[0].spans(plan, bool(options.keep[option])):
         inner, outer = (vectors.vector(index.item()) for index in span)
-        if inner == outer:
+        if inner == outer:  # The group is a single device.
             continue
 
         key = []

@@ -1,11 +1,9 @@
 """The routing schemes, each defined once for `solve`, `compare`, studies and the service.
 
-A scheme (`Contender`) is a method, its options, and `changes` to the instance. The changes lift
-restrictions that apply only to our own plans: packet spraying, for example, is solved with freely
-splittable flows even if the user's transport cannot split them.
-
-`SCHEMES` lists the schemes, `contender` adapts one to an instance, and `compared` selects those
-that `planner compare` shows by default.
+A scheme (`Contender`) is a solution method (by default the planner's best), its options, and
+`changes`, which are new values for fields of the instance. The changes lift restrictions that apply
+only to our own plans: packet spraying, for example, is solved with freely splittable flows even if
+the user's transport cannot split them.
 
 A flow is pinned if the plan fixes its path, and hashed if ECMP chooses it. `workload.routes` says
 what a plan may fix: a path for each flow (`per_flow`), one next hop for each switch and target
@@ -24,7 +22,7 @@ from planner.solvers.flow_splitting.baselines.queue_pairs import format_time, tu
 from planner.solvers.flow_splitting.common.answer import cannot_list, is_infeasible
 
 PINNING_SECONDS = 20.0
-"""Pinning flows is NP-hard, and a comparison should not wait for the last percent of a proof."""
+"""Time limit of `pinned`, which is NP-hard; a comparison should not wait for a complete proof."""
 PINNING_NEEDS = {"per_target": "one next hop per target", "per_flow": "needs control over paths"}
 """What deploying pinned paths takes, by the value of `workload.routes`."""
 FREE: dict[str, Any] = {"workload.splitting": "free", "workload.routes": "per_flow", "limits": {}}
@@ -75,7 +73,7 @@ def contender(instance: FlowSplitting, scheme: Contender, options: Mapping[str, 
         return _ecmp(instance, scheme, options)
     if scheme.name == "ethereal":
         return _ethereal(instance, scheme)
-    if scheme.is_relaxation:
+    if scheme.is_relaxation:  # In `SCHEMES`, only `spraying` and `adaptive` are.
         return _spraying(instance, scheme)
     if scheme.name == "pinned":
         return _pinned(instance, scheme)
@@ -94,15 +92,17 @@ def _ethereal(instance: FlowSplitting, scheme: Contender) -> Contender:
 def _spraying(instance: FlowSplitting, scheme: Contender) -> Contender:
     """Adapt spraying, which usually is a relaxation: no compared plan can be faster."""
     if instance.pin:
-        return scheme  # Its changes, `FREE`, keep the paths that the user has fixed.
+        # The user has fixed some paths. The scheme's own changes, `FREE`, keep them.
+        return scheme
 
-    # Spraying uses a NIC's ports as NCCL does. A plan that chooses its ports may thus be faster.
+    # Where a NIC has several ports, spraying divides a flow equally among them, as NCCL does. It is
+    # no relaxation of plans that may choose their ports instead.
     is_relaxation = _keeps_nccl_ports(instance)
     return replace(scheme, changes=_unrestricted(instance), is_relaxation=is_relaxation)
 
 
 def _pinned(instance: FlowSplitting, scheme: Contender) -> Contender:
-    """Pin whole flows, if possible by routes per target, since switches can load these."""
+    """Pin unsplit (`whole`) flows, if possible by routes per target, which switches can load."""
     is_loadable = instance.topology.kind == "leaf_spine" and _can_list_flows(instance)
     routes = "per_target" if is_loadable else "per_flow"
     changes = FREE | {"workload.splitting": "whole", "workload.routes": routes}
@@ -126,12 +126,15 @@ def compared(instance: FlowSplitting, methods: list[str]) -> list[str]:
 
     The rows are the schemes that exist today, then our planned routes, then ideal spraying. A name
     may occur twice; `compare` shows it once.
+
+    Tuned ECMP opens several RDMA queue pairs per connection, each of which is hashed separately.
     """
     workload = instance.workload
 
     # InfiniBand forwards by destination, so it has no hash that queue pairs or hosts could steer.
     can_steer_hash = not instance.is_infiniband
     ecmp_rows = ["ecmp"]
+    # There is no tuning (`None`) if flows are not hashed, or are too many to sample.
     if can_steer_hash and tune_queue_pairs(instance) is not None:
         ecmp_rows.append("ecmp_tuned")
     existing_rows = list(ecmp_rows)
@@ -142,7 +145,8 @@ def compared(instance: FlowSplitting, methods: list[str]) -> list[str]:
     can_leave_to_ecmp = not instance.why_not_hashed(instance.view)
     our_routes = "pinned_or_ecmp" if can_leave_to_ecmp else "pinned"
 
-    # Imported forwarding tables and training jobs always get the fully pinned plan as a row.
+    # Imported forwarding tables and training jobs always get the fully pinned plan as a row, and
+    # show ideal spraying under the name `adaptive`.
     if instance.topology.forwarding is not None:
         return ["tables", *ecmp_rows, "pinned", our_routes, "adaptive"]
     if workload.training is not None:
@@ -168,7 +172,8 @@ def _ecmp(instance: FlowSplitting, scheme: Contender, user_options: Mapping[str,
     """Return the scheme `ecmp` or `ecmp_tuned` for an instance."""
 
     def with_options(options: dict[str, Any], meaning: str) -> Contender:
-        # Explicit paths may violate the instance's restrictions on splitting and routes.
+        """Return the scheme with these options, and with the changes that they need."""
+        # The paths of a random hash may violate the instance's limits on splitting and routes.
         needs_changes = _samples_paths(instance, {**user_options, **options})
         changes = _unrestricted(instance) if needs_changes else {}
         return replace(scheme, changes=changes, options=options, meaning=meaning)
@@ -207,6 +212,8 @@ def _tuned_options(
             "Use `ecmp`."
         )
 
+    # `tuning.times[k]` summarises the sampled times with k queue pairs per connection, and
+    # `tuning.count` is the chosen k. `tuning.plain` is the same without bandwidth weights.
     options: dict[str, Any] = {"queue_pairs": tuning.count}
     if tuning.is_weighted:
         options["weighted"] = True
@@ -230,7 +237,7 @@ def _keeps_nccl_ports(instance: FlowSplitting) -> bool:
     A fabric may consist of parallel networks (planes), with a port of each NIC in each. NCCL
     stripes a flow equally over these ports, whereas a plan may be allowed to choose among them.
     """
-    # `under_nccl` removes the choice of ports, and returns the same object if none is removed.
+    # `under_nccl` is the instance without the choice of ports: itself, if it has no such choice.
     return instance.under_nccl is instance
 
 

@@ -1,7 +1,8 @@
 """CP-SAT model of unsplittable flows on two tiers.
 
-Flows with the same leaves and size form a class. A choice is a class with a spine that it can use,
-and the variable n(class, spine) counts the flows that make this choice:
+Flows with the same `source` leaf, `target` leaf and `size` form a class of `count` flows. A choice
+is a `flow_class` with a `spine` that it can use. `FlowClasses` and `SpineChoices` hold these fields
+as arrays. The variable n(class, spine) counts the flows that make a choice:
 
     minimise    time
     subject to  sum over spines of n(class, spine) = flows of the class
@@ -47,6 +48,7 @@ class AssignmentModel:
 
     model: "CpModel"
     scale: IntegerScale
+    """The integer size[class], and the integer rates `up` and `down`, by [leaf, spine, lane]."""
     classes: FlowClasses
     choices: SpineChoices
     counts: list[Any]
@@ -73,13 +75,16 @@ def build_model(classes: FlowClasses, fabric: Fabric, lower_bound: float) -> Ass
     choices = spine_choices(classes, fabric)
     counts = add_assignment(model, classes, choices)
 
-    # The model's time is load * `scale.multiple` / rate, where `multiple` is a common multiple of
-    # the integer rates. It is largest if all flows share one link of rate 1. The margins keep a
-    # bound that is an integer in these units from being truncated to the number below.
+    # To be an integer, the model's time is load * `scale.multiple` / rate, where `multiple` is a
+    # common multiple of the integer rates. It is largest if all flows share one link of rate 1.
     max_time = int(classes.count @ scale.size) * scale.multiple
+
+    # One unit of the model's time is the real time `scale.unit`. The margins keep a bound that is
+    # an integer in these units from being truncated to the number below.
     min_time = min(int(lower_bound / scale.unit * (1 + 1e-12) + 1e-9), max_time)
     time = model.new_int_var(min_time, max_time, "time")
 
+    # Limit the load of the uplinks, and then that of the downlinks.
     lane_variables = []
     for leaf, rate, scaled_rate in (
         (classes.source, fabric.up, scale.up),
@@ -92,6 +97,7 @@ def build_model(classes: FlowClasses, fabric: Fabric, lower_bound: float) -> Ass
         lane_variables.append(lanes)
     up_lanes, down_lanes = lane_variables
 
+    # Spines with identical links are interchangeable, unless the user has pinned flows to them.
     identical_spines = interchangeable_spines(fabric, classes.pinned)
     add_symmetry_breaking(model, classes, choices, counts, identical_spines)
 
@@ -114,6 +120,7 @@ def add_assignment(model: "CpModel", classes: FlowClasses, choices: SpineChoices
         class_size = int(classes.count[flow_class])
         counts.append(model.new_int_var(0, class_size, f"count[{flow_class},{spine}]"))
 
+    # The choices are sorted by class, so those of one class are consecutive.
     first_choice = np.searchsorted(choices.flow_class, np.arange(len(classes) + 1)).tolist()
     for flow_class, flows in enumerate(classes.count.tolist()):
         model.add(sum(counts[first_choice[flow_class] : first_choice[flow_class + 1]]) == flows)
@@ -216,7 +223,7 @@ def read_subflows(built: AssignmentModel, fabric: Fabric, values: FloatArray) ->
         lane_of_flow = np.repeat(first_lane, counts)
         for choice, variable_by_lane in lanes.items():
             flows_by_lane = _integer_values(values, list(variable_by_lane.values()))
-            assigned = np.repeat(list(variable_by_lane), flows_by_lane)
+            assigned = np.repeat(list(variable_by_lane), flows_by_lane)  # A lane for each flow.
             lane_of_flow[first_flow[choice] : first_flow[choice] + len(assigned)] = assigned
         up_and_down.append(lane_of_flow)
 
