@@ -4,8 +4,11 @@ A step is a set of concurrent flows, and a subflow is the part of a flow that ta
 step is simulated by itself (`simulation/`). This module lists the subflows of a plan, chooses the
 precision, and turns the simulated times into metrics.
 
-A plan that leaves flows to ECMP is simulated for several samples of the hash, and its times are
-averaged.
+A simulation's `flow` is the flow of each subflow. Its `ends(subflows)` runs it with only these
+subflows, and returns the completion time of every flow.
+
+A plan that leaves flows to ECMP (`uses_ecmp`) is simulated for several samples of the hash, and its
+times are averaged.
 """
 
 from typing import NamedTuple
@@ -62,6 +65,7 @@ def step_simulations(
     `sample` selects the sample of the hash, if the plan leaves flows to ECMP.
     """
     view = instance.view
+    # An aggregated plan has only totals per arc, and a steady workload has rates instead of sizes.
     if isinstance(plan, AggregatedArcsPlan) or instance.workload.is_steady:
         raise CapabilityError("the fluid simulation needs subflows with sizes and paths")
     if max(len(step.traffic) for step in view.steps) > MAX_SIMULATED_FLOWS:
@@ -70,7 +74,7 @@ def step_simulations(
         )
 
     precision = _precision_for(instance, plan)
-    if isinstance(plan, ExplicitPathsPlan):
+    if isinstance(plan, ExplicitPathsPlan):  # The topology is a general graph, not a fabric.
         steps = range(len(view.steps))
         return [simulation_on_graph(view, plan, step, precision) for step in steps]
 
@@ -78,7 +82,7 @@ def step_simulations(
     simulations = []
     if uses_ecmp(plan):
         merge = _merges_connections(instance)
-        for forwarded in forwarding(view, plan):
+        for forwarded in forwarding(view, plan):  # For each step, its pinned and hashed flows.
             subflows = forwarded.sample(sample, merge=merge)
             simulations.append(
                 simulation_on_fabric(instance, forwarded.routes, subflows, precision)
@@ -100,7 +104,12 @@ def _merges_connections(instance: FlowSplitting) -> bool:
 
 
 def _precision_for(instance: FlowSplitting, plan: FlowPlan) -> Precision:
-    """Return `COARSE` for a sample of ECMP with one subflow per connection, and else `FINE`."""
+    """Return how many completions the simulation may batch before it recomputes the rates.
+
+    A sample of ECMP with one subflow per connection gets `COARSE`, since samples differ from each
+    other by more than its error. All other plans get `FINE`.
+    """
+    # Some plans are themselves one sample: they list the paths that a hash has chosen.
     lists_hashed_paths = getattr(plan, "hashed", False)
     is_sample = uses_ecmp(plan) or lists_hashed_paths
     return COARSE if is_sample and not _merges_connections(instance) else FINE
@@ -120,7 +129,8 @@ def simulated_samples(instance: FlowSplitting, plan: FlowPlan) -> range:
 def samples_for(subflows: int, *, merge: bool = False) -> range:
     """Return the numbers of the ECMP samples to simulate, given the `subflows` of one sample.
 
-    `merge` says that the connections of a flow on one path count as one subflow.
+    `merge` says that the connections of a flow on one path count as one subflow. Without it the
+    simulation is `COARSE`, and even a large plan gets a few samples.
     """
     count = _MANY_SMALL_SAMPLES.allowed_samples(subflows)
     if not merge:
@@ -135,7 +145,8 @@ def job_times(instance: FlowSplitting, plan: FlowPlan) -> FloatArray:
         # Concurrent jobs form a single step.
         (simulation,) = step_simulations(instance, plan, sample)
         ends = simulation.ends(np.arange(len(simulation.flow)))
-        times.append(_last_ends(instance.view.steps[0].flows.job, ends))
+        job_of_flow = instance.view.steps[0].flows.job
+        times.append(_last_ends(job_of_flow, ends))
     return np.asarray(np.mean(times, axis=0))
 
 
@@ -155,7 +166,8 @@ def fluid_metrics(instance: FlowSplitting, plan: FlowPlan) -> dict[str, Metric]:
         for sample in simulated_samples(instance, plan)
     ]
 
-    # All metrics but `fluid_rates` are numbers or lists of numbers, and are averaged.
+    # `fluid_rates` is "exact" if the rates were recomputed at every completion, and else "batched".
+    # All other metrics are numbers or lists of numbers, and are averaged.
     modes = {str(sample.pop("fluid_rates")) for sample in samples}
     means: dict[str, Metric] = {}
     for name in samples[0]:
@@ -171,6 +183,8 @@ def _sample_metrics(
     """Run the simulation of each step, and return the metrics of this one sample."""
     steps = instance.view.steps
     ends = [simulation.ends(np.arange(len(simulation.flow))) for simulation in simulations]
+
+    # A step runs `repeat` times, and lasts at least as long as its traffic within servers.
     total = sum(
         step.repeat * max(float(end.max()), step.scale_up_time)
         for step, end in zip(steps, ends, strict=True)
@@ -179,13 +193,16 @@ def _sample_metrics(
 
     # On a fabric with planes (parallel copies of the network), a flow may be divided into one
     # stripe per plane. Stripes are simulated as flows, and the flow ends with its last stripe.
+    # `stripe_of` is the flow of each stripe, or `None` without stripes.
     flow_times = _last_ends(steps[0].flows.stripe_of, ends[0])
+
+    # The times of single flows are listed on request (`workload.fluid`), for one small step.
     if instance.workload.fluid and len(steps) == 1 and len(flow_times) <= FINE.exact_subflows:
         metrics["flow_times"] = flow_times.tolist()
 
     # Concurrent jobs form a single step. A job's slowdown is relative to running alone.
     job_of_flow = steps[0].flows.job
-    if job_of_flow is not None:
+    if job_of_flow is not None:  # The workload consists of jobs.
         simulation = simulations[0]
         shared_times = _last_ends(job_of_flow, ends[0]).tolist()
         job_of_subflow = job_of_flow[simulation.flow]

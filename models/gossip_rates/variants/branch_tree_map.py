@@ -1,8 +1,10 @@
 """Maps the branch-and-bound certificate of an edge selection to a changed graph.
 
+An edge selection chooses a limited number of edges to maximise the algebraic connectivity lambda_2.
 Each inner node of the tree branches on an edge: one child includes it, and the other excludes it.
 A subproblem is the set of these decisions on the way to a node. At each leaf, an embedding (a point
-for each node of the graph) bounds the algebraic connectivity lambda_2 of that subproblem.
+for each vertex of the graph) gives an upper bound on lambda_2. A leaf is infeasible, and has
+`NO_EMBEDDING`, if none of its selections connects the graph.
 """
 
 import numpy as np
@@ -26,9 +28,14 @@ from planner.models.gossip_rates.view import NetworkView
 def map_branch_certificate(mapping: IndexMap, proof: CasesCertificate) -> CasesCertificate | None:
     """Return the branch-and-bound certificate with its edges and embeddings mapped.
 
-    It lists the nodes of its tree in preorder. `branch` has the edge that each branches on, and
-    `place` the index of the embedding that bounds each leaf. `points` stacks all embeddings.
+    The certificate lists the nodes of its tree in preorder. `branch` has the edge that each
+    branches on, or `LEAF` (-1), and `place` the index of the embedding that bounds each leaf.
+    `points` stacks all embeddings, with one row per vertex.
+
+    `mapping.view` is the changed graph, and `mapping.old_edge` the old index of each of its edges.
+    The result is `None` if the tree cannot be mapped.
     """
+    # The embeddings are [embedding, old vertex, coordinate].
     embeddings = proof.points.reshape(-1, mapping.old_node_count, proof.points.shape[-1])
     points = np.concatenate([map_embedding(mapping, embedding) for embedding in embeddings])
 
@@ -48,13 +55,15 @@ def _map_branch_tree(view: NetworkView, new_index: IntArray, tree: BranchTree) -
     branching edge is now removed, forbidden or mandatory, only the matching subtree is kept. A leaf
     that has become feasible gets the embedding with the tightest bound.
     """
-    if len(tree.branch) != len(tree.place) or view.max_edges is None:
+    selects_edges = view.max_edges is not None
+    if len(tree.branch) != len(tree.place) or not selects_edges:
         return None
     leaves = _LeafEmbeddings(view, tree.points)
     branch, place = [], []
 
     # The stack has the subproblem of each old tree node still to come, or `None` to discard it.
     # Of two children, the one that includes the edge comes first, and so is pushed last.
+    # The root already excludes the forbidden edges, and includes the mandatory ones.
     stack: list[Subproblem | None] = [root_subproblem(view)]
     for edge, old_embedding in zip(tree.branch.tolist(), tree.place.tolist(), strict=True):
         if not stack or not LEAF <= edge < len(new_index):
@@ -90,10 +99,11 @@ class _LeafEmbeddings:
     def __init__(self, view: NetworkView, points: FloatArray) -> None:
         self.view = view
         embeddings = points.reshape(-1, view.nodes, points.shape[-1])
-        # The number of coordinates of an embedding sets the rounding margin of its bounds. An
-        # edge's contribution is its term in the Rayleigh quotient that bounds lambda_2.
         self.size = embeddings[0].size if len(embeddings) else 0
+        """The number of coordinates of an embedding, which sets the rounding margin of a bound."""
         self.contributions = [edge_contributions(view, embedding) for embedding in embeddings]
+        """For each embedding, every edge's term in the Rayleigh quotient that bounds lambda_2;
+        `None` for a degenerate embedding, which bounds nothing."""
 
     def index_for(self, subproblem: Subproblem, old: int) -> int:
         """Return the index of a leaf's embedding: its old one, or else the tightest."""
