@@ -70,8 +70,8 @@ class NativePlans:
         """Return the row of each node in an unlabelled matrix, judging by its pattern of zeros.
 
         A matrix from networkx has the nodes in listed order. One that the planner has exported has
-        them by rank, which is a node's name if the names are 0 to n - 1. For example, nodes that are
-        listed as "1", "2", "0" have the rows [0, 1, 2] in listed order, and [1, 2, 0] by rank.
+        them by rank, which is a node's name if the names are 0 to n - 1. For example, nodes listed
+        as "1", "2", "0" have the rows [0, 1, 2] in listed order, and [1, 2, 0] by rank.
         """
         listed = np.arange(len(self.names))
         by_rank = np.argsort(rank_order(self.names))

@@ -68,7 +68,7 @@ class LevelSpace:
         time = communication + optimizer_seconds(view, o)
 
         # Sharded parameters (p > 1) need a `keep` setting that the user allows (`view.keeps`).
-        # Replicated ones are never gathered, so they are always listed with `keep` off, and only so.
+        # Replicated ones are never gathered, so they take `keep` off, whatever the user allows.
         allowed = np.where(p > 1, keep in view.keeps, not keep)
 
         for index, variant in enumerate(self.variants):

@@ -171,7 +171,7 @@ def _swap_shape(generations: list[Generation], length: int) -> Shape:
             communication_pool = 2 * node
             storage_pool = 2 * node + 1
             if is_stored:
-                # The storage qubit is reserved from the start. The pair moves there when it has been
+                # The storage qubit is reserved from the start. The pair moves there once it is
                 # generated, which frees the communication qubit early.
                 segments.append((storage_pool, start, length))
                 segments.append((communication_pool, start, start + duration))

@@ -203,7 +203,8 @@ class _ForwardPass:
         max_end = np.minimum(start + max_own_layers, view.layers - later_stages * chunks)
 
         # A plan may have to use every cluster that has GPUs (`view.alive`). A state's `entered` is
-        # the bit mask of those used so far. If one is missing, an end of 0 rules the last stage out.
+        # the bit mask of those used so far. If one is missing at the last stage, an end of 0 leaves
+        # that stage no range of layers.
         if view.search.every_cluster and later_stages == 0:
             cluster_counts = [placements.states[number].entered.bit_count() for number in state]
             max_end = np.where(np.array(cluster_counts) == len(view.alive), max_end, 0)
