@@ -114,7 +114,7 @@ def _tensor_parallel_degree(view: View, gpus: int) -> int:
 def _shards_shared_expert(view: View, family: Family, gpus: int) -> bool:
     """Return whether a shared expert is sharded over all GPUs, instead of whole on each."""
     # These two splits imply SGLang with the all-to-all backend DeepEP, which keeps a whole shared
-    # expert on each GPU. Other engines shard it if its size divides among the GPUs.
+    # expert on each GPU. Otherwise it is sharded if its width divides among the GPUs.
     runs_deepep = view.fields.split in ("nearest", "uneven")
     return not runs_deepep and shared_expert_divides(view.model, family, gpus)
 

@@ -199,7 +199,7 @@ def has_consecutive_ranks(view: View, places: Sequence[Place]) -> bool:
             for node, _ in groupby(view.network.nodes(place, part)):
                 visited_nodes.append((part.cluster, node))
 
-    # `groupby` merges consecutive visits, so a node is left twice only if the ranks return to it.
+    # `groupby` merges consecutive visits, so a node occurs twice only if the ranks return to it.
     return len(list(groupby(visited_nodes))) == len(set(visited_nodes))
 
 
