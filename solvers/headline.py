@@ -132,9 +132,10 @@ class Headline:
     """Why the plan should not be used. If given, this follows the decision instead of the gain."""
     # For example, `predicted {} per step`.
     outcome: str = ""
-    """The objective in words, for a longer sentence that also has the values and the `remark`.
+    """A template that words the objective; it is unrelated to the class `Outcome`.
 
-    The first `{}` stands for its value, and `{figure}` for that of the problem's figure."""
+    It is used in a longer sentence that also has the values and the `remark`. The first `{}` stands
+    for the objective's value, and `{figure}` for that of the problem's figure."""
     is_share: bool = False
     """Whether the objective is shown as a percentage."""
 
@@ -146,7 +147,9 @@ class Headline:
     names_all: bool = False
     baseline_words: str = "{}"
     overhead: float = 0.0
-    """`names_all`, `baseline_words` and `overhead` have no effect, but plug-ins may pass them."""
+    """`names_all`, `baseline_words` and `overhead` are ignored.
+
+    They are accepted so that plug-ins which pass them keep working."""
     is_too_large: bool = False
     """Whether baselines were left out because of the size of the instance."""
     comparative: tuple[str, str] = FASTER
@@ -180,9 +183,10 @@ class Headline:
     overview: Sequence[tuple[str, str]] = ()
     """Up to about five rows of a label and a text, shown in place of a long plan's table."""
     details: Sequence[tuple[str, str]] = ()
-    """Rows that follow a plan of any length. Short answers omit texts of the type `Aside`."""
+    """Rows that follow a plan of any length. Short answers omit texts marked as an `Aside`."""
 
     # The export formats that the answer offers.
+    # `Problem.main_exports` lists those that a problem's answers may offer.
     exports: Sequence[str] | None = None
     """The formats in `Problem.main_exports` that carry out this decision; `None` means all."""
     export_options: Mapping[str, str] = field(default_factory=dict)

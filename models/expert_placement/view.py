@@ -4,8 +4,9 @@
 layers of E experts, and G working GPUs with c *slots* in each layer. Failed GPUs are left out of
 all arrays. A placement is an array [L, G, c] of expert ids, with -1 for an empty slot.
 
-An expert in several slots has *replicas*. The objective is either a peak load of the GPUs, in which
-case `fields.balances` is true, or a measure of the traffic between them.
+An expert in several slots has *replicas*. An *expert group* is a range of consecutive experts. The
+objective is either a peak load of the GPUs, in which case `fields.balances` is true, or a measure
+of the traffic between them. `load` takes the peak of the total loads, and `step_load` one per step.
 """
 
 import functools
@@ -157,6 +158,7 @@ class View:
 
         # A relative price is a share of a GPU's mean load in a layer. It is rounded to two
         # significant digits, which keeps the integer coefficients of the CP model small.
+        # `weights` [L, E] is the load that the objective counts for each expert.
         mean_load = self.profile.weights.sum() / self.layers / self.speed.sum()
         return float(f"{migration.relative_price * mean_load:.2g}")
 
@@ -172,7 +174,7 @@ class View:
 
     @property
     def can_steady(self) -> bool:
-        """Whether the option `steady` applies, to lower the peak loads of single steps too."""
+        """Whether a search for `load` may also lower `step_load`, as the option `steady` asks."""
         if self.fields.objective != "load" or self.fields.split == "uneven" or self.counts_moves:
             return False
 
@@ -226,6 +228,7 @@ class View:
         ratio = self.fields.limits.peak_to_average
         if ratio is None:
             return np.full(self.layers, np.inf)
+        # The cap is a multiple of the mean load. `loads` [L, E] holds each expert's tokens.
         return np.asarray(ratio * (1 + 1e-12) * self.profile.loads.sum(axis=1) / self.speed.sum())
 
     @functools.cached_property
@@ -242,6 +245,7 @@ class View:
         """
         attention_gpus = self.fields.topology.attention_gpus
         if attention_gpus is not None:
+            # The user's numbers also count failed GPUs, so convert them to positions in `working`.
             return np.searchsorted(self.working, attention_gpus)
 
         # With 4 layers on 2 GPUs, for example, the result is [0, 0, 1, 1, 1].
@@ -251,6 +255,7 @@ class View:
     @property
     def detour(self) -> FloatArray:
         """[L, G] cost of a token from the dispatching GPU via each GPU to the collecting GPU."""
+        # Entry [l, g] is distance[attention[l], g] + distance[g, attention[l + 1]].
         return self.distance[self.attention[:-1]] + self.distance.T[self.attention[1:]]
 
     @property
@@ -258,6 +263,7 @@ class View:
         """The levels whose members the objective `fan_out` counts: GPUs, and possibly nodes.
 
         Each level has the cost of reaching one member, and the member [G] that contains each GPU.
+        Nodes count in a `hierarchical` runtime, which sends a token only once to each node.
         """
         topology = self.fields.topology
         gpus = np.arange(self.gpus)
@@ -324,7 +330,8 @@ def compile_view(fields: Fields) -> View:
     """Return the view of fields that have passed `find_issues`; raises `InvalidFieldError`."""
     topology = fields.topology
 
-    # The recording determines the numbers of layers and experts.
+    # The recording, whose `records` are [steps or tokens, L, ...], determines L and E.
+    # `temporal_split` divides it into an earlier and a held-out part, unless none is held out.
     model = fields.model.completed()
     recording, temporal_split, notes = read_routing(fields, model)
     layers = recording.records.shape[1]

@@ -23,8 +23,8 @@ from planner.solvers.engines.usage import record
 from planner.solvers.engines.versions import require
 
 CLARABEL_TOLERANCES = {"tol_gap_abs": 1e-11, "tol_gap_rel": 1e-11, "tol_feas": 1e-11}
-"""Tight settings for spectral SDPs: Clarabel's defaults exceed the second eigenvalue of many
-networks."""
+"""Tight `options` for callers whose SDP optimises a small eigenvalue. Clarabel's default tolerances
+exceed the second eigenvalue of many networks."""
 _TOLERANCE = {"clarabel": 1e-6, "scs": 1e-4}
 """Largest relative violation of values that count as a solution."""
 _DUAL_RESIDUAL = 1e-8
@@ -40,7 +40,7 @@ class _NativeResult:
     """The backend's output, before CVXPY translates it."""
 
     code: str
-    """The native status; see `statuses.TABLE`."""
+    """The backend's own status code, such as `Solved`."""
     answer: Any
     """The backend's solution object, which CVXPY can map back to the problem's variables."""
     dual_objective: float | None
@@ -102,10 +102,12 @@ def _solve(problem: Any, run: Run, options: Mapping[str, Any], blank: Outcome) -
         data, chain, inverse_data = problem.get_problem_data(backend.upper(), solver_opts={})
     except cvxpy.error.SolverError as error:
         raise BackendError(f"{backend} cannot solve this problem: {error}") from error
+    # Note which kind of program was solved, and by which backend.
     record("SDP" if data["dims"].psd else "convex program", backend, "CVXPY")
 
     call_backend = _clarabel if backend == "clarabel" else _scs
     native = call_backend(data, run, options)
+    # `verdict` translates the native code into a status and the limit, if any, that ended the run.
     status, stopped_by = verdict(backend, native.code, native.log)
     if status is Status.UNKNOWN:
         stopped_by = run.stopping() or stopped_by
@@ -134,6 +136,7 @@ def _outcome(
     """Check the solution in the problem's variables, and return it as an outcome.
 
     `bound` is a lower bound on the conic form, which is the negated problem for a maximisation.
+    `status` is what the backend claims, and `gap` the relative gap that the user has requested.
     """
     import cvxpy
 
@@ -147,6 +150,8 @@ def _outcome(
     if bound is not None:
         bound = sign * min(bound, sign * objective)
 
+    # `grade` calls the solution optimal only if the bound meets the objective. Its second result
+    # is `"gap"` if the backend stopped at the requested gap instead, and otherwise `None`.
     noise = _NOISE * max(1.0, abs(objective))
     graded, gap_stop = grade(status, objective, bound, gap=gap, noise=noise)
     stopped_by = None

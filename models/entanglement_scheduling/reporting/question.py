@@ -1,4 +1,10 @@
-"""The question that an instance asks: its network, its workload and its settings."""
+"""Restates an instance for the user, in rows of a label and a text: network, workload, settings.
+
+Most workloads are *demands* for entangled pairs between two nodes. Their plan is a timetable of
+slots, or a set of reservations that hold qubits permanently. Two other kinds of workload do not
+depend on the physics of the links: `requests` are random calls for memories, and `tasks` have a
+fixed use of qubits. A text that is marked as an `Aside` is left out of short answers.
+"""
 
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
@@ -35,7 +41,7 @@ def question(asked: EntanglementScheduling) -> Iterator[tuple[str, str]]:
     workload = instance.workload
 
     nodes = counted(len(network.names), "node")
-    if network.spare:
+    if network.spare:  # The qubits of a budget beyond each node's `minimum`.
         nodes += f" with {counted(network.spare, 'more qubit')} to allocate"
     has_physics = workload.kind not in ("requests", "tasks")
     if has_physics:
@@ -51,6 +57,7 @@ def question(asked: EntanglementScheduling) -> Iterator[tuple[str, str]]:
 
     rows: dict[str, list[str]] = {"given": [], "assumed": []}
     for setting in _settings(view):
+        # `_is_written` says whether the user's input has the field at a path.
         is_given = any(map(instance._is_written, setting.paths))
         rows["given" if is_given else "assumed"].append(setting.text)
     yield from ((label, ", ".join(texts)) for label, texts in rows.items() if texts)
@@ -108,13 +115,15 @@ def _settings(view: View) -> Iterator[Setting]:
     yield Setting(f"swap success {100 * hardware.swap_success:g} %", ("hardware.swap_success",))
     yield Setting(f"swap error {hardware.swap_error:g}", ("hardware.swap_error",))
 
-    # If it is set, `reservation_routes` replaces `routes` for reservations. It also does so for
-    # fitted timetables, in which the time to generate a pair is fitted to each demand's period.
+    # In a *fitted* timetable, the time to generate a pair suits each demand's period. Such
+    # timetables and reservations take their number of routes from `reservation_routes`, if set.
     offered = instance.protocols.routes
     if view.is_fitted or not is_timetable:
         offered = instance.protocols.reservation_routes or offered
     routes = "a shortest route and detours" if offered == "auto" else counted(offered, "route")
     yield Setting(f"{routes} per demand", ("protocols.routes",))
+
+    # Distillation is reported only with `pareto`, the scheme that searches for protocols.
     if is_timetable and instance.protocols.distillation and "pareto" in instance.protocols.schemes:
         yield Setting("distillation where it helps", ("protocols.distillation",))
     if instance.protocols.fidelity != "decohered":
@@ -166,11 +175,15 @@ def _links(instance: Fields, network: Network) -> str:
     """Return the links with their rates and fidelities, and where these come from."""
     hardware = instance.hardware
     links = instance.topology.graph().links
-    settings = [setting for of_link in network.settings for setting in of_link]
-    rates = span(setting.rate for setting in settings)
-    fidelities = span(setting.fidelity for setting in settings)
+
+    # Each link can run at one of several operating points, which trade rate against fidelity.
+    operating_points = [point for of_link in network.settings for point in of_link]
+    rates = span(point.rate for point in operating_points)
+    fidelities = span(point.fidelity for point in operating_points)
     quality = f"{rates} Hz at fidelity {fidelities}"
 
+    # `capabilities` are operating points that the user gives, for one link or for all. Without
+    # them, the physical model that `hardware.links` names derives the points from the length.
     with_given_rates = [link for link in links if link.capabilities or hardware.capabilities]
     if len(with_given_rates) == len(links):
         return f"{counted(len(links), 'link')} with {quality}, whatever their length"

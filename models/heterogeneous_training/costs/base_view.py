@@ -41,11 +41,14 @@ class BaseView:
 
     def _constants(self, cluster: Cluster) -> Calibration:
         """Return the calibration constants of a cluster under the cost model of the instance."""
-        if self.costs.prices_layouts:  # Cost model 2, whose constants depend on the framework.
+        # A cost model that prices whole parallel layouts has constants for each framework.
+        if self.costs.prices_layouts:
             return cluster.constants(self.training.effective_framework)
+
+        # Otherwise single layers are priced, and the user's own constants take precedence.
         if cluster.calibration is not None:
             return cluster.calibration
-        if self.model is None:  # The layers are profiled.
+        if self.model is None:  # The user gives measured costs of the layers instead of a model.
             return Calibration()
         return cluster.default_calibration()
 
@@ -58,7 +61,9 @@ class BaseView:
     def places(self, plan: PipelinePlan) -> list[Place]:
         """Return the GPUs of each stage of a plan, with defaults filled in.
 
-        Each context-parallel rank counts as a replica, since it holds a copy of the parameters.
+        Each of a stage's `hosts` puts some of its replicas on consecutive GPUs of one cluster, by
+        default all `plan.data` of them. A replica takes `stage.tensor` GPUs. Each of the
+        `plan.context` context-parallel ranks counts as a replica, as it has its own parameters.
         """
         next_free_gpu = [0] * len(self.clusters)
         places = []
@@ -77,13 +82,13 @@ class BaseView:
                 next_free_gpu[cluster] = max(next_free_gpu[cluster], end)
                 parts.append(Part(cluster, first, replicas))
 
-            # A spread stage goes to the nodes round-robin, this many GPUs at a time. In a valid
-            # plan, such a stage has only one host.
-            spread = 0
+            # In the clusters that `plan.spread` names, a stage goes to the nodes round-robin, a
+            # block of GPUs at a time. In a valid plan, such a stage has only one host.
+            gpus_per_turn = 0  # This stands for a stage on consecutive GPUs.
             if stage.hosts[0].cluster in plan.spread:
                 layout = Degrees.of(plan).layout(self.training, stage.tensor, stage.recompute)
-                spread = int(block_gpus(layout))
-            places.append(Place(stage.tensor, tuple(parts), spread))
+                gpus_per_turn = int(block_gpus(layout))
+            places.append(Place(stage.tensor, tuple(parts), gpus_per_turn))
         return places
 
     def capacity(self, place: Place) -> float:
