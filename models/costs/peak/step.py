@@ -1,4 +1,6 @@
-"""The sizes that all moments of a fine-tuning step share: state, gradients and gathered weights.
+"""Sizes for the peak memory of a fine-tuning step: state, gradients and gathered weights.
+
+The peak is the largest memory at several moments of the step, whose formulas share these sizes.
 
 The "head" is the output layer, and the "tables" are the embedding and the head. FSDP shards the
 weights, and gathers one "unit" of them at a time, such as a layer. It then reduces the unit's
@@ -57,7 +59,7 @@ class TrainingStep:
         self.embedding = embedding
         self.all_kept = all_kept
 
-        # Totals of the whole model.
+        # Totals of the whole model. `widths.layers` lists the kind of each layer.
         parts = [*(layer_states[kind] for kind in self.widths.layers), embedding, output]
         self.state = Memory.total(part.memory for part in parts)
         self.trained_parameters = sum(part.trained for part in parts)
@@ -69,8 +71,8 @@ class TrainingStep:
         has_reference = layout.recipe.preference == "dpo" and layout.recipe.adapter is None
         self.reference_parameters = model.parameters if has_reference else 0
 
-        # A tied head shares the embedding's matrix. `end_units` unties the two if fine-tuning
-        # trains a separate copy of either.
+        # A tied head shares the embedding's matrix. `end_units` names the units of both tables; one
+        # is "tied" if the model ties them, unless fine-tuning trains a separate copy of either.
         self.is_tied = "tied" in end_units(layout, is_tied=model.tied)
         self.head = embedding if self.is_tied else output
 
@@ -88,6 +90,7 @@ class TrainingStep:
         self.is_zero2 = layout.sharding == "gradients"
 
         # If FSDP wraps only the layers, both tables belong to its root unit, which stays gathered.
+        # That is assumed if the job is not priced as this project's exported launch files run it.
         wraps_only_layers = layout.recipe.as_exported is False
         self.has_root_unit = layout.uses_fsdp and wraps_only_layers
 
@@ -106,7 +109,8 @@ class TrainingStep:
     def gradient_bytes(self, computed: Values) -> Values:
         """Return the bytes of gradients that exist once this backward pass has made `computed`.
 
-        All gradients exist already after an earlier micro-batch, and always in DeepSpeed.
+        `computed` is in bytes too. It does not matter if all gradients are already allocated, as
+        they are after an earlier micro-batch, and always in DeepSpeed.
         """
         exist_already = (self.layout.micro_batches > 1) | (self.layout.framework == "deepspeed")
         return np.where(exist_already, self.state.gradients, computed)

@@ -7,7 +7,8 @@ The first objective is one of two:
   times are summed, weighted by the repeats of the steps.
 - Maximum utilisation, on a graph without hosts or with steady rates. It is theta of the only step.
 
-The other objectives count subflows, which are called `parts` in stored keys.
+The other objectives count subflows, the pieces into which flows are split; keys call them `parts`.
+A step's `outcome.busiest` describes the link that attains theta.
 """
 
 from collections.abc import Sequence
@@ -67,8 +68,9 @@ def utilisation_evaluation(
         "alpha_beta_time": None,
     }
 
-    # The mean latency weights each arc's latency by its load, per unit of traffic. Flows that start
-    # and end at the same node use no arc, and `crosses` leaves them out.
+    # On a general graph, `view.network` is set, and `all_loads` is an array of each arc's load.
+    # Mean latency = (sum over the arcs of load x latency) / traffic. The traffic counts only the
+    # flows between different nodes, whose indices are `crosses`.
     view = context.view
     if view.network is not None and view.has_latency and isinstance(busiest.all_loads, np.ndarray):
         flows = view.steps[0].flows
@@ -90,11 +92,11 @@ def utilisation_evaluation(
 def _step_time(outcome: StepOutcome, nic: float | None) -> float | None:
     """Return the time of a step whose NICs need `nic`; `None` if its link time is undefined."""
     theta = outcome.busiest.theta
-    if theta is None:
+    if theta is None:  # A failed or missing link carries traffic.
         return None
     if outcome.mean_time:
-        # The step has hashed flows. The larger of link and NIC time was taken for each hash, and
-        # the mean of these maxima can exceed the maximum of the means.
+        # Some flows are left to ECMP's hash. `mean_time` is max(theta, NIC time) averaged over
+        # random hashes, which can exceed the maximum of the two averages.
         return outcome.mean_time
     return max(theta, nic or 0.0)
 
@@ -111,7 +113,7 @@ def completion_time_evaluation(
     nic_times = [nic_time(context.view, step) for step in steps]
     times = [_step_time(outcome, nic) for outcome, nic in zip(outcomes, nic_times, strict=True)]
 
-    # A sum is `None` if any step's value is unknown.
+    # Each step counts as often as it repeats. A sum is `None` if any step's value is unknown.
     total = weighted_sum(steps, times)
     theta = weighted_sum(steps, thetas)
     nic = weighted_sum(steps, nic_times)

@@ -2,6 +2,9 @@
 
 `explain` evaluates the plan and words its metrics for `planner explain`. To find the level at which
 more bandwidth helps most, it evaluates the same plan again with each level's bandwidth doubled.
+
+The network is a hierarchy of *levels*, innermost first. The links of a level join *units*: first
+devices, then for example nodes. `REASONS` gives the meaning and an example of each reported code.
 """
 
 from collections.abc import Iterator, Mapping
@@ -67,9 +70,10 @@ def explain(
 def mean_received(view: View, metrics: Mapping[str, Metric]) -> FloatArray:
     """Return the bytes per step that enter a device at each level.
 
-    A flat ring is one ring through all ranks of a group. The metric `device_bytes` charges all that
-    such a ring brings into a node to a single rank. In fact NCCL's channels spread those bytes over
-    the node's devices, so the node's traffic is divided by their number instead.
+    This is normally the metric `device_bytes`. The exception is a flat ring, which passes through
+    all ranks of a group. There the metric charges all that enters a node to a single rank, whereas
+    NCCL's channels spread it over the node's devices. The traffic of each level's unit is then
+    divided by the number of its devices.
     """
     if view.machine.algorithm != "flat_ring":
         return np.array(metrics["device_bytes"], dtype=np.float64)
@@ -83,6 +87,7 @@ def _memory_bottleneck(instance: HierarchicalSharding, evaluation: Evaluation) -
     if limit is None or used < limit * (1 - BINDING_HEADROOM):
         return
 
+    # `FIELDS` maps each part of the memory, such as `gradients`, to the input field behind it.
     kinds = {name: float(evaluation.metrics[f"memory_{name}"]) for name in FIELDS}  # type: ignore[arg-type]
     largest = max(kinds, key=lambda name: kinds[name])
     yield Reason(
@@ -124,6 +129,7 @@ def _time_bottlenecks(
         return
 
     received = mean_received(view, metrics)
+    # `rate` is one device's bytes per second at each level, while all devices send.
     seconds_by_level = received / view.machine.rate
     level = int(seconds_by_level.argmax())
     sentences = [
@@ -160,7 +166,7 @@ def _best_upgrade(instance: HierarchicalSharding, plan: ShardingPlan, time: floa
         savings.append(time - (evaluate(faster, plan).objective.value or time))
 
     saving = max(savings)
-    if saving > TIE * time:
+    if saving > TIE * time:  # A smaller saving is only a rounding error.
         links = link_words(instance.view.machine, savings.index(saving))
         saved = readable(saving, DURATION)
         yield f"Twice the bandwidth would help most {links}, where it saves this plan {saved}."

@@ -3,6 +3,10 @@
 Flows with the same ends and size are interchangeable, so an integer program only counts how many of
 them take each spine. A choice is a class together with a spine that the class can use, and becomes
 one variable. This module forms classes and choices, and converts between counts and subflows.
+
+A fabric's `up` and `down` are link rates by [leaf, spine, lane], where a lane is one of several
+parallel links and 0 means failed. `up_total` and `down_total` are their sums over the lanes.
+Subflows (`Routed`) are the routed pieces of flows, each with its `flow` and the number of a `route`.
 """
 
 from collections.abc import Sequence
@@ -47,7 +51,7 @@ class SpineChoices:
 
 def group_flows(flows: Flows, limit: int | None = None) -> FlowClasses:
     """Group the flows that leave their leaf, or only the first `limit` of them."""
-    crossing = flows.crosses[:limit]
+    crossing = flows.crosses[:limit]  # The numbers of the flows between different leaves.
 
     # Sort by source, then by target, then by size. As in `np.lexsort`, the main key comes last.
     order = order_by(flows.size[crossing], flows.target[crossing], flows.source[crossing])
@@ -56,9 +60,10 @@ def group_flows(flows: Flows, limit: int | None = None) -> FlowClasses:
     if not len(flow):
         return FlowClasses(source, target, size, count=source, flow=source)  # All are empty.
 
-    # A class begins wherever a flow differs from the one before. A pinned flow is a class alone;
-    # `pins.key` is a mapping whose keys are the numbers of the pinned flows.
+    # The user may *pin* a flow to a spine. The keys of `pins.key` are the numbers of such flows.
     is_pinned = np.isin(flow, [] if flows.pins is None else list(flows.pins.key))
+
+    # A class begins wherever a flow differs from the one before. A pinned flow is a class alone.
     begins_class = (np.diff(source) != 0) | (np.diff(target) != 0) | (np.diff(size) != 0)
     begins_class |= is_pinned[1:] | is_pinned[:-1]
     first = np.concatenate([[0], np.flatnonzero(begins_class) + 1])
@@ -143,6 +148,7 @@ def counts_of_subflows(classes: FlowClasses, fabric: Fabric, subflows: Routed) -
     """Return how many flows of each class take each spine: count[class, spine]."""
     class_of = np.empty(int(classes.flow.max()) + 1, dtype=np.int64)
     class_of[classes.flow] = np.repeat(np.arange(len(classes)), classes.count)
+    # A route's number encodes its uplink lane, spine, core switch and downlink lane.
     _, spine, _, _ = Routes(fabric).choices(subflows.route)
 
     class_and_spine = class_of[subflows.flow] * fabric.spines + spine

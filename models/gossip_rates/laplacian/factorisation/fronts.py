@@ -52,9 +52,9 @@ class Fronts:
     start: IntArray
     """First column."""
     width: IntArray
-    """Number of columns."""
+    """Number of columns, |S|."""
     size: IntArray
-    """Number of rows of the front."""
+    """Number of rows of the front, |S| + |R|."""
     parent: IntArray
     """Parent in the elimination tree, or -1 for a root."""
     depth: IntArray
@@ -66,8 +66,9 @@ class Fronts:
     order: IntArray
     """The supernodes, sorted by depth, width and size."""
     supernode_of_column: IntArray
-    """Shape (n,)."""
+    """For each of the n columns, the supernode that contains it."""
     rows: _FrontRows
+    """The rows of all fronts in one list; each front has S first, and then R."""
     row_in_parent: IntArray
     """For each entry of `rows`, its position in the parent's front; -1 for the rows of S."""
 
@@ -81,6 +82,7 @@ class Fronts:
     def by_depth(self) -> Iterator[list[IntArray]]:
         """Yield the batches of each level, roots first. A batch has supernodes of one shape."""
         # Split `order` into runs of equal depth, width and size.
+        # `shape` has these three as its rows, and one column for each entry of `order`.
         shape = np.stack([self.depth, self.width, self.size])[:, self.order]
         depths, _, sizes = shape
         changes = np.flatnonzero((shape[:, 1:] != shape[:, :-1]).any(axis=0)) + 1
@@ -103,7 +105,10 @@ class Fronts:
 
 
 def fronts_of(lower: Any) -> Fronts:
-    """Return the supernodal elimination tree of a unit lower triangle with sorted row indices."""
+    """Return the supernodal elimination tree of a unit lower triangle in SciPy's CSC format.
+
+    Column j has the rows `indices[indptr[j] : indptr[j + 1]]`, in ascending order from j itself.
+    """
     bounds = _supernodes(lower)
     start = bounds[:-1]
     width = np.diff(bounds)
@@ -117,7 +122,7 @@ def fronts_of(lower: Any) -> Fronts:
         key=supernode * matrix_size + row, first_entry=_sums_before(size), matrix_size=matrix_size
     )
 
-    # The first row of R determines the parent.
+    # The first row of R determines the parent. It follows the `width` rows of S in the front.
     has_parent = size > width
     first_entry_of_r = (rows.first_entry + width)[has_parent]
     parent = np.full(len(start), -1, dtype=np.int64)
