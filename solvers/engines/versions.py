@@ -18,7 +18,7 @@ PINS: dict[str, str] = {
     "ortools": ">=9.15,<9.16",
     "pulp": ">=3.3.1,<4",
 }
-"""Releases to trust; the others have wrong optima or crash, see `pyproject.toml`."""
+"""The trusted releases of each distribution, in pip's syntax; others give wrong optima or crash."""
 
 BACKENDS: dict[str, tuple[str, ...]] = {
     "highs": ("highspy",),
@@ -69,6 +69,7 @@ def is_trusted(distribution: str, version: str) -> bool:
     """Return whether the pins of a distribution allow a version."""
     release = _numbers(version)
     for clause in PINS.get(distribution, "").split(","):
+        # Without pins, the only clause is empty and matches none of these operators.
         pinned = _numbers(clause.lstrip("<>=!"))
         if clause.startswith(">=") and release < pinned:
             return False

@@ -47,13 +47,15 @@ class ReferenceProtocol(NamedTuple):
     """The protocol for which the period of a demand is chosen."""
 
     request: RateRequest
+    """The demand's rate. Its `attempts(success, period)` are those needed per period, unrounded."""
     length: int
-    """Slots."""
+    """Slots that one run of the protocol takes."""
     success: float
     """Probability that one attempt delivers a pair."""
     max_lanes: int
     """Lanes that its nodes have qubits for."""
     mandatory: bool
+    """Whether the demand must be admitted."""
 
 
 def select_reference(
@@ -65,7 +67,9 @@ def select_reference(
 ) -> ReferenceProtocol | None:
     """Return the protocol with the least load per delivered pair on its busiest pool.
 
-    Only protocols whose lanes fit when they run back to back qualify; `None` if there is none.
+    A protocol's `shape` says which pools it holds in which slots, and its load is the slots that it
+    takes per qubit of its busiest pool. Only protocols whose lanes fit when they run back to back
+    qualify; the result is `None` if there is none.
     """
     loads: dict[ReferenceProtocol, float] = {}
     capacity = network.capacity
@@ -89,13 +93,12 @@ def _affordable_lanes(shape: Shape, network: Network) -> int:
     if not network.spare:  # There is no budget with qubits left to distribute.
         return lane_limit
 
-    # Each node's capacity includes all spare qubits of the budget, since any one node could get
-    # them. `affords` checks that they suffice for all nodes together. It takes the use of
-    # communication qubits by node, and these are the pools with even indices.
+    # The communication qubits that one lane needs at each node.
     lane_use = peak_use(shape, len(network.capacity))[COMMUNICATION_POOLS]
 
-    # Bisect for the first count that is too large. If that is 4, say, its index in 1, 2, ... is 3,
-    # which is also the largest affordable count.
+    # Each node's capacity includes all spare qubits, since any one node could get them. `affords`
+    # checks that they suffice for all nodes together. Bisect for the first count that fails. If
+    # that is 4, say, its index in 1, 2, ... is 3, which is also the largest affordable count.
     counts = range(1, lane_limit + 1)
     return bisect_left(counts, True, key=lambda lanes: not network.affords(lanes * lane_use))
 

@@ -1,4 +1,14 @@
-"""The definitions of the metrics: their units, their labels and the fields that limit them."""
+"""The definitions of the metrics: their units, their labels and the fields that limit them.
+
+Besides its meaning and unit, a `Measure` may have these settings:
+
+- `is_main` shows the metric in the answer, and `is_complete` shows a list without shortening it.
+- `names` returns the labels of a list's entries.
+- `extends` names another metric; the answer leaves this one out if the two are equal.
+- `caveat` returns a clause that a study, which compares many plans, puts beside the value.
+- `limit_field` is the input field through which a study limits the metric. Its `in_force` reads the
+  present limit, and its `value_for` converts a limit to the field's value.
+"""
 
 from collections.abc import Mapping, Sequence
 from typing import Any
@@ -16,10 +26,10 @@ def _nodes(instance: EntanglementScheduling) -> Sequence[str]:
 
 
 def _budget_if_given(instance: EntanglementScheduling, qubits: float) -> float | None:
-    """Return the `qubit_budget` that limits `qubits_needed`; `None` if the instance has no budget.
+    """Return the `qubit_budget` that limits the metric `qubits_needed` to `qubits`.
 
-    Introducing a budget would be no limit: it turns each node's qubits into a minimum, and lets the
-    plan add more.
+    The result is `None` if the instance has no budget. Adding one would not restrict the plan: it
+    turns each node's qubits into a minimum, and lets the plan add more.
     """
     return qubits if instance.topology.qubit_budget else None
 
@@ -31,7 +41,7 @@ def _rejected(metrics: Mapping[str, Any]) -> str:
 
 
 def limitation(objective: str | None, metrics: Mapping[str, Any]) -> str:
-    """Say that throughput ignores the number of demands, if it rejects most of them."""
+    """Suggest another objective if maximising throughput has rejected most demands."""
     admitted = metrics.get("admitted")
     if objective == "throughput" and admitted and 2 * admitted < metrics["offered"]:
         return "`objective: demands` may admit more."

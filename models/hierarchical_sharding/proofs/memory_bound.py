@@ -49,7 +49,7 @@ def smallest_memory(view: View) -> MemoryBreakdown:
 
 
 def is_too_big(view: View) -> bool:
-    """Return whether no plan fits the memory, by `smallest_memory`."""
+    """Return whether no plan fits the memory, by `smallest_memory`; `TIE` allows for rounding."""
     return view.memory is not None and smallest_memory(view).total > view.memory * (1 + TIE)
 
 
@@ -73,7 +73,12 @@ class _Footprint:
 
 
 def _zero_stage_footprints(view: View, layer: Layers) -> Iterator[_Footprint]:
-    """Yield the memory of a class under ZeRO stages 1, 2 and 3 over all its devices."""
+    """Yield the memory of a class under ZeRO stages 1, 2 and 3 over all its devices.
+
+    The class has `count` layers of `parameters` each, of which at most `unit` are communicated at
+    once. `fanout` gives its branching at each level of the network. The view's `*_bytes` are per
+    parameter.
+    """
     devices = math.prod(layer.fanout)
     parameters = layer.count * layer.parameters
     weights = view.parameter_bytes * parameters
@@ -89,9 +94,10 @@ def _zero_stage_footprints(view: View, layer: Layers) -> Iterator[_Footprint]:
     yield stage_2
 
     # Stage 3 either gathers its parameters again for the backward pass, or keeps them until then.
-    # `view.keeps` lists the values of `keep` that the policy allows.
+    # `view.keeps` has `False` if the policy allows the former, and `True` if it allows the latter.
     stage_3 = dataclasses.replace(stage_2, parameters=weights / devices)
     if False in view.keeps:
+        # The buffer holds two units: the one in use, and the next.
         yield dataclasses.replace(stage_3, gather=2 * view.parameter_bytes * layer.unit)
     if True in view.keeps:
         yield dataclasses.replace(stage_3, kept=weights)
@@ -126,6 +132,7 @@ def _breakdown(view: View, choice: Sequence[_Footprint]) -> MemoryBreakdown:
         "kept": sum(option.kept for option in choice),
         "gather_buffer": max(option.gather for option in choice),
         "scatter_buffer": max(option.scatter for option in choice),
+        # A schedule is a choice of micro-batch size and recomputation.
         "activations": min(schedule.activations for schedule in view.schedules),
         "reserve": view.reserve,
     }
@@ -134,6 +141,8 @@ def _breakdown(view: View, choice: Sequence[_Footprint]) -> MemoryBreakdown:
     # less than these terms, and a lower bound must subtract that saving.
     shards_parameters = terms["gather_buffer"] or terms["kept"]
     if shards_parameters:
+        # The saving is computed from all kinds of memory. These include a second, more local copy
+        # of the parameters (ZeRO++'s hpZ), which the smallest plan never has.
         without_secondary_copy = terms | {"secondary": 0.0}
         terms["saved_by_FSDP2"] = -fsdp2_saving(view, without_secondary_copy)
     return MemoryBreakdown(terms)

@@ -1,7 +1,8 @@
 """Baseline: exhaustive search under AMSP's cost model (Chen et al. 2023, arXiv 2311.00257, IV).
 
-Let s_p, s_g, s_o be the sharding factors of parameters, gradients and optimizer by level, S_p the
-product of s_p, n the fanouts, V the parameter bytes and A the micro-batches. A step then takes
+A degree vector has one sharding factor for each level of the network, innermost first. Let s_p, s_g
+and s_o be those of parameters, gradients and optimizer, S_p the product of s_p, n the fanouts of
+the levels, V the parameter bytes and A the micro-batches. A step then takes
 
     A (2 all-gathers + 1 reduce-scatter) of V over s_p
     (A - 1) all-reduces of V / S_p over s_g / s_p
@@ -60,10 +61,11 @@ def solve(instance: HierarchicalSharding, run: Run) -> Answer:
     fits = np.ones(len(time), bool) if view.memory is None else memory <= view.memory * (1 + TIE)
     best = _best(np.where(fits, time, np.inf), memory) if fits.any() else int(memory.argmin())
 
-    p, g, o = (vectors.vector(int(column[best])) for column in factors)
+    s_p, s_g, s_o = (vectors.vector(int(column[best])) for column in factors)
     # AMSP does not choose bit widths, so each collective gets the first that is allowed.
     bits = Precisions.model_validate({name: view.bits(name)[0] for name in COLLECTIVES})
-    sharding = Sharding(parameters=p, secondary=p, gradients=g, optimizer=o, bits=bits)
+    # `secondary` equal to `parameters` means that the backward pass has no copy of its own.
+    sharding = Sharding(parameters=s_p, secondary=s_p, gradients=s_g, optimizer=s_o, bits=bits)
 
     note = (
         f"AMSP's own cost model predicts {float(time[best]):.6g} s of communication per step and "
@@ -75,8 +77,9 @@ def solve(instance: HierarchicalSharding, run: Run) -> Answer:
 
 
 def _factors(vectors: DegreeVectors) -> Factors:
-    """Return the columns s_p, s_g, s_o of every choice that AMSP considers."""
-    # All pairs of vectors over consecutive ranks in which s_p divides s_o.
+    """Return the indices p, g and o of every choice that AMSP considers."""
+    # `is_block` marks the vectors over consecutive ranks, which fill the inner levels first. Take
+    # all pairs of them in which s_p divides s_o. `vectors.table` is [vector, level].
     blocks = np.flatnonzero(vectors.is_block)
     p, o = (grid.ravel() for grid in np.meshgrid(blocks, blocks, indexing="ij"))
     divides = (vectors.table[o] % vectors.table[p] == 0).all(axis=1)
@@ -98,7 +101,8 @@ def _times(view: View, vectors: DegreeVectors, factors: Factors, schedule: int) 
         group = vectors.indices(vectors.table[outer] // vectors.table[inner])
         total = np.zeros(len(group))
         for layer in view.layers:
-            # The table has one row per distinct shard count, and one column per vector.
+            # `sizes` lists the distinct shard counts, and `size_index` locates each vector's there.
+            # The table has the seconds by [shard count, vector of the communicating group].
             volumes = view.parameter_bytes * layer.parameters / vectors.sizes
             table = collective_times(view.machine, vectors, volumes, layer.buckets, operation)
             total += layer.count * table[vectors.size_index[inner], group]
@@ -113,8 +117,12 @@ def _times(view: View, vectors: DegreeVectors, factors: Factors, schedule: int) 
 
 def _memory(view: View, vectors: DegreeVectors, factors: Factors, schedule: int) -> FloatArray:
     """Return each candidate's bytes per device by AMSP's estimate."""
-    p, g, o = (vectors.product[column] for column in factors)
-    per_parameter = view.parameter_bytes / p + view.gradient_bytes / g + view.optimizer_bytes / o
+    p_shards, g_shards, o_shards = (vectors.product[column] for column in factors)
+    per_parameter = (
+        view.parameter_bytes / p_shards
+        + view.gradient_bytes / g_shards
+        + view.optimizer_bytes / o_shards
+    )
     return view.parameters * per_parameter + view.schedules[schedule].activations + view.reserve
 
 
