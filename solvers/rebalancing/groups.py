@@ -7,6 +7,9 @@ traffic between nodes.
 Balancing groups over nodes is the same problem as balancing experts over GPUs, so
 `reassign_groups` uses the same local search. It then replaces the experts that have left a node
 by those that have arrived, and leaves the other slots alone where it can.
+
+`tally(items, n)` counts each of the values 0 to n - 1 along the last axis of `items`, which it
+replaces by an axis of length n. `holds(items, n)` likewise says whether each value occurs.
 """
 
 import numpy as np
@@ -48,7 +51,7 @@ def reassign_groups(
     that holds most of it. At most `max_moves` groups leave that node, in all layers together.
     """
     nodes = len(speed)
-    layers, experts = forecast.mean.shape
+    layers, experts = forecast.mean.shape  # `mean` is the expected load of each expert.
 
     # In the placement [L, nodes, groups per node], nodes act as GPUs and groups as experts.
     start = np.array([_current_assignment(layer) for layer in group_counts(placed, nodes, groups)])
@@ -60,7 +63,7 @@ def reassign_groups(
     state = Neighbourhood(forecast.of_groups(groups), rules, start)
     assignment = descend(state, max_moves=max_moves, price=price)
 
-    # Each node of each layer is then repaired on its own.
+    # Each node of each layer is then repaired on its own, as one of L x nodes rows.
     node_has_group = holds(assignment, groups).reshape(layers * nodes, groups)
     is_member = node_has_group.repeat(experts // groups, axis=1)
     by_node = placed.reshape(layers * nodes, -1, placed.shape[2])
@@ -100,7 +103,7 @@ def _repair_nodes(placed: IntArray, is_member: BoolArray, loads: FloatArray) -> 
     # The missing experts, heaviest first, take the vacant slots and then those of redundant
     # replicas. `lexsort` sorts by its last key first, with false before true.
     expert_order = np.lexsort((-loads, ~is_missing))
-    is_first_replica = occurrences(slots) == 0
+    is_first_replica = occurrences(slots) == 0  # No earlier slot of the node has the same expert.
     slot_order = np.lexsort((is_first_replica, ~is_vacant))
 
     # A node with m missing experts puts the first m of `expert_order` into the first m slots of

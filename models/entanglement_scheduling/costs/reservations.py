@@ -2,7 +2,7 @@
 
 A reservation of size m permanently holds m memories (communication qubits) at both ends of each
 link of a route. Each link runs in one of its settings, which trade fidelity against rate.
-`reservation_physics` predicts the rate and fidelity; less a safety margin, these are promised.
+A reservation *promises* its predicted rate and fidelity, less a safety margin.
 
 A candidate is one or more reservations whose promised rates add up to a demand's rate, each at the
 demand's fidelity. Solvers choose one candidate per admitted demand. `candidates_of` finds them:
@@ -52,7 +52,9 @@ def candidates_of(view: View, demand: int) -> list[Candidate]:
 
 def candidates_at(view: View, demand: int, rate: float) -> list[Candidate]:
     """Return the candidates that a demand would have if it requested this rate."""
-    # A route is usable if some size that fits reaches the fidelity, at whatever rate.
+    # `route.most` is the largest size that fits. `route.fewest` returns the smallest size that
+    # promises a rate at the demand's fidelity, or `limit` + 1 if there is none up to `limit`.
+    # With a rate of 0, it thus tests whether the route can reach the fidelity at all.
     routes = [
         route
         for route in routes_for(view, demand)
@@ -91,7 +93,7 @@ def _splits(routes: Sequence[Route], rate: float) -> Iterator[tuple[Reservation,
     step = max(1, size_alone // SPLIT_STEPS)
     for memories in range(size_alone - 1, 0, -step):
         partial_rate = route.rate(memories)
-        if not partial_rate:
+        if not partial_rate:  # This size does not reach the fidelity.
             continue
         for others in _splits(other_routes, rate - partial_rate):
             yield (route.reserve(memories), *others)

@@ -23,7 +23,7 @@ from planner.models.gossip_rates.laplacian.matrices import components
 from planner.models.gossip_rates.view import NetworkView, budgeted_rates
 
 EVERY_EDGE = "every edge"
-"""Scope of the plans that drop no edge; a bound that uses resistances holds for one edge set."""
+"""The scope of the plans that drop no edge."""
 SLOWDOWNS = (8, 4, 2)
 """A link is slow if it takes this many times as long as those that connect the network."""
 NAMED_EDGES = 3
@@ -31,15 +31,19 @@ NAMED_EDGES = 3
 
 
 def slow_sets(view: NetworkView) -> list[BoolArray]:
-    """Return nested sets (m,) of slow links, the smallest first; the rest stays connected."""
+    """Return nested sets (m,) of slow links, the smallest first; the rest stays connected.
+
+    `view.ends` (m, 2) gives the workers of each link, and a link is `usable` if `max_rate` > 0.
+    """
     # No link is dropped if exchanges run in synchronous rounds of equal length (`is_matching`).
     if view.objective != "gradient_rate" or view.is_matching or not view.usable.any():
         return []
 
+    # A link's budgeted rate is the one that it could have if no other link used the budgets.
     with np.errstate(divide="ignore"):
         interval = 1 / np.minimum(budgeted_rates(view), view.max_rate)
     if view.clock is not None:
-        # An edge exchanges at most as often as its two workers wake up.
+        # `clock` is each worker's rate of wake-ups. A link exchanges at most at their sum.
         interval = np.maximum(interval, 1 / view.clock[view.ends].sum(axis=1))
 
     connecting_interval = connecting_time(view, interval)

@@ -7,6 +7,8 @@ it does not use, and its better schedules go to the `incumbent`, the best timeta
 A component has two models. In the small, `strict` one, each job repeats exactly after its period.
 In the full one, a repetition may start anywhere in its window of one period. Unless only strict
 schedules are wanted, the former supplies the hint (CP-SAT's initial solution) of the latter.
+
+A schedule (`Starts`) maps each admitted demand to its protocol's index and its start slots.
 """
 
 from collections.abc import Callable
@@ -41,7 +43,8 @@ def solve_components(
 ) -> list[ComponentResult]:
     """Solve the components that a `previous` pass left open, within the time of `clock`.
 
-    The results end early after an infeasible component, or when the run must stop.
+    `previous` has one result per component, or is empty in the first pass. A component is open if
+    its time ran out. The results end early after an infeasible component, or when the run must stop.
     """
     run = incumbent.run
     results: list[ComponentResult] = []
@@ -80,7 +83,7 @@ def _solve_component(
 
     current = incumbent.starts_in(component)
     hint = current if _has_mandatory_jobs(component, current) else None
-    if strict or component.is_periodic:
+    if strict or component.is_periodic:  # The latter means that only strict schedules are feasible.
         return _run_model(component, incumbent, run, hint, strict=True, seconds=seconds)
 
     # The small, strictly periodic model improves the hint. A quick attempt has a good one already.
@@ -108,7 +111,7 @@ def _run_model(
     from planner.solvers.engines.cpsat import solve_cpsat
     from planner.solvers.engines.outcome import Status
 
-    # The cliques, which come with the LP's bound, are sets of demands that exclude one another.
+    # Each of the `cliques` is a set of demands that are known to exclude one another.
     cp = build_model(component, strict=strict, conflicts=incumbent.proof.cliques)
     if hint is not None:
         cp.hint(hint)
@@ -127,7 +130,7 @@ def _run_model(
         options=options,
     )
     if outcome.status is Status.INFEASIBLE:
-        return ComponentResult(None, None, infeasible=True, backends=outcome.backends)
+        return ComponentResult(starts=None, bound=None, infeasible=True, backends=outcome.backends)
 
     starts = hint
     if outcome.values is not None:
@@ -170,7 +173,10 @@ def _solve_single_job(component: JobSet) -> ComponentResult:
     sign = -1 if component.minimises else 1
     best = max(job.modes, key=lambda mode: sign * mode.value)
     times = tuple(range(0, component.hyperperiod, job.period))
-    return ComponentResult({job.demand: (best.alternative, times)}, best.value / component.scale)
+
+    # A mode's `alternative` is its protocol's index, and its `value` is the objective x `scale`.
+    starts = {job.demand: (best.alternative, times)}
+    return ComponentResult(starts, bound=best.value / component.scale)
 
 
 def is_quick_attempt(instance: EntanglementScheduling, run: Run) -> bool:

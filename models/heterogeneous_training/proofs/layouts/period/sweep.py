@@ -1,10 +1,11 @@
 """The period bound: a vectorised proof that no 1F1B pipeline of a configuration takes T seconds.
 
-Critical paths of the schedule limit the layers that each stage can hold. If no assignment of stages
-to GPUs then holds the model, T is a lower bound for every placement. The limits depend on:
+A *configuration* is a choice of parallelism degrees. Critical paths of its schedule limit the
+layers that each stage can hold. If no assignment of stages to GPUs then holds the model, T is a
+lower bound on the iteration time of every placement. The limits depend on:
 
     R   the *round trip*: the time that one micro-batch spends on all stages
-    E   the length of a critical path through the passes, which thus cannot end earlier
+    E   the length of a critical path through the forward and backward passes
     z   a stage's *closing* time after its passes: gradient synchronisation and optimizer
 
 `check_interval` applies the limits for one interval of E, and `is_open` sweeps over the intervals.
@@ -36,9 +37,9 @@ def is_open(
 ) -> BoolArray:
     """Return for each configuration whether a plan within its time T cannot be ruled out.
 
-    E depends on the plan, and so is unknown. If it is small, the loads must be small. If it is
-    large, little time is left for z. So the range of E is refuted interval by interval, from T down
-    to 0. The test of an interval has three outcomes:
+    E depends on the plan, and so is unknown. If it is small, each stage has little time for its
+    passes. If it is large, little time is left for z. So the range of E is refuted interval by
+    interval, from T down to 0. The test of an interval has three outcomes:
 
     - It is refuted. The sweep goes on with a wider interval below it.
     - It is not refuted, but yields a better bound on R. It is retried with that bound.
@@ -69,6 +70,7 @@ def is_open(
     for _ in range(_MAX_INTERVALS):
         tick()
         low = np.maximum(high - width, valid_from)
+        # `may_hold` says whether the stages may still hold the model if `low` <= E <= `high`.
         may_hold, new_round_trip = check_interval(relaxation, seconds, low, high, round_trip)
         is_refuted = ~may_hold
         is_retried = may_hold & (new_round_trip > round_trip * (1 + tolerance))
@@ -108,5 +110,8 @@ def is_open(
 
 def fits_memory(relaxation: Relaxation) -> BoolArray:
     """Return for each configuration whether memory alone lets its stages hold the model."""
+    # A *weighting* measures layers, for example by counting them. Its `memory_capacity` is the
+    # weight that fits on a stage. Time is ignored, so any stage `can_leave` its cluster, that is,
+    # send to another one.
     limits = (weighting.memory_capacity for weighting in relaxation.weightings)
     return covers_model(relaxation, list(usable_limits(relaxation, limits, can_leave=np.True_)))
