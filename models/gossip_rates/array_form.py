@@ -5,6 +5,7 @@
 - An array has one value for each of the m edges, in listed order. If workers have clocks, it has
   2 m call rates instead: how often each edge's first node calls the second, and then the reverse.
 - A `RatesPlan` follows the order of the instance's view, whose edges are sorted by their nodes.
+  The view is the instance as arrays; its `ends` (m, 2) are the two nodes of each edge.
 - The native forms are a networkx graph, a pandas table, and an (n, n) mixing matrix on the n nodes.
 """
 
@@ -68,10 +69,12 @@ class EdgeValues(ArrayForm):
             )
 
         self._instance = instance
+        # Synchronous averaging has mixing weights; under all other objectives, edges have rates.
         has_rates = view.objective not in SYNCHRONOUS
         noun = "rate" if has_rates else "weight"
+        # A worker with a clock wakes up at that rate, and then calls one peer.
         self._has_calls = view.clock is not None
-        self.work_size = view.nodes**2
+        self.work_size = view.nodes**2  # Temporary entries per plan; this limits a batch's size.
 
         if self._has_calls:
             self.quantity = "the rate at which the first node of each pair calls the second"
@@ -97,7 +100,10 @@ class EdgeValues(ArrayForm):
         )
 
         self._droppable = np.array([np.zeros(view.edges, dtype=bool), *slow_sets(view)])
-        """Masks (sets, m) of the edges that a plan may drop: none, then ever more slow links."""
+        """Masks (sets, m) of the edges that a plan may drop: none, then ever more slow links.
+
+        A link is slow if it takes several times as long as those that connect the network.
+        """
 
     def _dropped_set(self, rate: FloatArray) -> IntArray:
         """Return the row of `_droppable` with the edges that rates (..., m) are taken to drop.
@@ -131,7 +137,8 @@ class EdgeValues(ArrayForm):
         scores = Scores(np.empty(len(plans)), np.zeros(len(plans), dtype=bool))
         is_unscored = np.ones(len(plans), dtype=bool)
 
-        # Batches use dense matrices. For synchronous weights, so does `evaluate` at any size.
+        # Batches use dense matrices, and so need a small network. Synchronous weights are batched at
+        # any size, since scoring them one by one would take dense matrices too.
         if view.nodes <= DENSE_SOLVE_NODES or view.objective in SYNCHRONOUS:
             # The plans that drop the same edges form a batch.
             rate, calls = self._rates_and_calls(plans)
@@ -162,7 +169,8 @@ class EdgeValues(ArrayForm):
         if not isinstance(plan, RatesPlan) or not self._has_value_per_edge(plan):
             raise CapabilityError(f"the plan does not give {self.quantity}")
 
-        # Only the accelerated objectives depend on whether an unused edge is dropped or kept.
+        # Refuse a plan that drops an edge which its array would be taken to keep. Only the
+        # objectives of accelerated gossip depend on the difference.
         is_kept_by_array = view.usable & ~self._droppable[self._dropped_set(plan.rate)]
         if view.objective in ACCELERATED and is_kept_by_array[plan.dropped].any():
             raise CapabilityError(

@@ -30,9 +30,12 @@ def timeline(instance: EntanglementScheduling, plan: EntanglementPlan) -> Timeli
     rows = parse_plan(view, plan).rows
     if rows is None:
         raise CapabilityError(f"the plan does not match `{instance.name}` and has no schedule")
-    held = rows.held  # The intervals in which a qubit is held; each becomes a bar.
 
-    # Number the qubits in use alphabetically.
+    # `held` has arrays with one entry per bar: its `begin` and `end` slot, the `pool` of its qubit,
+    # and its `row` of the timetable.
+    held = rows.held
+
+    # Number the qubits in use alphabetically. `first_bar` is the first bar of each.
     names, first_bar, qubit_of_bar = np.unique(
         qubit_names(view, rows), return_index=True, return_inverse=True
     )
@@ -50,7 +53,8 @@ def timeline(instance: EntanglementScheduling, plan: EntanglementPlan) -> Timeli
 
     attempt = attempt_numbers(rows)
     details = {"repetition": attempt[order]}
-    if view.counts_pairs:  # Only rates of delivered pairs call for parallel attempts.
+    # Parallel attempts arise only if rates count delivered pairs, to make up for failures.
+    if view.counts_pairs:
         attempt_in_repetition = attempt % rows.lanes[held.row]
         details["lane"] = attempt_in_repetition[order]
 
@@ -78,7 +82,7 @@ def attempt_numbers(rows: Timetable) -> IntArray:
     parallel_attempts = rows.lanes  # (rows,): the m of each row.
 
     # A row's shape lists the intervals of one repetition, attempt by attempt and equally many for
-    # each. `held.row` is the row of an interval, and `held.segment` its position in that list.
+    # each. `shape.pool` has one entry per interval, and `held.segment` is a position in that list.
     intervals_per_attempt = np.array(
         [len(shape.pool) // shape.lanes for shape in rows.shapes], dtype=np.int64
     )
@@ -90,7 +94,7 @@ def attempt_numbers(rows: Timetable) -> IntArray:
 def qubit_names(view: View, rows: Timetable) -> list[str]:
     """Return the qubit of each held interval of a schedule, as `<node>-C0` or `<node>-S0`."""
     pools = rows.held.pool.tolist()
-    if view.is_rigid:  # Rigid tasks name their qubits, so each pool is a single qubit.
+    if view.is_rigid:  # The workload's tasks name their qubits, so each pool is a single qubit.
         return [view.pools[pool] for pool in pools]
     qubit = assign_qubits(view, rows)
     if qubit is None:

@@ -6,7 +6,11 @@ import numpy as np
 
 
 def draw(rng: np.random.Generator, layers: int = 4, clusters: int = 2) -> dict[str, Any]:
-    """Return an instance as a user would write it: predicted, profiled or scattered."""
+    """Return a pipeline-planning instance as a user would write it, in one of three forms.
+
+    It has single devices that are scattered over regions, or clusters with a `model` whose costs
+    are predicted, or clusters with measured `profiles` of the layers.
+    """
 
     def pick(*values: Any) -> Any:
         """Return one of the values at random; a repeated one is more likely."""
@@ -26,6 +30,7 @@ def draw(rng: np.random.Generator, layers: int = 4, clusters: int = 2) -> dict[s
             {
                 "name": name,
                 "devices": pick(1, 2, 2),
+                # Both lists have one entry for the link to each region.
                 "latency": [log_uniform(1, 200, "ms") for _ in "abc"],
                 "bandwidth": [log_uniform(0.3, 5, "Gbit/s") for _ in "abc"],
             }
@@ -43,7 +48,7 @@ def draw(rng: np.random.Generator, layers: int = 4, clusters: int = 2) -> dict[s
 
     # Small clusters with a fabric of their own each, joined by Ethernet.
     names = "abcdef"[:clusters]
-    tensors = pick([1], [1], [1, 2])
+    tensors = pick([1], [1], [1, 2])  # The tensor-parallel degrees to choose from.
     instance["clusters"] = [
         {
             "name": name,

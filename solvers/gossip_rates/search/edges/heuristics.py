@@ -5,8 +5,10 @@ algebraic connectivity lambda_2. A subproblem includes some edges, excludes othe
 `count` more of the undecided ones. A priority, or ranking, gives each edge a score, from which
 Kruskal's algorithm builds a connected selection.
 
-The moves are in `local_search` and `tree_packing`. This module chooses which to run, and from which
-starts, and submits the selections to the `Search`.
+This module chooses which local searches to run, and from which starts, and submits the selections
+to the `Search`. One of them, `packed_trees`, starts from a shortest-path tree and yields spanning
+trees of high lambda_2. A graph is *small* if it has at most `SMALL_NODES` nodes, so that a dense
+eigensolver evaluates a swap of two edges quickly.
 """
 
 import itertools
@@ -65,8 +67,8 @@ def run_greedy(search: Search) -> None:
     # When it is stopped at once, `packed_trees` yields its starting tree.
     tree = next(packed_trees(view, search.run.rng("grow"), stop=lambda: True))
     if subproblem.included.any():
-        # Use the tree only to join the components of the mandatory edges. These are numbered
-        # from 0, so the highest number is the count of edges that this takes.
+        # Use the tree only to join the components that the included edges form. `components`
+        # labels each node from 0 to k - 1, and joining k components takes k - 1 edges.
         joining_edges = int(components(view.nodes, view.ends[subproblem.included]).max())
         joining = replace(subproblem, count=joining_edges)
         # The edges of the tree take priority over all others, and the fastest come first.
@@ -78,6 +80,7 @@ def run_greedy(search: Search) -> None:
         return
     for steps in GREEDY_STEPS:
         search.submit(greedy_augmentation(view, subproblem, tree, steps, search.should_stop))
+        # With a step for each edge that is left to add, no later pass can be finer.
         if steps >= unspent_budget or search.should_stop():
             break
 

@@ -4,13 +4,14 @@ The labelling algorithm builds pipelines from the last stage backwards. For each
 lower bound on the stages that must still come before it. These stages are a path in a DAG whose
 nodes are the layer boundaries, and whose arcs are the possible stages (`StageOptions`).
 
-The iteration time depends on the sum of the stages' times, which a shortest path minimises. Two
-things keep this from being a plain shortest path problem:
+A stage's *load* is its time per micro-batch, and its *tail* a further time, such as gradient sync.
+A shortest path minimises the sum of the loads. Two things keep this from being the whole problem:
 
 - GPUs are scarce. Their limits are relaxed with Lagrange multipliers, in `PrefixBounds.bounds`.
-- The time also depends on maxima over the stages. These are handled case by case, in `Boxes`.
+- The iteration time also depends on the largest load (the *peak*) and the largest tail. Plans are
+  therefore divided into *boxes*, each a range of peaks and of tails with its own shortest paths.
 
-The arguments of `effort.spend` are tuning values that estimate microseconds.
+`effort.spend` takes estimated microseconds. The factor `SLACK`, just above 1, allows for rounding.
 """
 
 from abc import ABC, abstractmethod
@@ -47,8 +48,11 @@ _PLAIN_LOAD = 0
 class PrefixBounds(ABC):
     """The bounds for one `family` of configurations, and for all its `data_degrees` at once.
 
-    These DP degrees have equally many micro-batches, and `family` has the smallest of them. A
-    subclass defines the iteration time. It summarises each pipeline suffix by a *label* of a few
+    The configurations differ in their data-parallel degree, but have equally many micro-batches.
+    `family` is the one with the smallest degree. A stage has a range of layers and a *kind*, which
+    is a *pool* of similar clusters to run on, a tensor-parallel degree and a recomputation.
+
+    A subclass defines the iteration time. It summarises each pipeline suffix by a *label* of a few
     times; an argument `times` holds many labels as `[component, label]`.
 
     Attributes
@@ -88,7 +92,7 @@ class PrefixBounds(ABC):
 
         self.min_load_sum = float(self.min_sums(self.options.load[None])[0])
         self.root_bound = np.inf
-        self.boxes = Boxes(*np.zeros((4, 0)))
+        self.boxes = Boxes(*np.zeros((4, 0)))  # No boxes: each of the four limits is empty.
         if self.min_load_sum < np.inf:
             self.root_bound, self.boxes = self._first_box()
 
@@ -100,7 +104,7 @@ class PrefixBounds(ABC):
         must add up to the GPU's weight. For example, the tier weights (5, 3, 2) give the limits
         (2, 1, 2), since 5 = 2 + 1 + 2 and 3 = 1 + 2. Any further limits get no weight.
         """
-        tier_weights = self.pools.speeds[:, None] ** _EXPONENTS
+        tier_weights = self.pools.speeds[:, None] ** _EXPONENTS  # [tier, weight vector]
         weights = np.zeros((len(self.pools.limits), len(_EXPONENTS)))
         weights[: len(tier_weights)] = -np.diff(tier_weights, axis=0, append=0)
 
@@ -199,7 +203,11 @@ class PrefixBounds(ABC):
         return np.asarray(through_all_layers / SLACK)
 
     def _shortest_paths(self, costs: FloatArray, penalty: FloatArray) -> FloatArray:
-        """Return the `shortest_paths` through the options, as `[layer, box, column of costs]`."""
+        """Return the `shortest_paths` through the options, as `[layer, box, column]`.
+
+        Each column of `costs[option, column]` has its own paths. `penalty[option, box]` is 0 if the
+        box admits the option, and otherwise infinite.
+        """
         layers = self.pools.view.layers
         box_count = penalty.shape[1]
         self.effort.spend(10 * layers + costs.size * box_count // 200)
@@ -219,7 +227,7 @@ class PrefixBounds(ABC):
 
             self.boxes = self._split(self.boxes.hull(), cutoff)
             self._compute_paths()
-            if len(self.boxes.low_peak) == 0:
+            if len(self.boxes.low_peak) == 0:  # No box is left, so no plan is below the cutoff.
                 return cutoff
 
             # The empty suffix leaves the whole model and all GPUs to its prefix.
