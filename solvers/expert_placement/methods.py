@@ -10,6 +10,7 @@ Each `Method` names its entry point, and has predicates on the instance:
 
 `opening` names a function that reports an initial solution, in case the worker has no plan at the
 time limit. `wins_on` names a shipped instance on which the method beats all others.
+`duplicates_auto` marks a method that answers the same question as `auto`, which never selects it.
 """
 
 from collections.abc import Callable
@@ -95,6 +96,8 @@ METHODS = (
         entry=f"{_HERE}.search.load.balance:quick",
         duplicates_auto=True,
         opening=_INITIAL_SOLUTION,
+        # A large instance is quick unless moves from the current placement have a price or a limit,
+        # or the objective sums the peak loads of several recorded batches.
         is_quick=lambda instance: (
             is_small_instance(instance)
             or not (instance.view.counts_moves or instance.view.sums_steps)
@@ -201,14 +204,19 @@ def verification_seconds(instance: ExpertPlacement, answer: Answer) -> float:
     """
     view = instance.view
     proof = answer.certificate
+
+    # Evaluation reads the recorded routing, and works on layers x slots of a layer (`width`) x GPUs.
     seconds = 6e-8 * view.profile.records.size + 5e-8 * view.layers * view.width * view.gpus
 
     if isinstance(proof, WindowCertificate):
-        # A window of layers without dual `prices` is checked by its eigenvalues, in cubic time.
+        # This bounds the traffic between GPUs, and between nodes, in *windows* of consecutive
+        # layers. A window without dual `prices` is checked by its eigenvalues, in cubic time.
         eigenproblems = sum(window.prices is None for window in (*proof.gpus, *proof.nodes))
         seconds += (1.5e-9 * eigenproblems * view.width + 5e-8 * view.layers) * view.width**2
     if isinstance(proof, PeakCertificate) and proof.multipliers is not None:
+        # This bounds peak loads. Only its Lagrange multipliers, for `step_load`, add to the time.
         seconds += check_seconds(view)
     if isinstance(proof, PartitionCertificate):
+        # Checking this enumerates the partitions of each layer's experts among the GPUs.
         seconds += 3e-9 * partitions.work(view)
     return seconds

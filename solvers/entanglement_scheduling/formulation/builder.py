@@ -36,7 +36,11 @@ from planner.solvers.formulation import Builder, Formulation
 def _timetable_formulation(instance: EntanglementScheduling) -> Formulation:
     """Return the CP-SAT model of a timetable, with variables labelled by demand."""
     view = instance.view
-    jobs = jobs_of(view)  # A job is a demand with usable protocols, which are the job's modes.
+
+    # A *job* is a demand with usable protocols, which are the job's *modes*. A mode's `alternative`
+    # is the index of its protocol, and `cp.admit[job][mode]` is the literal that chooses it.
+    jobs = jobs_of(view)
+
     # The user's constraints may distinguish demands that are otherwise interchangeable.
     cp = build_model(jobs, break_symmetry=False)
     admitted = add_admission(cp, view)
@@ -47,7 +51,8 @@ def _timetable_formulation(instance: EntanglementScheduling) -> Formulation:
         {"admitted": admitted, "protocol": protocol, "start": start_variables}
     )
 
-    # Rigid tasks come with their own qubit usage, so there are no other protocols to omit.
+    # A *rigid* workload has tasks with a fixed use of qubits, so the model covers all its plans.
+    # Otherwise the model is a restriction to the candidate protocols.
     scope = "every schedule"
     if not view.is_rigid:
         scope += " of the candidate protocols"
@@ -58,6 +63,7 @@ def _timetable_formulation(instance: EntanglementScheduling) -> Formulation:
         data={"route": _protocol_routes(view, jobs)},
         objective=instance.objective,
         unit=UNITS.get(instance.objective, "1"),
+        # This converts the model's integer objective back to `unit`.
         scale=1 / jobs.scale,
         accuracy="exact" if view.is_rigid else "restriction",
         scope=scope,
@@ -65,6 +71,7 @@ def _timetable_formulation(instance: EntanglementScheduling) -> Formulation:
         decode=lambda values: plan_of(view, cp.starts(values)),
         # If a demand is rejected, suggest the model of the kind `reservations`.
         warnings=partial(other_mode_warnings, instance, "a timetable", "reservations"),
+        # Warn if choices that preceded the model may not suit the user's constraints.
         _fixed_choices=partial(_warn_of_timetable_choices, instance),
     )
 
@@ -109,6 +116,7 @@ def _peak_memories(view: View, cp: IntervalModel) -> dict[tuple[str, str], Any]:
     for job, literals in zip(cp.jobs.jobs, cp.admit, strict=True):
         name = view.demands[job.demand].name
         for mode, literal in zip(job.modes, literals, strict=True):
+            # A pool is a node's communication or storage qubits. Each span of time holds one qubit.
             for pool, spans in mode.held:
                 memories[name, nodes[view.pool_node[pool]]] += max_overlap(spans) * literal
     return memories
@@ -134,8 +142,8 @@ def _protocol_routes(view: View, jobs: JobSet) -> dict[tuple[str, int], tuple[st
 def _lacks_detours(instance: EntanglementScheduling) -> bool:
     """Return whether the candidates use only swaps on the shortest routes.
 
-    An instance whose protocols are fitted to the demands' periods starts like that. Setting
-    `protocols.widened` adds detours and distillation.
+    That is the default if the time to generate a pair is fitted to each demand's period
+    (`_is_fitted`). Setting `protocols.widened` adds detours and distillation.
     """
     return instance._is_fitted and not instance.protocols.widened
 
@@ -198,9 +206,9 @@ def _is_small_enough(view: View) -> bool:
 
 CP = Builder(
     build=_timetable_formulation,
-    # Also refuse instances that ask for no timetable, or that have a qubit budget.
+    # The two wrappers also refuse instances that ask for no timetable, or have a qubit budget.
     refuses=sizes.timetables_only(sizes.refusing_budget(_refuses)),
-    takes_plan="mode",  # The kind of a given plan selects between `CP` and `ILP`.
+    takes_plan="mode",  # A plan that the user passes selects `CP` or `ILP` by its kind.
     unpruned=_with_detours,  # The user's constraints may make detours necessary.
 )
 
@@ -210,6 +218,9 @@ def reservation_formulation(instance: EntanglementScheduling) -> Formulation:
     view = instance.view
     value = demand_values(view)
     scale = float(value.max()) or 1.0
+
+    # A candidate is a set of reservations that serves one demand. `ilp.candidates` lists them by
+    # the demand's name, and `ilp.candidate[name, index]` is the binary variable that selects one.
     ilp = reservations.build_model(view, value / scale)
 
     candidates = {}
@@ -254,7 +265,7 @@ def _candidate_nodes(view: View, candidate: Candidate) -> tuple[str, ...]:
     nodes: list[int] = []
     for reservation in candidate.reservations:
         path = nodes_of(view, reservation)
-        if reservation.reverse:
+        if reservation.reverse:  # The demand's target makes this reservation.
             path = path[::-1]
         nodes += path
     return tuple(dict.fromkeys(view.network.names[node] for node in nodes))

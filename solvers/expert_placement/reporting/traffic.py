@@ -33,7 +33,7 @@ def traffic_headline(view: View, plan: Placement, outcome: Outcome) -> Headline:
 
     trace = view.profile.trace
     trace_cells = 0 if trace is None else trace.size
-    traffic_cells = view.layers * view.gpus * view.width
+    traffic_cells = view.layers * view.gpus * view.width  # `width` counts a layer's expert slots.
     is_too_large = max(traffic_cells, trace_cells) > MAX_CELLS
 
     metrics = outcome.metrics
@@ -65,6 +65,8 @@ def _remark(view: View, plan: Placement, in_order: Placement, outcome: Outcome) 
         if layers > 1 and top_k > 1 and view.fields.workload.pairs != "all":
             return _top_k_remark(view, plan, in_order)
 
+    # The plan's cost over that of the contiguous placement, on the held-out tokens if there are any.
+    # `versus` words such a comparison, as in "12 % lower than".
     ratio = outcome.metrics.get("evaluation_to_contiguous")
     if ratio is not None and outcome.method != CONTIGUOUS.method:
         return f"On held-out tokens, the cost is {versus(ratio, 1)} that of {CONTIGUOUS.name}."
@@ -73,17 +75,18 @@ def _remark(view: View, plan: Placement, in_order: Placement, outcome: Outcome) 
 
 def _top_k_remark(view: View, plan: Placement, in_order: Placement) -> str:
     """Return the gain over `in_order` if a token goes from its first expert to all k next ones."""
-    routing = view.evaluation or view.profile
+    routing = view.evaluation or view.profile  # The held-out tokens, or else those planned on.
     by_layer = routing.records.swapaxes(0, 1)  # The trace as [layers, tokens, k].
     top_k = by_layer.shape[2]
 
+    # For each pair of layers, count the tokens by [first expert, any expert of the next layer].
     transitions = [
         pair_counts(this_layer[:, :1], next_layer, view.experts)
         for this_layer, next_layer in pairwise(by_layer)
     ]
-    routing = replace(routing, given_transitions=np.array(transitions))
-    plan_cost = layer_costs(view, routing, plan.by_gpu(view)).sum()
-    contiguous_cost = layer_costs(view, routing, in_order.by_gpu(view)).sum()
+    top_k_routing = replace(routing, given_transitions=np.array(transitions))
+    plan_cost = layer_costs(view, top_k_routing, plan.by_gpu(view)).sum()
+    contiguous_cost = layer_costs(view, top_k_routing, in_order.by_gpu(view)).sum()
 
     token = "each held-out token" if view.evaluation else "each token"
     return (

@@ -6,6 +6,9 @@ verified bound. The best of each are kept in a `BestRates`.
 
 The run stops when these two are close, when the bound stalls near the optimum, or at the deadline.
 If a gap remains, the certificates are polished.
+
+Under the `SYNCHRONOUS` objectives, which average in rounds, the "rates" are a mixing matrix's
+weights. Several other objectives depend on the effective resistances of the weighted graph.
 """
 
 import math
@@ -81,9 +84,10 @@ def optimise(
     best
         An incumbent to improve on, which is updated in place.
     """
+    # An objective of NaN marks rates that have not been evaluated, and `None` the lack of a proof.
     best = best or BestRates(rates(view, model, model.program.start), math.nan, None)
     accuracy = max(ACCURACY, 0.1 * run.budget.gap)
-    sign = minimising_sign(view)
+    sign = minimising_sign(view)  # 1 or -1, such that a smaller sign x objective is better.
     barrier_degree = model.program.barrier_degree
     # `recheck` keeps back the time that the final plan needs to be verified.
     deadline = run.part(recheck=verification_seconds(view))
@@ -108,6 +112,7 @@ def optimise(
         if not prove:
             return duality_gap <= run.budget.gap or is_late
 
+        # `submit_proof` returns whether the bound has improved.
         if best.submit_proof(certificate(view, model, z, sets), sign):
             stalled_steps = 0
         else:
@@ -185,8 +190,9 @@ def _polish(
         improved = polished(view, proof, lambda: run.stopping() is not None)
         best.submit_proof(improved, sign)
 
-        # The new reference rates of a total resistance may also be a better plan. But they have no
-        # call directions, and may violate minimum rates.
+        # The reference rates of a `ReferenceCertificate`, which bounds the total resistance, may
+        # also be a better plan. They cannot serve if a plan must say which worker of an edge calls
+        # the other (with clocks), or must meet minimum rates.
         can_be_plan = view.clock is None and not view.min_rate.any()
         if isinstance(improved, ReferenceCertificate) and can_be_plan:
             rate = scale_to_boundary(view, improved.reference, sets)
@@ -196,7 +202,11 @@ def _polish(
 def rates_at(
     view: NetworkView, model: RateModel, z: FloatArray, sets: tuple[IntArray, ...] = ()
 ) -> tuple[FloatArray, FloatArray]:
-    """Return an iterate's rates and first ends' calls (empty without clocks), scaled to fit."""
+    """Return an iterate's rates and calls, one per edge, scaled to fit the limits.
+
+    If workers wake up by clocks, an edge's `calls` are the part of its rate that its first worker
+    initiates. Without clocks, that array is empty.
+    """
     rate = rates(view, model, z)
     if view.clock is None:
         return scale_to_boundary(view, rate, sets), np.zeros(0)

@@ -1,7 +1,9 @@
 """Two stages that solve the equal splits of a small step by CP-SAT.
 
-The first minimises the time, and the second the number of subflows at that time. Each starts from
-the best subflows in the step's `state`, and submits every solution that the solver finds.
+A step is a set of concurrent flows, and an equal split divides a flow into subflows of one size.
+The first stage minimises the step's completion time, and the second the number of subflows at that
+time. Each submits every solution that the solver finds to the step's `state`. This holds the `best`
+subflows so far, their completion `time`, and a lower `bound` on that time.
 """
 
 from collections.abc import Callable
@@ -24,7 +26,7 @@ from planner.solvers.flow_splitting.search.fabric.equal.split_options import spl
 MAX_VARIABLES = 12_000
 """Most variables of a model; a tuning value."""
 TIME_STAGE_SHARE, SUBFLOW_STAGE_SHARE = 0.7, 0.9
-"""Shares of the remaining time for minimising the time, and then the subflows; tuning values."""
+"""Shares of the remaining running time for the first and the second stage; tuning values."""
 MAX_DETERMINISTIC_TIME = 20.0
 """Deterministic time of CP-SAT for one search where the run has no time limit; a tuning value."""
 
@@ -37,9 +39,9 @@ def minimise_time_by_cpsat(state: FabricState) -> None:
 
     def on_bound(bound: float) -> None:
         # The bound holds only if equal splits are required; otherwise unequal ones may be faster.
-        # `unit` converts it to a time, `shrink` allows for rates that were rounded to integers, and
-        # `lower` rounds down by the error of 4 floating-point operations.
         if state.view.splitting == "equal":
+            # `unit` converts the model's integer to a time, and `shrink` allows for rounded rates.
+            # `lower` rounds down by the error of 4 floating-point operations.
             time = lower(bound * built.scale.unit * built.scale.shrink, 4)
             state.submit_solver_bound(time, "CP-SAT")
 
@@ -63,7 +65,7 @@ def minimise_subflows_by_cpsat(state: FabricState) -> None:
 
 def _build_if_small(state: FabricState, lower_bound: float) -> EqualSplitModel | None:
     """Return the model of all plans as fast as the best one, or `None` if it is too large."""
-    classes = group_flows(state.flows)
+    classes = group_flows(state.flows)  # Flows with the same leaves and size form a class.
     if count_columns(classes, state.fabric) > MAX_VARIABLES:
         return None
     return build_model(split_options(classes, state.fabric), state.fabric, lower_bound, state.time)
