@@ -85,6 +85,9 @@ def model_costs(
     """
     recipe = layout.recipe
     at_longest = _uniform_costs(model, Setting.of(sequence, layout, device, links))
+
+    # Times need more work if samples have a shorter mean length, or if the job is DPO (direct
+    # preference optimisation), which compares the trained model with a frozen reference.
     if not (recipe.mean_sequence or recipe.preference == "dpo"):
         return at_longest
 
@@ -101,7 +104,8 @@ def model_costs(
             for trained, reference in zip(timed_parts, reference_parts, strict=True)
         ]
 
-    # Combine the times at the expected length with the memory at the longest.
+    # Combine the times at the expected length with the memory at the longest. That memory is the
+    # `kept` activations, the `buffers` and the `logits`.
     *layers, embedding, output = (
         timed._replace(kept=longest.kept, buffers=longest.buffers, logits=longest.logits)
         for timed, longest in zip(timed_parts, at_longest.parts, strict=True)
@@ -120,7 +124,7 @@ def _with_reference_pass(trained: PartCosts, reference: PartCosts) -> PartCosts:
 def _uniform_costs(model: Transformer, setting: Setting) -> ModelCosts:
     """Return the costs of training on sequences of one length."""
     layout = setting.layout
-    widths = widths_of(model)
+    widths = widths_of(model)  # Its `kinds` hold the matrix dimensions of each kind of layer.
     embedding_state, output_state = table_states(model, setting)
 
     layers = []
@@ -128,7 +132,7 @@ def _uniform_costs(model: Transformer, setting: Setting) -> ModelCosts:
     workspaces = []
     for kind in widths.kinds:
         state = _layer_state(setting, kind)
-        activations = whole_layer(setting, kind)
+        activations = whole_layer(setting, kind)  # Bytes by component, without recomputation.
         kept = kept_bytes(setting, kind, activations)
         layers.append(part_costs(setting, layer_passes(setting, kind), state, kept=kept))
         layer_states.append(state)
@@ -139,6 +143,7 @@ def _uniform_costs(model: Transformer, setting: Setting) -> ModelCosts:
         workspaces.append(recomputed + buffers)
 
     all_reduce = groups.tensor_seconds(setting, model.hidden)
+    # Multi-token prediction adds layers to the output, which are built like the last layer.
     prediction_layer = layers[widths.prediction_kind]
     has_experts = any(kind.experts for kind in widths.kinds)
     costs = ModelCosts(
@@ -147,6 +152,7 @@ def _uniform_costs(model: Transformer, setting: Setting) -> ModelCosts:
         output=output_costs(setting, model, output_state, all_reduce, prediction_layer),
         workspace=functools.reduce(np.maximum, workspaces),
         sync_latency=_sync_latency(setting, has_experts=has_experts),
+        # Between pipeline stages: the fixed seconds of a pass, and the bytes of a micro-batch.
         handoff=only_if(layout.pipeline > 1, setting.fit.handoff_time),
         sent=ACTIVATION_BYTES * setting.group_tokens * model.hidden,
     )
@@ -184,9 +190,12 @@ def _with_moving_peak(
 
 def _layer_state(setting: Setting, widths: Widths) -> State:
     """Return the costs of the state of one layer."""
+    # A GPU has dense parameters, and possibly those of routed experts and of LoRA adapters.
     routed = setting.routed_parameters(widths) if widths.experts else None
     adapters = setting.adapter_parameters(widths)
     state = state_of(setting, setting.dense_parameters(widths), routed, adapters=adapters)
+
+    # The Muon optimizer also orthogonalises its updates; for any other, that time is 0.
     return state._replace(update=state.update + muon_seconds(setting, widths))
 
 
@@ -217,5 +226,7 @@ def _sync_latency(setting: Setting, *, has_experts: bool) -> Values:
     """Return the latency of the last reduce-scatter and all-gather of an iteration."""
     if setting.layout.uses_fsdp:
         return 0.0  # The transfers of each part already include their latency.
+
+    # `shard` and `expert_shard` are the rings of GPUs that divide the dense and the experts' state.
     links = setting.links
     return 2 * (links.shard.latency + only_if(has_experts, links.expert_shard.latency))

@@ -4,7 +4,8 @@ A step is a set of concurrent flows. A *choice* is one way to route a flow: a pa
 splitting a subset of its paths. A pin is a spine or path that the user has fixed for a flow.
 
 The network is a leaf-spine fabric or a general graph. A tiered fabric (one with core switches or
-planes) is not supported.
+planes) is not supported. Exactly one of `view.fabric` and `view.network`, the graph, is used. A
+fabric's `up` and `down` are link rates by [leaf, spine, lane], with 0 for a link that is down.
 """
 
 import functools
@@ -69,7 +70,7 @@ def routing_choices(view: View, step: Step, *, equal_parts: bool) -> RoutingChoi
         if shares is None:
             return None
 
-        # A pinned flow keeps only the choices that obey its pin.
+        # A pinned flow, which is a key of `pins.key`, keeps only the choices that obey its pin.
         if flows.pins is not None and flow in flows.pins.key:
             is_forbidden = _forbidden_links(view, flows.pins, flow, links)
             breaks_pin = shares[:, is_forbidden].any(axis=1)
@@ -107,7 +108,7 @@ class _Links:
 def _forbidden_links(view: View, pins: Pins, flow: int, links: _Links) -> NDArray[np.bool_]:
     """Return which links a pinned flow must not use."""
     link = np.arange(len(links.rate))
-    if view.fabric is None:
+    if view.fabric is None:  # On a graph, a pin lists the arcs that the flow may use.
         return ~np.isin(link, list(pins.arcs(flow)))
 
     links_per_spine = len(link) // view.fabric.spines

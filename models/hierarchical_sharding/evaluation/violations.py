@@ -1,9 +1,12 @@
 """Feasibility checks of a sharding plan: its structure, and the restrictions of the policy.
 
-A plan is checked as a list of shares; a `Share` is some layers of one class with their sharding. A
-sharding gives each state a vector with its number of shards at each level. `keep` means that
-gathered parameters stay in memory for the backward pass. `VIOLATIONS` documents the codes for the
-reference, each with its meaning and an example.
+Layers of one shape form a *class*, and a `Share` is some layers of one class with their sharding.
+A sharding gives each state a vector with its number of shards at each level of the network. That
+number must divide the level's *fanout*, such as the 8 GPUs of a node.
+
+`keep` means that gathered parameters stay in memory for the backward pass. `secondary` is the
+vector of a more local copy for that pass (hpZ); it equals `parameters` if there is no such copy.
+`VIOLATIONS` documents the codes for the reference, each with its meaning and an example.
 """
 
 from collections.abc import Iterator, Sequence
@@ -78,6 +81,7 @@ def structural_violations(
     view: View, plan: ShardingPlan, shares: Sequence[Share]
 ) -> Iterator[Violation]:
     """Yield the errors that prevent evaluation: bad vectors, layer counts or schedule."""
+    # A plan names its schedule, a choice of micro-batch size and recomputation, by its index.
     if plan.schedule >= len(view.schedules):
         where = f"there is no schedule {plan.schedule}; the instance has {len(view.schedules)}"
         yield Violation(code="schedule-unknown", constraint="plan.schedule", where=where)
@@ -150,6 +154,7 @@ def policy_violations(view: View, shares: Sequence[Share], costs: PlanCosts) -> 
             where = f"none of {', '.join(refusals)} can express it ({reasons})"
             yield Violation(code="not-expressible", constraint="policy.frameworks", where=where)
 
+    # Each distinct process group that the plan's collectives use needs a communicator.
     limit = view.communicators
     if limit is not None and len(costs.groups) > limit:
         yield Violation(
@@ -165,7 +170,8 @@ def _share_policy_violations(view: View, share: Share, index: int) -> Iterator[V
     sharding = share.sharding
     label = f"`{share.layer}` (share {index})"
 
-    # Replicated parameters are never gathered, so `policy.keep` does not apply to them.
+    # `view.keeps` lists the allowed values of `keep`. It does not apply to replicated parameters,
+    # which are never gathered.
     if sharding.keep not in view.keeps and max(sharding.parameters) > 1:
         where = f"{label}: gathered parameters are {'' if sharding.keep else 'not '}kept"
         yield Violation(code="keep-not-allowed", constraint="policy.keep", where=where)

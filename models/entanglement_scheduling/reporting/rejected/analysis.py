@@ -52,14 +52,14 @@ REASONS = {
 def rejections(view: View, plan: EntanglementPlan) -> list[Rejection]:
     """Return one record per demand that a plan does not admit, in their order.
 
-    The list is empty if the plan is malformed or exceeds `MAX_TABLE_CELLS`.
+    The list is empty if the plan is malformed, or if P x H exceeds `MAX_TABLE_CELLS`.
     """
-    rows = parse_plan(view, plan).rows
+    rows = parse_plan(view, plan).rows  # The timetable, with one row per admitted demand.
     if rows is None or len(view.capacity) * view.hyperperiod > MAX_TABLE_CELLS:
         return []
 
     rejected = sorted(set(range(len(view.demands))) - set(rows.demand.tolist()))
-    held = occupation(view, rows)
+    held = occupation(view, rows)  # The qubits in use, by [pool, slot].
 
     budget = view.instance.topology.qubit_budget
     if not budget:
@@ -68,7 +68,7 @@ def rejections(view: View, plan: EntanglementPlan) -> list[Rejection]:
     # With a budget, the planner divides a total of qubits among the nodes. Insertion needs pools of
     # a known size, so the budget is first divided in proportion to what the plan uses at each node.
     used = with_allocation(view, rows).network.communication
-    uncached = replace(view)  # The copy searches for protocols again, with the new qubits.
+    uncached = replace(view)  # A copy without cached protocols, which depend on the qubits.
     divided = uncached.with_qubits(apportion(used, budget, used.astype(np.float64)))
     analysed = _analyse_each(divided, held, rejected)
     return [_add_needed_budget(view, held, rejection) for rejection in analysed]
@@ -85,12 +85,13 @@ def _add_needed_budget(view: View, held: IntArray, rejection: Rejection) -> Reje
     """Add to a rejection the qubit budget that would admit its demand, if freely divided."""
     if not view.shapes[rejection.demand]:  # It has no protocol, however the budget is divided.
         return replace(rejection, message=why_unserved(view, rejection.demand))
-    if rejection.fits:
+    if rejection.fits:  # The free slots already have room for it.
         return rejection
     needed = budget_to_admit(view, held, rejection.demand)
     if needed is None:
         return rejection
 
+    # `rules` lists, as text, the settings that would each admit the demand.
     rule = f"`topology.qubit_budget` {needed}"
     rejection = replace(rejection, rules=(*rejection.rules, rule))
     fixes = describe_fixes(view, view.demands[rejection.demand], rejection)
@@ -99,7 +100,7 @@ def _add_needed_budget(view: View, held: IntArray, rejection: Rejection) -> Reje
 
 def rejection_reasons(view: View, plan: EntanglementPlan) -> list[Reason]:
     """Return why each demand was not admitted; a large instance gets only a one-line cause."""
-    if is_thorough(view):
+    if is_thorough(view):  # The full analysis is affordable.
         analysed = rejections(view, plan)
     else:
         use = mean_use(view, plan)
@@ -132,7 +133,7 @@ def _reservation_advice(view: View, demand: int) -> str:
     """
     if not view.instance._allows_reservations or not is_thorough(view):
         return ""
-    if view.candidates_of(demand):
+    if view.candidates_of(demand):  # It has a protocol.
         return ""
 
     no_qubits_held = np.zeros_like(view.network.minimum)
@@ -150,7 +151,7 @@ def _analyse_rejection(
     shapes = [view.shapes[demand][index] for index in oracle.usable(demand)]
     probe = InsertionProbe(view, free, spec, shapes)
 
-    # First, would it fit if it asked for less?
+    # First, would it fit if it asked for less? A value is `None` if no such request fits.
     rejection = Rejection(demand=demand, fits=probe.fits(shapes))
     if not rejection.fits:
         period, rate = probe.lower_rate()
@@ -168,8 +169,8 @@ def _analyse_rejection(
 
     # Then, would it fit with one more qubit, or with more protocols to choose from?
     if not rejection.fits:
-        qubit = probe.pool_to_enlarge(pool)
-        rejection = replace(rejection, qubit=qubit, rules=probe.helpful_settings())
+        pool_for_qubit = probe.pool_to_enlarge(pool)
+        rejection = replace(rejection, qubit=pool_for_qubit, rules=probe.helpful_settings())
     return replace(rejection, message=describe_rejection(view, spec, rejection))
 
 

@@ -4,6 +4,10 @@ The best uniform plan, which shards all layers alike, is the first incumbent. Th
 per schedule (micro-batch size and recomputation) and size of the communication buffers that all
 layers share. The branch with the lowest Lagrangian bound is first tightened by its LP relaxation
 and, if it is still the lowest, solved as a multiple-choice knapsack ILP.
+
+Layers of one shape form a *class*, and its *options* are the shardings that they may choose from.
+`view.memory` and `view.communicators` limit a device's bytes and the distinct process groups;
+`None` means no limit.
 """
 
 import copy
@@ -117,7 +121,8 @@ def solve(instance: HierarchicalSharding, run: Run) -> Answer:
     solver = SOLVER_NAMES.get(backend, backend)
     branches = branches_of(view)
     if branches is None:
-        # `refuses` has ruled out too many options, so the policy allows no plan at all.
+        # There are no branches if the options are too many, or if the policy allows no plan at all.
+        # `refuses` has already excluded the former.
         return _infeasible_answer(view, MixedIncumbent(), solver)
 
     start = _uniform_incumbent(view, run)
@@ -128,8 +133,8 @@ def solve(instance: HierarchicalSharding, run: Run) -> Answer:
     if best.plan is None and best.bound is None:
         return _infeasible_answer(view, best, solver)
 
-    # Under `policy.as_exported`, the evaluator adds the framework's own buffers to the memory, but
-    # the ILP does not, so its plan may not fit. In that case, set the bytes of those buffers aside
+    # The evaluator may count the training framework's own buffers in the memory, but the ILP does
+    # not, so its plan may not fit. In that case, set the bytes of those buffers aside (`reserve`)
     # and search again. Only the plan is replaced: the tighter limit may exclude feasible plans, so
     # the bound and the certificate remain those of the first search.
     while view.counts_framework_memory and best.plan is not None:
@@ -172,6 +177,7 @@ def initial_solution(instance: HierarchicalSharding, run: Run) -> None:
     if evaluation.violations:
         return
 
+    # This bound needs no search.
     proof = all_reduce_certificate(view)
     note = "This is the initial plan, found with little or no search."
     answer = Answer(
