@@ -3,7 +3,8 @@
 A placement `placed` [L, G, c] holds an expert id, or -1, in each of c slots of G GPUs in L layers.
 An expert in several slots has *replicas*, and a slot's *share* is its fraction of the expert's
 tokens. Loads [L, G] are in tokens. The *profile* is the recorded routing that is planned on, and a
-*step* is one batch or time window of it.
+*step* is one batch or time window of it. Its `loads` [L, E] are the tokens of each of E experts.
+A GPU's load is divided by its relative speed, `view.speed` [G], before peaks are taken.
 """
 
 import numpy as np
@@ -26,6 +27,7 @@ def peak_to_average(view: View, load: FloatArray, peak: FloatArray | None = None
 
 def step_balance(view: View, placed: IntArray, shares: FloatArray | None) -> float:
     """Return the peak loads over the mean loads, each summed over all recorded steps and layers."""
+    # `step_loads` gives each layer's peak loads, summed over the steps.
     peak = step_loads(view, view.profile, placed, shares).sum()
     return float(peak * view.speed.sum() / view.profile.loads.sum()) if peak else 1.0
 
@@ -60,6 +62,9 @@ def replica_rule_metrics(view: View, placed: IntArray) -> dict[str, Metric]:
     """Return the balance that the placement would have in engines that prefer near replicas."""
     ratios = peak_to_average(view, _nearest_loads(view, placed))
     metrics: dict[str, Metric] = {"peak_to_average_nearest": float(ratios.mean())}
+
+    # `split` says how the instance divides tokens among replicas. If it is not SGLang's own rule,
+    # `Nearest`, also report the balance under that rule.
     if view.fields.split != "nearest":
         sglang_shares = Nearest(ranks=view.gpus, node=view.node).shares(placed)
         metrics["peak_to_average_sglang"] = balance_with(view, view.profile, placed, sglang_shares)
@@ -77,7 +82,7 @@ def _nearest_loads(view: View, placed: IntArray) -> FloatArray:
     has 3 senders: its own GPU, the other GPU of its node, and half of each GPU of the third node.
     """
     # `gpu`, `node` and `cluster`, each [G, 1], number the place of a GPU at three levels. The whole
-    # cluster is a single place.
+    # cluster is a single place. These and `layer` [L, 1, 1] broadcast against `placed` [L, G, c].
     layer = np.arange(view.layers)[:, None, None]
     gpu = np.arange(view.gpus)[:, None]
     node = view.node[:, None]
@@ -105,4 +110,6 @@ def _nearest_loads(view: View, placed: IntArray) -> FloatArray:
     from_own_node = (node_size - gpus_with_replica) / node_replicas
     from_other_nodes = (view.gpus - gpus_in_nodes_with_replica) / all_replicas
     senders = from_own_gpu + from_own_node + from_other_nodes
+
+    # `slot_loads` divides each expert's tokens among its slots in proportion to `senders`.
     return np.asarray(slot_loads(view.profile.loads, placed, senders).sum(axis=2))

@@ -77,9 +77,9 @@ def end_groups(view: View, traffic: Flows | AllPairs, side: str) -> Iterator[Flo
         return
 
     assert isinstance(traffic, Flows)
-    source, target, sizes = traffic.crossing
+    source, target, sizes = traffic.crossing  # Only the flows that leave their leaf.
     ends = source if side == "out" else target
-    order = order_by(-sizes, ends)
+    order = order_by(-sizes, ends)  # By end, and within an end by descending size.
     for end, end_sizes in _sizes_by_end(ends[order], sizes[order]):
         yield group_of(end_sizes, rates[end])
 
@@ -101,7 +101,7 @@ def groups_by_tier(view: View, step: Step) -> list[list[tuple[FlowGroup, int]]]:
     no flow in common.
     """
     tiers = [end_groups(view, step.traffic, side) for side in ("out", "in")]
-    if view.fabric is not None and view.fabric.is_tiered:
+    if view.fabric is not None and view.fabric.is_tiered:  # It has core switches or planes.
         routes = Routes(view.fabric, step.flows)
         tiers += [_tier_groups(routes, tier) for tier in range(2, len(routes.tiers))]
 
@@ -116,11 +116,11 @@ def groups_by_tier(view: View, step: Step) -> list[list[tuple[FlowGroup, int]]]:
 
 def _tier_groups(routes: Routes, tier: int) -> Iterator[FlowGroup]:
     """Yield the group of each pod or host in a tier of core links or ports."""
-    ends = routes.ends[tier]  # -1 for a flow that skips the tier.
+    ends = routes.ends[tier]  # The end of each flow; -1 if it skips the tier.
     sizes = routes.flows.size
     order = order_by(-sizes, ends + 1)  # `order_by` takes no negative ends.
     for end, end_sizes in _sizes_by_end(ends[order], sizes[order]):
-        rates = routes.tiers[tier][end]
+        rates = routes.tiers[tier][end]  # The end's links; 0 for one that is down.
         yield group_of(end_sizes, rates[rates > 0])
 
 
@@ -128,7 +128,7 @@ def _counts(traffic: Flows | AllPairs, side: str, nodes: int) -> IntArray:
     """Return how many flows each leaf or node sends or receives."""
     if isinstance(traffic, AllPairs):
         ranks = traffic.ranks_per_leaf(nodes)
-        ranks_elsewhere = len(traffic.host) - ranks
+        ranks_elsewhere = len(traffic.host) - ranks  # `host` has one entry per rank.
         return ranks * ranks_elsewhere
     sent, received = traffic.degrees
     return sent if side == "out" else received
@@ -143,9 +143,11 @@ def group_of(sizes: FloatArray, rates: FloatArray) -> FlowGroup:
 def _rates(view: View, side: str) -> list[FloatArray]:
     """Return the rates of the links that are up, by leaf or node."""
     if view.fabric is not None:
+        # A leaf-spine fabric has its rates by [leaf, spine, parallel link].
         links = view.fabric.up if side == "out" else view.fabric.down
         return [rates[rates > 0] for rates in links.reshape(view.fabric.leaves, -1)]
 
+    # A general graph has arcs from `tail` to `head`.
     network = view.network
     if network is None:
         raise ValueError("the view has no network")
@@ -205,6 +207,7 @@ def _unit_time(count: int, size: float, rates: FloatArray, start: float) -> floa
     distinct_rates, multiplicity = np.unique(rates, return_counts=True)
 
     # Begin with the time of splittable flows, and advance whenever the flows do not fit.
+    # The rounding allows for the sum of the rates too.
     time = max(start, lower(count * size / float(rates.sum()), len(rates) + 4))
     for _ in range(MAX_ROUNDS):
         flows_per_link = np.floor(time * distinct_rates / size * (1 + SLACK))

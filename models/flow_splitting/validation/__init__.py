@@ -1,4 +1,8 @@
-"""Cross-field validation of an instance: its topology, workload and jobs."""
+"""Cross-field validation of a flow-routing instance: its topology, workload and jobs.
+
+The topology is a leaf-spine fabric, possibly with several independent copies (*planes*), or a
+general graph. An `Issue` is a validation error, and its `loc` is the path of the offending field.
+"""
 
 import math
 from collections.abc import Iterator
@@ -44,6 +48,7 @@ def find_issues(
     topology_issues = list(check_topology(topology))
     yield from topology_issues
 
+    # Any other value of `routes` asks for one next hop per target, as in a forwarding table.
     if workload.routes != "per_flow" and topology.kind != "leaf_spine":
         message = f"routes per target need a `leaf_spine` topology, and this is a `{topology.kind}`"
         fix = "Remove `routes`, or describe the fabric (or one pod of it) as a `leaf_spine`."
@@ -65,7 +70,8 @@ def _lists_all_flows(
 
     Otherwise it is stored as just its ranks, and its loads follow from their number at each switch.
     """
-    # The fluid simulation needs every single flow, and so do rails, a fat-tree and planes.
+    # `fluid` asks to simulate completion times under max-min fair sharing, which needs every single
+    # flow. So do rail-optimised networks, fat-trees and planes.
     if workload.fluid or topology.rails or isinstance(topology, FatTree):
         return True
     if isinstance(topology, LeafSpine):
@@ -73,9 +79,12 @@ def _lists_all_flows(
     if not (topology.hosts and workload.collective and is_valid_topology):
         return False
 
-    # On a graph, the flows are listed unless they split freely and each host has exactly one cable
-    # to a switch. `compile_hosts` gives any other host an infinite NIC rate.
-    return workload.splitting != "free" or math.inf in compile_hosts(topology).nic
+    # On a graph, the ranks suffice only if flows may be split in any proportions.
+    if workload.splitting != "free":
+        return True
+
+    # Each host must also have exactly one cable to a switch. Any other has an infinite NIC rate.
+    return math.inf in compile_hosts(topology).nic
 
 
 def _check_jobs(

@@ -3,11 +3,14 @@
 The columns are sorted by the numbers in their headings. The order of the rows depends on the field,
 which `path` names, such as `workload.loads`:
 
-- A `trace` keeps the order of the file.
+- A `trace`, which lists the experts of each token, keeps the order of the file.
 - Otherwise, *key* columns (`token`, `step`, `layer`, `gpu`) decide. `keys` maps each of them to the
   index of every line. Rows of `loads` with the same step and layer are added up.
 - Without keys, labels in the first column decide. The *square* fields, `transitions` and
   `distance`, must have their rows in the same order as their columns.
+
+`content` is the loaded file: `arrays` has its columns by heading, and `lines` one entry per row.
+`unambiguous` returns numbers unchanged, but refuses counts in which `6.100` may mean 6,100.
 """
 
 from typing import Any
@@ -32,7 +35,10 @@ _ROW_LABELS = ("", "unnamed: 0", "index", "from", "source", "src")
 
 
 def from_labelled_matrix(content: SidecarContent, path: str) -> NDArray[Any]:
-    """Return a square table, which the loader has stored as `corner`, `from` and `matrix`."""
+    """Return a square table whose rows and columns have the same labels, sorted by these labels.
+
+    Here `content.arrays` has the labels under `from`, and the numbers under `matrix`.
+    """
     names = content.arrays["from"].astype(str).tolist()
     refuse_summary_row(names, path)
     order = order_columns(names, path)
@@ -48,7 +54,8 @@ def from_wide_table(
 ) -> NDArray[Any]:
     """Return the array of a table with a column per expert, layer, slot or GPU.
 
-    `keys` holds the ranks of the key columns, and `value_headings` are the headings of all others.
+    `value_headings` are the headings of all columns but the keys. `experts` is the expected number
+    of columns in the array, if known; a square table has as many as it has rows.
     """
     # Select the columns of the array, and put them in order.
     candidates = [heading for heading in value_headings if heading.lower() not in _ROW_LABELS]
@@ -79,7 +86,11 @@ def _place_rows_by_keys(
 ) -> NDArray[Any]:
     """Add up loads with the same step and layer; sort other rows by their first key."""
     if path.endswith("loads"):
+        # `load_axes` gives each row's step and layer, or only its layer. Without either, all rows
+        # belong to layer 0.
         row_indices = load_axes(keys) or [np.zeros(len(rows), dtype=int)]
+
+        # The indices broadcast to [row, expert], so that result[step, layer, e] += rows[row, e].
         axes = [index[:, None] for index in row_indices]
         return scatter_add([*axes, np.arange(rows.shape[1])], rows, path, min_width=0)
 
@@ -102,6 +113,7 @@ def _sort_rows_by_labels(
         if row_labels == array_headings:
             return rows[column_order]
 
+    # A first column that is neither part of the array nor a statistic, such as a total, has labels.
     has_row_labels = first_heading not in array_headings and not labels.is_summary(first_heading)
     if has_row_labels:
         return rows[_row_order(content, first_heading, path)]
@@ -118,6 +130,7 @@ def _sort_rows_by_labels(
 def _row_order(content: SidecarContent, heading: str, path: str) -> list[int]:
     """Return the order of the rows by a first column that is not part of the array."""
     column = content.arrays[heading]
+    # Numbers under an unknown heading may be data rather than labels.
     if column.dtype.kind in "iuf" and heading.lower() not in _ROW_LABELS:
         fix = "Call it `layer` or `step` if it counts those, or remove it."
         raise InvalidFieldError(

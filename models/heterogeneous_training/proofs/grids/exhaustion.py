@@ -7,8 +7,8 @@ stages is a bottleneck matching.
 
 Devices of one region are interchangeable, so a stage is a multiset of regions. The program appends
 one stage at a time. Its state is the last stage, the unused devices of each region and the slowest
-gradient exchange so far. Its value is the smallest total time of the boundaries. No code of the
-search is used.
+gradient exchange so far. Its value is the smallest total time of the boundaries. The check is
+independent: it shares no code with the search whose bound it verifies.
 """
 
 import functools
@@ -31,7 +31,7 @@ _MAX_REPLICAS = 200
 
 
 def faster_grid(scattered: Scattered, value: float, effort: Effort) -> float | None:
-    """Return the seconds of the best grid if it takes less than `value`, or else `None`.
+    """Return the seconds of a best grid that refutes the claimed lower bound `value`, or `None`.
 
     Raises `SpentError` if the search exceeds `effort`.
     """
@@ -109,6 +109,7 @@ def _all_stages(sync: list[list[float]], replicas: int) -> dict[_Stage, tuple[li
     stages = {}
     for stage in combinations_with_replacement(regions, replicas):
         devices = [stage.count(region) for region in regions]
+        # The sum includes the device itself, so one exchange within its region is subtracted.
         sync_time = max(
             sum(sync[region][other] for other in stage) - sync[region][region]
             for region in set(stage)
