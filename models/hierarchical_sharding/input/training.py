@@ -6,8 +6,9 @@ between replicas, and `update` all-gathers the updated parameters.
 
 The user gives the step as fixed values, as a list of `Schedule`s, or as a `Batch` from which the
 schedules are derived. `Training.options` returns all three forms as schedules. The "shared"
-`cluster`, `model` and `job` are the descriptions that all problems accept; `expand.py` derives many
-of these fields from them.
+`cluster`, `model` and `job` are the descriptions that all problems accept; many of these fields can
+be derived from them. Fields marked `FORMER` or `Correction` exist so that results of earlier
+releases still load and verify. A `Correction` is on in a new solve, and unset in such results.
 """
 
 from typing import Annotated, Literal
@@ -91,11 +92,11 @@ class Batch(Record):
     expected_error: Annotated[float, Field(ge=0, le=100), NUMBER] | None = None
     """Mean relative error of estimated times, from which their likely range follows."""
     fsdp_error: Annotated[float, Field(ge=0, le=100), NUMBER] | None = None
-    """If given, the same for plans that shard their gradients."""
+    """If given, replaces `expected_error` for plans that shard their gradients."""
     slow_end: Annotated[float, Field(ge=1, le=100), NUMBER] | None = None
-    """That range reaches at least this multiple of the time; by default 1.45."""
+    """The likely range reaches at least this multiple of the estimated time; by default 1.45."""
     unvalidated: Annotated[Text | None, FORMER] = None
-    """Without effect; results of 0.2.0 hold it."""
+    """Ignored; accepted so that results of release 0.2.0, which contain it, still load."""
 
     def schedules(self) -> tuple[Schedule, ...]:
         """Return every division into equal micro-batches, with every recomputation."""
@@ -130,9 +131,11 @@ class Buckets(Record):
     count: Annotated[float, Field(ge=0, le=1e9), NUMBER]
     """Calls of a collective over the whole model; affects latency only."""
     exposed: tuple[Share, ...] = Field(min_length=1, max_length=3)
-    """In place of `training.exposed`, for each stage from 0 to the last one that uses buckets."""
+    """One fraction for each ZeRO stage that uses buckets, starting with stage 0. It replaces
+    `training.exposed` for that stage."""
     latency: Duration | None = None
-    """The longest ring step, where the `topology` has a longer one that is fitted to FSDP."""
+    """Upper limit on the latency of a ring step for these stages. It applies where the latency in
+    `topology`, which may be fitted to FSDP, is higher."""
 
 
 class Training(Record):
@@ -155,20 +158,25 @@ class Training(Record):
     for a shared `model` and `job`, also overlaps `sync` with the last backward pass and the
     `update` of sharded parameters with the first forward pass, as the frameworks do."""
     exposed: Share = 0.0
-    """Under `overlap: all`, the fraction of overlapped time that still lengthens the step."""
+    """Under `overlap: all`, the fraction of overlapped time that still lengthens the step. A pass
+    overlaps min(`covering` x compute time, `coverable` x time of its collectives), and the step
+    saves (1 - `exposed`) times that."""
     covering: Share = 1.0
     """Under `overlap: all`, the fraction of a pass that computes with weights other than those of
     the embedding. Only this part hides collectives."""
     coverable: Share = 1.0
-    """Likewise, the fraction of the collectives that are not the embedding's, and can be hidden."""
+    """Under `overlap: all`, the fraction of the collectives' time that compute can hide: all but
+    that of the embedding's collectives."""
     buckets: Buckets | None = None
     """The collectives of the lowest ZeRO stages. A shared `cluster`, `model` and `job` supply them;
     otherwise all stages communicate alike."""
     collectives: Literal["sequential", "pipelined", "flat_ring"] = "sequential"
     """How a collective crosses the levels: sequentially, pipelined, or as one flat ring."""
     hybrid_rings: bool = False
-    """With `flat_ring`, whether the rings inside and between shard groups gather replicated weights
-    in two steps, and run concurrently if they share no level. True with an estimated `batch`."""
+    """With `flat_ring`, whether there are separate rings inside and between shard groups, as in
+    HSDP. Replicated weights are then gathered in two steps, first between the groups and then
+    inside them. The two kinds of ring run concurrently if they share no level of the network.
+    True with an estimated `batch`."""
 
     def options(self) -> tuple[Schedule, ...]:
         """Return the schedules to choose from, whichever way they were described."""
@@ -242,15 +250,20 @@ class Policy(Record):
     formats of their exports. On by default with a shared `model` and `job`; no effect with `any`.
     """
     by_framework: bool = False
-    """Whether Megatron-FSDP overlaps the `update` of unsharded parameters, and FSDP2 may need less
-    memory than the plan's state. On by default with a shared `model` and `job`; not for `mixed`."""
+    """Whether a plan's costs depend on the framework that runs it. Megatron-FSDP then overlaps the
+    `update` of unsharded parameters with compute. FSDP2 may need less memory than the plan's state,
+    since it stores no 16-bit weights if gradients have 32 bits. On by default with a shared `model`
+    and `job`; no effect with `mixed`."""
     megatron_fsdp_margin: Share = 0.0
     """With `by_framework`, the share added to the step time of plans that shard gradients and that
-    only Megatron-FSDP runs. A shared `job` supplies it: 5 % in version 2."""
+    only Megatron-FSDP runs. A shared `job` supplies it: by default 5 % with `schema_version: 2`,
+    and 0 with `schema_version: 1`."""
     exported_causes: Correction = None
-    """Whether an infeasible answer blames `frameworks` only if another exported framework fits."""
+    """If no plan fits, whether `frameworks` is named as the cause only if another framework with an
+    export would fit. Otherwise it is compared with `any`, which ignores the frameworks' buffers."""
     precision_causes: Correction = None
-    """Whether an infeasible answer may blame `precision`, or the byte widths that it needs."""
+    """If no plan fits, whether `precision`, or the byte widths that it needs, may be named as the
+    cause."""
 
 
 class Limits(Record):

@@ -75,6 +75,9 @@ class LayerChain:
     ) -> FloatArray:
         """Return the costs [experts, gpus] of a layer's experts, with the adjacent layers fixed."""
         costs = np.zeros((len(experts), len(gpus)))
+
+        # Each product is tokens [experts, n] @ distances [n, gpus], over the n experts of the layer
+        # before or after.
         if layer > 0:
             costs += self.counts[layer - 1].T[experts] @ self.distance[:, gpus][gpu_of[layer - 1]]
         if layer < len(self.counts):
@@ -96,19 +99,22 @@ class LayerChain:
         allowed = None if self.allowed is None else self.allowed[layer][np.ix_(experts, gpus)]
 
         if rng is None:
+            # This is the cheapest assignment that gives each GPU equally many experts.
             new = balanced_assignment(costs, allowed)
         elif allowed is None or allowed.all():
             new = rng.permutation(old)
         else:
+            # Random costs give a random assignment that obeys the pins.
             new = balanced_assignment(rng.random(costs.shape), allowed)
 
-        # The assignment ignores the load cap, so it needs a repair.
+        # The assignment ignores the load cap, so it is repaired by swaps; `None` means failure.
         if self.caps is not None and (new != old).any():
             cap = self.caps[layer].restricted_to(experts, gpus)
             repaired = cap.repair(new, costs)
             new = old if repaired is None else repaired
             if rng is None:
                 # The repair can cost more than the assignment gained, so `old` competes with it.
+                # Both are first improved by swaps that keep within the cap.
                 from_old = cap.descend(old, costs)
                 from_new = cap.descend(new, costs)
                 is_new_better = costs[index, from_new].sum() < costs[index, from_old].sum()
@@ -151,7 +157,7 @@ class LayerChain:
             # `costs[g, h]` results if the experts on GPU g in the next layer go to GPU h, so the
             # trace is the cost of the present numbering.
             costs = self.traffic(gpu_of, layer).T @ self.distance
-            labels = self.symmetry.best_labels(costs)
+            labels = self.symmetry.best_labels(costs)  # [G]: the best new number of each GPU.
             old_cost = costs.trace()
             if costs[:, labels].trace() < old_cost - ROUNDING_ERROR * abs(old_cost):
                 gpu_of[layer + 1 :] = labels[gpu_of[layer + 1 :]]
@@ -199,6 +205,7 @@ class LayerChain:
 
             mean_change += (abs(change) - mean_change) / min(kick + 1, AVERAGED_KICKS)
             temperature = heat * (1 - kick / kicks) * mean_change
+            # The Metropolis rule: a rise in cost is kept with probability exp(-change / temperature).
             if change > temperature * rng.exponential():
                 gpu_of[window] = before
                 continue
@@ -216,6 +223,7 @@ class LayerChain:
         gpu = rng.integers(len(self.distance))
         sent_to_experts = self.counts[layer][gpu_of[layer] == gpu].sum(axis=0)
         sent_to_gpus = np.bincount(gpu_of[layer + 1], weights=sent_to_experts)
+        # The last term keeps the weights positive if the GPU sends nothing at all.
         weights = sent_to_gpus + BASE_TRAFFIC * sent_to_gpus.mean() + 1e-100
 
         # Sorting by weight over an exponential variate is weighted sampling without replacement.
