@@ -137,7 +137,7 @@ class EdgeValues(ArrayForm):
         scores = Scores(np.empty(len(plans)), np.zeros(len(plans), dtype=bool))
         is_unscored = np.ones(len(plans), dtype=bool)
 
-        # Batches use dense matrices, and so need a small network. Synchronous weights are batched at
+        # Batches use dense matrices, which need a small network. Synchronous weights are batched at
         # any size, since scoring them one by one would take dense matrices too.
         if view.nodes <= DENSE_SOLVE_NODES or view.objective in SYNCHRONOUS:
             # The plans that drop the same edges form a batch.

@@ -205,7 +205,7 @@ def verification_seconds(instance: ExpertPlacement, answer: Answer) -> float:
     view = instance.view
     proof = answer.certificate
 
-    # Evaluation reads the recorded routing, and works on layers x slots of a layer (`width`) x GPUs.
+    # Evaluation reads the recorded routing, and works on layers x slots per layer (`width`) x GPUs.
     seconds = 6e-8 * view.profile.records.size + 5e-8 * view.layers * view.width * view.gpus
 
     if isinstance(proof, WindowCertificate):

@@ -65,7 +65,7 @@ def _remark(view: View, plan: Placement, in_order: Placement, outcome: Outcome) 
         if layers > 1 and top_k > 1 and view.fields.workload.pairs != "all":
             return _top_k_remark(view, plan, in_order)
 
-    # The plan's cost over that of the contiguous placement, on the held-out tokens if there are any.
+    # The plan's cost over that of the contiguous placement, on held-out tokens if there are any.
     # `versus` words such a comparison, as in "12 % lower than".
     ratio = outcome.metrics.get("evaluation_to_contiguous")
     if ratio is not None and outcome.method != CONTIGUOUS.method:

@@ -6,7 +6,7 @@ one variable. This module forms classes and choices, and converts between counts
 
 A fabric's `up` and `down` are link rates by [leaf, spine, lane], where a lane is one of several
 parallel links and 0 means failed. `up_total` and `down_total` are their sums over the lanes.
-Subflows (`Routed`) are the routed pieces of flows, each with its `flow` and the number of a `route`.
+Subflows (`Routed`) are the routed pieces of flows, each with the numbers of its `flow` and `route`.
 """
 
 from collections.abc import Sequence

@@ -44,7 +44,7 @@ def solve_components(
     """Solve the components that a `previous` pass left open, within the time of `clock`.
 
     `previous` has one result per component, or is empty in the first pass. A component is open if
-    its time ran out. The results end early after an infeasible component, or when the run must stop.
+    its time ran out. The results end early after an infeasible component, or if the run must stop.
     """
     run = incumbent.run
     results: list[ComponentResult] = []
