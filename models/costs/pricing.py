@@ -86,7 +86,7 @@ def model_costs(
     recipe = layout.recipe
     at_longest = _uniform_costs(model, Setting.of(sequence, layout, device, links))
 
-    # Times need more work if samples have a shorter mean length, or if the job is DPO (direct
+    # The times are recomputed if a mean sample length is given, or if the job is DPO (direct
     # preference optimisation), which compares the trained model with a frozen reference.
     if not (recipe.mean_sequence or recipe.preference == "dpo"):
         return at_longest

@@ -252,8 +252,8 @@ class Policy(Record):
     by_framework: bool = False
     """Whether a plan's costs depend on the framework that runs it. Megatron-FSDP then overlaps the
     `update` of unsharded parameters with compute. FSDP2 may need less memory than the plan's state,
-    since it stores no 16-bit weights if gradients have 32 bits. On by default with a shared `model`
-    and `job`; no effect with `mixed`."""
+    since it stores no 16-bit shard of the weights if gradients have 32 bits. On by default with a
+    shared `model` and `job`; no effect with `mixed`."""
     megatron_fsdp_margin: Share = 0.0
     """With `by_framework`, the share added to the step time of plans that shard gradients and that
     only Megatron-FSDP runs. A shared `job` supplies it: by default 5 % with `schema_version: 2`,

@@ -205,7 +205,7 @@ class LayerChain:
 
             mean_change += (abs(change) - mean_change) / min(kick + 1, AVERAGED_KICKS)
             temperature = heat * (1 - kick / kicks) * mean_change
-            # The Metropolis rule: a rise in cost is kept with probability exp(-change / temperature).
+            # Metropolis rule: keep a rise in cost with probability exp(-change / temperature).
             if change > temperature * rng.exponential():
                 gpu_of[window] = before
                 continue
