@@ -92,7 +92,7 @@ def overload_warnings(instance: FlowSplitting, busiest: BusiestLink) -> Iterator
     if not instance.workload.is_steady or (busiest.theta or 0.0) <= FULL_UTILISATION:
         return
     assert load is not None
-    assert not isinstance(load, Loads)
+    assert not isinstance(load, Loads)  # A graph has load[arc]; `Loads` is for fabrics.
 
     links = overloads(instance, load)
     changes = [sufficient_rate(instance, link) for link in links[:MAX_NAMED_LINKS]]
@@ -116,7 +116,7 @@ def overload_warnings(instance: FlowSplitting, busiest: BusiestLink) -> Iterator
 
 def sufficient_rate(instance: FlowSplitting, link: Overload) -> str:
     """Return the rate that ends an overload, as `field: value`."""
-    if instance.is_normalised:
+    if instance.is_normalised:  # Its sizes and rates are bare numbers, without units.
         return f"`{link.field}: {link.load:.7g}`"
     return f"`{link.field}: {limit(link.load, LINK_RATE, upper=False)}`"
 
@@ -173,6 +173,8 @@ def omission_warnings(
     if instance.is_normalised or time is None or isinstance(topology, Graph):
         return
 
+    # In a step of the workload, `traffic` is sent `repeat` times. `nic_load` gives the most bytes
+    # that one NIC sends or receives, and `scale_up_rate` the rate within a server.
     hosts = len(topology.host_names())
     has_unlimited_nics = hosts > 0 and topology.nic_rate is None
     if has_unlimited_nics and any(nic_load(step.traffic, hosts) for step in steps):
@@ -182,13 +184,13 @@ def omission_warnings(
 
     if not startup or startup <= NOTABLE_STARTUP * time:
         return
-    # The warning names the user's latency or overhead, so it does not apply if the start-up time
-    # comes from the model of NCCL instead.
+    # `latency_time` sums the latency and overhead that the user gave. The warning names these
+    # fields, so it does not apply if the start-up time comes from the model of NCCL instead.
     if startup != latency_time(instance):
         return
 
-    software = instance.workload.software_overhead * sum(step.repeat for step in steps)
-    is_mostly_software = 2 * software > startup
+    software_time = instance.workload.software_overhead * sum(step.repeat for step in steps)
+    is_mostly_software = 2 * software_time > startup
     field = "workload.software_overhead" if is_mostly_software else "topology.latency"
     message = (
         f"The transfer time excludes {readable(startup, DURATION)} of start-up time, "

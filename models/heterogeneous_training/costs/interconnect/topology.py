@@ -50,7 +50,8 @@ class Hop(NamedTuple):
 class Topology:
     """The NVLink domains, NICs, trunks and uplinks of an instance.
 
-    Clusters are referred to by their index. `constants` has the calibration of each cluster.
+    `given` is the user's input, and `constants` has the calibration of each cluster. Clusters are
+    referred to by their index. An *uplink* leads from a switch to the tier above it.
     """
 
     def __init__(self, given: Fields, constants: Sequence[Calibration]) -> None:
@@ -59,7 +60,7 @@ class Topology:
         self.only_flat_rings = given.training is not None and given.training.collectives == "flat"
         """Whether hierarchical reductions are ruled out."""
         self.prices_uneven_domains = given.training is not None and given.training.uneven_domains
-        """Whether it counts that a stage may have more GPUs in one domain than in the next."""
+        """Whether a group that domains cut unevenly waits for the NICs of its smallest piece."""
 
         self._names = [cluster.name for cluster in clusters]
         self._gpu_types = [cluster.gpu for cluster in clusters]
@@ -77,6 +78,7 @@ class Topology:
         """For each cluster, the NICs of a node by their fabric."""
 
         self._links = {(frozenset((link.a, link.b)), link.fabric): link for link in given.links}
+        """The links between clusters, by the names of their two clusters and their fabric."""
 
         self.uplinks: dict[str, Uplinks] = {}
         """The uplinks of the switches of each fabric that describes them."""
@@ -94,7 +96,7 @@ class Topology:
     # The GPUs of a stage
 
     def gpus(self, place: Place, part: Part) -> IntArray:
-        """Return the GPUs of some replicas of a stage in rank order, counted node by node."""
+        """Return the GPU numbers of a part within its cluster; they run on from `part.first`."""
         return part.first + np.arange(part.replicas * place.tensor)
 
     def nodes(self, place: Place, part: Part) -> list[int]:
@@ -114,6 +116,7 @@ class Topology:
         if source.cluster != target.cluster:
             return source_gpus, target_gpus
 
+        # [replica, GPU]: the domain of each of the replica's sending and receiving GPUs.
         domains = np.hstack([source_gpus, target_gpus]) // self.width[source.cluster]
         leaves_domain = domains.min(axis=1) < domains.max(axis=1)
         return source_gpus[leaves_domain], target_gpus[leaves_domain]
@@ -173,7 +176,8 @@ class Topology:
             return self.inside[cluster]  # A GPU's whole bandwidth, even on point-to-point links.
 
         # The GPUs are dies of a package, as in the MI250X, and have their own links within it. The
-        # rate of a ring then depends on how many GPUs it spans.
+        # rate of a ring then depends on how many GPUs it spans, which is `size * tensor`.
+        # `link_share` gives that rate as a fraction of a GPU's whole bandwidth.
         links = Links(
             gpu.link_bandwidth, gpu.link == "mesh", self.width[cluster], package=gpu.package
         )

@@ -2,7 +2,8 @@
 
 An *uplink* leads from a switch to the tier above it. This module lists the GPUs that communicate,
 and the fabric's `Uplinks` gives their time, in seconds per byte (s/B). A fabric whose switches are
-not described adds no time.
+not described has no entry in `topology.uplinks`, and adds no time. A `Hop` is the path between
+nodes on the fastest fabric that joins them; `topology.hop` returns `None` if no fabric does.
 
 A `Place` is the GPUs of a stage, with one `Part` for each cluster. A *boundary* joins two stages;
 each replica of the one, a group of `tensor` GPUs, sends to the same replica of the other.
@@ -45,7 +46,10 @@ def uplink_cuts(topology: Topology, cluster: int) -> list[tuple[int, float]]:
 def ring_uplink_time(
     topology: Topology, tensor: int, parts: tuple[Part, ...], hop: Hop, stages: int
 ) -> float:
-    """Return the s/B that the uplinks take for the rings of `stages` stages like this one."""
+    """Return the s/B that the uplinks take for the gradient rings of `stages` equal stages.
+
+    Each stage has these `parts`, and one ring through its replicas for each of its `tensor` ranks.
+    """
     if hop.fabric not in topology.uplinks:
         return 0.0
     if len(parts) == 1:
@@ -68,7 +72,8 @@ def ring_uplink_time(
 
 
 def uplink_loads(topology: Topology, sender: Place, receiver: Place) -> Iterator[FloatArray]:
-    """Yield for each fabric the s/B that both directions of a boundary put on each switch."""
+    """Yield for each fabric the s/B [switch] of the uplinks, if a boundary sends both ways."""
+    # Each flow carries 1 / slices of a replica's bytes, hence the division below.
     slices = math.lcm(sender.tensor, receiver.tensor)
     for fabric, uplinks in topology.uplinks.items():
         _, source, target = _flows(topology, fabric, [(sender, receiver)], slices)
@@ -81,7 +86,7 @@ def boundary_uplink_times(topology: Topology, *pairs: tuple[Place, Place]) -> Fl
     seconds = np.zeros(len(pairs))
     for fabric, uplinks in topology.uplinks.items():
         boundaries, source, target = _flows(topology, fabric, pairs, slices)
-        # A boundary is as slow as its slowest flow.
+        # `sends` gives the time of each flow, and a boundary is as slow as its slowest flow.
         np.maximum.at(seconds, boundaries, uplinks.sends(source, target) / slices)
     return seconds
 
@@ -97,10 +102,13 @@ def _flows(
     """
     flows = [np.zeros((3, 0), np.int64)]
     for boundary, (sender, receiver) in enumerate(pairs):
+        # `facing` pairs the parts of the two stages whose replicas send to each other.
         for source, target in facing(sender, receiver):
             hop = topology.hop((source.cluster, target.cluster))
             if hop is None or hop.fabric != fabric:
                 continue
+
+            # With 2 sending and 4 receiving GPUs, the sources 0, 0, 1, 1 face the targets 0 to 3.
             source_gpus = topology.global_gpus(sender, source).repeat(slices // sender.tensor)
             target_gpus = topology.global_gpus(receiver, target).repeat(slices // receiver.tensor)
             boundaries = np.full_like(source_gpus, boundary)

@@ -2,7 +2,8 @@
 
 A *trial* is a real run of a plan, from the field `measurements`. Its *ratio* is its measured over
 its predicted step time. It applies only to an instance with the same *system*: framework, GPU and
-calibration. A run across several clusters (*pools*) may come with a fitted speed for each pool.
+calibration. A run across several clusters, which the input calls *pools*, may come with a fitted
+*speed* for each: a factor on the speed that the cost model assumes, so 1 means no correction.
 """
 
 import math
@@ -39,7 +40,7 @@ class Trial(NamedTuple):
 
     def under(self, speeds: Mapping[str, float]) -> "Trial":
         """Return the trial with the `slowdown` that follows from these speeds of the pools."""
-        # If these speeds were fitted to this run, it has stored its predicted time at them.
+        # A run may store fitted `speeds`, and as `fitted_time` its predicted time at those speeds.
         time_at_stored_speeds = self.on.fitted_time
         if time_at_stored_speeds and self.on.speeds == speeds:
             return self._replace(slowdown=time_at_stored_speeds / self.on.predicted_time)
@@ -71,7 +72,7 @@ def applicable_trials(view: BaseView) -> tuple[list[Trial], dict[int, str]]:
             unused[index] = mismatch
         else:
             plan = _on_only_cluster(view, run.plan)
-            seconds = run.step_time or math.inf
+            seconds = run.step_time or math.inf  # A run without a time ran out of memory.
             trials.append(Trial(plan, seconds, run.measured_on, run.real_routing))
     return trials, unused
 
@@ -83,6 +84,7 @@ def _on_only_cluster(view: BaseView, plan: PipelinePlan) -> PipelinePlan:
 
     fields = plan.model_dump()
     for stage in fields["stages"]:
+        # A stage has one entry in `hosts` for each cluster that it uses.
         stage["hosts"][0]["cluster"] = view.clusters[0].name
     return PipelinePlan.model_validate(fields)
 
@@ -95,7 +97,7 @@ def system_of(view: BaseView, index: int) -> str:
     gpu = view.clusters[index].gpu
     gpu_digest = digest([f"{rate or 0:.6g}" for rate in (gpu.peak, gpu.memory_bandwidth)])
 
-    # Without the defaults, a constant that a later release adds leaves stored entries valid.
+    # Constants at their default are left out, so that adding a new one changes no stored digest.
     calibration = view.constants[index]
     non_defaults = calibration.model_dump(exclude_defaults=True, exclude={"name"})
     rounded = {name: f"{value:.6g}" for name, value in calibration if name in non_defaults}
@@ -115,9 +117,11 @@ def _system_mismatch(run_systems: Sequence[str], cluster_systems: list[str]) -> 
 
 def plan_key(view: BaseView, plan: PipelinePlan) -> Hashable:
     """Return a key that is equal for two plans that are the same with their defaults filled in."""
-    if not plan.clusters <= view.index.keys():  # Its GPUs cannot be resolved on this instance.
-        return plan.model_dump_json()
+    are_clusters_known = plan.clusters <= view.index.keys()  # Both are sets of names.
+    if not are_clusters_known:
+        return plan.model_dump_json()  # Its GPUs cannot be resolved on this instance.
 
+    # The key has the parallelism degrees, the GPUs of each stage, and each stage's own settings.
     stages = [(stage.layers, stage.recompute, stage.extra_warmup) for stage in plan.stages]
     return Degrees.of(plan), *view.places(plan), *stages
 
@@ -128,5 +132,5 @@ def is_of_this_model(view: BaseView, trial: Trial) -> bool:
 
 
 def kind_of_trial(view: BaseView, trial: Trial) -> Kind:
-    """Return the kind of the plan that a trial ran."""
+    """Return the main choices of a trial's plan: its TP, PP and EP, and its use of FSDP."""
     return Kind.of(view.given, Degrees.of(trial.plan))

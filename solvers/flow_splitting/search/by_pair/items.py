@@ -65,8 +65,8 @@ class SpineAmounts:
 def disaggregate(items: Items, amounts: SpineAmounts, leaves: int) -> Routed:
     """Return subflows of the items that put the given amounts on the spines.
 
-    The amounts of a pair must sum to its items, up to rounding error. In the result, a flow is an
-    index of `items` and a route is a spine.
+    The amounts of a pair must sum to its items, up to rounding error. The result has one row per
+    subflow, with its `flow` (an index of `items`), its `route` (a spine) and its `size`.
     """
     item_pair = items.pairs(leaves)
     amount_pair = amounts.pairs(leaves)
@@ -81,8 +81,10 @@ def disaggregate(items: Items, amounts: SpineAmounts, leaves: int) -> Routed:
     # Within a pair, amounts that are multiples of its first flow come first. If the flows are
     # equal, these amounts then split no flow.
     is_fractional = _is_fractional(items, item_pair, amounts.size, amount_pair)
+    # `lexsort` sorts by its last key first.
     amount_order = np.lexsort((amounts.spine, is_fractional, amount_pair))
 
+    # For each subflow, this gives the positions of its item and its amount in the sorted orders.
     item, amount, size = mcnaughton.wrap_around(
         sorted_pair, items.size[item_order], amount_pair[amount_order], amounts.size[amount_order]
     )
@@ -91,12 +93,13 @@ def disaggregate(items: Items, amounts: SpineAmounts, leaves: int) -> Routed:
 
 def _disaggregate_single_flows(items: Items, amounts: SpineAmounts, item: IntArray) -> Routed:
     """Return one subflow per amount, where item[amount] is the only item of the amount's pair."""
+    # Amounts that are a negligible share of their item are rounding errors, and are dropped.
     significant = np.flatnonzero(amounts.size > mcnaughton.NEGLIGIBLE * items.size[item])
-    item, size = item[significant], amounts.size[significant]
+    flow, size = item[significant], amounts.size[significant]
 
     # Rescale the subflows of each item to sum to its size.
-    total = np.bincount(item, size, len(items))
-    return Routed(item, amounts.spine[significant], size * (items.size[item] / total[item]))
+    total = np.bincount(flow, size, len(items))
+    return Routed(flow, amounts.spine[significant], size * (items.size[flow] / total[flow]))
 
 
 def _is_fractional(
