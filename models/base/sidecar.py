@@ -16,6 +16,7 @@ from pydantic_core import PydanticCustomError
 from planner.models.base.field_errors import field_error
 from planner.models.base.record import Record, Text
 
+# For the reference of error codes: each code with its meaning, an example and a fix.
 INPUT_ERRORS = {
     "sidecar-folder": (
         "The instance was not loaded from a file, so there is no folder in which to find its "
@@ -95,7 +96,7 @@ class SidecarContent:
     ambiguous: AmbiguousPoints | None = field(default=None, compare=False)
     """Numbers of a table that were read as decimals and may have thousands separators."""
     document: bytes | None = field(default=None, compare=False, repr=False)
-    """The bytes of a text file: a CSV table, or a description, which has no arrays."""
+    """The bytes of a text file: a CSV table, or a YAML, JSON or TOML file, which has no arrays."""
     defaulted: set[str] = field(default_factory=set, compare=False)
     """Columns in which a reader has replaced empty cells by the default of their field."""
     is_in_memory: bool = field(default=False, compare=False)
@@ -107,6 +108,7 @@ class SidecarContent:
 
     def title(self, name: str) -> str:
         """Return the text that may name an array's unit: its heading, or a matrix's corner cell."""
+        # A CSV matrix is stored as the array `matrix`, and its top left cell as the array `corner`.
         has_corner = name == "matrix" and "corner" in self.arrays
         return str(self.arrays["corner"][0]) if has_corner else name
 

@@ -1,4 +1,11 @@
-"""The memories and routes of any kind of plan, for maps and graphs."""
+"""The memories (communication qubits) and routes of a quantum network's plan, for maps and graphs.
+
+`footprint` handles the three kinds of plan:
+
+- A timetable runs one protocol of entanglement operations for each admitted demand.
+- Reservations give each admitted demand its own memories along one or more routes.
+- An allocation only gives each node a number of memories, for which random requests compete.
+"""
 
 import itertools
 from collections import defaultdict
@@ -40,7 +47,7 @@ class Footprint(NamedTuple):
     routes: list[Route]
 
     def carried(self, links: int) -> FloatArray:
-        """Return the summed rates of the routes on each link."""
+        """Return the summed rates of the routes on each link; `links` is the number of links."""
         rates = np.zeros(links)
         for route in self.routes:
             rates[route.links] += route.rate
@@ -52,10 +59,12 @@ def _of_reservations(view: View, plan: ReservationPlan) -> Footprint:
     routes = []
     for demand, reservations in by_demand(plan).items():
         rates = np.array([predicted(view, reservation).rate for reservation in reservations])
+        # `view.rate` is the requested rate, and `rates` are those that the reservations achieve.
         shares = view.rate[demand] * rates / rates.sum()
         for reservation, rate in zip(reservations, shares, strict=True):
             routes.append(Route(view.described(demand), list(reservation.links), rate))
 
+    # A node has the memories that are reserved, but at least its `minimum` from the input.
     memories = np.maximum(memories_held(view, plan.reservations), view.network.minimum)
     return Footprint(memories, routes)
 
@@ -71,6 +80,8 @@ def _of_allocation(view: View, plan: AllocationPlan) -> Footprint:
         for index in np.argsort(-network.length)
     }
 
+    # `equilibrium` takes memories [allocation, node], and gives the requests granted per second as
+    # [allocation, route]. Here there is one allocation. A route is a sequence of node names.
     grants = per_hour(equilibrium(view.traffic, plan.memories[None]).grants[0])
     rate_by_route = defaultdict[tuple[str, ...], float](float)
     for route, rate in zip(view.traffic.routes, grants, strict=True):
@@ -87,13 +98,17 @@ def _of_allocation(view: View, plan: AllocationPlan) -> Footprint:
 
 @by_kind(reservations=_of_reservations, allocation=_of_allocation)
 def footprint(view: View, plan: EntanglementPlan) -> Footprint:
-    """Return the footprint of a well-formed plan; rigid tasks have no routes."""
+    """Return the footprint of a timetable; `by_kind` sends other plans to the functions above."""
     parsed = parse_plan(view, plan)
-    if parsed.rows is None:
+    timetable = parsed.rows  # `None` if the plan is malformed.
+    if timetable is None:
         raise CapabilityError("the plan does not match its instance")
 
+    # A workload of tasks with fixed qubits has no protocols, and so gets no routes.
     routes = []
     for demand, protocol in zip(plan.demand, parsed.protocols, strict=False):
         links = sorted({step.link for step in protocol.operations if isinstance(step, Link)})
         routes.append(Route(view.described(demand), links, view.demands[demand].requested_rate))
-    return Footprint(with_allocation(view, parsed.rows).network.communication, routes)
+
+    # `with_allocation` gives any spare qubits to the nodes at which the timetable uses them.
+    return Footprint(with_allocation(view, timetable).network.communication, routes)

@@ -1,4 +1,9 @@
-"""Standing reservations as a table, and the reason for each demand that a plan rejects."""
+"""Standing reservations as a table, and the reason for each demand that a plan rejects.
+
+A demand asks for entangled pairs at a rate and a fidelity, its *targets*. A standing reservation
+gives it its own memories (communication qubits) at every node of a route. A `Reason` has a
+`message`, the demands `where` it applies, and as its `constraint` the input field to change.
+"""
 
 from typing import Any
 
@@ -34,7 +39,8 @@ QUBITS = "topology.communication_qubits"
 def reservation_table(instance: EntanglementScheduling, plan: ReservationPlan) -> Table:
     """Return one row per reservation, with its predicted rate and mean fidelity."""
     view = instance.view
-    rows = () if any(route_violations(view, plan)) else plan.reservations
+    is_malformed = any(route_violations(view, plan))
+    rows = () if is_malformed else plan.reservations
     demands = [each.demand for each in rows]
     names = np.array([view.demands[demand].name for demand in demands], dtype=object)
     rate, fidelity = np.reshape([predicted(view, each) for each in rows], (-1, 2)).T
@@ -71,6 +77,8 @@ def explain_reservations(
             changes["where"] = counted(len(demands), "rejected demand")
             changes["message"] = _qubits_needed(view, plan, demands)
         reasons.append(rejected[demands[0]].model_copy(update=changes))
+
+    # `rival_reasons` names the admitted demands that hold what the rejected ones lack.
     return reasons + rival_reasons(view, plan)
 
 
@@ -79,10 +87,12 @@ def _qubits_needed(view: View, plan: ReservationPlan, demands: list[int]) -> str
     held = memories_held(view, plan.reservations)
     by_need: dict[str, list[str]] = {}
     for demand in demands:
-        lack = missing_qubits(view, demand, held)
-        assert lack is not None
-        other_fixes = lower_targets(view, demand, held) + _timetable_hint(view, demand)
-        need = f"{at_nodes(view, lack)}.{other_fixes}"
+        missing_by_node = missing_qubits(view, demand, held)
+        assert missing_by_node is not None  # `None` would mean that more qubits do not help.
+
+        # Each hint is empty, or consists of sentences that begin with a space.
+        other_fixes = lower_targets(view, demand, held) + _attainable_hint(view, demand)
+        need = f"{at_nodes(view, missing_by_node)}.{other_fixes}"
         by_need.setdefault(need, []).append(view.described(demand))
 
     needs = " ".join(f"For {' or '.join(names)}: {need}" for need, names in by_need.items())
@@ -97,12 +107,12 @@ def rejected_demands(view: View, plan: ReservationPlan) -> dict[int, Reason]:
     held = memories_held(view, plan.reservations)
     rejected = np.setdiff1d(range(len(view.demands)), plan.demand).tolist()
     return {
-        demand: rejection(view, demand, held, _timetable_hint(view, demand)) for demand in rejected
+        demand: rejection(view, demand, held, _attainable_hint(view, demand)) for demand in rejected
     }
 
 
-def _timetable_hint(view: View, demand: int) -> str:
-    """Return the nearest rate and fidelity, for a demand that no reservation serves even alone."""
+def _attainable_hint(view: View, demand: int) -> str:
+    """Return a sentence on the nearest attainable targets, if no reservation serves a demand."""
     # A demand has candidates if some reservation could serve it. `attainable` runs bisections for
     # each demand, so large workloads get no hint.
     if len(view.demands) > MAX_DEMANDS or candidates_of(view, demand):

@@ -7,7 +7,8 @@ ratio, its busiest GPU and expert, and the setting that most likely keeps the pe
 If every layer is balanced on the *profile* (the routing that the plan was made for), it looks for
 imbalance in single steps (batches) and in the held-out steps instead.
 
-Shapes use L layers, G working GPUs and c slots per GPU.
+Shapes use L layers, G working GPUs and c slots per GPU. An expert in several slots has *replicas*.
+The flag `balances` says that the objective is a peak load, rather than the traffic between GPUs.
 """
 
 from dataclasses import replace
@@ -40,11 +41,12 @@ def explain(
 ) -> list[Reason]:
     """Return one reason, which names the least balanced layer and the field to change."""
     view = instance.view
-    placed = plan.by_gpu(view)  # [L, G, c]
+    placed = plan.by_gpu(view)  # [L, G, c]: the expert in each slot.
     gpu_tokens = gpu_loads(view, view.profile, placed, plan.shares)  # [L, G]
+    # Each slot's share of the tokens of its expert; `None` stands for equal shares.
     shares = shares_of(view, placed, plan.shares)
 
-    # With `step_load`, a layer's peak is the sum of the peaks of its steps.
+    # Under the objective `step_load` (`sums_steps`), a layer's peak is the sum of its steps' peaks.
     step_peaks = None
     if view.sums_steps:
         step_peaks = step_loads(view, view.profile, placed, shares)
@@ -67,8 +69,9 @@ def explain(
         percent = 100 * slot_tokens.max() / slot_tokens.sum()
         sentences.append(f"Expert {expert} receives {percent:.0f} % of its tokens.")
 
-    # Keeping groups on nodes is blamed if the node's mean load exceeds the GPU's heaviest replica.
-    # More replicas within the node could not bring the peak below that mean.
+    # `view.groups` is 0 unless each group of experts must stay on one node. That rule is blamed if
+    # the node's mean load exceeds the GPU's heaviest replica, since more replicas within the node
+    # could not bring the peak below that mean.
     node_mean = gpu_tokens[layer, view.node == view.node[gpu]].mean()
     are_groups_binding = bool(view.groups and node_mean > slot_tokens.max())
     field, change = _limiting_field(view, placed, layer, gpu, are_groups_binding=are_groups_binding)
@@ -92,6 +95,7 @@ def _limiting_field(
     if limits.peak_to_average is not None:
         return "limits.peak_to_average", "A tighter cap on the load"
 
+    # A move copies an expert to a GPU that now lacks it. Moves count if they have a limit or price.
     if view.counts_moves:
         if limits.moves is not None:
             field = "limits.moves"
@@ -117,7 +121,8 @@ def _explain_balanced_plan(view: View, plan: Placement) -> Reason:
         )
         return _reason("objective", "all layers", message)
 
-    # Held-out steps can test only a plan that was made without them.
+    # Held-out steps can test only a plan that was made without them. `scored_pair` returns such a
+    # plan, and a view whose `evaluation` is the held-out routing.
     test_view, test_plan = scored_pair(view, plan) or (view, plan)
     held_out = test_view.evaluation
     if held_out and not _are_steps_balanced(view, held_out, test_plan):

@@ -5,6 +5,9 @@ constraints. The load objectives have a program for PuLP (`LINEAR`) and CP-SAT (
 objective `affinity` has one for PuLP. All expose the variables `copies[layer, expert, gpu]`, the
 replicas of an expert on a GPU.
 
+A load objective (`balances`) minimises the *peak* of each layer, the load of its busiest GPU.
+`affinity` minimises the cost of the tokens that change GPU between consecutive layers.
+
 Each `_refuses_...` function returns why an instance has no such model, or `None` if it has one.
 """
 
@@ -70,14 +73,18 @@ def _refuses_cp(instance: ExpertPlacement) -> str | None:
 
 
 def _refuses_load(view: View) -> str | None:
-    # If the engine's rule makes the replicas' shares depend on their GPUs, the program needs a
-    # variable for every set of GPUs that could hold an expert.
+    # `split` says how an expert's tokens are divided among its replicas. Under a `planning_rule`
+    # these shares depend on the replicas' GPUs, so the program needs a variable for every set of
+    # GPUs that could hold an expert.
     if view.planning_rule and not replica_sets.can_enumerate(view):
         return f"`split: {view.fields.split}` leaves too many ways to place an expert"
 
-    # An expert's share on a GPU has a variable for each possible number of replicas.
+    # An expert's share on a GPU has a variable for each possible number of replicas. An `uneven`
+    # split chooses the shares freely, and needs only one.
     replica_counts = 1 if view.fields.split == "uneven" else replica_sets.max_replicas(view)
     share_variables = view.layers * view.experts * view.gpus * replica_counts
+
+    # If the objective sums the peaks of the recorded steps (batches), each has its own load rows.
     steps = view.profile.step_count if view.sums_steps else 1
     coefficients = steps * share_variables
     if coefficients > _MAX_COEFFICIENTS:
@@ -88,7 +95,9 @@ def _refuses_load(view: View) -> str | None:
 
 
 def _refuses_affinity(view: View) -> str | None:
-    if view.fills_slots or view.width != view.experts:
+    slots_per_layer = view.width
+    may_replicate = view.fills_slots
+    if may_replicate or slots_per_layer != view.experts:
         return "for affinity it supports neither replicas nor empty slots"
     if _level_costs(view) is None:
         return "for affinity it needs one cost within nodes and a higher one between them"
@@ -126,11 +135,13 @@ def _load_formulation(view: View, library: Library) -> Formulation:
     bounds = np.nan_to_num(layer_bounds(view), posinf=0)
     layers = list(range(view.layers))
     program, counts = build_load_ilp(view, layers, bounds, is_integral=library == "cpsat")
+
     # The search for an initial solution drops the rows that only compute the peaks (`cost_rows`).
     # Those rows imply that every expert has a replica, so this has to be stated separately.
     add_served(program, counts)
 
-    # Users number the GPUs including failed ones, while the program has only the working ones.
+    # `counts` holds the replica variables as [layer][working GPU][expert]. Users number the GPUs
+    # including failed ones, and `view.working` gives these numbers.
     copies = {}
     for layer, by_gpu in enumerate(counts):
         for gpu, on_gpu in zip(view.working.tolist(), by_gpu, strict=True):
@@ -144,7 +155,7 @@ def _load_formulation(view: View, library: Library) -> Formulation:
 
 
 def _affinity_formulation(view: View) -> Formulation:
-    """Return ExFlow's partitioning program, for PuLP."""
+    """Return the program for `affinity` in PuLP: ExFlow's partitioning of experts among GPUs."""
     # That module loads PuLP, which a refusal does not need.
     from planner.solvers.expert_placement.formulation.affinity_ilp import build_affinity_ilp
 
@@ -219,8 +230,8 @@ def _agreement(
     Maximising it gives the solver an initial solution if a user's constraints exclude the plan.
     """
     placed = plan.by_gpu(view)
-    loads = slot_loads(view.profile.loads, placed, None)
-    is_replicated = by_expert(placed, view.experts) > 1
+    loads = slot_loads(view.profile.loads, placed, None)  # [layer, GPU, slot], with equal shares.
+    is_replicated = by_expert(placed, view.experts) > 1  # [layer, expert]
 
     # A replica counts if it stays on its GPU, and counts more if it is heavy.
     unmoved_weights: dict[Any, int] = {}
