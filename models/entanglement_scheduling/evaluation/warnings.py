@@ -3,6 +3,9 @@
 An instance may ignore decoherence, failed attempts, fibre loss or signal delays. This module checks
 the admitted demands for each of these four effects, and names the worst case with a suggested fix.
 A generation is a protocol's `Link` operation, which tries to entangle two neighbouring nodes.
+
+A workload may consist of *rigid tasks* instead of demands. These only occupy given qubits, and have
+no protocol.
 """
 
 import math
@@ -62,6 +65,7 @@ class ServedDemand:
     spec: DemandSpec
     protocol: Protocol
     quality: Quality
+    """The protocol's `success` probability, and its fidelity with noise and waits (`decohered`)."""
     expected_rate: float
     """Scheduled rate times success probability, in pairs per second."""
 
@@ -130,7 +134,7 @@ def _missed_fidelity(view: View, served: Sequence[ServedDemand]) -> Iterator[Pla
     missed = [
         demand for demand in served if not reaches(demand.quality.decohered, demand.min_fidelity)
     ]
-    # Under `decohered` a missed fidelity is a violation.
+    # With `protocols.fidelity: decohered`, a missed fidelity is a violation and needs no warning.
     if not missed or view.instance.protocols.fidelity == "decohered":
         return
 
@@ -187,12 +191,13 @@ def _main_loss(view: View, served: ServedDemand) -> tuple[str, str]:
 
 def _ignored_loss(view: View, generations: Sequence[Link]) -> Iterator[PlanWarning]:
     """Warn if a long link in use gets its rate from a model without fibre loss."""
+    # A link's rate comes from the user's `capabilities`, given for all links or for that one, or
+    # else from a model: `nv` (published data for nitrogen-vacancy centres) or `single_click`.
     hardware = view.instance.hardware
     has_loss = hardware.links == "single_click" and hardware.single_click.loss_db_per_km > 0
     if has_loss or hardware.capabilities is not None:
         return
 
-    # Links with `capabilities` have rates from the user, not from the model.
     links = view.instance.topology.graph().links
     modelled = [
         generation.link for generation in generations if links[generation.link].capabilities is None
@@ -203,7 +208,7 @@ def _ignored_loss(view: View, generations: Sequence[Link]) -> Iterator[PlanWarni
 
     # A photon travels half of the link, to the midpoint.
     kilometres = view.network.length[longest] / 1e3
-    loss_db = TELECOM_LOSS * kilometres / 2
+    loss_db = TELECOM_LOSS * kilometres / 2  # `TELECOM_LOSS` is in dB/km.
     transmission = 10 ** (-loss_db / 10)
 
     loss_field = "hardware.single_click.loss_db_per_km"
@@ -222,6 +227,8 @@ def _slow_heralding(view: View, generations: Sequence[Link]) -> Iterator[PlanWar
     """Warn if a generation ends before the signal that reports its success can arrive."""
     # A photon travels to the midpoint and the herald returns: one link length in all.
     delay = view.network.length / FIBRE_SPEED
+
+    # A generation's `duration` is in time slots of `view.slot` seconds.
     worst = max(
         generations,
         key=lambda generation: delay[generation.link] / generation.duration,

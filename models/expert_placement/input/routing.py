@@ -24,6 +24,7 @@ class Routing:
     """The experts that tokens were routed to in L layers of E experts, as a trace or as counts."""
 
     fields: Fields
+    """The user's input, which has the objective and the settings of the `workload`."""
     experts: int
     trace: NDArray[np.int16] | None = None
     """[tokens, L, k]: a token's distinct experts, the primary one first, padded with -1."""
@@ -54,7 +55,7 @@ class Routing:
         # Count with one bincount: each step has E + 1 bins, of which the first takes the padding.
         step_of_token = np.arange(len(self.trace)) // (batch or self.fields.workload.batch_tokens)
         bins_per_step = self.experts + 1
-        bins = step_of_token[:, None] * bins_per_step + 1 + self.trace[:, layer]
+        bins = step_of_token[:, None] * bins_per_step + 1 + self.trace[:, layer]  # [tokens, k]
         counts = np.bincount(bins.ravel(), minlength=(step_of_token[-1] + 1) * bins_per_step)
         return counts.reshape(-1, bins_per_step)[:, 1:].astype(np.float64)
 
@@ -79,7 +80,9 @@ class Routing:
         if self.fields.objective == "activated_experts":
             return np.array([(steps > 0).mean(axis=0) for steps in steps_by_layer])
 
-        # As in FlashLB: the number of steps x (mean + risk x standard deviation).
+        # As in the load balancer FlashLB, `risk` adds a margin for experts whose load varies. Over
+        # n steps, let an expert's tokens have the mean m and the standard deviation s. Its weight
+        # is then n * (m + risk * s).
         risk = self.fields.workload.risk
         if self.fields.objective == "load" and risk:
             weights = []
@@ -110,7 +113,8 @@ class Routing:
 
 def pair_counts(first: NDArray[Any], second: NDArray[Any], experts: int) -> FloatArray:
     """Return [E, E]: tokens with an expert in `first` and one in `second`, both [tokens, k]."""
-    # Count all pairs with one bincount. Row 0 and column 0 take the padding.
+    # Count all pairs with one bincount; `bins` is [tokens, k of `first`, k of `second`]. Expert
+    # numbers are raised by 1, so that row 0 and column 0 take the padding.
     width = experts + 1
     bins = (first.astype(np.int64)[:, :, None] + 1) * width + 1 + second[:, None, :]
     counts = np.bincount(bins.ravel(), minlength=width**2).reshape(width, width)

@@ -3,6 +3,10 @@
 Each row is a label and a text. An `Aside` is a detail that the short answer leaves out.
 `written` is the input as the user wrote it, which still has the names of the model and the cluster;
 `view` has their numbers.
+
+`view.machine` is a hierarchy of *levels*, the innermost first. Each has a name, a number of members
+(`fanout`), a bandwidth and a latency. Levels are either *named by their members*, as in
+`gpu, package, node`, or have other names, which are then quoted as they are.
 """
 
 from collections.abc import Iterator, Mapping
@@ -27,7 +31,7 @@ _OVERLAPS = {
     "prefetch": "each micro-batch's collectives overlap with compute",
     "all": "collectives overlap with compute",
 }
-_LOSSES = {
+_FRAMEWORK_MEMORY = {
     "torchtitan": "TorchTitan's activations, and its chunked loss with recomputation",
     "deepspeed": "TRL's activation memory, with its fused loss",
 }
@@ -48,7 +52,7 @@ def question(instance: HierarchicalSharding) -> Iterator[tuple[str, str]]:
         plans = "A ZeRO-2 or ZeRO-3 plan that only Megatron-FSDP runs"
         yield "", Aside(f"{plans} is charged {100 * view.megatron_margin:g} % more time.")
 
-    if latency := float(view.machine.latency[-1]):
+    if latency := float(view.machine.latency[-1]):  # That of the outermost level.
         links = link_words(view.machine, len(view.machine.names) - 1)
         yield "", Aside(f"Each step of a ring {links} adds {readable(latency, DURATION)}.")
 
@@ -77,7 +81,7 @@ def _job(instance: Fields, view: View, written: Mapping[str, Any]) -> str:
         counts = sorted({schedule.microbatches for schedule in view.schedules})
         return f"{model}, micro-batches per step: {' or '.join(map(str, counts))}"
 
-    global_batch = batch.sequences * view.machine.devices
+    global_batch = batch.sequences * view.machine.devices  # `sequences` is per device.
     sequence = given_at(written, "job.sequence")
     if not sequence:
         return f"{model}, global batch of {counted(global_batch, 'sequence')}"
@@ -146,8 +150,9 @@ def _assumptions(instance: Fields, view: View, written: Mapping[str, Any]) -> It
 
     framework = given_at(written, "job.framework")
     has_default_loss = not any(map(instance._is_written, ("job.loss", "job.loss_chunks")))
-    # `separate_output` is on by default for a model that is given by name or by its architecture.
+    # `separate_output` says that an untied output layer is gathered apart from the embedding. That
+    # is the default for a model that is given by name or by its architecture.
     if framework is None:
         yield "no fused kernels, which would save activation memory (see `job.framework`)"
-    elif has_default_loss and view.separate_output and framework in _LOSSES:
-        yield _LOSSES[framework]
+    elif has_default_loss and view.separate_output and framework in _FRAMEWORK_MEMORY:
+        yield _FRAMEWORK_MEMORY[framework]

@@ -6,6 +6,8 @@ must have the same `Style`, that is, the same categorical choices.
 Costs are arrays `[kind of stage, cluster, variant, part, family]`, some without the axis `part`. A
 `PURE` stage lies in one cluster, and the other kinds span several. A *variant* is a TP degree and a
 recomputation. The *parts* are the kinds of layer, the embedding and the output layer.
+`is_possible`, which lacks the axis `part`, marks the stages that can run. `NEVER` is a huge finite
+number that stands in for infinity.
 """
 
 from typing import NamedTuple
@@ -56,23 +58,26 @@ def work_bounds(
     # How often each part occurs: the layers of each kind, one embedding and one output layer.
     part_counts = np.append(np.bincount(view.prices.kinds), [1, 1])[:, None]
 
-    # The time of each part in one iteration, and that times the GPUs of its stage.
+    # In one iteration, a part runs both passes (`costs.work`) for each micro-batch, and then the
+    # gradient synchronisation and optimizer step (`costs.closing`) once.
     micro_batches = view.batches(families.data, families.micro_batch)
     seconds = micro_batches * costs.work + costs.closing
     stage_gpus = np.array([layout.stage_gpus for layout in variants(view, style, families)])
-    gpu_seconds = seconds * stage_gpus[:, None]
+    gpu_seconds = seconds * stage_gpus[:, None]  # `stage_gpus` is [variant, family].
 
     # The GPUs must supply all these GPU seconds.
     by_cluster = _single_cluster_gpu_seconds(gpu_seconds[PURE], is_possible[PURE], part_counts)
     capacity_bound = _capacity_bound(best_case, gpu_seconds, is_possible, part_counts)
 
     # Some stage has at least the mean of the work.
+    # `view.pipelines` lists the permitted numbers of stages in increasing order.
     allowed_stages = min(view.pipelines[-1], view.layers) if style.has_pipeline else 1
     max_stages = np.minimum(view.most_gpus // families.stage_gpus, allowed_stages)
     work = _cheapest_total(seconds, is_possible, part_counts) * _ROUNDING
     bound = np.maximum(capacity_bound * _ROUNDING, work / max_stages)
 
-    # Some stage has at least the mean of the memory.
+    # Some stage has at least the mean of the memory: the `resident` state and buffers, and the
+    # activations of one micro-batch.
     needed_bytes = _cheapest_total(costs.resident + costs.activations, is_possible, part_counts)
     free_bytes = np.where(is_possible, costs.free_memory, -NEVER).max(axis=STAGE_CHOICES)
     shortfall = needed_bytes / max_stages - free_bytes
@@ -98,7 +103,8 @@ def _capacity_bound(
     # Sum over the parts, and take each cluster's best kind of stage and variant.
     model_gpu_seconds = np.where(is_possible, (part_counts * gpu_seconds).sum(axis=3), np.inf)
     dual = 1 / model_gpu_seconds.min(axis=(0, 2))  # [cluster, family]
-    demand = _cheapest_total(gpu_seconds * dual[:, None, None], is_possible, part_counts)
+    dual_value = gpu_seconds * dual[:, None, None]  # The new axes are `variant` and `part`.
+    demand = _cheapest_total(dual_value, is_possible, part_counts)
 
     # A plan lies within one island, a connected set of clusters, so the best island counts.
     clusters = best_case.clusters
@@ -113,7 +119,8 @@ def _single_cluster_gpu_seconds(
 ) -> FloatArray:
     """Return each cluster's least total of `gpu_seconds[cluster, variant, part, family]`."""
     best_variant = np.where(is_possible[:, :, None], gpu_seconds, np.inf).min(axis=1)
-    return np.asarray((part_counts * best_variant).sum(axis=1).min(axis=1))
+    whole_model = (part_counts * best_variant).sum(axis=1)  # [cluster, family]
+    return np.asarray(whole_model.min(axis=1))
 
 
 def _cheapest_total(

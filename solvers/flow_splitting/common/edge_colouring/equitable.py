@@ -5,8 +5,11 @@ every colour. Every bipartite multigraph has one (de Werra 1971). With leaves as
 flows as edges and spines as colours, it is a routing with the least possible load on every link.
 
 `colour` divides the colours into two sets and the edges in the same ratio at every vertex, and
-recurses on both parts. An even number of colours needs one Euler split (`halve`), and an odd number
-needs `take_share`. `take_remainder` uses the same splits to remove a subgraph of a given degree.
+recurses on both parts. An even number of colours needs one *Euler split* (`halve`), which halves
+the edges at every vertex. An odd number needs `take_share(..., size, part)`, which chooses `part`
+of every `size` edges at every vertex; `part` must be a power of two.
+
+`take_remainder` uses the same splits to remove a subgraph of a given degree.
 """
 
 from dataclasses import dataclass
@@ -48,6 +51,7 @@ def colour(graph: Multigraph, colours: int) -> Colouring:
 
     Multiples of `colours` parallel edges are spread evenly; Euler splits colour the remainder.
     """
+    # An entry with at least `colours` edges forms one single-colour subgraph for each colour.
     thick = np.flatnonzero(graph.count >= colours)
     spread = _Subgraphs(
         entry=np.repeat(thick, colours),
@@ -55,6 +59,7 @@ def colour(graph: Multigraph, colours: int) -> Colouring:
         count=np.repeat(graph.count[thick] // colours, colours),
     )
 
+    # The edges that are left form one subgraph, whose range is all the colours.
     leftover = graph.count % colours
     entry = np.flatnonzero(leftover)
     remainder = _Subgraphs(
@@ -202,6 +207,8 @@ def _split_off(graph: Multigraph, count: IntArray, degree: int, part_degree: int
 def _release_surplus(graph: Multigraph, taken: IntArray, max_degree: int) -> IntArray:
     """Put taken edges back greedily while both ends stay within `max_degree`; return the others."""
     taken = taken.copy()
+
+    # The edges that each vertex may get back before it reaches `max_degree`.
     spare_left = max_degree - np.bincount(graph.left, graph.count - taken).astype(np.int64)
     spare_right = max_degree - np.bincount(graph.right, graph.count - taken).astype(np.int64)
 
