@@ -104,7 +104,8 @@ class FlowSplitting(Instance):
         if isinstance(self.topology, LeafSpine) and self._needs_stripes:
             view = with_stripes(view, self.topology)
 
-        # ECMP's queue pairs split flows, so only the bounds for splittable flows are then valid.
+        # `may_hash` lets plans leave targets to ECMP. Its queue pairs spread a flow over several
+        # paths, so lower bounds must then assume that flows split freely.
         if self.workload.routes == "per_target_or_ecmp" and self.why_not_hashed(view) is None:
             return replace(view, splitting="free", may_hash=True)
         return view
@@ -174,7 +175,7 @@ class FlowSplitting(Instance):
 
     def _may_have_chosen_ports(self, plan: Plan) -> bool:
         """Return whether a plan may have been made for bonded ports."""
-        can_name_ports = plan.kind == "tiered"
+        can_name_ports = plan.kind == "tiered"  # This kind lists the plane of every subflow.
         # No plan can choose both a port and a link within a bundle of parallel links.
         return can_name_ports and not has_bundles(self.topology)
 
@@ -186,6 +187,7 @@ class FlowSplitting(Instance):
             return "ECMP is planned only on two tiers"
         if self.planes and not self.planes.striped:
             return "ECMP is not planned for bonded ports"
+        # `parts` are subflows.
         if self.pin or self.limits.parts_per_step or self.limits.parts_per_host:
             return "ECMP is not planned beside `pin`, or `limits` per host or step"
 
@@ -193,6 +195,7 @@ class FlowSplitting(Instance):
         if striping_failed:
             return "a flow has no path"  # Nothing else makes striping fail.
 
+        # `LISTABLE` is the most flows of a step that may be listed one by one.
         if any(len(step.traffic) > LISTABLE for step in view.steps):
             return "there are too many flows to plan with ECMP"
         return None
@@ -207,7 +210,8 @@ class FlowSplitting(Instance):
     def corrected(self) -> Self:
         """Return the instance with NCCL's traffic, connections, striping and start-up costs."""
         # Each behaviour has an input field, which is switched on here if the user left it unset.
-        # Results of earlier releases leave these fields unset, so they can still be verified.
+        # It is not simply the default: results saved before the field existed lack it, and must
+        # still be verified without that behaviour. The module `former` sets most of these fields.
         workload = self._with_nccl_traffic().workload
         topology = former.corrected_topology(self.topology)
         workload = former.corrected_workload(
@@ -218,9 +222,10 @@ class FlowSplitting(Instance):
         return self.model_copy(update={"topology": topology, "workload": workload})
 
     def _outside_identity(self) -> Iterator[tuple[str, str]]:
-        """Yield the section and name of each field that a study leaves out of a case's digest.
+        """Yield the section and name of each field that is left out of the instance's digest.
 
-        The digest identifies the case, so only fields that change no plan may be left out.
+        A study, which solves many instances, identifies each by this digest. So only fields that
+        change no plan may be left out.
         """
         # The base class leaves out `topology.protocol`. That matters only if the plan may use ECMP,
         # which InfiniBand lacks.
@@ -242,7 +247,7 @@ class FlowSplitting(Instance):
         """Return the instance with NCCL's traffic for collectives on servers with several NICs."""
         topology, workload = self.topology, self.workload
         has_servers = topology.servers or topology.rails or topology.domains
-        # A collective whose `per_nic` is set has had its traffic decided already.
+        # `per_nic` says whether a collective runs one ring or tree per NIC; `None` leaves it open.
         is_undecided = any(collective.per_nic is None for collective in workload.collectives)
         if not (has_servers and is_undecided):
             return self
@@ -269,7 +274,8 @@ class FlowSplitting(Instance):
     def _unused(self) -> Iterator[tuple[str, str]]:
         """Yield the fields that have no effect on this instance, each with the reason."""
         workload = self.workload
-        if workload.routes != "per_flow" and workload.splitting != "whole":
+        splits_flows = workload.splitting != "whole"
+        if workload.routes != "per_flow" and splits_flows:
             yield "workload.splitting", "only `routes: per_flow` can split flows"
 
         if not (self._nccl_would_stripe and self._controls_single_flows):

@@ -7,7 +7,8 @@ candidates are enumerated beforehand, and the program only chooses among them.
 Sets and data
     j          demands, with value v_j
     k          candidates of j, which hold h_jkn memories at node n
-    n          nodes, with C_n qubits; S qubits of `qubit_budget` remain, or none
+    n          nodes, each with at least C_n qubits (`network.minimum`)
+    S          further qubits that may go to any node (`network.spare`); 0 without a `qubit_budget`
 
 Variables
     admitted   a_j in {0, 1}, and 1 for a mandatory demand
@@ -35,11 +36,12 @@ from planner.solvers.engines.names import name_variables
 
 @dataclass(frozen=True, slots=True)
 class ReservationModel:
-    """The ILP with its variables, which go by the names of demands and nodes."""
+    """The ILP with its variables, whose keys are the names of demands and nodes."""
 
     model: Any
     admitted: dict[str, Any] = field(default_factory=dict)
     candidate: dict[tuple[str, int], Any] = field(default_factory=dict)
+    """The variables x_jk, by demand and position in that demand's `candidates`."""
     qubits: dict[str, Any] = field(default_factory=dict)
     candidates: dict[str, list[Candidate]] = field(default_factory=dict)
     """The data: each demand's candidates."""
@@ -122,4 +124,5 @@ def _add_variables(ilp: ReservationModel, view: View) -> None:
 def _add_rows(ilp: ReservationModel, name: str, rows: dict[str, Any]) -> None:
     """Add a family of constraints to the model, each named after the family and its key."""
     ilp.constraints[name] = rows
-    ilp.model.extend(name_variables({name: rows})[name].values())
+    named_rows = name_variables({name: rows})[name]  # It names constraints as well as variables.
+    ilp.model.extend(named_rows.values())

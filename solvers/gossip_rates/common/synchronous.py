@@ -7,6 +7,9 @@ be a Markov chain, so the weights at each node must sum to at most 1.
 
 On a large graph, lambda_2 dominates the radius. The rates that maximise lambda_2 under that limit
 at each node are thus good weights, and their dual solution bounds the radius.
+
+The `view` has m edges with the nodes `ends` (m, 2), of which the `usable` ones may have a weight.
+Its `min_eigenvalue`, if not `None`, is a lower limit on the eigenvalues of W.
 """
 
 from dataclasses import replace
@@ -71,6 +74,8 @@ def within_eigenvalue_limit(view: NetworkView, weight: FloatArray) -> FloatArray
 
 def as_mixing(view: NetworkView) -> NetworkView:
     """Return the problem of maximising lambda_2 with rates that sum to at most 1 at each node."""
+    # Without a `total` budget, the only limit is that rate * duration, summed over the edges of a
+    # node, is at most its `concurrency`.
     return replace(
         view,
         objective="fastest_mixing",
@@ -83,12 +88,14 @@ def as_mixing(view: NetworkView) -> NetworkView:
 
 def radius_proof(view: NetworkView, embedding: EmbeddingCertificate) -> RadiusCertificate | None:
     """Return the bound on the radius that a dual solution of `as_mixing(view)` proves, if any."""
-    # The certificate holds a dual matrix P P^T - N N^T. The embedding concerns lambda_2 alone, so
-    # it becomes P, and N, which concerns lambda_n, is zero. Only `fmmc` has a limit at each node,
-    # and thus duals for it. `with_bound` fills in the value.
+    # `node_price` holds the duals of the limits at the nodes, and may be empty. Of the synchronous
+    # objectives, only `fmmc` has such limits.
     duals = embedding.node_price if len(embedding.node_price) else np.zeros(view.nodes)
+
+    # The certificate holds a dual matrix P P^T - N N^T, where P (`positive`) concerns lambda_2 and
+    # N (`negative`) lambda_n. The embedding, one point per node, bounds only lambda_2, so N is 0.
     proof = RadiusCertificate(
-        value=0.0,
+        value=0.0,  # A placeholder; `with_bound` computes the value.
         positive=embedding.points,
         negative=np.zeros((view.nodes, 1)),
         node_price=duals if view.objective == "fmmc" else np.zeros(0),

@@ -5,7 +5,8 @@ orbit have the same effective resistance. A few solves thus replace a factorisat
 fill in on hypercubes, 3D tori and circulant graphs.
 
 The graph has n nodes, and m edges with the nodes `ends` (m, 2) and the weights `rate` (m,). L^+ is
-the pseudo-inverse of its Laplacian, and b_e the incidence vector of edge e.
+the pseudo-inverse of its Laplacian, and b_e the incidence vector of edge e. `orbits` gives the
+number of the orbit of each `node` and each `edge`, or `None` if there are too many.
 """
 
 from typing import Any, NamedTuple
@@ -43,6 +44,7 @@ def resistances(matrix: Any, ends: IntArray, rate: FloatArray) -> FloatArray | N
     if solved is None:
         return None
 
+    # The resistance of an edge (i, j) is the potential difference x_i - x_j, where x = L^+ b_e.
     i, j = solved.ends
     column = np.arange(len(i))
     by_orbit: FloatArray = solved.potential[i, column] - solved.potential[j, column]
@@ -63,7 +65,8 @@ def trace(matrix: Any, ends: IntArray, rate: FloatArray) -> float | None:
     if partition is None:
         return None
 
-    # Nodes in one orbit have the same diagonal entry, so solve L x = e_i - 1 / n for one of each.
+    # Nodes in one orbit have the same diagonal entry of L^+. For one node i of each, with the unit
+    # vector u_i, solve L x = u_i - 1 / n. That entry is then x_i.
     nodes = len(partition.node)
     _, representative, orbit_size = np.unique(partition.node, return_index=True, return_counts=True)
     column = np.arange(len(representative))
@@ -103,7 +106,8 @@ def _solve_by_cg(matrix: Any, rhs: FloatArray) -> FloatArray | None:
     matrix = matrix.tocsr()
     potential = np.zeros_like(rhs)
     for index, column in enumerate(rhs.T):
-        # The second pass is a step of iterative refinement.
+        # The second pass is a step of iterative refinement. Subtracting means keeps the vectors
+        # orthogonal to the constants, which are the null space of L.
         for accuracy in (CG_TOLERANCE, REFINEMENT_TOLERANCE):
             residual = column - matrix @ potential[:, index]
             solution, failed = cg(

@@ -6,6 +6,9 @@ GPU divided by its speed.
 
 EPLB ignores the GPUs' speeds, the user's constraints and the serving engine's *replica rule*, which
 may give replicas unequal shares. So its placement is repaired, and other starts are tried too.
+
+`weights` are the loads of the experts. A `PackingBatch` holds many packing problems of one shape,
+and its arrays have one row per problem.
 """
 
 import numpy as np
@@ -26,7 +29,7 @@ from planner.solvers.expert_placement.search.load.subproblems import Subproblems
 from planner.solvers.expert_placement.search.load.swaps import descend
 
 CATCH_UP_ITERATIONS = 12
-"""Iterations that `quick` spends on layers that are still worse than EPLB's."""
+"""Iterations of local search on the layers that are still worse than EPLB's."""
 
 
 def quick_placement(view: View, run: Run) -> IntArray:
@@ -41,6 +44,8 @@ def quick_placement(view: View, run: Run) -> IntArray:
     batch = subproblems.batch
 
     _repack_over_replicated(batch, local)
+    # `repair` moves experts to the GPUs that their pins allow and, where replicas must be on
+    # different GPUs, separates them.
     placed = subproblems.to_layers(_few_swaps(batch, batch.repair(local)))
     _try_other_starts(view, subproblems, placed)
     _catch_up_with_eplb(view, placed, eplb_placed, run)
@@ -69,7 +74,8 @@ def _try_other_starts(view: View, subproblems: Subproblems, placed: IntArray) ->
     if has_unequal_speeds or has_pins:
         subproblems.keep_if_better(_few_swaps(batch, batch.greedy()), placed)
 
-    # Under a replica rule, try the numbers of replicas that suit the rule.
+    # Under a replica rule, try the numbers of replicas that suit the rule. Each choice gives the
+    # expert of every replica, and `pack` assigns these replicas to GPUs.
     if batch.rule is not None:
         for replica_experts in replications(batch.rule, batch.weights, batch.gpus * batch.slots):
             local = _few_swaps(batch, batch.pack(replica_experts), steps=batch.gpus)
@@ -87,6 +93,7 @@ def _catch_up_with_eplb(view: View, placed: IntArray, eplb_placed: IntArray, run
         return
 
     subproblems, local = Subproblems.of(view, worse_layers, placed)
+    # The search of each of a layer's subproblems stops once it reaches EPLB's peak for that layer.
     target = eplb_peaks[worse_layers].repeat(subproblems.per_layer)
     local = iterated_local_search(subproblems.batch, local, target, CATCH_UP_ITERATIONS, run)
     subproblems.keep_if_better(local, placed)
