@@ -37,6 +37,8 @@ def read_settings(config: Config, shape: Mapping[str, Any]) -> dict[str, Any]:
 
     `shape` holds the fields of `Transformer` that were read from the same file.
     """
+    # `put(path, key, value)` sets the field at `path` unless the value is `None`, and records the
+    # `key` of the file from which it came. The trait `keys` lists the paths that each key sets.
     settings = SettingsDraft(config)
     for key, paths in config.traits["keys"].items():
         for path in paths:
@@ -50,6 +52,7 @@ def read_settings(config: Config, shape: Mapping[str, Any]) -> dict[str, Any]:
     if config.type == "gpt2" and config.values.get("embd_pdrop") != config.values["resid_pdrop"]:
         config.unsupported.append("embd_pdrop")  # The settings have one dropout for both.
 
+    # `rope_share` is the share of a head that is rotated. If the type does not set it, it is 1.
     has_rope = config.traits["settings"].get("rope_share") != 0
     if has_rope:
         read_rope(settings, config, shape)
@@ -73,11 +76,13 @@ def _type_reads(config: Config, key: str) -> bool:
 
 def _note_unsupported_keys(config: Config) -> None:
     """Record the keys with a value that the type does not accept, and any custom model code."""
+    # The trait `only` lists, for some keys, the values that the settings can hold.
     for key, accepted in config.traits["only"].items():
         if config.values.get(key) not in (None, *accepted):
             config.unsupported.append(key)
 
-    # Custom code may compute anything, unless the type's traits describe that very code.
+    # `auto_map`, at the top level of the file (`outer`), names custom code. That may compute
+    # anything, unless the type's traits describe that very code (`remote_code`).
     has_custom_code = "AutoModel" in str(config.outer.get("auto_map"))
     if has_custom_code and not config.traits.get("remote_code"):
         config.unsupported.append("auto_map")
@@ -116,7 +121,7 @@ def _read_multipliers(settings: SettingsDraft, config: Config, shape: Mapping[st
         settings.put("logit_multiplier", "logits_scaling", 1 / config.positive("logits_scaling"))
 
     if _type_reads(config, "floor_scale") and config.values["attn_temperature_tuning"]:
-        # Llama 4 counts positions from 1.
+        # Llama 4 scales its queries from the position `floor_scale` on, counted from 1.
         unscaled_tokens = max(config.required("floor_scale") - 1, 1)
         settings.put("query_scaling_after", "floor_scale", unscaled_tokens)
 
@@ -128,6 +133,7 @@ def _read_router(settings: SettingsDraft, config: Config, shape: Mapping[str, An
     if is_greedy or not shape.get("expert_groups"):
         router.pop("groups_per_token", None)
 
+    # `seq_aux` says whether the balancing loss is taken per sequence, rather than per batch.
     if not config.flag("seq_aux", default=True):
         router["balancing"] = "batch"
     if not settings.checked().router.balancing_coefficient:

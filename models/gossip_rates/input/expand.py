@@ -2,6 +2,9 @@
 
 A cluster consists of pools of identical nodes. With several pools, each pool is one gossip worker.
 With a single pool, each node is a worker. A message holds all parameters of the model.
+
+An `Expansion` collects the derived `fields`, and `notes` for the user. Its `sources` say which
+input the user must edit to change each derived field, and `uses` which inputs had an effect.
 """
 
 import itertools
@@ -45,7 +48,7 @@ def expand(
         else:
             topology = _between_nodes(expansion, cluster, pools[0], given)
 
-        # A topology cannot have both, so the user's edge table replaces the derived edges.
+        # A topology cannot have both `edges` and an `edge_table`, so the user's table wins.
         if given_at(given, "topology.edge_table") is not None:
             topology.pop("edges", None)
         expansion.fields["topology"] = topology
@@ -92,13 +95,16 @@ def _between_nodes(
 
     network = fastest_network(cluster, pool)
     expansion.notes += network_notes([network])
+    # `achieved` is the bytes per second that large transfers of one node reach.
     link_defaults = {
         "bandwidth": quantity(network.achieved, RATE),
         "latency": quantity(network.nic.one_way_latency, DURATION),
     }
-    if pool.gpus_per_domain > pool.gpus_per_node:
+    nvlink_spans_nodes = pool.gpus_per_domain > pool.gpus_per_node
+    if nvlink_spans_nodes:
         expansion.notes.append("NVLink between nodes is not modelled: exchanges use the NICs.")
 
+    # The user gives the edges, so only the nodes and the defaults of the links are derived.
     if given_at(given, "topology.kind") == "graph" or given_at(given, "topology.edges"):
         return {"kind": "graph", "nodes": list(pool.host_names), **link_defaults}
 

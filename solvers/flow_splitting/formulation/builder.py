@@ -36,6 +36,8 @@ from planner.solvers.formulation import Accuracy, Builder, Formulation, too_larg
 
 def _refuses(instance: FlowSplitting) -> str | None:
     """Return why the instance has no such program, or `None`."""
+    # `view.fabric` is the Clos fabric, or `None` on a general graph. Its `lanes` are the parallel
+    # links between a leaf and a spine. With `per_target`, a switch has one next hop per target.
     view = instance.view
     if view.per_target and view.fabric is not None and view.fabric.lanes > 1:
         return "its next hops have no parallel links; set `workload.routes` to `per_flow`"
@@ -55,25 +57,31 @@ def _variables_per_flow(view: View) -> int:
     """Return the most variables that one flow can have."""
     if view.fabric is None:
         assert view.network is not None
-        return len(view.network.rate)
-    if view.splitting == "whole" and view.fabric.lanes > 1:
+        return len(view.network.rate)  # One for each arc of the graph.
+
+    is_unsplittable = view.splitting == "whole"
+    if is_unsplittable and view.fabric.lanes > 1:
         # One variable for the spine, and one for each parallel link up to it and down from it.
         return view.fabric.spines * (1 + 2 * view.fabric.lanes)
     return view.fabric.spines
 
 
 def _build(instance: FlowSplitting) -> Formulation:
-    """Return the programs of all steps as one; its objective is the sum of their times."""
-    view = instance.view.fully_pinned
+    """Return one program for all steps of the workload; its objective is the sum of their times."""
+    view = instance.view.fully_pinned  # The view in which no target is left to ECMP.
 
-    # A step's lower bound is the unit of its time. Without traffic it is zero, and the unit is 1.
+    # Each step's time is measured in multiples of its lower bound. A step without traffic has the
+    # bound 0, and takes the unit 1 instead.
     lower_bounds = time_units(view)
     steps = zip(view.steps, lower_bounds, strict=True)
     models = [step_model(view, step.flows, lower_bound or 1.0) for step, lower_bound in steps]
 
     # A row keeps the name with which it enters the program, so the links are named first.
-    capacity, link_times, limit = named_link_rows(instance, models, lower_bounds)
+    # `link_times` has load / rate of each link, and `limit` turns duals into shadow prices.
+    capacity_rows, link_times, limit = named_link_rows(instance, models, lower_bounds)
     problem, scale = build_program(view, models, lower_bounds)
+
+    # A share is the fraction of a flow on a spine or arc; `ends` has its source and target.
     shares, ends = named_shares(instance, view.steps, models)
     variables = name_variables({"share": shares})
     variables |= named_times(view, models, lower_bounds, link_times)
@@ -88,7 +96,7 @@ def _build(instance: FlowSplitting) -> Formulation:
         library="pulp",
         model=problem,
         variables=variables,
-        constraints={"capacity": capacity},
+        constraints={"capacity": capacity_rows},
         data={"ends": ends},
         limits={"capacity": limit},
         warnings=partial(_hashing_warnings, instance.view),
@@ -113,7 +121,7 @@ def _scope(view: View) -> str:
 
 
 def _hashing_warnings(view: View, value: float | None) -> tuple[PlanWarning, ...]:
-    """Warn that the model pins every target, unless a plan reaches the splittable bound."""
+    """Warn that the model pins every target, unless its `value` reaches the splittable bound."""
     if not view.may_hash:
         return ()
 

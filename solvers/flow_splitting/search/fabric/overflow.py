@@ -5,6 +5,9 @@ capacity, and the other flows overflow. These are placed again one by one: unspl
 enough free capacity, and otherwise in equal subflows on the widest paths. The width of a path is
 the least free capacity of its links. A tier is one layer of links in one direction, such as all
 uplinks of the leaves.
+
+`Routes` numbers the `count` candidate paths (routes) of each flow. A `Routed` is a table of
+subflows, each with its `flow`, `route` and `size`. `FIT_FACTOR`, just above 1, allows for rounding.
 """
 
 from collections.abc import Iterator
@@ -31,7 +34,7 @@ def split_overflow(routes: Routes, unsplit: Routed, time: float, run: Run) -> It
     placements = 0
     for subflows_per_flow in range(2, routes.count + 1):
         placements += subflows_per_flow * len(overflow.flow)
-        has_overflow = placements > 0
+        has_overflow = len(overflow.flow) > 0
         if not has_overflow or placements > MAX_PLACEMENTS or run.stopping() is not None:
             return
         yield _place_overflow(routes, fitting, overflow, time, subflows_per_flow)
@@ -51,6 +54,7 @@ def separate_overflow(routes: Routes, unsplit: Routed, time: float) -> tuple[Rou
 
         # The load of a link up to and including each flow is a running sum that restarts per link.
         # `rank_by` counts the earlier flows on the same link, which locates the link's first flow.
+        # For example, the sizes 5, 3 | 4, 1 on two links give the loads 5, 8 | 4, 5.
         running_sum = np.cumsum(size)
         first_on_link = np.arange(len(order)) - rank_by(link[order])
         load = running_sum - (running_sum - size)[first_on_link]
@@ -69,7 +73,7 @@ def _place_overflow(
     for flow, size in zip(overflow.flow, overflow.size, strict=True):
         # `every` returns link[tier, flow, route], so for this one flow `links` is [tier, route].
         links = routes.every(np.array([flow]))[:, 0]
-        is_available = routes.rate[links].min(axis=0) > 0
+        is_available = routes.rate[links].min(axis=0) > 0  # A link that is down has the rate 0.
         fits_unsplit = free_capacity[links].min(axis=0).max() * FIT_FACTOR >= size
         count = 1 if fits_unsplit else min(subflows_per_flow, int(is_available.sum()))
 

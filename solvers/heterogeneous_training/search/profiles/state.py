@@ -1,4 +1,4 @@
-"""The state that the stages of the profile search share: incumbent, bounds and effort.
+"""The state that the phases of the profile search share: incumbent, bounds and effort.
 
 This search serves tables of per-layer costs, such as measured profiles. A *configuration* fixes the
 parallelism degrees and the number of pipeline stages. A placement of the stages is *contiguous* if
@@ -58,7 +58,7 @@ def iteration_time(instance: HeterogeneousTraining, plan: PipelinePlan) -> float
 
 
 def evaluation_steps(view: View, plan: PipelinePlan) -> int:
-    """Return an estimate of the microseconds that it takes to evaluate a plan."""
+    """Estimate the microseconds to evaluate a plan; this is not the unit of `STEPS_PER_SECOND`."""
     # With `sailor_fits`, the closed formula of the Sailor simulator replaces the simulation.
     simulated_batches = 0 if view.sailor_fits else view.batches(plan.data, plan.micro_batch)
     simulation = _EVALUATION_MICROSECONDS_PER_BATCH * simulated_batches
@@ -70,6 +70,7 @@ class ProfileSearch(PipelineSearch):
 
     From its base classes, it has the best plan as `solution` and its time as `objective`. Its
     `target` is that time less the permitted gap: a bound that reaches the target ends the search.
+    Its `tick` raises `StoppedError` when the run is over, or at `soft_deadline` if a plan exists.
 
     Times that differ by less than the tiny share `TIE` count as equal. A contiguous plan wins such
     a tie against one that is not contiguous, since branch and bound can prove it optimal.
@@ -94,20 +95,20 @@ class ProfileSearch(PipelineSearch):
         self._graphs = StageGraphBuilder(self.view, self.tick)
         self.restart_clock()
 
-    def run_stages(self, *stages: Callable[["ProfileSearch"], None]) -> None:
-        """Run each stage until it ends or its time is up."""
-        for stage in stages:
+    def run_stages(self, *phases: Callable[["ProfileSearch"], None]) -> None:
+        """Run each phase of the search until it ends or its time is up."""
+        for phase in phases:
             with contextlib.suppress(StoppedError):
-                stage(self)
+                phase(self)
 
     def restart_clock(self) -> None:
         """Lift the deadline, and let later ones refer to the time that is left now."""
-        self.soft_deadline = self.run
+        self.soft_deadline = self.run  # A deadline is a `Run`: the whole run, or a `part` of it.
         self._began = self.run.elapsed()
         self.available_seconds = self.run.remaining()  # `None` without a time limit.
 
     def set_deadline(self, share: float) -> None:
-        """Make `tick` stop the stages when a share of `available_seconds` has passed."""
+        """Make `tick` stop the phases when a share of `available_seconds` has passed."""
         if self.available_seconds is not None:
             deadline = self._began + share * self.available_seconds
             self.soft_deadline = self.run.part(seconds=deadline - self.run.elapsed())
@@ -119,7 +120,7 @@ class ProfileSearch(PipelineSearch):
 
     @property
     def cutoff(self) -> float:
-        """The time that a contiguous plan must beat."""
+        """The time that a contiguous plan must beat: `target`, raised if a tie would win."""
         if self.is_contiguous:
             return self.target
         return self.target * _TIE_MARGIN  # A tie with the best plan is enough to replace it.
@@ -146,7 +147,7 @@ class ProfileSearch(PipelineSearch):
         # The work bound of a configuration divides the total work by the capacity of the GPUs.
         configs = bounded_configurations(self.view, self.tick)
 
-        # If no configuration may have a plan, a certificate without a value claims infeasibility.
+        # An empty list proves infeasibility, which a certificate without a value claims.
         work_bound = min((bound for bound, _ in configs), default=math.inf)
         if work_bound >= self.bound:
             self.bound = work_bound
@@ -183,7 +184,7 @@ class ProfileSearch(PipelineSearch):
 
     def search_graph(self, graph: StageGraph) -> None:
         """Simulate the plans that a beam search finds in a stage graph, and submit the best."""
-        # The trail encodes all plans that were found, as indices into the graph.
+        # `trail` encodes the plans found, as indices into the graph; `estimates` has one per plan.
         trail, estimates = beam_search(graph, self.tick)
         stage_steps = _BEAM_STEPS_PER_STAGE * graph.config.stages
         self.steps += stage_steps + _BEAM_STEPS_PER_CANDIDATE * graph.size
