@@ -3,6 +3,9 @@
 These warnings concern feasible plans that would disappoint in practice. A plan has a rate or weight
 for each of the m edges of the instance's view. These edges are the physical links if `overlay` is
 `given`. If it is `complete`, they are all pairs of workers, routed over the physical links.
+
+The `SYNCHRONOUS` objectives plan averaging weights, and the others exchanges per second. With
+`budget.matching` (`is_matching`), exchanges run in rounds in which a worker has at most one peer.
 """
 
 from collections.abc import Iterator, Mapping
@@ -47,7 +50,7 @@ WARNINGS = {
 FULL_UTILISATION = 1 + 1e-6
 """Utilisation up to which a link or NIC counts as exactly full."""
 SATURATED_LOAD = 0.99
-"""Load from which a worker counts as always busy."""
+"""Mean number of concurrent exchanges from which a worker counts as always busy."""
 
 
 class _Usage(NamedTuple):
@@ -61,6 +64,8 @@ class _Usage(NamedTuple):
 def faster_all_reduce(metrics: Mapping[str, Any]) -> str:
     """Return a sentence on the all-reduce that averages faster than the plan; empty if none."""
     kinds = [kind for kind in ("ring", "tree") if f"{kind}_all_reduce" in metrics]
+    # Both metrics are the time until the squared error has fallen to a millionth; the second is
+    # without momentum.
     gossip_seconds = metrics.get("consensus_time", metrics.get("seconds_to_1e-6"))
     if not kinds or gossip_seconds is None:
         return ""
@@ -101,7 +106,7 @@ def bandwidth_warnings(
 
 
 def _has_unequal_bandwidths(instance: GossipRates) -> bool:
-    _, columns = edge_columns(instance)
+    _, columns = edge_columns(instance)  # One array per attribute of the physical links.
     return bool(np.ptp(columns["bandwidth"]))
 
 
@@ -110,7 +115,8 @@ def _slow_rounds(instance: GossipRates) -> Iterator[PlanWarning]:
     view = instance.view
     seconds = exchange_times(instance)
 
-    # A round must be long enough for links that connect the network, and for all mandatory links.
+    # A round must be long enough for links that connect the network, and for all mandatory links,
+    # which are those with a minimum rate.
     slowest_mandatory = seconds[view.min_rate > 0].max(initial=0)
     shortest_round = max(connecting_time(view, seconds), slowest_mandatory)
     # `SLOWDOWNS` lists the factors from which a link counts as slow; the mildest applies here.
@@ -121,8 +127,9 @@ def _slow_rounds(instance: GossipRates) -> Iterator[PlanWarning]:
     slowest_edge = np.where(is_slow, seconds, 0.0).argmax()
     (name,) = edge_names(instance, np.array([slowest_edge]))
     faster_round = readable(float(seconds[view.usable & ~is_slow].max()), DURATION)
+    round_seconds = float(view.duration[0])  # In rounds, every exchange has the same duration.
     message = (
-        f"Every round lasts {readable(float(view.duration[0]), DURATION)} because of {name}. "
+        f"Every round lasts {readable(round_seconds, DURATION)} because of {name}. "
         f"Links of up to {faster_round} connect the network: try `max_rate: 0` on the slower ones."
     )
     yield PlanWarning(code="gossip-slow-round", field="budget.matching", message=message)
@@ -138,7 +145,7 @@ def overload_warnings(instance: GossipRates, rate: FloatArray) -> Iterator[PlanW
 
     traffic = rate * exchange_size(instance)
     usages = [_busiest_link(instance, traffic), *_nic_usages(instance, traffic)]
-    utilisation, load, name = max(usages)
+    utilisation, bytes_per_second, name = max(usages)
     if utilisation <= FULL_UTILISATION:
         return
 
@@ -146,15 +153,17 @@ def overload_warnings(instance: GossipRates, rate: FloatArray) -> Iterator[PlanW
     # A slight overload needs more digits, or it would be printed as 1.
     digits = 3 if utilisation > 1.01 else 7
     message = (
-        f"{name} would carry {readable(load, LINK_RATE)}, {utilisation:.{digits}g} times its "
-        f"capacity; slowed down to fit, the plan takes that many times as long. {fix}"
+        f"{name} would carry {readable(bytes_per_second, LINK_RATE)}, "
+        f"{utilisation:.{digits}g} times its capacity; "
+        f"slowed down to fit, the plan takes that many times as long. {fix}"
     )
     yield PlanWarning(code="gossip-over-capacity", field=field, message=message)
 
 
 def _busiest_link(instance: GossipRates, traffic: FloatArray) -> _Usage:
     """Return the most utilised physical link; `traffic` (m,) is in bytes per second."""
-    # Merge and sort the physical links as the view does. Without an overlay they are its edges.
+    # Keep one physical link per pair of nodes, sorted by pair. With `overlay: given`, these are the
+    # m edges of `traffic`. Under `edge_selection`, the link with the highest rate is preferred.
     ends, columns = edge_columns(instance)
     kept = merge_parallel(ends, columns, by_rate=instance.objective == "edge_selection")
     ends = np.sort(ends[kept], axis=1)

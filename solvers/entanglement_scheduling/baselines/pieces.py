@@ -2,7 +2,10 @@
 
 A protocol may pause only between operations, at the slots in `PeriodicTask.pauses`. The preemptive
 schedulers give each piece its own start. A qubit that stores a pair at the end of a piece stays
-occupied during the pause. A span (qubit, begin, end) reserves one qubit in the slots [begin, end).
+occupied during the pause.
+
+A *task* is a protocol mapped to physical qubits, and repeats periodically. All times are in slots.
+A span (qubit, begin, end) reserves one qubit in the slots [begin, end).
 """
 
 import itertools
@@ -26,13 +29,13 @@ class Piece:
     begin: int
     end: int
     reserved: tuple[Span, ...]
-    """Counted from the start of the piece."""
+    """The spans that the piece reserves, in slots from its start."""
     kept: tuple[int, ...]
     """Qubits that stay held while the protocol pauses before the next piece."""
 
     @property
     def length(self) -> int:
-        """Slots."""
+        """The number of slots."""
         return self.end - self.begin
 
 
@@ -46,6 +49,7 @@ def split_into_pieces(task: PeriodicTask, policy: ReservationPolicy) -> tuple[Pi
             for qubit, span_begin, span_end in task.spans
             if span_begin < end and begin < span_end
         ]
+        # A qubit is kept if its span runs across the end of the piece.
         kept = [qubit for qubit, span_begin, span_end in task.spans if span_begin < end < span_end]
         reserved = _reserved(task, clipped, end - begin, policy)
         pieces.append(Piece(begin, end, reserved, tuple(sorted(kept))))

@@ -46,9 +46,12 @@ def failure_report(
 
     `time` is the completion time of the plan on the intact fabric.
     """
+    # Tuning chooses a `count` of queue pairs for ECMP, and gives its `time`. It returns `None` if
+    # flows are not hashed, or are too many.
+    tuning = tune_queue_pairs(instance)
+
     # Tuned ECMP may weight its hash by bandwidth. Failures are sampled with a uniform hash, so the
     # intact time must be that of the unweighted variant, `plain`.
-    tuning = tune_queue_pairs(instance)
     ecmp = None if tuning is None else tuning.plain
 
     if uses_ecmp(plan):
@@ -105,7 +108,8 @@ def worst_failure(
     Parameters
     ----------
     subflow_counts
-        For each step of the workload, the number of equal subflows of a hashed flow.
+        For each step of the workload, the number of equal subflows of a hashed flow: one number
+        for all flows, or an array by flow.
     follows_plan
         Whether switches keep the plan's next hops where they can. If not, all flows are hashed.
     """
@@ -160,7 +164,8 @@ class _FailureSampler:
             load += step.repeat * intact.mean_loads()
             hashed_subflows += int(intact.subflows.sum())
 
-        # The first two tiers of `Routes` are the uplinks and the downlinks of the leaves.
+        # Links are numbered tier by tier, and `first` has the first link of each tier. Tiers 0 and
+        # 1 are the uplinks and the downlinks of the leaves.
         leaf_links = load[routes.first[0] : routes.first[2]]
         return leaf_links.reshape(2, self.fabric.leaves, -1), hashed_subflows
 
@@ -190,7 +195,8 @@ class _FailureSampler:
         total = 0.0
         for step, pinned, count in zip(self._view.steps, self._pinned, self._counts, strict=True):
             routes = Routes(fabric, step.flows)
-            if len(routes.cut_off()):
+            flows_without_path = routes.cut_off()
+            if len(flows_without_path):
                 return np.inf
 
             if self._follows_plan:
@@ -210,7 +216,8 @@ class _FailureSampler:
         leaf, spine, parallel_link = np.unravel_index(link, self.fabric.up.shape)
         rate[:, leaf, spine, parallel_link] = 0.0
 
-        # On two tiers, the ECMP sampler expects the working ones of parallel links first.
+        # On a fabric without core switches or planes (not `is_tiered`), the ECMP `Sampler` expects
+        # the working links to come first among parallel ones.
         if not self._follows_plan and not self.fabric.is_tiered:
             rate = -np.sort(-rate)  # Descending, along the axis of the parallel links.
 

@@ -45,6 +45,7 @@ OWN_FLOWS = 1
 
 def balance_jobs(search: DestinationRoutingSearch, plan: ExplicitPlan) -> ExplicitPlan:
     """Return a plan of the search, with pinned routes changed so that they slow its jobs less."""
+    # Concurrent jobs form a single step of the workload. Its `job` is `None` without any jobs.
     job_of_flow = search.view.steps[0].flows.job
     is_pinned = plan.spine != HASHED
     if job_of_flow is None or not is_pinned.any():
@@ -55,12 +56,13 @@ def balance_jobs(search: DestinationRoutingSearch, plan: ExplicitPlan) -> Explic
     if last_job == 0 or last_job * len(job_of_flow) > MAX_ENTRIES:
         return plan
 
-    # `list_subflows` gives the subflows of each step, and concurrent jobs form a single step.
+    # `pinned` lists the pinned flows of that step; `routed` gives each one's `flow` and `route`.
     (pinned,) = list_subflows(search.view, pinned_part(plan))
     balance = _JobBalance(search, job_of_flow, pinned.routed(search.routes))
     balance.descend()
 
-    return _with_routes(search, plan, balance.route[search.group_of_flow[plan.flow]])
+    route_of_row = balance.route[search.group_of_flow[plan.flow]]  # A plan has a row per subflow.
+    return _with_routes(search, plan, route_of_row)
 
 
 def _with_routes(
@@ -68,7 +70,7 @@ def _with_routes(
 ) -> ExplicitPlan:
     """Return the plan with a new route in each pinned row; the hashed rows stay hashed."""
     decodable_route = route.clip(0)  # `HASHED` is negative, so route 0 stands in for it.
-    up_lane, spine, _, down_lane = search.routes.choices(decodable_route)
+    up_lane, spine, _core, down_lane = search.routes.choices(decodable_route)
 
     columns = {"spine": np.where(plan.spine != HASHED, spine, HASHED)}
     if len(plan.up_lane):  # The lanes choose among parallel links, and are empty without any.
@@ -132,11 +134,13 @@ class _JobBalance:
         """Load[group, quantity, job] that a group brings to its links."""
         self.link_load = np.zeros((len(search.rate), *self.group_load.shape[1:]))
         """Load[link, quantity, job] of all pinned groups."""
+
+        # Add each group's load to the link of each of its hops; the new axis is the hop.
         np.add.at(self.link_load, self._links(), self.group_load[None, self.pinned_groups])
 
     def _links(self) -> IntArray:
         """Return the links of the pinned groups' routes, by [hop, group]."""
-        groups = self.pinned_groups
+        groups = self.pinned_groups  # The first flow of a group stands for all of them.
         return self.search.routes.links(self.search.first_flow[groups], self.route[groups])
 
     def descend(self) -> None:
@@ -149,7 +153,8 @@ class _JobBalance:
         while stalled_rounds < PATIENCE and moves_left > 0:
             link_cost = self._cost(self.link_load, search.rate)
             cost = link_cost.sum()
-            stalled_rounds = 0 if cost < PROGRESS_FACTOR * best_cost else stalled_rounds + 1
+            has_progressed = cost < PROGRESS_FACTOR * best_cost  # The factor is just below 1.
+            stalled_rounds = 0 if has_progressed else stalled_rounds + 1
             best_cost = min(best_cost, cost)
 
             is_on_costly_link = link_cost[self._links()].any(axis=0)
@@ -166,11 +171,12 @@ class _JobBalance:
         """
         search = self.search
         links = search.links_of_all_routes(group)  # By [hop, route].
-        rate = search.rate[links]  # Never zero, even for a link that is down.
+        # A link that is down has the rate 0 in `search.routes.rate`, but infinity in `search.rate`.
+        rate = search.rate[links]
 
         # Take the group off its route, and price every route.
         np.subtract.at(self.link_load, links[:, self.route[group]], self.group_load[group])
-        load_before = self.link_load[links]
+        load_before = self.link_load[links]  # By [hop, route, quantity, job].
         load_after = load_before + self.group_load[group]
         added_cost = (self._cost(load_after, rate) - self._cost(load_before, rate)).sum(axis=0)
 
@@ -183,6 +189,7 @@ class _JobBalance:
         is_too_slow = total_bytes / rate > self.max_link_time * FIT_FACTOR
 
         # Third, a switch already forwards other groups to this target on another link.
+        # `link_of_switch` is that link for each switch, or `NO_LINK` if the switch is still free.
         link_of_switch = search.next_hops_of_others(self.route, np.array([group]))[0]
         required_link = link_of_switch[search.switch_of_link[links]]
         has_conflict = (required_link != NO_LINK) & (required_link != links)

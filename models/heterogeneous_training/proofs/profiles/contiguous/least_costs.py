@@ -2,6 +2,9 @@
 
 Each bound adds up the n smallest values of one cost. The bounds are tabulated for each *runner*,
 which is a cluster with a TP degree. A *slot* is the GPUs of one stage on a runner.
+
+A `family` fixes the DP degree (`data`), the micro-batch size and whether the optimizer state is
+`sharded`. Each stage chooses among its TP degrees (`tensors`) and recomputations (`recomputes`).
 """
 
 import numpy as np
@@ -49,17 +52,19 @@ class LeastLayerCosts:
             self._clusters, return_index=True, return_inverse=True
         )
 
-        # A leftover fraction of a slot can be used only by a stage that spans clusters or has a
-        # smaller TP degree. If there are no such stages, the slots are rounded down.
+        # A leftover fraction of a slot can be used only by a stage that spans clusters (`may_mix`)
+        # or has a smaller TP degree. If there are no such stages, the slots are rounded down.
         self._slot_gpus = (tensors * family.data)[:, None]
         self._has_integer_slots = not view.may_mix and len(family.tensors) == 1
-        self.all_slots = self.slots(np.array([[cluster.gpus for cluster in view.clusters]]))[:, 0]
+        all_gpus = np.array([[cluster.gpus for cluster in view.clusters]])  # A single case.
+        self.all_slots = self.slots(all_gpus)[:, 0]
 
-        seconds = layer_seconds(view, family, self.runners)
+        seconds = layer_seconds(view, family, self.runners)  # [runner, layer]
         self.remaining_work = np.append(seconds.min(axis=0)[::-1].cumsum()[::-1], 0.0)
         self.work = _smallest_sums(seconds)
 
-        # Each cost is taken under the recomputation that suits it best.
+        # Each cost is taken under the recomputation that suits it best. `backward`, `kept` (bytes
+        # of activations) and `parameters` are by layer; `tied` counts a tied embedding's weights.
         backward, activations, parameters, tied_parameters, usable_memory = [], [], [], [], []
         for cluster, tensor in self.runners:
             options = [
@@ -81,7 +86,8 @@ class LeastLayerCosts:
         state = parameter_sums * view.state_bytes(family.data, family.sharded)
         self.free_memory = np.array(usable_memory)[:, None] - state
 
-        # At best, a ring has no latency, and passes of unlimited length to overlap with.
+        # At best, a ring has no latency, and can overlap with a forward pass (`forward`) and a
+        # backward pass (`window`) of unlimited length.
         per_byte = np.array(
             [[self._ring_per_byte(*runner, family.data)] for runner in self.runners]
         )
@@ -96,22 +102,23 @@ class LeastLayerCosts:
         )
 
     def slots(self, gpus: FloatArray) -> FloatArray:
-        """Return the slots as `[runner, case]` that GPUs as `[case, cluster]` are enough for."""
+        """Return the slots `[runner, case]` for several cases of GPU counts `[case, cluster]`."""
         slots = gpus.T[self._clusters] / self._slot_gpus
         return np.asarray(np.floor(slots) if self._has_integer_slots else slots)
 
     def _ring_per_byte(self, cluster: int, tensor: int, data: int) -> float:
         """Return a lower bound on the seconds per byte of a runner's gradient ring."""
         view = self.view
-        if view.sailor_fits:  # Sailor's bandwidth curves replace the network's rings.
+        if view.sailor_fits:  # The Sailor simulator's bandwidth curves replace the network's rings.
             return 0.0
 
         network = view.network
-        in_one_cluster = Place(tensor, (Part(cluster, 0, data),))
+        in_one_cluster = Place(tensor, (Part(cluster, first=0, replicas=data),))
         options = [ring.per_byte for ring in network.rings(in_one_cluster)]
 
         # A stage may also span clusters, so that its ring crosses nodes. A reduction among n >= 2
-        # members sends (n - 1) / n of the bytes, which is at least half.
+        # members sends (n - 1) / n of the bytes, which is at least half. `alive` lists the clusters
+        # with nodes, `hop` is the path between two nodes, and `width` the GPUs of an NVLink domain.
         if view.may_mix and len(view.alive) > 1:
             if hop := network.hop((cluster,)):
                 rings_sharing_nics = min(tensor, network.width[cluster])
