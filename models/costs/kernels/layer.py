@@ -55,7 +55,7 @@ class Kernels(NamedTuple):
     routing: Values
     """Choosing experts, sorting tokens for them, and adding up their results."""
     adapters: Values
-    """Products, dropout, casts and sums of the adapters."""
+    """Products, dropout, casts and sums of the LoRA adapters."""
     fixed: Values
     """Overhead that does not depend on the number of tokens."""
 
@@ -70,6 +70,8 @@ def layer_kernels(setting: Setting, widths: Widths) -> Kernels:
     fit = setting.fit
     bandwidth = setting.device.memory_bandwidth
 
+    # `token_bytes` (traffic per token and hidden unit) and `kernel_time` (fixed seconds) are
+    # calibrated for a layer with `USUAL_NORMS` norms, so both scale with this layer's norms.
     norm_elements = setting.gpu_tokens * widths.hidden * widths.norms / USUAL_NORMS
     norm_traffic = fit.token_bytes * norm_elements + _eager_traffic(setting, widths)
     fixed = fit.kernel_time * widths.norms / USUAL_NORMS
@@ -121,6 +123,8 @@ def _eager_traffic(setting: Setting, widths: Widths) -> Values:
     if setting.layout.recipe.effective_kernels == "fused":
         return 0.0
 
+    # Count the elements per token, each weighted by its share of `eager_bytes`, the extra traffic
+    # per element of a norm. `further_norms` are those of queries and keys, and after a block.
     gate_width = widths.feed_forward if widths.is_gated else 0
     elements = widths.norms * widths.hidden + widths.further_norms + EAGER_GATE_SHARE * gate_width
     if attention := widths.attention:
@@ -133,9 +137,11 @@ def _dense_product_seconds(setting: Setting, widths: Widths) -> Values:
     """Return the seconds of the matrix products with the dense weights."""
     layout = setting.layout
 
-    # `product_seconds` divides all work by `tensor`, so work that is repeated is scaled up. Keys
-    # and values are divided only by whole heads: with 2 heads on 8 GPUs, their parameters count
-    # 4 times. The work of replicated matrices is divided only by sequence parallelism.
+    # `product_seconds` takes a number of parameters, and divides their work by the TP degree
+    # `tensor`. Parameters whose work is divided less are therefore scaled up:
+    # - `divided` parameters are split over the whole group, and count once.
+    # - `key_value` is split only by whole heads: with 2 heads on 8 GPUs, it counts 4 times.
+    # - `replicated` matrices, such as the router, are split only by sequence parallelism.
     key_value = widths.key_value * layout.tensor / setting.key_value_split(widths)
     replicated = widths.replicated * layout.tensor / layout.sequence_split
     arithmetic = product_seconds(setting, widths.hidden, widths.divided + key_value + replicated)
@@ -159,7 +165,9 @@ def _core_seconds(setting: Setting, attention: Attention, hidden: int) -> Values
         score_traffic = fit.score_bytes * queries * attention.heads * setting.sequence
         return products + score_traffic / setting.device.memory_bandwidth
 
-    # The kernel's start-up costs as much as some more keys. It starts once per context rank.
+    # FlashAttention computes only the keys that a query sees under the mask (`seen`). Its start-up
+    # costs as much as `attention_keys` more keys, once for each context-parallel rank. It runs at
+    # the fraction `attention_speed` of the rate of matrix products.
     startup_keys = fit.attention_keys * layout.context
     keys = attention.seen(setting.sequence) + startup_keys
     softmax_flop = fit.softmax_flop * attention.heads
@@ -168,6 +176,8 @@ def _core_seconds(setting: Setting, attention: Attention, hidden: int) -> Values
 
 def _inner_elements(setting: Setting, widths: Widths) -> Values:
     """Return the activation elements of one GPU between the dense matrices."""
+    # These widths are elements per token. `mixer` counts those inside DeltaNet or Mamba, and in a
+    # gate of attention.
     feed_forward_matrices = 3 if widths.is_gated else 2
     divided_width = feed_forward_matrices * widths.feed_forward + widths.mixer
     keys_and_values = 0.0

@@ -1,9 +1,11 @@
 """The expected number of other nodes that a token is sent to, from a trace or from loads.
 
-A token *misses* a node if it is sent to no expert there. One minus the mean chance of a miss, times
-the number of other nodes, is the result. An expert in several slots has *replicas*, among which a
-token chooses at random. An expert *group* is a block of consecutive experts; in group-limited
-routing, a token chooses its experts from only a few groups.
+A token *misses* a node if it is sent to no expert there. With N nodes and a mean chance p of a
+miss, the result is (N - 1) * (1 - p).
+
+An expert in several slots has *replicas*, among which a token chooses at random. An expert *group*
+is a block of consecutive experts; in group-limited routing, a token chooses its experts from only a
+few groups.
 
 The constants are tuning values.
 """
@@ -28,7 +30,7 @@ def remote_nodes(view: View, experts: IntArray) -> float:
 
     `experts` [layers, slots] holds the expert in each slot, node by node.
     """
-    trace = view.profile.trace
+    trace = view.profile.trace  # [tokens, layers, k] experts; `None` if only loads were recorded.
     token_misses = []  # For each layer, the mean chance that a token does not reach a given node.
     for layer in range(view.layers):
         expert_miss = 1 - _dispatch_chances(view, experts[layer])
@@ -43,10 +45,10 @@ def remote_nodes(view: View, experts: IntArray) -> float:
 
 def _dispatch_chances(view: View, slot_experts: IntArray) -> FloatArray:
     """Return [nodes, experts]: the chance that a node gets another node's token for an expert."""
-    replicas = by_expert(slot_experts.reshape(view.nodes, -1), view.experts)
+    replicas = by_expert(slot_experts.reshape(view.nodes, -1), view.experts)  # [nodes, experts]
     chances: FloatArray = replicas / replicas.sum(axis=0)
     if view.fields.split == "nearest":
-        # A node with a replica keeps its tokens, so only this share of the other nodes sends any.
+        # Tokens go to the nearest replica, so only the nodes without one send any to another node.
         nodes_without_replica = (replicas == 0).sum(axis=0)
         chances *= nodes_without_replica / (view.nodes - 1)
     return chances
@@ -69,14 +71,14 @@ def _estimated_token_miss(view: View, layer: int, expert_miss: FloatArray) -> fl
     A token is assumed to draw half of the groups uniformly, and equally many experts from each, in
     proportion to their loads.
     """
-    groups = view.node_groups
+    groups = view.node_groups  # The number of expert groups, which divide evenly over the nodes.
     top_k = view.model.experts_per_token or ASSUMED_TOP_K
     drawn_groups = min(groups // 2, top_k)
     draws_per_group = top_k / drawn_groups
 
     # 1. One draw from a group misses a node with the mean chance of its experts, weighted by load.
     loads = view.profile.loads[layer].reshape(groups, -1) + 1e-9  # Avoids 0 / 0 in an idle group.
-    by_group = expert_miss.reshape(view.nodes, groups, -1)
+    by_group = expert_miss.reshape(view.nodes, groups, -1)  # [nodes, groups, experts of a group]
     one_draw_misses = (by_group * loads).sum(axis=2) / loads.sum(axis=1)  # [nodes, groups]
 
     # 2. The draws are independent, so their chances multiply.
@@ -90,6 +92,6 @@ def _estimated_token_miss(view: View, layer: int, expert_miss: FloatArray) -> fl
 def _sum_of_products(values: FloatArray, size: int) -> float:
     """Return the sum of the products of all subsets of this size: ab + ac + bc for [a, b, c] and 2.
 
-    It is a coefficient of the polynomial (x + a)(x + b)(x + c).
+    `np.poly` expands (x + a)(x + b)(x + c), highest power first; the sum is coefficient `size`.
     """
     return float(np.poly(-values)[size])

@@ -69,7 +69,10 @@ def _trunk_crossings(sender: Place, receiver: Place) -> Mapping[frozenset[int], 
 
 
 class Network(Topology):
-    """A topology with the costs of the traffic of pipeline stages on it."""
+    """A topology with the costs of the traffic of pipeline stages on it.
+
+    `given` is the user's input, and `constants` has the calibration of each cluster.
+    """
 
     def __init__(self, given: Fields, constants: Sequence[Calibration]) -> None:
         super().__init__(given, constants)
@@ -79,7 +82,10 @@ class Network(Topology):
         self._cached_uplink_times = functools.lru_cache(maxsize=4_096)(uplink_times)
 
     def rings(self, place: Place, sharing: Sharing = ALONE) -> tuple[Ring, ...]:
-        """Return the ways to reduce the gradients of a stage; none without a common fabric."""
+        """Return the ways to reduce the gradients of a stage; none without a common fabric.
+
+        `sharing` describes the other stages whose rings use the same links; by default none do.
+        """
         return stage_rings(self, place, sharing)
 
     def mixed_rate(self, cluster: int, tensor: Any, stages: int = 1) -> Any:
@@ -122,7 +128,8 @@ class Network(Topology):
         for source, target in facing(sender, receiver):
             handling = max(handling, self._handling[source.cluster], self._handling[target.cluster])
             if source.cluster == target.cluster:
-                # If both parts lie in one NVLink domain, all `ranks` slices cross it in parallel.
+                # If both parts lie in one NVLink domain, all `ranks` slices cross it in parallel,
+                # each at the rate `inside`. A part has consecutive GPUs, from `first` on.
                 source_end = source.first + source.replicas * sender.tensor
                 target_end = target.first + target.replicas * receiver.tensor
                 first = min(source.first, target.first)
@@ -133,7 +140,7 @@ class Network(Topology):
             hop = self.hop((source.cluster, target.cluster))
             if hop is None:
                 return None
-            source_nics, target_nics = hop.cards
+            source_nics, target_nics = hop.cards  # The B/s of all NICs of a node, at either end.
             egress = source_nics / self.sharing_replicas(sender, source.cluster, hop.fabric)
             ingress = target_nics / self.sharing_replicas(receiver, target.cluster, hop.fabric)
             rates.append((min(egress, ingress, hop.trunk / crossings), hop.fabric))
@@ -157,7 +164,7 @@ class Network(Topology):
         if not self.uplinks:
             return sends
 
-        times = self._cached_uplink_times(*pairs)
+        times = self._cached_uplink_times(*pairs)  # The s/B of each pair, if all send at once.
         if chunks > 1:
             # The last pair is the *return* from the last stage to the first. It carries every chunk
             # but the last, and the other boundaries then have the uplinks without it.
@@ -165,7 +172,8 @@ class Network(Topology):
             return_time = times[-1]
             last_chunk_times = np.append(times_without_return, return_time)
 
-            # The mean over all chunks, which leaves `return_time` as it is.
+            # Take the mean over the chunks. The return has `return_time` in both terms, and so
+            # keeps that time.
             times = ((chunks - 1) * times + last_chunk_times) / chunks
 
         return [

@@ -2,7 +2,8 @@
 
 At each level of the cluster, a plan shards the parameters s_p ways, their secondary copy s_q ways,
 the gradients s_g ways and the optimizer state s_o ways. These degrees form a *chain*: in the order
-s_q, s_p, s_g, s_o, each divides the next, and the last divides the level's fanout.
+s_q, s_p, s_g, s_o, each divides the next, and the last divides the level's *fanout*, its number of
+members. For example, (2, 4, 4, 8) is a chain for a node of 8 GPUs.
 
 An array of chains has one column per *state*: q, p, g, o, or only p, g, o without a secondary copy.
 A *shard count* is the product of a degree over several levels. A tuple of shard counts is itself a
@@ -18,9 +19,9 @@ from planner.models.base.arrays import IntArray
 from planner.models.hierarchical_sharding.hierarchy.divisors import divisors
 
 
-def level_chains(children: int, states: int) -> IntArray:
+def level_chains(fanout: int, states: int) -> IntArray:
     """Return every chain of divisors of a fanout, each dividing the next, shape (n, states)."""
-    degrees = divisors(children)
+    degrees = divisors(fanout)
     chains: list[tuple[int, ...]] = [(degree,) for degree in degrees]
     for _ in range(states - 1):
         chains = [
@@ -42,7 +43,7 @@ def by_state(chains: IntArray) -> IntArray:
 
 
 class ShardCounts:
-    """A sorted set of tuples of shard counts: one axis of a table.
+    """A sorted set of tuples of shard counts, which gives each tuple a row number.
 
     It holds the distinct rows of `chains`. `sizes` lists all possible shard counts in increasing
     order.

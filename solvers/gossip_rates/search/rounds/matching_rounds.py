@@ -40,7 +40,8 @@ MAX_EDGES, MAX_NODES = 1_000, 120
 MAX_SETS = 200
 """Number of odd-set constraints from which no more are separated."""
 COARSE_THRESHOLD, FINE_THRESHOLD = 1e-6, 1e-9
-"""Fractions of the largest demand below which an edge is left out of the rounds."""
+"""An edge's *demand* is its exchanges per round. These are the fractions of the largest demand
+below which an edge is left out of the rounds."""
 MAX_CONNECTIVITY_LOSS = 1e-7
 """Relative loss of algebraic connectivity up to which the coarse threshold is used."""
 
@@ -60,9 +61,10 @@ def solve(instance: GossipRates, run: Run) -> Answer:
     if view.edges > MAX_EDGES or view.nodes > MAX_NODES:
         return relaxed.solve(instance, run)
 
-    # On a small graph, or without a time limit, the exact method runs at once. Equal rounds are
-    # reported as a first plan, unless there are minimum rates, which they might violate.
+    # On a small graph (`is_quick`), or without a time limit, the exact method runs at once.
     if is_quick(instance) or run.remaining() is None:
+        # The first plan gives equal shares to the matchings of an edge colouring. It is skipped if
+        # there are minimum rates, which it might violate.
         if not run.has_plan and not view.min_rate.any():
             run.report("first plan", answer=Answer(plan=equal_rounds(view)))
         return _cutting_planes(view, run)
@@ -82,7 +84,8 @@ def solve(instance: GossipRates, run: Run) -> Answer:
         for answer in (exact, heuristic)
         if isinstance(answer.certificate, DualCertificate)
     ]
-    # sign * objective is minimised, so its largest lower bound is the tightest.
+    # `sign` is -1 for an objective that is maximised, and otherwise 1. Each sign * value is thus a
+    # lower bound, and the largest is the tightest.
     sign = minimising_sign(view)
     proof = max(proofs, key=lambda candidate: sign * candidate.value, default=None)
     notes = exact.notes if best.plan is exact.plan else ()
@@ -110,10 +113,12 @@ def _cutting_planes(view: NetworkView, run: Run) -> Answer:
             break
         odd_sets = (*odd_sets, *new_sets)
 
+    # The decomposition stops once the shares sum to at most 1. If they do not, or if the plan
+    # exceeds another limit, `repair_rounds` scales it down.
     plan = decompose_rates(view, demand, run, target_share=1.0)
 
     # Scaling down a schedule that exceeds a limit would violate minimum rates. It is instead mixed
-    # with a schedule of just these rates.
+    # with a schedule of just these rates. `utilisations` gives load / limit for every limit.
     minimum_schedule = None
     if view.min_rate.any() and utilisations(view, plan).max() > 1 + ROUNDING:
         minimum_schedule = decompose_rates(view, view.min_rate * view.duration, run)
@@ -123,7 +128,7 @@ def _cutting_planes(view: NetworkView, run: Run) -> Answer:
 
 def _demand_per_round(view: NetworkView, rate: FloatArray) -> FloatArray:
     """Return the exchanges per round of each edge, with negligible rates set to zero."""
-    demand = rate * view.duration
+    demand = rate * view.duration  # Every edge's `duration` is the length of a round.
     is_mandatory = view.min_rate > 0
     coarse_mask = (demand >= COARSE_THRESHOLD * demand.max()) | is_mandatory
     fine_mask = (demand >= FINE_THRESHOLD * demand.max()) | is_mandatory
