@@ -2,6 +2,9 @@
 
 A host is one NIC, also called a port of its server. Rail k connects the k-th port of every server.
 An NVLink domain is a set of servers whose GPUs reach each other without their NICs.
+
+`topology.servers` maps the name of a server to those of its ports, in rail order.
+`topology.domains` maps the name of a domain to those of its servers. Both may be empty.
 """
 
 from collections import Counter
@@ -23,7 +26,9 @@ def host_names(topology: LeafSpine | Graph) -> Naming:
 
 
 def server_ports(topology: LeafSpine | Graph) -> dict[str, IntArray]:
-    """Return host[rail] of each server: first `servers`, then every other host by itself.
+    """Return the host numbers of each server, in rail order.
+
+    Those of `topology.servers` come first. Every other host then forms a server by itself.
 
     If a fabric has `rails` but no `servers`, each run of `rails.count` hosts forms a server. Hosts
     such as `gpu01/0`, `gpu01/1` give it the name `gpu01`. If any run lacks such a name, servers of
@@ -46,6 +51,8 @@ def server_ports(topology: LeafSpine | Graph) -> dict[str, IntArray]:
 def domain_ports(topology: LeafSpine | Graph) -> list[IntArray]:
     """Return the hosts of each NVLink domain; a server outside `domains` is one by itself."""
     servers = server_ports(topology)
+
+    # Each listed domain takes its servers out of `servers`, which leaves those outside any domain.
     joined = [[servers.pop(name) for name in names] for names in topology.domains.values() if names]
     return [*map(np.concatenate, joined), *servers.values()]
 
@@ -70,13 +77,14 @@ def usual_ports(servers: Mapping[str, Sized]) -> int:
 
     With 4 servers of 8 ports and 10 of 1 port, this is 8. In a tie, the larger number wins.
     """
-    kinds = Counter(map(len, servers.values()))
-    return max(kinds, key=lambda ports: (ports * kinds[ports], ports), default=0)
+    server_count = Counter(map(len, servers.values()))  # By the number of ports.
+    return max(server_count, key=lambda ports: (ports * server_count[ports], ports), default=0)
 
 
 def job_servers(servers: Mapping[str, Sized], traffic: TrainingTraffic) -> tuple[str, ...]:
-    """Return the job's `hosts`, or else the servers with the usual number of ports.
+    """Return the servers that the job names, or else those with the usual number of ports.
 
+    Despite its name, the job's field `hosts` lists servers and not NICs.
     The default leaves out storage and login nodes, unnamed ports and servers with a port down.
     """
     usual = usual_ports(servers)

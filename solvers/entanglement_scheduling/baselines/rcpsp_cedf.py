@@ -4,6 +4,10 @@ A job is the next repetition of a periodic task. Jobs are placed in order of dea
 earliest slot in which its qubits are free for the full protocol (arXiv 2111.13124, after Ekelin
 2006). Each qubit has a critical queue of its pending jobs, ordered by latest start. A job is
 delayed if running it now would make the head of one of its qubits' queues miss its latest start.
+
+A job's times are slots. It cannot start before `earliest`, and must start by `latest` to meet its
+`deadline`. Its `release` is the slot at which it is considered again, and `critical` is its key in
+the critical queues, at first `latest`. A task's `rank` breaks ties.
 """
 
 import heapq
@@ -19,14 +23,17 @@ Entry = tuple[tuple[int, int], tuple[str, int], int, PendingJob]
 
 
 def clairvoyant_edf(tasks: Sequence[PeriodicTask], tick: Tick) -> dict[int, list[int]] | None:
-    """Return the starts of each repetition, or `None` where one misses its deadline."""
+    """Return the starts of the jobs by task index, or `None` if a job misses its deadline.
+
+    `tick` is called in every iteration, and raises an error when the solver's time is up.
+    """
     return _CriticalQueues(tasks, tick).run()
 
 
 class _CriticalQueues:
-    """The next repetition of every task, in heaps by deadline, release and criticality.
+    """The pending job of every task, in heaps by `deadline`, `release` and `critical`.
 
-    Entries of a repetition that has since been delayed or placed are deleted lazily.
+    Entries of a job that has since been delayed or placed are deleted lazily.
     """
 
     def __init__(self, tasks: Sequence[PeriodicTask], tick: Tick) -> None:
@@ -44,7 +51,7 @@ class _CriticalQueues:
             self._add(pending_job(task, 0))
 
     def run(self) -> dict[int, list[int]] | None:
-        """Place repetitions by earliest deadline, or by earliest release right after a delay."""
+        """Place jobs by earliest deadline, or by earliest release right after a delay."""
         starts: dict[int, list[int]] = {index: [] for index in self._pending}
         was_delayed = False
         while self._pending:
@@ -78,7 +85,7 @@ class _CriticalQueues:
             heapq.heappush(self._critical[qubit], ((job.critical, job.deadline), *payload))
 
     def _peek(self, entries: list[Entry]) -> PendingJob:
-        """Return the first repetition of a heap, discarding stale entries."""
+        """Return the first job of a heap, discarding stale entries."""
         while True:
             _, _, delays, job = entries[0]
             if delays == job.delays and self._pending.get(job.task.index) is job:
@@ -86,7 +93,7 @@ class _CriticalQueues:
             heapq.heappop(entries)
 
     def _earliest_start(self, job: PendingJob) -> int | None:
-        """Return the earliest start of a repetition, if one keeps its deadline."""
+        """Return the earliest start of a job, if one keeps its deadline."""
         return self._calendar.earliest(job.task.whole_length, job.earliest, job.latest)
 
     def _delay_if_blocking(self, job: PendingJob, start: int | None) -> bool:
@@ -115,12 +122,13 @@ class _CriticalQueues:
         if ends_in_time_for_rival or rival_end <= job.earliest:
             return False
 
-        # The job waits for the rival's end, which becomes its release. Its key in the critical
-        # queues is `critical`, at first its latest start. If the job would have ended after that
-        # slot, this end becomes the key, which lowers its priority there.
+        # If the job would have ended after its latest start, that end becomes its key in the
+        # critical queues, which lowers its priority there.
         earliest_end = job.earliest + job.task.length
         if earliest_end > job.latest:
             job.critical = earliest_end
+
+        # The job waits for the rival's end.
         job.earliest = job.release = rival_end
         job.delays += 1
         self._push(job)

@@ -4,6 +4,10 @@ A row is a (label, text). Only `planner explain` shows a text that is an `Aside`
 
 A plan for which `uses_ecmp` holds leaves some flows to hashing, and its time is a mean over many
 hashes. A plan for which `is_one_sample` holds has the paths of a single random hash instead.
+
+The `outcome` is the evaluation of the plan, and its `value` the transfer time. The table shows
+*figures* derived from that time (bus bandwidth, total time) where they exist, and otherwise `value`
+itself. `view.fabric` is the Clos fabric, or `None` on a general graph.
 """
 
 from planner.models.base.readable import Aside
@@ -30,9 +34,10 @@ def plan_note(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> str:
         notes.append(f"one random sample; {mean} on average")
     elif is_one_sample(plan, outcome) or uses_ecmp(plan):
         notes.append("mean of many random hashes")
-    elif outcome.options.get("method") in SPRAYING:
+    elif outcome.options.get("method") in SPRAYING:  # The user asked for a packet-spraying scheme.
         notes.append("if spraying is ideal")
 
+    # A collective with a `step` stands for only that step of its algorithm.
     collectives = instance.workload.collectives
     steps = sorted({collective.step for collective in collectives if collective.step is not None})
     if steps:
@@ -64,6 +69,8 @@ def bound_note(instance: FlowSplitting, plan: FlowPlan) -> str:
 def time_rows(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> list[tuple[str, str]]:
     """Return rows for the start-up time, and for a sample's own time if the table has the mean."""
     rows = []
+
+    # `stated_startup` is the latency and overhead that the total time includes, or 0 if negligible.
     if startup := stated_startup(instance, outcome.metrics):
         text = f"{format_time(instance, startup)} of the total time, under any routing"
         is_notable = startup > STATED_STARTUP * outcome.value
@@ -81,7 +88,7 @@ def overview(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> list[
     metrics = outcome.metrics
     rows = []
     if metrics["split_flows"] and metrics["parts"] is not None and not uses_ecmp(plan):
-        # The metric also counts the flows within a leaf, each of which is one subflow.
+        # `parts` counts all subflows, including one for each flow that stays within its leaf.
         subflows = metrics["parts"] - local_flow_count(instance)
         rows.append(("subflows", f"{subflows:,.0f} in all, each on one path"))
 
@@ -90,14 +97,16 @@ def overview(instance: FlowSplitting, plan: FlowPlan, outcome: Outcome) -> list[
     if view.fabric is None:
         bottleneck = f"the links, of which {metrics['busiest_link']} is among the busiest"
 
-    # `FULL_UTILISATION` is 1 plus a tolerance for rounding error.
+    # `nic_time` is the time that the servers need under any routing. `FULL_UTILISATION` is 1 plus
+    # a tolerance for rounding error.
     is_limited_by_servers = (metrics["nic_time"] or 0.0) * FULL_UTILISATION >= outcome.value
     if is_limited_by_servers:
         remedy = "more spines" if view.fabric else "faster links between switches"
         bottleneck = f"{host_limit(view, view.steps)}; {remedy} would not help"
     rows.append(("bottleneck", bottleneck))
 
-    # A plan with one next hop per target is meant to be loaded into the switches as routes.
+    # A plan with one next hop per target is meant to be loaded into the switches as routes, unless
+    # it was made by the ECMP baseline.
     if view.per_target and outcome.method != "ecmp":
         rows.append(("spraying", "if your switches spray packets, you do not need this plan"))
     if view.fabric is not None:

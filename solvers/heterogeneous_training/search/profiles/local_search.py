@@ -6,6 +6,8 @@ pipeline may leave a cluster and enter it again.
 
 The search is applied twice to the best plan of a `ProfileSearch`: after the pooled relaxation,
 which treats similar clusters as equal, and after the search over contiguous placements.
+
+A stage has a number of `layers`, a TP degree `tensor`, and one *host* for each cluster it uses.
 """
 
 from collections.abc import Iterator
@@ -88,7 +90,7 @@ def _descend(search: ProfileSearch) -> None:
     free GPUs of its clusters.
     """
     plan = search.solution
-    if plan is None or search.is_closed:
+    if plan is None or search.is_closed:  # If closed, the plan is within the permitted gap.
         return
 
     evaluations_left = _STEPS // evaluation_steps(search.view, plan)
@@ -104,7 +106,7 @@ def _descend(search: ProfileSearch) -> None:
             if evaluations_left == 0:
                 return
             evaluations_left -= 1
-            search.tick()
+            search.tick()  # Raises `StoppedError` when the time is up.
 
             neighbour = plan.model_copy(update={"stages": stages})
             time = iteration_time(search.instance, neighbour)
@@ -117,7 +119,8 @@ def _descend(search: ProfileSearch) -> None:
 
 def improve_pooled_plan(search: ProfileSearch) -> None:
     """Adapt the best plan to the differences between clusters that pooling ignores."""
-    if search.pooled_bounds:
+    has_used_pooling = bool(search.pooled_bounds)
+    if has_used_pooling:
         _descend(search)
 
 
@@ -126,8 +129,9 @@ def improve_contiguous_plan(search: ProfileSearch) -> None:
     search.set_deadline(_DEADLINE)
     view = search.view
 
-    # The search over contiguous placements has listed its configurations, and the best plan is
-    # contiguous. The moves are tried only for measured profiles on more than one cluster.
+    # `configs` is empty until the search over contiguous placements has listed its configurations.
     has_contiguous_result = search.configs and search.is_contiguous
+
+    # The moves need measured layer times (`profiles`), and several clusters with nodes (`alive`).
     if has_contiguous_result and view.profiles and len(view.alive) > 1:
         _descend(search)

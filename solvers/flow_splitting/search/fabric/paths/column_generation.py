@@ -47,9 +47,12 @@ def generate_columns(routes: Routes, subflows: Routed, time: float, run: Run) ->
     """Split the flows freely so that they finish by `time`, or else as early as possible.
 
     The search starts from the routing `subflows`. The duals of the restricted master LP serve as
-    link lengths, which price new paths and prove the metric bound
-    sum(size * distance) / sum(length * rate). If that bound exceeds the target time, it becomes the
-    next target (Dinkelbach 1967).
+    link lengths, which price new paths. They also prove the *metric bound*: if a flow's `distance`
+    is the length of its shortest path, no routing is faster than
+
+        sum over flows (size * distance) / sum over links (length * rate).
+
+    If that bound exceeds the target `time`, it becomes the next target (Dinkelbach 1967).
 
     Yields the link lengths of each better bound, and at last the subflows of the solution.
     """
@@ -58,13 +61,15 @@ def generate_columns(routes: Routes, subflows: Routed, time: float, run: Run) ->
     first_real_link = routes.first[0]  # The links before it are placeholders.
 
     while run.stopping() is None:
+        # `amounts` is the current traffic on each path. A utilisation is load / (rate * time).
         utilisation = link_utilisation(routes, master.amounts, time)
-        if utilisation.max() <= FIT_FACTOR:
-            master.minimise_moves(time)
+        is_target_met = utilisation.max() <= FIT_FACTOR  # The factor is 1 plus a tolerance.
+        if is_target_met:
+            master.minimise_moves(time)  # Keeps as much traffic as it can on its initial paths.
             break
 
         length = master.link_lengths(utilisation)
-        if not length.any():
+        if not length.any():  # Lengths of zero prove no bound, and favour no path.
             break
         length /= length.max()
 
@@ -76,8 +81,8 @@ def generate_columns(routes: Routes, subflows: Routed, time: float, run: Run) ->
             time = bound
             yield LpResult(subflows=None, length=real_link_length)
 
-        # Pricing: a random sample of the commodities (groups of equivalent flows) that have a
-        # shorter path enters the LP.
+        # Pricing: a random sample of the commodities that have a shorter path enters the LP. A
+        # commodity has the number of its first flow.
         improvable = master.improvable_commodities(length)
         entering = rng.permutation(improvable)[: MAX_NEW_PATHS // MIN_NEW_PATHS_PER_COMMODITY]
         new_paths = _shortest_paths(routes, entering, length, utilisation, rng)
@@ -85,7 +90,7 @@ def generate_columns(routes: Routes, subflows: Routed, time: float, run: Run) ->
         if not has_lp_grown and not has_new_target:  # The next LP would repeat the last one.
             break
 
-        master.minimise_delays(time)
+        master.minimise_delays(time)  # A link's delay is its excess over the target time.
 
     solution = disaggregate(routes, subflows, master.commodity_of_flow, master.amounts)
     yield LpResult(subflows=solution, length=None)
