@@ -21,7 +21,8 @@ from planner.models.costs.state.weights import COMPUTED_BYTES, MASTER_BYTES
 from planner.models.costs.tensors import ACTIVATION_BYTES
 
 FORWARD_LOGITS = 10 / 12
-"""Share of their peak that the logits reach in the forward pass, as in a `full` loss."""
+"""Share of their peak that the logits reach in the forward pass. An unfused, unchunked loss holds
+10 bytes per logit then, and 12 at its peak: the log-softmax and two gradients in 32 bits."""
 REFERENCE_LOGITS = 16 / 12
 """Multiple of that peak in DPO, where both models hold their logits and log-softmax in 32 bits."""
 
@@ -30,7 +31,7 @@ def at_loss(step: TrainingStep) -> Iterator[Memory]:
     """Yield the memory beyond the resident state at each moment of the loss and the head."""
     loss = _common_to_loss(step)
     last_layer = step.layer_states[step.widths.layers[-1]]
-    gathered_last = step.gathered_layer(last_layer)
+    gathered_last = step.gathered_layer(last_layer)  # The bytes of its weights, once gathered.
 
     if step.layout.recipe.preference == "dpo":
         yield _in_reference_pass(step, loss)
@@ -45,10 +46,13 @@ def _common_to_loss(step: TrainingStep) -> Memory:
 
     # The final norm saves its 32-bit input and, if it is trained, two 16-bit tensors.
     norm_bytes = MASTER_BYTES
-    if step.layout.recipe.adapter is None:
+    if step.layout.recipe.adapter is None:  # With LoRA adapters, the norm is frozen.
         norm_bytes += 2 * ACTIVATION_BYTES
+
+    # `weight_copies` gives the gathered or 16-bit weights apart from the head. Under ZeRO-3 their
+    # amount depends on the moment, so the caller states it; no layer is gathered yet.
     return Memory(
-        gradients=step.gradient_bytes(computed=0.0),
+        gradients=step.gradient_bytes(computed=0.0),  # This backward pass has computed none yet.
         activations=step.all_kept + norm_bytes * setting.gpu_tokens * step.model.hidden,
         logits=logit_bytes(setting, step.model.vocabulary),
         buffers=step.gathered_head + step.weight_copies(under_zero3=0.0),
@@ -67,7 +71,8 @@ def _loss_forward(step: TrainingStep, loss: Memory, gathered_last: Values) -> Me
     # unit of its own, and otherwise the last layer's.
     gather_buffer = gathered_last if step.tables_share_unit else step.gathered_head
 
-    # Autocast's copies exist until the forward pass ends, even under full recomputation.
+    # Autocast's 16-bit copies of the weights last until the forward pass ends, even under full
+    # recomputation.
     buffers = np.maximum(loss.buffers + gather_buffer, step.autocast_copies())
     return loss._replace(logits=FORWARD_LOGITS * loss.logits, buffers=buffers)
 
@@ -92,12 +97,13 @@ def _in_reference_pass(step: TrainingStep, loss: Memory) -> Memory:
     """Return the memory in DPO's reference pass, which runs between the policy's two passes."""
     layout = step.layout
     if layout.uses_trainer_fsdp:
-        # TRL 1.20 shards the whole reference as one unit. Under ZeRO-3, the GPU thus holds it
-        # twice: in the all-gather buffer, and copied out of it. Under ZeRO-2 it stays gathered,
-        # and counts as resident state.
-        copies = 2 if layout.sharding == "parameters" else 0
+        # Hugging Face's trainer TRL 1.20 shards the whole reference as one unit. Under ZeRO-3, the
+        # GPU thus holds it twice: in the all-gather buffer, and copied out of it. Under ZeRO-2 it
+        # stays gathered, and counts as resident state.
+        is_zero3 = layout.sharding == "parameters"
+        copies = 2 if is_zero3 else 0
     else:
-        copies = 1 if layout.uses_autocast else 0
+        copies = 1 if layout.uses_autocast else 0  # Autocast makes one 16-bit copy.
 
     buffers = loss.buffers + copies * COMPUTED_BYTES * step.reference_parameters
     return loss._replace(logits=REFERENCE_LOGITS * loss.logits, buffers=buffers)

@@ -81,13 +81,16 @@ def check_certificate(instance: GossipRates, certificate: GossipCertificate) -> 
     """
     view = instance.view
 
-    # These certificates have checks of their own, and do not go through `bound_of`.
+    # Three certificates prove infeasibility: the network is disconnected, the budget allows too few
+    # edges, or the minimum rates exceed a budget.
     if isinstance(certificate, PiecesCertificate):
         return check_disconnected(instance, certificate)
     if isinstance(certificate, FewEdgesCertificate):
         return check_few_edges(instance)
     if isinstance(certificate, LeastCertificate):
         return check_min_rates(instance, certificate)
+
+    # This bound is verified by enumerating all spanning trees.
     if isinstance(certificate, TreesCertificate):
         return check_trees(view, certificate)
 
@@ -106,8 +109,9 @@ def check_certificate(instance: GossipRates, certificate: GossipCertificate) -> 
             Violation(code="certificate-value", constraint="certificate", where=where)
         )
 
-    # A `MessagesCertificate` weighs the resistances of kept edges, so it holds only for plans that
-    # keep them. Its variant `SubgraphCertificate` drops some edges first. Others have no scope.
+    # A `MessagesCertificate` rests on the effective resistances of the edges, so it holds only for
+    # plans that keep every edge. A `SubgraphCertificate` is the same for the edges that are not
+    # `dropped`. The other bounds hold for all plans, which the scope `None` stands for.
     scope = None
     if isinstance(certificate, SubgraphCertificate):
         scope = edge_scope(instance, subgraph(view, certificate.dropped).usable)
@@ -158,6 +162,7 @@ def duals_of(view: NetworkView, proof: DualCertificate) -> BudgetDuals | None:
     if not all(keeps_digits(dual) for dual in (scalars, *arrays)):
         return None
 
+    # A dual by node is empty if the nodes have no such limit.
     if any(len(dual) not in (0, view.nodes) for dual in by_node):
         return None
     sets = _odd_sets(view, proof)
@@ -180,10 +185,13 @@ def _odd_sets(
     """Return the nodes and the dual of each odd-set constraint, or `None` if they are invalid."""
     if not len(proof.set_price):
         return ()
-    # Edmonds' odd-set constraints hold only if the exchanges run in rounds of matchings.
+
+    # A set of 2k + 1 nodes has at most k exchanges at a time (Edmonds). These constraints hold only
+    # if the exchanges run in rounds of matchings.
     if not view.is_matching:
         return None
 
+    # Set i has the nodes nodes[start[i] : start[i + 1]].
     start, nodes = proof.set_start, proof.set_node
     if len(start) != len(proof.set_price) + 1 or start[-1] != len(nodes):
         return None
@@ -195,7 +203,11 @@ def _odd_sets(
 
 
 def _embedding(view: NetworkView, proof: EmbeddingCertificate) -> float | None:
-    """Return the bound that an embedding of the nodes proves, for plans with any set of edges."""
+    """Return the bound that an embedding of the nodes proves, for plans with any set of edges.
+
+    The embedding gives each node a point, and bounds the Laplacian's second eigenvalue lambda_2 by
+    a Rayleigh quotient. Where the objective also has resistances, Foster's theorem bounds those.
+    """
     duals = duals_of(view, proof)
     if duals is None or len(proof.points) != view.nodes:
         return None
@@ -210,7 +222,12 @@ def _embedding(view: NetworkView, proof: EmbeddingCertificate) -> float | None:
 
 
 def _messages(view: NetworkView, proof: MessagesCertificate) -> float | None:
-    """Return the Lagrangian bound of accelerated gossip, for plans that keep every usable edge."""
+    """Return the Lagrangian bound of accelerated gossip, for plans that keep every usable edge.
+
+    Its two objectives depend on lambda_2 and on the largest effective resistance of an edge. The
+    `points` bound lambda_2. The largest resistance is at least the mean with the edge weights
+    `theta`, which is taken at the rates `reference`. `beta` weighs one term against the other.
+    """
     shapes_match = proof.theta.shape == proof.reference.shape == (view.edges,)
     duals = duals_of(view, proof)
     if not shapes_match or duals is None or len(proof.points) != view.nodes:
@@ -249,7 +266,8 @@ def _radius(view: NetworkView, proof: RadiusCertificate) -> float | None:
     if view.objective not in SYNCHRONOUS:
         return None
 
-    # Only a Markov chain limits the sum of the weights at each node, and so has node duals.
+    # Only `fmmc` (fastest mixing Markov chain) limits the sum of the weights at each node, and so
+    # has node duals.
     expected_duals = view.nodes if view.objective == "fmmc" else 0
     if len(proof.node_price) != expected_duals:
         return None
