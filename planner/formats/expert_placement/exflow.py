@@ -1,5 +1,13 @@
 """ExFlow's table `Expert,Node`: expert e of layer l is l E + e, and its `Node` is a GPU."""
 
+# For two layers of E = 2 experts on two GPUs:
+#
+#     Expert,Node
+#     0,0
+#     1,1
+#     2,1
+#     3,0
+
 from pathlib import Path
 from typing import Any
 
@@ -25,17 +33,20 @@ FORMAT = Format(
 
 
 def write(result: Any, instance: ExpertPlacement, path: Path, options: Options) -> list[Path]:
-    """Write the table; raises `CapabilityError` for a plan with copies."""
+    """Write the table; raises `CapabilityError` for a plan with replicas."""
     view = instance.view
     placed = maps.placement_of(result, view, filled=False)
     if by_expert(placed, view.experts).max() > 1:
         raise CapabilityError("ExFlow does not support replicas; plan without redundant experts")
-    lines = [f"{at},{gpu}\n" for at, gpu in enumerate(expert_gpus(placed, view.experts).flat)]
 
-    def read(draft: Path) -> IntArray:
-        gpus = read_csv(draft.read_bytes(), path.name)[0]["Node"]
-        return into_slots(view, gpus.reshape(view.layers, -1)).reshape(view.layers, -1)
+    gpu_of_expert = expert_gpus(placed, view.experts)
+    lines = [f"{expert},{gpu}\n" for expert, gpu in enumerate(gpu_of_expert.flat)]
 
-    written = maps.save(result, view, path, "".join(["Expert,Node\n", *lines]), read)
+    def read_back(draft: Path) -> IntArray:
+        columns, _ = read_csv(draft.read_bytes(), path.name)
+        gpus = columns["Node"].reshape(view.layers, -1)
+        return into_slots(view, gpus).reshape(view.layers, -1)
+
+    written = maps.save(result, view, path, "".join(["Expert,Node\n", *lines]), read_back)
     state_balance(view, result.plan, "In ExFlow", "even")
     return written

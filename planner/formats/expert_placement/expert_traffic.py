@@ -1,5 +1,9 @@
 """The traffic of a placement between every pair of GPUs."""
 
+#     from,to,tokens,bytes
+#     0,1,250.0,1024000.0
+#     1,0,125.0,512000.0
+
 from pathlib import Path
 from typing import Any
 
@@ -30,11 +34,19 @@ def write(result: Any, instance: ExpertPlacement, path: Path, options: Options) 
     placed = maps.placement_of(result, view, filled=False)
     if instance.runtime_model == "context_coherent" and not view.profile.has_transitions:
         raise CapabilityError("the traffic of this runtime needs a trace or transitions")
-    links = sum(link_traffic(view, placed, result.plan.shares), np.zeros_like(view.distance))
-    size, gpus = (view.model.hidden or 0) * view.model.bytes_per_activation, view.working.tolist()
+
+    # Each all-to-all exchange contributes a matrix [GPUs, GPUs] of tokens.
+    traffic = sum(link_traffic(view, placed, result.plan.shares), np.zeros_like(view.distance))
+    token_bytes = (view.model.hidden or 0) * view.model.bytes_per_activation
+    gpus = view.working.tolist()
+
+    def row(source: int, target: int, tokens: float) -> tuple[int, int, float, float | None]:
+        size = float(tokens * token_bytes) if token_bytes else None
+        return gpus[source], gpus[target], float(tokens), size
+
     rows = (
-        (gpus[source], gpus[target], float(tokens), float(tokens * size) if size else None)
-        for (source, target), tokens in np.ndenumerate(links)
+        row(source, target, tokens)
+        for (source, target), tokens in np.ndenumerate(traffic)
         if source != target
     )
     return write_csv(path, ("from", "to", "tokens", "bytes"), rows)

@@ -1,4 +1,7 @@
-"""Reads the containers that engines write, without running anything that is in them."""
+"""Reads the JSON and PyTorch files that serving engines write, without running any code in them.
+
+Importers parse a file inside `with reading(...)`, which turns every failure into an input error.
+"""
 
 import contextlib
 import importlib
@@ -20,8 +23,9 @@ from planner.models.base.errors import Finding, InputError
 from planner.models.base.field_errors import fix_of
 from planner.models.expert_placement.input.array_checks import InvalidFieldError
 
-LARGEST = 2**30
-"""Bytes of one file."""
+MAX_FILE_BYTES = 2**30
+_ZIP_MAGIC = b"PK\x03\x04"
+"""The first bytes of a ZIP archive, which is what `torch.save` writes."""
 
 
 def file_error(
@@ -57,8 +61,9 @@ def reading(path: Path, expected: str, line: int | None = None) -> Iterator[None
         OverflowError,
         RecursionError,
     ) as error:
+        # Parsers index the content without checks, so these errors mean a wrong structure.
         message = f"{error} is missing" if isinstance(error, KeyError) else str(error)
-        line = getattr(error, "lineno", line)
+        line = getattr(error, "lineno", line)  # A JSON syntax error knows its line.
         raise file_error(
             path, "import-syntax", message[:200].rstrip("."), f"Give {expected}.", line
         ) from None
@@ -68,12 +73,21 @@ def sources(path: Path, *patterns: str) -> list[Path]:
     """Return a file, or those of a folder that match a pattern `*.ext`, in natural order."""
     if not path.is_dir():
         return [path]
-    found = [each for each in path.glob("[!.]*") if f"*{each.suffix.lower()}" in patterns]
-    if not found:
+
+    visible = path.glob("[!.]*")
+    matching = [file for file in visible if f"*{file.suffix.lower()}" in patterns]
+    if not matching:
         message = f"the folder holds no {' or '.join(patterns)}"
         raise file_error(path, "import-missing", message, "Check the name of the source.")
-    note_unused_keys(sorted(each.name for each in set(path.iterdir()) - set(found)), "Files")
-    return sorted(found, key=lambda each: re.sub(r"\d+", lambda n: n[0].zfill(20), each.name))
+
+    ignored = set(path.iterdir()) - set(matching)
+    note_unused_keys(sorted(file.name for file in ignored), "Files")
+    return sorted(matching, key=_natural_key)
+
+
+def _natural_key(file: Path) -> str:
+    """Return the name with its numbers padded by zeros, so that `step2` sorts before `step10`."""
+    return re.sub(r"\d+", lambda number: number.group().zfill(20), file.name)
 
 
 def read_bytes(path: Path) -> bytes:
@@ -81,7 +95,7 @@ def read_bytes(path: Path) -> bytes:
     try:
         if not path.is_file():
             raise file_error(path, "import-missing", "there is no such file", "Check its name.")
-        if path.stat().st_size > LARGEST:
+        if path.stat().st_size > MAX_FILE_BYTES:
             raise file_error(
                 path, "import-size", "the file is larger than 1 GiB", "Record fewer tokens."
             )
@@ -91,10 +105,15 @@ def read_bytes(path: Path) -> bytes:
 
 
 def read_values(path: Path) -> Any:
-    """Return what a JSON or `.pt` file holds. torch reads tensors and plain values only."""
+    """Return the content of a JSON or PyTorch file."""
     raw = read_bytes(path)
-    if path.suffix.lower() not in (".pt", ".pth") and not raw.startswith(b"PK\x03\x04"):
-        return json.loads(pasted_text(raw), object_pairs_hook=unique_keys)
+    if path.suffix.lower() in (".pt", ".pth") or raw.startswith(_ZIP_MAGIC):
+        return _load_with_torch(path)
+    return json.loads(pasted_text(raw), object_pairs_hook=unique_keys)
+
+
+def _load_with_torch(path: Path) -> Any:
+    """Return the content of a PyTorch file, which may hold only tensors and plain values."""
     try:
         torch = importlib.import_module("torch")
     except ImportError:
@@ -105,6 +124,7 @@ def read_values(path: Path) -> Any:
         raise file_error(
             path, "import-missing", "reading `.pt` files needs torch 2.6 or later", fix
         )
+
     try:
         with warnings.catch_warnings(action="ignore"):
             return torch.load(path, map_location="cpu", weights_only=True)

@@ -1,4 +1,14 @@
-"""What all placement files share: they are read back before they count as written."""
+"""Checks, writes and reads the placement files of serving engines.
+
+All of them encode a *map* [layers, slots]: the expert in each slot of each MoE layer, with the
+slots of GPU 0 first, and -1 for an empty slot. For three experts on two GPUs with two slots each:
+
+    [[0, 1, 2, 0],
+     [2, 1, 0, 1]]
+
+An exporter gets the checked plan from `placement_of` and encodes it. `save` writes the file only if
+it decodes to the same plan. The functions `from_...` decode the various formats.
+"""
 
 import logging
 import tempfile
@@ -32,12 +42,17 @@ PROBLEMS = ("expert_placement",)
 DENSE = {
     "dense_layers": "number of leading dense layers; required if the model does not specify it"
 }
+"""The option of the formats that number the dense layers as well as the MoE layers."""
 
 
 def placement_of(
     result: Any, view: View, *, filled: bool = True, distinct: bool = False
 ) -> IntArray:
-    """Return the plan as [L, G, c]; raises `CapabilityError` for what a loader would misread."""
+    """Return the plan's experts [layers, GPUs, slots of a GPU], or raise `CapabilityError`.
+
+    The flags state what a format requires: with `filled` no slot may be empty, and with `distinct`
+    no GPU may hold an expert twice.
+    """
     if result.plan is None:
         raise CapabilityError(f"the result is {result.status}: it has no placement to export")
     if violation := next(malformations(view, result.plan), None):
@@ -46,12 +61,14 @@ def placement_of(
         )
     if shortfall := does_not_fit(view, result.metrics.get("memory_per_gpu")):
         raise CapabilityError(shortfall)
+
     placed: IntArray = result.plan.by_gpu(view)
     if filled and (placed < 0).any():
         raise CapabilityError(
             "the plan has empty slots, which this format cannot express; plan with as many slots "
             "as experts and replicas, or export `omniplacement` or `table`"
         )
+    # `holdings` marks each pair of GPU and expert once, however many slots the pair fills.
     if distinct and holdings(placed, view.experts).sum() < (placed >= 0).sum():
         raise CapabilityError(
             "a GPU holds an expert twice, which this format cannot express; plan with "
@@ -61,53 +78,57 @@ def placement_of(
 
 
 def need_whole_model(view: View, *, may_have_more: bool = False) -> None:
-    """Refuse a plan with other sizes than its model has: loaders do not notice."""
-    known = named_sizes(view.model.name)
-    if not known:
+    """Refuse a plan whose sizes differ from those of its named model: loaders do not notice.
+
+    With `may_have_more`, the plan may have more layers than the model.
+    """
+    sizes = named_sizes(view.model.name)
+    if not sizes:
         return
-    layers = min(view.layers, known["layers"]) if may_have_more else view.layers
-    if (layers, view.experts) != (known["layers"], known["experts"]):
+
+    layers = min(view.layers, sizes["layers"]) if may_have_more else view.layers
+    if (layers, view.experts) != (sizes["layers"], sizes["experts"]):
         raise CapabilityError(
             f"the plan has {view.layers} layers of {view.experts} experts, {view.model.name} has "
-            f"{known['layers']} of {known['experts']}; plan all of them, or remove `model.name`"
+            f"{sizes['layers']} of {sizes['experts']}; plan all of them, or remove `model.name`"
         )
 
 
 def decoder_rows(view: View, options: Options) -> tuple[IntArray, int]:
-    """Return the number of each MoE layer in the decoder, and how many layers that has."""
-    model, first = view.model, options.whole("dense_layers", 0, least=0, most=MAX_SIZE)
-    if model.name is not None or model.dense_layers is not None:
+    """Return the index of each MoE layer among all decoder layers, and the number of the latter."""
+    model = view.model
+    leading_dense = options.whole("dense_layers", 0, least=0, most=MAX_SIZE)
+
+    model_states_dense_layers = model.name is not None or model.dense_layers is not None
+    if model_states_dense_layers:
         dense = len(set(model.dense_layers or ()))
-        if "dense_layers" in options and first != dense:
+        if "dense_layers" in options and leading_dense != dense:
             raise options.refuse("dense_layers", f"the model has {dense}", "Leave the option out.")
         return view.decoder_layers, view.layers + dense
+
     if "dense_layers" not in options:
         raise MissingOptionError(
             "this format counts dense layers too, and the model does not say which it has; give "
             "`--option dense_layers=N` (0 for none), `model.dense_layers` or `model.name`"
         )
-    return first + np.arange(view.layers), first + view.layers
+    return leading_dense + np.arange(view.layers), leading_dense + view.layers
 
 
 def save(
     result: Any, view: View, path: Path, content: str | bytes, read: Callable[[Path], IntArray]
 ) -> list[Path]:
-    """Write a file once `read` finds in it the plan's experts on the plan's GPUs, at its cost."""
-    raw, placed = (
-        content.encode() if isinstance(content, str) else content,
-        result.plan.by_gpu(view),
-    )
+    """Write `content` to `path`, after checking that `read` decodes it to the result's plan."""
+    raw = content.encode() if isinstance(content, str) else content
+    placed = result.plan.by_gpu(view)
+
     with tempfile.TemporaryDirectory() as folder:
         draft = Path(folder) / "placement"
         draft.write_bytes(raw)  # Also in a dry run, where `write_file` does nothing.
-        back = Placement(experts=read(draft))
-    if (
-        any(malformations(view, back))
-        or (np.sort(back.by_gpu(view)) != np.sort(placed)).any()
-        or not agrees(total_cost(view, back.by_gpu(view)), total_cost(view, placed))
-    ):
+        decoded = Placement(experts=read(draft))
+    if not _is_same_placement(view, decoded, placed):
         raise AuditError(f"`{path}` would not read back as the plan, and was not written")
     write_file(path, raw)
+
     if view.fields.workload.is_synthetic:
         log.warning("This map fits synthetic loads. Plan on a recording before you deploy it.")
     if result.plan.shares is not None:
@@ -117,59 +138,86 @@ def save(
     return [path]
 
 
+def _is_same_placement(view: View, decoded: Placement, placed: IntArray) -> bool:
+    """Return whether each GPU has the same experts, in any order, and the cost is the same."""
+    if any(malformations(view, decoded)):
+        return False
+    decoded_by_gpu = decoded.by_gpu(view)
+    if (np.sort(decoded_by_gpu) != np.sort(placed)).any():
+        return False
+    return agrees(total_cost(view, decoded_by_gpu), total_cost(view, placed))
+
+
 def from_json(path: Path) -> IntArray:
-    """Return the rows of a map of SGLang, vLLM, vLLM-Ascend or EPLB."""
+    """Return the map in a file of SGLang, vLLM, vLLM-Ascend or EPLB."""
     values = read_values(path)
-    if isinstance(values, dict) and "layer_list" in values:
+    if not isinstance(values, dict):  # A plain list.
+        return np.atleast_2d(np.asarray(values))
+
+    if "layer_list" in values:  # vLLM-Ascend's map.
         layers = [layer["device_list"] for layer in values["layer_list"]]
-        rows = np.array([[device["device_expert"] for device in layer] for layer in layers])
-        return rows.reshape(len(rows), -1)
-    if isinstance(values, dict):
-        values = values.get("target", values)
-        values = values["phy2log" if "phy2log" in values else "physical_to_logical_map"]
-    return np.atleast_2d(np.asarray(values))
+        placed = np.array([[device["device_expert"] for device in layer] for layer in layers])
+        return placed.reshape(len(placed), -1)
+
+    # vLLM-Ascend's snapshot has SGLang's key inside `target`, and `phy2log` is EPLB's key.
+    arrays = values.get("target", values)
+    key = "phy2log" if "phy2log" in arrays else "physical_to_logical_map"
+    return np.atleast_2d(np.asarray(arrays[key]))
 
 
 def from_yaml(path: Path) -> IntArray:
-    """Return the rows of a placement of TensorRT-LLM."""
+    """Return the map in a file of TensorRT-LLM."""
     document = from_text(decode(read_bytes(path)), str(path)).with_unique_keys()
     layers = document.data["initial_global_assignments"]
     return np.array([layers[layer] for layer in sorted(layers, key=int)])
 
 
 def from_npz(path: Path) -> IntArray:
-    """Return the rows of vLLM's initial placement, in the order of their layers."""
-    arrays = read_npz(read_bytes(path), path.name)[0]
-    rows, (layers, order) = arrays["phys2log"], np.unique(arrays["layer_ids"], return_index=True)
-    if not rows.shape[:1] == layers.shape == arrays["layer_ids"].shape:
+    """Return the map in vLLM's initial placement, with its rows sorted by layer."""
+    arrays, _ = read_npz(read_bytes(path), path.name)
+    rows = arrays["phys2log"]
+    layer_ids = arrays["layer_ids"]
+    distinct_layers, order = np.unique(layer_ids, return_index=True)
+    if not rows.shape[:1] == distinct_layers.shape == layer_ids.shape:
         raise ValueError("`layer_ids` must name a different layer for each row of `phys2log`")
     return rows[order]
 
 
 def from_pattern(path: Path, slots: int | None = None) -> IntArray:
-    """Return the rows of an `.npy` file: these themselves, or a pattern [GPUs, L, E] of 0 and 1."""
-    array = read_npy(read_bytes(path), path.name)[0]["array"]
+    """Return the map in an `.npy` file, which holds the map itself or OmniPlacement's pattern.
+
+    A pattern [GPUs, layers, experts] is 1 where a GPU holds an expert. Each GPU gets `slots` slots,
+    by default as many as the fullest GPU needs.
+    """
+    arrays, _ = read_npy(read_bytes(path), path.name)
+    array = arrays["array"]
     if array.ndim != 3:
         return array
     if not np.isin(array, (0, 1)).all():
         raise ValueError("an array with three axes must be a pattern of 0 and 1")
-    held = array.swapaxes(0, 1) > 0
-    ids = np.argsort(~held, axis=2, kind="stable")[:, :, : slots or held.sum(axis=2).max()]
-    return np.where(np.take_along_axis(held, ids, axis=2), ids, -1).reshape(len(held), -1)
+
+    # The sort puts the experts that a GPU holds first. Slots that get other experts are empty.
+    holds = array.swapaxes(0, 1) > 0  # [layers, GPUs, experts]
+    slots_per_gpu = slots or holds.sum(axis=2).max()
+    experts = np.argsort(~holds, axis=2, kind="stable")[:, :, :slots_per_gpu]
+    is_filled = np.take_along_axis(holds, experts, axis=2)
+    return np.where(is_filled, experts, -1).reshape(len(holds), -1)
 
 
 def read_placement(path: Path) -> IntArray:
-    """Return the rows [layers, slots] of an engine's placement file; raises `InputError`."""
+    """Return the map in a placement file of any engine; raises `InputError`."""
     readers: dict[str, Callable[[Path], IntArray]] = {
         ".yaml": from_yaml,
         ".yml": from_yaml,
         ".npy": from_pattern,
         ".npz": from_npz,
     }
+    read = readers.get(path.suffix.lower(), from_json)
+
     with reading(path, "a placement of SGLang, TensorRT-LLM, vLLM, EPLB or OmniPlacement"):
-        rows = readers.get(path.suffix.lower(), from_json)(path)
+        rows = read(path)
         if rows.ndim != 2 or not rows.size:
             raise ValueError(f"the map has the shape {list(rows.shape)}, not [layers, slots]")
-        if rows.dtype.kind in "OSU":
+        if rows.dtype.kind in "OSU":  # Objects, bytes or strings.
             raise ValueError("the map holds text or empty values where expert numbers belong")
         return ids_of(rows, "placement", MAX_SIZE).astype(np.int64)

@@ -1,5 +1,10 @@
 """OmniPlacement's pattern: 0 and 1 in an int32 array [devices, MoE layers, experts]."""
 
+# For one layer in which device 0 holds the experts 0 and 1, and device 1 the experts 0 and 2:
+#
+#     [[[1, 1, 0]],
+#      [[1, 0, 1]]]
+
 import io
 from pathlib import Path
 from typing import Any
@@ -25,10 +30,13 @@ FORMAT = Format(
 
 def write(result: Any, instance: ExpertPlacement, path: Path, options: Options) -> list[Path]:
     """Write the pattern; raises `CapabilityError`."""
-    view, file = instance.view, io.BytesIO()
-    held = holdings(maps.placement_of(result, view, filled=False, distinct=True), view.experts)
+    view = instance.view
+    placed = maps.placement_of(result, view, filled=False, distinct=True)
+    holds = holdings(placed, view.experts)  # [layers, GPUs, experts]
     maps.need_whole_model(view)
-    np.save(file, np.ascontiguousarray(held.swapaxes(0, 1), dtype=np.int32))
+
+    file = io.BytesIO()
+    np.save(file, np.ascontiguousarray(holds.swapaxes(0, 1), dtype=np.int32))
     written = maps.save(
         result, view, path, file.getvalue(), lambda draft: maps.from_pattern(draft, view.slots)
     )

@@ -1,4 +1,14 @@
-"""Makes an instance of recorded routing and the options that all importers of it share."""
+"""Builds an instance from recorded routing, with the options that all importers share.
+
+A recording is an array of one of three kinds:
+
+- `trace` [tokens, layers, k]: the experts that each token chose; the last axis is optional.
+- `loads` [steps, layers, experts]: the tokens of each expert; the leading axes are optional.
+- `transitions`: the tokens that went from each expert to each expert of the next layer.
+
+What a recording does not say, such as the number of GPUs, comes from an option or is guessed. A
+guess gets a comment in the instance file. A placement is an array [layers, slots] of expert ids.
+"""
 
 import math
 from pathlib import Path
@@ -33,18 +43,28 @@ _SPLITS = (
     "`nearest`: SGLang with an all-to-all backend such as DeepEP; it depends on `topology.nodes`.\n"
     "`even`: SGLang without such a backend, vLLM, TensorRT-LLM. `by_rank`: vLLM-Ascend."
 )
-INLINE = 500
-"""Numbers of an array that is written into the instance; longer ones go beside it."""
+MAX_INLINE_SIZE = 500
+"""The most entries of an array in the instance file; a larger array gets a file of its own."""
 
 
 def named_model(options: Options) -> Model:
-    """Return the model of the option `model` with its sizes, or one without any."""
+    """Return the model that the option `model` names; without the option, its sizes are `None`."""
     try:
         return Model(name=options.text("model", "") if "model" in options else None).completed()
     except ValidationError as error:
         first = error.errors()[0]
         fix = first.get("ctx", {}).get("fix", "Write the name of a model.")
         raise options.refuse("model", first["msg"], fix) from None
+
+
+def only_kind(indicated: list[str], options: Options) -> str:
+    """Return the one kind of recording that a file's names indicate, or ask for the option."""
+    if len(indicated) != 1:
+        fix = "Give `--option kind=trace`, `loads` or `transitions`."
+        raise options.refuse(
+            "kind", "the file does not say whether it holds a trace, loads or transitions", fix
+        )
+    return indicated[0]
 
 
 def instance_of(
@@ -56,25 +76,27 @@ def instance_of(
     current: NDArray[Any] | None = None,
     split: Split = "even",
 ) -> InstanceData:
-    """Return the instance whose workload has `array` as its `trace`, `loads` or `transitions`.
+    """Return the instance whose workload is the recording `array` of the given `kind`.
 
-    `current` is the placement that the recording was made under, and `split` the rule of the engine
-    that made it. Call it while `reading`.
+    `current` is the placement under which the recording was made, and `split` the engine's rule for
+    dividing tokens among replicas; options override both. Call this inside `files.reading`, which
+    turns its exceptions into input errors.
     """
-    if array.dtype.kind not in "iuf" or not 1 + (kind != "loads") <= array.ndim <= 3:
-        raise ValueError(f"{array.dtype} of the shape {list(array.shape)} cannot be the {kind}")
-    if kind != "trace":
-        amounts_of(array, kind)
-    if not (array > 0).any():
-        raise ValueError("no token was recorded")
+    _check_recording(kind, array)
     if "placement" in options:
         current = _given_placement(options, kind, array)
-    model, experts, guessed = _model(options, kind, array, current)
-    if kind == "trace":
-        array = array if array.dtype.itemsize == 1 else ids_of(array, kind, experts)
-    in_force = 0 if current is None else max(current.shape[1] - experts, 0)
-    spare = options.whole("redundant_experts", in_force, least=0, most=MAX_SIZE)
-    gpus = options.whole("gpus", math.gcd(experts + spare, 8), least=1, most=MAX_SIZE)
+
+    model, model_comment = _model(options, kind, array, current)
+    experts = model["experts"]
+    # `ids_of` checks the ids and converts them to 16 bits. A trace of single bytes stays as it is.
+    if kind == "trace" and array.dtype.itemsize != 1:
+        array = ids_of(array, kind, experts)
+
+    current_redundant = 0 if current is None else max(current.shape[1] - experts, 0)
+    redundant = options.whole("redundant_experts", current_redundant, least=0, most=MAX_SIZE)
+    # The default is the largest of 8, 4, 2 and 1 GPUs that divides the slots of a layer.
+    gpus = options.whole("gpus", math.gcd(experts + redundant, 8), least=1, most=MAX_SIZE)
+
     data: dict[str, Any] = {
         "problem": "expert_placement",
         "schema_version": 1,
@@ -83,25 +105,33 @@ def instance_of(
         "model": model,
         "runtime_model": "context_coherent" if kind == "transitions" else "dispatch_combine",
         "topology": {"gpus": gpus, "nodes": options.whole("nodes", 1, least=1, most=MAX_SIZE)},
-        "workload": {kind: _stored(array)},
+        "workload": {kind: _inline_if_small(array)},
         "objective": _objective(kind, array),
     }
-    if spare or "redundant_experts" in options:
-        data["limits"] = {"redundant_experts": spare}
-    comments = {"model": guessed}
-    if (rule := options.choice("split", get_args(Split), split)) != "even":
+    comments = {"model": model_comment}
+    if redundant or "redundant_experts" in options:
+        data["limits"] = {"redundant_experts": redundant}
+
+    rule = options.choice("split", get_args(Split), split)
+    if rule != "even":
         data["split"] = rule
         comments["split"] = _SPLITS
     if "gpus" not in options:
         comments["topology"] = "The recording does not describe the GPUs: enter yours."
+
+    # A placement that the user gave is always kept. One from the recording is dropped if its slots
+    # do not divide among the GPUs, because it must then have run on other GPUs.
     if current is not None and ("placement" in options or current.shape[1] % gpus == 0):
-        data["migration"] = {"placement": _stored(current), "relative_price": MOVE_PRICE}
+        data["migration"] = {"placement": _inline_if_small(current), "relative_price": MOVE_PRICE}
         comments["migration"] = "The current placement; remove it if it ran on other GPUs."
     return InstanceData(data, comments=comments)
 
 
 def add_pass_size(data: InstanceData, routed: ArrayLike, top_k: int | None) -> None:
-    """State `tokens_per_pass`, given each pass's `routed` tokens in a layer, if top-k is known."""
+    """Set `tokens_per_pass` to the size of the median forward pass, if `top_k` is known.
+
+    `routed` has each pass's load in one layer, in which every token counts `top_k` times.
+    """
     if top_k:
         counts = np.asarray(routed)
         data["workload"]["tokens_per_pass"] = math.ceil(np.median(counts[counts > 0]) / top_k)
@@ -109,57 +139,94 @@ def add_pass_size(data: InstanceData, routed: ArrayLike, top_k: int | None) -> N
 
 
 def joined(windows: list[NDArray[Any]], kind: str = "loads") -> NDArray[Any]:
-    """Return the steps or tokens of successive windows as one array."""
-    parts = [np.array(each, ndmin=3, copy=None) if kind == "loads" else each for each in windows]
-    if len(shapes := sorted({part.shape[1:] for part in parts})) > 1:
+    """Return the steps or tokens of successive time windows as one array."""
+    if kind == "loads":
+        windows = [_with_all_axes(loads) for loads in windows]
+    shapes = sorted({window.shape[1:] for window in windows})
+    if len(shapes) > 1:
         raise ValueError(f"the windows differ in shape: {list(shapes[0])} and {list(shapes[1])}")
-    return np.concatenate(parts)
+    return np.concatenate(windows)
+
+
+def of_whole_decoder(data: InstanceData) -> InstanceData:
+    """Record that the model has no further dense layers, as the recording covers every layer."""
+    if "name" not in data["model"]:
+        data["model"].setdefault("dense_layers", [])
+    return data
+
+
+def _check_recording(kind: str, array: NDArray[Any]) -> None:
+    """Raise an exception if the array cannot be a recording of this kind, or is empty."""
+    is_numeric = array.dtype.kind in "iuf"
+    min_axes = 1 if kind == "loads" else 2
+    if not is_numeric or not min_axes <= array.ndim <= 3:
+        raise ValueError(f"{array.dtype} of the shape {list(array.shape)} cannot be the {kind}")
+    if kind != "trace":
+        amounts_of(array, kind)  # Raises for a count that is negative or out of range.
+    if not (array > 0).any():
+        raise ValueError("no token was recorded")
 
 
 def _objective(kind: str, array: NDArray[Any]) -> Goal:
+    """Return the objective that suits a recording: balance per step, if it has several steps."""
     if kind == "transitions":
         return "affinity"
-    has_steps = kind == "trace" or (array.ndim == 3 and array.any(axis=(1, 2)).sum() > 1)
-    return "step_load" if has_steps else "load"
+    if kind == "trace":
+        return "step_load"
+    has_several_steps = array.ndim == 3 and array.any(axis=(1, 2)).sum() > 1
+    return "step_load" if has_several_steps else "load"
 
 
 def _given_placement(options: Options, kind: str, array: NDArray[Any]) -> NDArray[Any]:
+    """Return the placement of the option `placement`; refuse loads that count its slots."""
     current = read_placement(Path(options.text("placement", "")))
-    placed = int(current.max()) + 1
-    if kind == "loads" and current.min() >= 0 and placed < array.shape[-1] == current.shape[1]:
-        message = f"it has {placed} experts, and the loads count its {array.shape[-1]} slots"
+    experts = int(current.max()) + 1
+    slots = current.shape[1]
+
+    has_replicas_and_is_full = experts < slots and current.min() >= 0
+    if kind == "loads" and has_replicas_and_is_full and array.shape[-1] == slots:
+        message = f"it has {experts} experts, and the loads count its {slots} slots"
         raise options.refuse("placement", message, "Add up the replicas of each expert.")
     return current
 
 
-def _stored(array: NDArray[Any]) -> Any:
-    return array.tolist() if array.size <= INLINE else array
-
-
 def _model(
     options: Options, kind: str, array: NDArray[Any], current: NDArray[Any] | None
-) -> tuple[dict[str, Any], int, str]:
-    """Return the field `model`, its experts, and a comment on what was guessed."""
+) -> tuple[dict[str, Any], str]:
+    """Return the instance's field `model`, and a comment on what was guessed."""
     named = named_model(options)
-    seen = int((array if current is None else current).max()) + 1
-    experts = named.experts or (min(seen, MAX_SIZE) if kind == "trace" else array.shape[-1])
-    experts = options.whole("experts", experts, least=1, most=MAX_SIZE)
+
+    # Counts have an entry for each expert. A trace has only ids, so the highest known id decides.
+    highest_id = int((array if current is None else current).max())
+    recorded_experts = min(highest_id + 1, MAX_SIZE) if kind == "trace" else array.shape[-1]
+    experts = options.whole("experts", named.experts or recorded_experts, least=1, most=MAX_SIZE)
     if named.name is not None:
-        return {"name": named.name, "experts": experts}, experts, ""
+        return {"name": named.name, "experts": experts}, ""
+
     model: dict[str, Any] = {"experts": experts}
     guesses = []
     if kind == "trace" and current is None and "experts" not in options:
         guesses.append("`experts` follows from the highest id in the trace: check it.")
-    if kind != "transitions":
-        layers = np.atleast_3d(array) if kind == "trace" else np.array(array, ndmin=3, copy=None)
-        if dense := np.flatnonzero(~(layers > 0).any(axis=(0, 2))).tolist():
-            model["dense_layers"] = dense
-            guesses.append("Layers that received no tokens are assumed to be dense.")
-    return model, experts, "\n".join(guesses)
+    if kind != "transitions" and (dense := _layers_without_tokens(kind, array)):
+        model["dense_layers"] = dense
+        guesses.append("Layers that received no tokens are assumed to be dense.")
+    return model, "\n".join(guesses)
 
 
-def of_whole_decoder(data: InstanceData) -> InstanceData:
-    """Return the instance of a recording with every decoder layer: no other one is dense."""
-    if "name" not in data["model"]:
-        data["model"].setdefault("dense_layers", [])
-    return data
+def _layers_without_tokens(kind: str, array: NDArray[Any]) -> list[int]:
+    """Return the layers in which a trace or loads have no positive entry."""
+    # With all three axes, the layer is the middle one in both kinds.
+    full = np.atleast_3d(array) if kind == "trace" else _with_all_axes(array)
+    has_tokens = (full > 0).any(axis=(0, 2))
+    layers: list[int] = np.flatnonzero(~has_tokens).tolist()
+    return layers
+
+
+def _with_all_axes(loads: NDArray[Any]) -> NDArray[Any]:
+    """Return loads as [steps, layers, experts], adding the leading axes that they lack."""
+    return np.array(loads, ndmin=3, copy=None)
+
+
+def _inline_if_small(array: NDArray[Any]) -> Any:
+    """Return a small array as a list, which the writer puts into the instance file itself."""
+    return array.tolist() if array.size <= MAX_INLINE_SIZE else array

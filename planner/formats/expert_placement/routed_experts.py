@@ -3,6 +3,13 @@
 Both give [tokens, decoder layers, k] in base64: vLLM as an `.npy` file, SGLang as raw int32.
 """
 
+# A file holds any number of JSON responses, with the key at any depth:
+#
+#     {"choices": [{"text": "...", "routed_experts": "k05VTVBZ..."}]}
+#     data: {"meta_info": {"routed_experts": "AwAAAAcAAAA..."}}
+#
+# Each token has the ids of the k experts that it chose in each layer.
+
 import base64
 import json
 import re
@@ -48,7 +55,9 @@ FORMAT = Format(
 )
 
 _EXPECTED = "responses of a server that runs with --enable-return-routed-experts"
-_NPY_IN_BASE64 = base64.b64encode(b"\x93NUMPY").decode()
+_NPY_MAGIC = b"\x93NUMPY"
+_NPY_IN_BASE64 = base64.b64encode(_NPY_MAGIC).decode()
+_RAW_ID = np.dtype("<i4")
 _BETWEEN = re.compile(r"(?:\s+|data:|\[DONE\])*")
 """What stands between responses, in a stream of server-sent events too."""
 
@@ -62,73 +71,102 @@ def signature(sample: Sample) -> Match:
 
 def read(source: Path, options: Options) -> InstanceData:
     """Return the instance with the tokens of all responses in their order; raises `InputError`."""
-    parts: list[NDArray[Any]] = []
+    traces: list[NDArray[Any]] = []
+    unused_keys: set[str] = set()
     split: Split = "even"
-    unused: set[str] = set()
+
     for path in sources(source, "*.json", "*.jsonl"):
         with reading(path, _EXPECTED):
-            for line, document in _documents(pasted_text(read_bytes(path))):
+            for line, response in _responses(pasted_text(read_bytes(path))):
                 with reading(path, _EXPECTED, line):
-                    for value in _fields(document, unused):
-                        if isinstance(value, str) and not value.lstrip().startswith(_NPY_IN_BASE64):
-                            split = "nearest"
-                        parts.append(
-                            _decoded(value, options, parts[0].shape[1:] if parts else None)
-                        )
+                    for value in _routed_experts(response, unused_keys):
+                        if _is_from_sglang(value):
+                            split = "nearest"  # SGLang's rule for choosing among replicas.
+                        token_shape = traces[0].shape[1:] if traces else None
+                        traces.append(_trace_of(value, options, token_shape))
+
     with reading(source, _EXPECTED):
-        if not parts:
+        if not traces:
             raise ValueError("no response has `routed_experts`")
-        note_unused_keys(sorted(unused - {"routed_experts"}), is_warning=False)
-        note(f"Responses with routed experts: {len(parts)}.", is_warning=False)
-        data = instance_of(source, options, "trace", np.concatenate(parts), split=split)
+        note_unused_keys(sorted(unused_keys - {"routed_experts"}), is_warning=False)
+        note(f"Responses with routed experts: {len(traces)}.", is_warning=False)
+        data = instance_of(source, options, "trace", np.concatenate(traces), split=split)
         return of_whole_decoder(data)
 
 
-def _documents(text: str) -> Iterator[tuple[int, Any]]:
-    """Yield the JSON values that follow one another in a text, each with its line."""
-    decoder, start, end, line = json.JSONDecoder(object_pairs_hook=unique_keys), 0, 0, 1
-    while (between := _BETWEEN.match(text, end)) and between.end() < len(text):
-        line, start = line + text.count("\n", start, between.end()), between.end()
-        document, end = decoder.raw_decode(text, start)
-        yield line, document
+def _responses(text: str) -> Iterator[tuple[int, Any]]:
+    """Yield the JSON values that follow one another in a text, each with its first line."""
+    decoder = json.JSONDecoder(object_pairs_hook=unique_keys)
+    line = 1
+    start = end = 0  # The position of the latest response in the text.
+    while True:
+        gap = _BETWEEN.match(text, end)
+        if gap is None or gap.end() >= len(text):
+            return
+
+        line += text.count("\n", start, gap.end())
+        start = gap.end()
+        response, end = decoder.raw_decode(text, start)
+        yield line, response
 
 
-def _fields(value: Any, unused: set[str]) -> Iterator[Any]:
-    """Yield the routed experts at any depth, and add the keys without any to `unused`."""
-    for key, item in value.items() if isinstance(value, dict) else ():
-        found = [item] if key.endswith("routed_experts") and item else list(_fields(item, unused))
-        unused.update(() if found else [key])
-        yield from found
-    for item in value if isinstance(value, list) else ():
-        yield from _fields(item, unused)
+def _routed_experts(value: Any, unused_keys: set[str]) -> Iterator[Any]:
+    """Yield the routed experts at any depth, and add the keys without any to `unused_keys`."""
+    if isinstance(value, list):
+        for item in value:
+            yield from _routed_experts(item, unused_keys)
+    elif isinstance(value, dict):
+        for key, item in value.items():
+            if key.endswith("routed_experts") and item:
+                yield item
+            elif nested := list(_routed_experts(item, unused_keys)):
+                yield from nested
+            else:
+                unused_keys.add(key)
 
 
-def _decoded(value: Any, options: Options, known: tuple[int, ...] | None) -> NDArray[Any]:
-    """Return [tokens, layers, k]; the last two are `known` from the responses before."""
-    if not isinstance(value, str):
-        array = np.asarray(value)
-    elif (raw := base64.b64decode("".join(value.split()), validate=True)).startswith(b"\x93NUMPY"):
-        array = read_npy(raw, "routed_experts.npy")[0]["array"]
+def _is_from_sglang(value: Any) -> bool:
+    return isinstance(value, str) and not value.lstrip().startswith(_NPY_IN_BASE64)
+
+
+def _trace_of(value: Any, options: Options, token_shape: tuple[int, ...] | None) -> NDArray[Any]:
+    """Return the ids [tokens, layers, k] of one response, given as base64 or as nested lists.
+
+    `token_shape` is the (layers, k) of the earlier responses, and `None` for the first.
+    """
+    if isinstance(value, str):
+        raw = base64.b64decode("".join(value.split()), validate=True)
+        trace = _from_bytes(raw, options, token_shape)
     else:
-        layers, chosen = known or _shape(options)
-        if len(raw) % (4 * layers * chosen):
-            raise ValueError(
-                f"{len(raw)} bytes are not a whole number of tokens with {layers} layers x "
-                f"{chosen} ids"
-            )
-        array = np.frombuffer(raw, "<i4").reshape(-1, layers, chosen)
-    if array.ndim != 3 or known not in (None, array.shape[1:]):
-        wanted = "{}, {}".format(*(known or ("layers", "k")))
-        raise ValueError(f"the ids have the shape {list(array.shape)}, not [tokens, {wanted}]")
-    return array
+        trace = np.asarray(value)
+
+    if trace.ndim != 3 or token_shape not in (None, trace.shape[1:]):
+        expected = "{}, {}".format(*(token_shape or ("layers", "k")))
+        raise ValueError(f"the ids have the shape {list(trace.shape)}, not [tokens, {expected}]")
+    return trace
 
 
-def _shape(options: Options) -> tuple[int, int]:
+def _from_bytes(raw: bytes, options: Options, token_shape: tuple[int, ...] | None) -> NDArray[Any]:
+    """Decode vLLM's `.npy` file, or SGLang's raw ids, which do not state their shape."""
+    if raw.startswith(_NPY_MAGIC):
+        arrays, _ = read_npy(raw, "routed_experts.npy")
+        return arrays["array"]
+
+    layers, top_k = token_shape or _token_shape_from_options(options)
+    if len(raw) % (_RAW_ID.itemsize * layers * top_k):
+        raise ValueError(
+            f"{len(raw)} bytes are not a whole number of tokens with {layers} layers x {top_k} ids"
+        )
+    return np.frombuffer(raw, _RAW_ID).reshape(-1, layers, top_k)
+
+
+def _token_shape_from_options(options: Options) -> tuple[int, int]:
+    """Return the number of decoder layers and k, from their options or from the named model."""
     model = named_model(options)
-    layers = (model.layers or 0) + len(model.dense_layers or ())
-    layers = options.whole("decoder_layers", layers, least=1, most=MAX_SIZE)
-    chosen = options.whole("experts_per_token", model.experts_per_token or 0, least=1, most=64)
-    if not (layers and chosen):
+    model_layers = (model.layers or 0) + len(model.dense_layers or ())
+    layers = options.whole("decoder_layers", model_layers, least=1, most=MAX_SIZE)
+    top_k = options.whole("experts_per_token", model.experts_per_token or 0, least=1, most=64)
+    if not (layers and top_k):
         fix = "Give it, or the options `decoder_layers` and `experts_per_token`."
         raise options.refuse("model", "SGLang's responses do not include the shape of the ids", fix)
-    return layers, chosen
+    return layers, top_k

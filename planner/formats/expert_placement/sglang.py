@@ -3,6 +3,16 @@
 The loader of SGLang 1.0.1 checks neither the number of rows nor the number of slots.
 """
 
+# The expert in each slot, for one dense and two MoE layers with three experts in four slots:
+#
+#     {"physical_to_logical_map": [[0, 1, 2, 0],
+#                                  [1, 0, 2, 1],
+#                                  [2, 1, 0, 2]]}
+#
+# The file does not say how the replicas of an expert share its tokens. That follows from the
+# server's flags, which `write` logs. A plan with uneven shares needs `--ep-dispatch-algorithm lp`,
+# with which SGLang solves a linear program (LP) for the shares.
+
 import logging
 import re
 from pathlib import Path
@@ -77,7 +87,7 @@ def _launch(result: Any, view: View) -> Launch:
     if refusal := sglang_refusal(view):
         raise CapabilityError(refusal)
 
-    uses_lp = view.has_replicas and result.plan.shares is not None
+    uses_lp = _has_uneven_shares(view, result.plan)
     if uses_lp and name and not WITH_LP.match(name):
         split = "nearest" if family.has_deepep else "even"
         raise CapabilityError(
@@ -87,28 +97,42 @@ def _launch(result: Any, view: View) -> Launch:
     return launch_of(view, family, uses_lp=uses_lp)
 
 
+def _has_uneven_shares(view: View, plan: Placement) -> bool:
+    return view.has_replicas and plan.shares is not None
+
+
 def _decoder_map(result: Any, view: View, options: Options) -> tuple[IntArray, IntArray]:
     """Return the map [decoder layers, slots] and its MoE layers; raises `CapabilityError`."""
     placed = maps.placement_of(result, view)
-    layers, count = maps.decoder_rows(view, options)
-    rows = np.tile(np.arange(view.width) % view.experts, (count, 1))
-    rows[layers] = placed.reshape(view.layers, -1)
-    return rows, layers
+    moe_layers, layer_count = maps.decoder_rows(view, options)
+
+    # Dense layers need a row too. Theirs lists the experts cyclically over all `width` slots.
+    rows = np.tile(np.arange(view.width) % view.experts, (layer_count, 1))
+    rows[moe_layers] = placed.reshape(view.layers, -1)
+    return rows, moe_layers
 
 
 def write(result: Any, instance: ExpertPlacement, path: Path, options: Options) -> list[Path]:
-    """Write the map and tell the flags that it needs; raises `CapabilityError`."""
-    view, name = instance.view, instance.view.model.name
+    """Write the map and log the flags that it needs; raises `CapabilityError`."""
+    view = instance.view
     if path.suffix == ".pt":
         raise CapabilityError(
             "SGLang detects the format by the file name, which must end in `.json`"
         )
-    launch = _launch(result, view)
-    rows, layers = _decoder_map(result, view, options)
-    text = json_text({"physical_to_logical_map": rows.tolist()}) + "\n"
-    written = maps.save(result, view, path, text, lambda file: maps.from_json(file)[layers])
 
-    if family_of(name) is None:
+    launch = _launch(result, view)
+    rows, moe_layers = _decoder_map(result, view, options)
+    text = json_text({"physical_to_logical_map": rows.tolist()}) + "\n"
+    written = maps.save(result, view, path, text, lambda file: maps.from_json(file)[moe_layers])
+
+    _state_settings(view, result.plan, launch)
+    _state_balances(view, result.plan, launch)
+    return written
+
+
+def _state_settings(view: View, plan: Placement, launch: Launch) -> None:
+    """Log how to start the server, and what is uncertain for an unknown model."""
+    if family_of(view.model.name) is None:
         log.warning(
             "It is unknown whether SGLang loads this model's experts by the map. For some models "
             "it ignores the map or computes wrong outputs: give a `model.name` of the catalog, or "
@@ -122,23 +146,21 @@ def write(result: Any, instance: ExpertPlacement, path: Path, options: Options) 
             "Set `SGLANG_SHARED_EXPERT_TP1=1`, as the shared expert does not divide over %d GPUs.",
             view.gpus,
         )
-    if view.has_replicas and result.plan.shares is not None and not name:
+    if _has_uneven_shares(view, plan) and not view.model.name:
         log.warning(
             "`lp` exists only for DeepSeek V2 to V3.2, Mistral Large 3 and some GLM models."
         )
 
-    if np.ptp(np.bincount(view.node)):
+
+def _state_balances(view: View, plan: Placement, launch: Launch) -> None:
+    """Log the load balance under each way in which the server may choose among replicas."""
+    gpus_per_node = np.bincount(view.node)
+    if gpus_per_node.min() != gpus_per_node.max():
         log.warning(
             "SGLang assumes equal nodes, so its balance is unknown. In `topology.failed_gpus` "
             "list whole nodes, or as many GPUs of each."
         )
-    else:
-        _state_balances(view, result.plan, launch)
-    return written
-
-
-def _state_balances(view: View, plan: Placement, launch: Launch) -> None:
-    if not view.has_replicas:
+    elif not view.has_replicas:
         state_balance(view, plan, "In SGLang", "even")
     elif plan.shares is not None:
         log.warning("Ranks near a replica use it even with `lp`; only the others follow the LP.")
@@ -146,16 +168,24 @@ def _state_balances(view: View, plan: Placement, launch: Launch) -> None:
         state_balance(view, plan, where, "nearest", _lp_shares(view, plan))
     else:
         for backend in launch.backends:
-            state_balance(view, plan, *_BACKENDS[backend])
+            where, split = _BACKENDS[backend]
+            state_balance(view, plan, where, split)
 
 
 def _lp_shares(view: View, plan: Placement) -> FloatArray:
-    """Return the shares [L, G, c] if the ranks without a near replica follow those of the plan."""
+    """Return each slot's share [layers, GPUs, slots] of its expert's tokens under SGLang's LP.
+
+    A rank that is near a replica, on its GPU or node, is *pinned* and always uses that replica. The
+    other ranks are assumed to divide their tokens by the plan's shares.
+    """
     assert plan.shares is not None
     placed = plan.by_gpu(view)
+
+    # These arrays have one entry per replica; `run_totals` sums over the replicas of an expert.
     replicas = Replicas(placed)
-    pinned = Nearest(ranks=view.gpus, node=view.node).pinned(replicas) / view.gpus
-    unpinned = 1 - run_totals(replicas.is_first, pinned)
+    pinned_share = Nearest(ranks=view.gpus, node=view.node).pinned(replicas) / view.gpus
+    unpinned_share = 1 - run_totals(replicas.is_first, pinned_share)
+
     shares = plan.shares.flatten()
-    shares[replicas.slot] = pinned + unpinned * shares[replicas.slot]
+    shares[replicas.slot] = pinned_share + unpinned_share * shares[replicas.slot]
     return shares.reshape(placed.shape)

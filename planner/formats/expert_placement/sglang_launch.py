@@ -34,12 +34,18 @@ class Launch:
 
 
 def launch_of(view: View, family: Family, *, uses_lp: bool) -> Launch:
-    """Return the settings for a plan; raises `CapabilityError` if no server of its size starts."""
+    """Return the settings for a plan; raises `CapabilityError` if no server of its size starts.
+
+    `family` says what SGLang supports for the model. `uses_lp` says whether the plan needs SGLang's
+    linear program to divide tokens among replicas.
+    """
     if view.gpus > view.experts and not family.allows_more_gpus_than_experts:
         raise CapabilityError(
             f"{SGLANG} does not start {view.model.name} on more GPUs than its {view.experts} "
             "experts; plan a smaller group"
         )
+
+    # Both the LP and the choice of the nearest replica need an all-to-all backend, here DeepEP.
     plans_deepep = uses_lp or view.fields.split == "nearest"
     if plans_deepep and not family.has_deepep:
         raise CapabilityError(
@@ -47,7 +53,8 @@ def launch_of(view: View, family: Family, *, uses_lp: bool) -> Launch:
             f"{view.model.name}; solve with `--set split=even`"
         )
 
-    # DeepEP keeps a whole shared expert on each GPU, but changes how replicas are chosen.
+    # A shared expert that does not divide over the GPUs must be whole on each. Some models have a
+    # switch for that. The others need DeepEP, although it changes how replicas are chosen.
     shards_shared_expert = shared_expert_divides(view.model, family, view.gpus)
     needs_deepep = not shards_shared_expert and not family.can_replicate_shared_expert
     uses_deepep = plans_deepep or needs_deepep
@@ -59,6 +66,7 @@ def launch_of(view: View, family: Family, *, uses_lp: bool) -> Launch:
         flags.append("--moe-a2a-backend deepep")
     # An all-to-all backend overwrites the EP size with the TP size; the nodes decide what is near.
     flags += [f"--tp-size {view.gpus}", f"--nnodes {view.nodes}"]
+    # Only for the `TP_SIZES` are the heads and dense layers of every model known to divide.
     if view.gpus not in TP_SIZES:
         flags += _data_parallel_flags(view.gpus, family)
 

@@ -8,6 +8,15 @@ of a folder are successive windows, in the natural order of their names; equal o
 (chunked prefill) count only for `all`; a note says how many were left out.
 """
 
+# The three kinds of dump. A slot is *physical* and an expert *logical* in SGLang's terms.
+#
+#     stat        {"rank": 0, "logical_count": [steps, layers, experts]}
+#     per_pass    {"last_physical_to_logical_map": [layers, slots], "records": [
+#                   {"forward_pass_id": 7, "global_physical_count": [layers, slots]}, ...]}
+#     per_token   {"last_physical_to_logical_map": [layers, slots], "records": [
+#                   {"forward_pass_id": 7, "forward_mode": 2,
+#                    "topk_ids_of_layer": [layers, tokens, k]}, ...]}
+
 from collections import defaultdict
 from pathlib import Path
 from typing import Any
@@ -48,9 +57,9 @@ FORMAT = Format(
 )
 
 _EXPECTED = "a `stat`, `per_pass` or `per_token` dump of SGLang's recorder"
-_MODES = {"prefill": (1,), "decode": (2, 5)}
+_MODES_OF_PHASE = {"prefill": (1,), "decode": (2, 5)}
 """SGLang's `ForwardMode.EXTEND`; `DECODE` and `TARGET_VERIFY`. Those above 5 vary by release."""
-_MIXED = 3
+_MIXED_MODE = 3
 _KEYS = ("logical_count", "last_physical_to_logical_map", "forward_pass_id")
 _RECORD_KEYS = ("rank", "records", "forward_mode", "topk_ids_of_layer", "global_physical_count")
 
@@ -64,7 +73,9 @@ def signature(sample: Sample) -> Match:
 
 def read(source: Path, options: Options) -> InstanceData:
     """Return the instance of a dump; raises `InputError`."""
-    recording = _Recording(_MODES.get(options.choice("phase", ("all", *_MODES), "all")))
+    phase = options.choice("phase", ("all", *_MODES_OF_PHASE), "all")
+    recording = _Recording(_MODES_OF_PHASE.get(phase))
+
     for path in sources(source, "*.pt", "*.json"):
         with reading(path, _EXPECTED):
             dump = read_values(path)
@@ -75,100 +86,151 @@ def read(source: Path, options: Options) -> InstanceData:
                 note_unused_keys([path.name], "Files")
             else:
                 raise ValueError("the file has neither `logical_count` nor `records`")
+
     with reading(source, _EXPECTED):
-        left_out = recording.left_out()
-        if recording.modes and not (recording.tokens or recording.passes):
-            fix = f"{left_out} Give another phase, or `all`.".strip()
-            raise options.refuse("phase", "no token was recorded in this phase", fix)
-        kind, array = recording.whole()
-        if (current := recording.current) is not None:
-            note("Valid only if no expert moved during the recording.", is_warning=False)
-        if left_out:
-            note(left_out)
-        data = instance_of(source, options, kind, array, current=current, split="nearest")
-        if recording.tokens:
-            by_pass = (np.concatenate(parts) >= 0 for parts in recording.tokens.values())
-            add_pass_size(data, [ids.sum(axis=(0, 2)).max() for ids in by_pass], array.shape[2])
-        elif recording.passes:
-            add_pass_size(
-                data, array.sum(axis=2).max(axis=1), named_model(options).experts_per_token
-            )
-        return of_whole_decoder(data)
+        return _instance(source, options, recording)
 
 
 class _Recording:
-    """What the files read so far hold; passes are kept by their number, to restore their order."""
+    """The routing in the dumps read so far. Passes are kept by their number, to restore the order.
+
+    Only passes with one of the forward `modes` are read; `None` stands for all modes.
+    """
 
     def __init__(self, modes: tuple[int, ...] | None) -> None:
         self.modes = modes
-        self.without_phase: dict[int, set[int]] = defaultdict(set)
-        """Numbers of the passes with tokens that belong to neither phase, by their mode."""
-        self.current: NDArray[Any] | None = None
+        self.passes_without_phase: dict[int, set[int]] = defaultdict(set)
+        """By forward mode: the passes with tokens that are neither prefill nor decode."""
+        self.placement: NDArray[Any] | None = None
+        """[layers, slots]: the expert in each slot, in the latest dump that has records."""
         self.windows: dict[int, NDArray[Any]] = {}
-        """The steps of each `stat` dump, by the hash of its counts."""
+        """The loads [steps, layers, experts] of each `stat` dump, by their hash."""
         self.windows_of_rank: dict[str, set[int]] = defaultdict(set)
-        self.passes: dict[int, NDArray[Any]] = {}
-        self.tokens: dict[int, list[NDArray[Any]]] = defaultdict(list)
+        self.pass_loads: dict[int, NDArray[Any]] = {}
+        """The loads [layers, experts] of each pass in `per_pass` dumps, summed over the ranks."""
+        self.pass_traces: dict[int, list[NDArray[Any]]] = defaultdict(list)
+        """The experts [tokens, layers, k] of each pass in `per_token` dumps, one array per rank."""
 
     def add(self, dump: Any) -> None:
-        if self.modes and not all("forward_mode" in each for each in dump.get("records", [{}])):
+        """Add the content of one file."""
+        # A `stat` dump has no records. It stands for one record without a forward mode here.
+        records = dump.get("records", [{}])
+        if self.modes and not all("forward_mode" in record for record in records):
             raise ValueError("only a `per_token` dump distinguishes prefill from decode")
         if "logical_count" in dump:
-            steps = np.array(np.asarray(dump["logical_count"]), ndmin=3)
-            if (key := hash(steps.astype(float).tobytes())) in self.windows:
-                note("Dumps with equal counts, as of the ranks of one server, count once.")
-            self.windows[key] = steps
-            self.windows_of_rank[str(dump.get("rank", 0))].add(key)
+            self._add_window(dump)
             return
-        self.current = logical = ids_of(
-            np.asarray(dump["last_physical_to_logical_map"]), "map", MAX_SIZE, least=0
-        )
-        for record in dump["records"]:
-            if self.modes is None or record["forward_mode"] in self.modes:
-                self._add_pass(record, logical)
-            elif not any(record["forward_mode"] in modes for modes in _MODES.values()):
-                slots = np.asarray(record.get("topk_ids_of_layer", ()))
-                if (slots >= 0).any():
-                    self.without_phase[record["forward_mode"]].add(int(record["forward_pass_id"]))
+
+        expert_ids = np.asarray(dump["last_physical_to_logical_map"])
+        self.placement = ids_of(expert_ids, "map", MAX_SIZE, least=0)
+        for record in records:
+            if self.modes is not None and record["forward_mode"] not in self.modes:
+                self._skip_pass(record)
+                continue
+
+            number = int(record["forward_pass_id"])
+            if "topk_ids_of_layer" in record:
+                self._add_trace(number, record, self.placement)
+            else:
+                self._add_loads(number, record, self.placement)
+
+    def _add_window(self, dump: Any) -> None:
+        loads = np.array(np.asarray(dump["logical_count"]), ndmin=3)
+        key = hash(loads.astype(float).tobytes())
+        if key in self.windows:
+            note("Dumps with equal counts, as of the ranks of one server, count once.")
+        self.windows[key] = loads
+        self.windows_of_rank[str(dump.get("rank", 0))].add(key)
+
+    def _skip_pass(self, record: Any) -> None:
+        """Remember a skipped pass if it has tokens, and no choice of phase would read it."""
+        mode = record["forward_mode"]
+        if any(mode in modes for modes in _MODES_OF_PHASE.values()):
+            return
+        slots = np.asarray(record.get("topk_ids_of_layer", ()))
+        if (slots >= 0).any():
+            self.passes_without_phase[mode].add(int(record["forward_pass_id"]))
+
+    def _add_trace(self, number: int, record: Any, placement: NDArray[Any]) -> None:
+        slots = np.asarray(record["topk_ids_of_layer"])  # [layers, tokens, k]
+        if not slots.size:
+            return
+
+        if slots.dtype.kind not in "iu":
+            slots = ids_of(slots, f"pass {number}", placement.shape[1])
+        if slots.ndim != 3 or len(slots) != len(placement) or slots.max() >= placement.shape[1]:
+            raise ValueError(f"the ids of pass {number} do not fit the map of the dump")
+
+        # Negative ids are padding, and become -1.
+        layer = np.arange(len(placement))[:, None, None]
+        experts = np.where(slots < 0, -1, placement[layer, np.maximum(slots, 0)])
+        self.pass_traces[number].append(experts.swapaxes(0, 1))
+
+    def _add_loads(self, number: int, record: Any, placement: NDArray[Any]) -> None:
+        slot_loads = np.asarray(record["global_physical_count"])
+        if slot_loads.shape != placement.shape:
+            raise ValueError(f"the counts of pass {number} do not fit the map of the dump")
+
+        loads = by_expert(placement, int(placement.max()) + 1, slot_loads).astype(np.int64)
+        self.pass_loads[number] = self.pass_loads.get(number, 0) + loads
 
     def left_out(self) -> str:
         """Return a sentence on the passes that belong to neither phase; empty if there is none."""
-        counts = [
-            f"{len(passes)} {'mixed (chunked prefill)' if mode == _MIXED else f'of mode {mode}'}"
-            for mode, passes in sorted(self.without_phase.items())
-        ]
-        return f"Passes of neither phase are left out: {', '.join(counts)}." if counts else ""
+        if not self.passes_without_phase:
+            return ""
+        counts = []
+        for mode, passes in sorted(self.passes_without_phase.items()):
+            description = "mixed (chunked prefill)" if mode == _MIXED_MODE else f"of mode {mode}"
+            counts.append(f"{len(passes)} {description}")
+        return f"Passes of neither phase are left out: {', '.join(counts)}."
 
-    def _add_pass(self, record: Any, logical: NDArray[Any]) -> None:
-        number = int(record["forward_pass_id"])
-        if "topk_ids_of_layer" in record:
-            slots = np.asarray(record["topk_ids_of_layer"])
-            if not slots.size:
-                return
-            if slots.dtype.kind not in "iu":
-                slots = ids_of(slots, f"pass {number}", logical.shape[1])
-            if slots.ndim != 3 or len(slots) != len(logical) or slots.max() >= logical.shape[1]:
-                raise ValueError(f"the ids of pass {number} do not fit the map of the dump")
-            experts = logical[np.arange(len(logical))[:, None, None], np.maximum(slots, 0)]
-            self.tokens[number].append(np.where(slots < 0, -1, experts).swapaxes(0, 1))
-            return
-        counts = np.asarray(record["global_physical_count"])
-        if counts.shape != logical.shape:
-            raise ValueError(f"the counts of pass {number} do not fit the map of the dump")
-        loads = by_expert(logical, int(logical.max()) + 1, counts).astype(np.int64)
-        self.passes[number] = self.passes.get(number, 0) + loads
+    def workload(self) -> tuple[str, NDArray[Any]]:
+        """Return `trace` or `loads`, with the array of the whole recording."""
+        kinds_read = [dumps for dumps in (self.windows, self.pass_loads, self.pass_traces) if dumps]
+        if not kinds_read:
+            raise ValueError("no token was recorded")
+        if len(kinds_read) > 1:
+            raise ValueError("the dumps come from different recorder modes")
 
-    def whole(self) -> tuple[str, NDArray[Any]]:
-        """Return the field of the workload and its array."""
-        modes = sum(map(bool, (self.windows, self.passes, self.tokens)))
-        if modes != 1:
-            raise ValueError(
-                "the dumps come from different recorder modes" if modes else "no token was recorded"
-            )
-        if self.tokens:
-            trace = np.concatenate([part for at in sorted(self.tokens) for part in self.tokens[at]])
-            return "trace", trace[:, :, (trace >= 0).any(axis=(0, 1))]
-        if any(len(keys) < len(self.windows) for keys in self.windows_of_rank.values()):
-            raise ValueError("the ranks' `logical_count` differ, but each must be the sum of all")
-        steps = joined([*self.windows.values()] or [self.passes[at] for at in sorted(self.passes)])
-        return "loads", steps[steps.any(axis=(1, 2))]
+        if self.pass_traces:
+            passes = [self.pass_traces[number] for number in sorted(self.pass_traces)]
+            trace = np.concatenate([of_rank for ranks in passes for of_rank in ranks])
+            is_choice_used = (trace >= 0).any(axis=(0, 1))  # Some of the k may be only padding.
+            return "trace", trace[:, :, is_choice_used]
+
+        if self.windows:
+            if any(len(keys) < len(self.windows) for keys in self.windows_of_rank.values()):
+                message = "the ranks' `logical_count` differ, but each must be the sum of all"
+                raise ValueError(message)
+            loads = joined(list(self.windows.values()))
+        else:
+            loads = joined([self.pass_loads[number] for number in sorted(self.pass_loads)])
+        step_has_tokens = loads.any(axis=(1, 2))
+        return "loads", loads[step_has_tokens]
+
+
+def _instance(source: Path, options: Options, recording: _Recording) -> InstanceData:
+    """Return the instance of a complete recording, and note what limits its validity."""
+    left_out = recording.left_out()
+    if recording.modes and not (recording.pass_traces or recording.pass_loads):
+        fix = f"{left_out} Give another phase, or `all`.".strip()
+        raise options.refuse("phase", "no token was recorded in this phase", fix)
+
+    kind, array = recording.workload()
+    if recording.placement is not None:
+        note("Valid only if no expert moved during the recording.", is_warning=False)
+    if left_out:
+        note(left_out)
+    data = instance_of(source, options, kind, array, current=recording.placement, split="nearest")
+
+    # The size of a pass is taken from its busiest layer, since dense layers route nothing.
+    if recording.pass_traces:
+        _, _, top_k = array.shape
+        routed = []
+        for traces in recording.pass_traces.values():
+            routed_by_layer = (np.concatenate(traces) >= 0).sum(axis=(0, 2))
+            routed.append(routed_by_layer.max())
+        add_pass_size(data, routed, top_k)
+    elif recording.pass_loads:
+        add_pass_size(data, array.sum(axis=2).max(axis=1), named_model(options).experts_per_token)
+    return of_whole_decoder(data)

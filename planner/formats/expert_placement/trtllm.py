@@ -3,6 +3,14 @@
 Its `moeComputeRouteKernel` assigns tokens to replicas round-robin, which is an even split.
 """
 
+# For three experts in four slots, in a model whose first three layers are dense:
+#
+#     num_slots: 4
+#     layer_updates_per_iter: 0
+#     initial_global_assignments:
+#       3: [0, 1, 2, 0]
+#       4: [2, 1, 0, 1]
+
 from pathlib import Path
 from typing import Any
 
@@ -28,7 +36,8 @@ def write(result: Any, instance: ExpertPlacement, path: Path, options: Options) 
     view = instance.view
     rows = maps.placement_of(result, view).reshape(view.layers, -1).tolist()
     maps.need_whole_model(view, may_have_more=True)
-    layers = maps.decoder_rows(view, options)[0]
+    layers, _ = maps.decoder_rows(view, options)
+
     lines = [
         f"# Needs moe_expert_parallel_size: {view.gpus} and enable_attention_dp: true.",
         f"num_slots: {view.width}",

@@ -6,6 +6,13 @@ up. Without it the counts are assumed to be of experts. A recording under online
 (`layer_updates_per_iter` above 0) cannot be mapped back and is refused.
 """
 
+# A safetensors file has 8 bytes with the length of a JSON header, that header, and the numbers:
+#
+#     {"100_3": {"dtype": "I64", "shape": [256], "data_offsets": [0, 2048]},
+#      "100_4": {"dtype": "I64", "shape": [256], "data_offsets": [2048, 4096]}}
+#
+# The vector `100_3` has the tokens of each expert or slot in iteration 100 and decoder layer 3.
+
 import json
 import re
 from collections.abc import Iterator
@@ -52,35 +59,43 @@ FORMAT = Format(
 )
 
 _EXPECTED = "the folder with the rank*.safetensors of TensorRT-LLM's expert statistics"
+_HEADER_START = 8
 _TYPES = {"I32": "<i4", "I64": "<i8", "F32": "<f4", "F64": "<f8"}
 _GIVE_PLACEMENT = "Give the load balancer's file of the recorded run: `--option placement=FILE`."
 
 
 def signature(sample: Sample) -> Match:
     """Match a safetensors header whose tensors are named `iteration_layer`."""
-    header = sample.inside("*.safetensors").head[8:]  # after the header's length
+    header = sample.inside("*.safetensors").head[_HEADER_START:]
     return Match.of(header.startswith(b"{") and re.search(rb'"\d+_\d+"\s*:\s*\{\s*"', header))
 
 
 def read(source: Path, options: Options) -> InstanceData:
     """Return the instance with the counts of all ranks added up; raises `InputError`."""
-    counts: dict[tuple[int, int], NDArray[Any]] = {}
+    counts: dict[tuple[int, int], NDArray[Any]] = {}  # By iteration and layer.
     for path in sources(source, "*.safetensors"):
         with reading(path, _EXPECTED):
             for key, tokens in _tensors(read_bytes(path)):
                 counts[key] = counts.get(key, 0) + tokens
+
     with reading(source, _EXPECTED):
         if len({len(tokens) for tokens in counts.values()}) != 1:
             raise ValueError("there are no counts, or their lengths differ")
+
+        # These arrays have one row per tensor. The recorded iterations become the steps 0, 1, ...
         iterations, layers = np.array(list(counts)).T
-        step, rows = np.unique(iterations, return_inverse=True)[1], np.array(list(counts.values()))
-        rows = _per_expert(rows, layers, options)
-        loads = np.zeros((step.max() + 1, layers.max() + 1, rows.shape[1]), dtype=rows.dtype)
-        loads[step, layers] = rows
+        _, steps = np.unique(iterations, return_inverse=True)
+        rows = _per_expert(np.array(list(counts.values())), layers, options)
+
+        loads = np.zeros((steps.max() + 1, layers.max() + 1, rows.shape[1]), dtype=rows.dtype)
+        loads[steps, layers] = rows
         data = of_whole_decoder(instance_of(source, options, "loads", loads))
-    add_pass_size(data, rows.sum(axis=1), named_model(options).experts_per_token)
-    if len(set(layers)) - 1 == named_model(options).layers:
-        data["model"]["layers"] = len(set(layers))
+
+    model = named_model(options)
+    add_pass_size(data, rows.sum(axis=1), model.experts_per_token)
+    layer_count = len(set(layers))
+    if layer_count - 1 == model.layers:
+        data["model"]["layers"] = layer_count
         data.comments["model"] = "The last layer is assumed to be the multi-token prediction layer."
     return data
 
@@ -90,48 +105,65 @@ def _per_expert(counts: NDArray[Any], layers: IntArray, options: Options) -> NDA
 
     `counts` [n, slots or experts] are as recorded, and `layers` [n] are their decoder layers.
     """
+    counted = options.choice("counts", ("slots", "experts"), "") if "counts" in options else None
+    if counted == "experts":
+        return counts
+    if "placement" in options:
+        return _through_placement(counts, layers, options, must_be_slots=counted == "slots")
+
     width = counts.shape[1]
-    stated = options.choice("counts", ("slots", "experts"), "") if "counts" in options else None
-    if stated == "experts":
-        return counts
-    if "placement" not in options:
-        experts = options.whole(
-            "experts", named_model(options).experts or width, least=1, most=MAX_SIZE
-        )
-        if stated == "slots" or width > experts:
-            message = f"it is needed to map the counts of {width} slots to experts"
-            raise options.refuse("placement", message, _GIVE_PLACEMENT)
-        note(
-            f"Assumed: no load balancer was on, so the {width} counts of a layer are of experts. "
-            "Otherwise they are of slots: give its file as the option `placement`."
-        )
-        return counts
+    default_experts = named_model(options).experts or width
+    experts = options.whole("experts", default_experts, least=1, most=MAX_SIZE)
+    if counted == "slots" or width > experts:
+        message = f"it is needed to map the counts of {width} slots to experts"
+        raise options.refuse("placement", message, _GIVE_PLACEMENT)
+    note(
+        f"Assumed: no load balancer was on, so the {width} counts of a layer are of experts. "
+        "Otherwise they are of slots: give its file as the option `placement`."
+    )
+    return counts
+
+
+def _through_placement(
+    counts: NDArray[Any], layers: IntArray, options: Options, *, must_be_slots: bool
+) -> NDArray[Any]:
+    """Add up the slots of each expert, as the file of the option `placement` assigns them."""
     path = Path(options.text("placement", ""))
-    placement = maps.read_placement(path)
+    placement = maps.read_placement(path)  # [layers, slots]: the expert in each slot.
     slots = placement.shape[1]
     experts = int(placement.max()) + 1
+
+    width = counts.shape[1]
     if width != slots:
-        if width == experts and stated is None:
+        if width == experts and not must_be_slots:
             note(f"The {width} counts of a layer are of experts, not of the {slots} slots.")
             return counts
         message = f"it has {slots} slots in a layer, and the recording has {width}"
         raise options.refuse("placement", message, _GIVE_PLACEMENT)
-    recorded = np.unique(layers).tolist()
-    placed = _placed_layers(path, len(placement), recorded, options)
-    if missing := [layer for layer in recorded if layer not in placed]:
+
+    recorded_layers = np.unique(layers).tolist()
+    placed_layers = _placed_layers(path, len(placement), recorded_layers, options)
+    if missing := [layer for layer in recorded_layers if layer not in placed_layers]:
         message = f"it lacks layer {missing[0]} of the recording"
         raise options.refuse("placement", message, _GIVE_PLACEMENT)
-    tokens = by_expert(placement[np.searchsorted(placed, layers)], experts, counts)
+
+    placement_row = np.searchsorted(placed_layers, layers)
+    tokens = by_expert(placement[placement_row], experts, counts)
     note(f"The counts of {slots} slots are mapped to {experts} experts through `{path.name}`.")
     return tokens.astype(counts.dtype)
 
 
-def _placed_layers(path: Path, rows: int, recorded: list[int], options: Options) -> list[int]:
-    """Return the decoder layer of each of the `rows` of a static placement, ascending."""
+def _placed_layers(
+    path: Path, row_count: int, recorded_layers: list[int], options: Options
+) -> list[int]:
+    """Return the decoder layer of each row of a static placement, in ascending order."""
     import yaml
 
+    # Layer numbers are read only from TensorRT-LLM's own file. The rows of any other are taken to
+    # be the recorded layers if there are as many, and otherwise all decoder layers.
     if path.suffix.lower() not in (".yaml", ".yml"):
-        return recorded if rows == len(recorded) else list(range(rows))
+        return recorded_layers if row_count == len(recorded_layers) else list(range(row_count))
+
     settings = yaml.safe_load(decode(read_bytes(path)))
     if settings.get("layer_updates_per_iter"):
         message = "`layer_updates_per_iter` is above 0, so experts changed slots while recording"
@@ -141,17 +173,22 @@ def _placed_layers(path: Path, rows: int, recorded: list[int], options: Options)
 
 
 def _tensors(raw: bytes) -> Iterator[tuple[tuple[int, int], NDArray[Any]]]:
-    """Yield the vectors of a safetensors file: 8 bytes of length, a JSON header, the numbers."""
-    start = 8 + int.from_bytes(raw[:8], "little")
-    if start > len(raw):
+    """Yield each vector of a safetensors file with its iteration and layer."""
+    data_start = _HEADER_START + int.from_bytes(raw[:_HEADER_START], "little")
+    if data_start > len(raw):
         raise ValueError("the file is truncated or not a safetensors file")
-    header = json.loads(raw[8:start], object_pairs_hook=unique_keys)
+    header = json.loads(raw[_HEADER_START:data_start], object_pairs_hook=unique_keys)
     header.pop("__metadata__", None)
+
     for name, entry in header.items():
-        key, (begin, end) = re.fullmatch(r"(\d{1,15})_(\d{1,3})", name), entry["data_offsets"]
-        if key is None or entry["dtype"] not in _TYPES:
+        begin, end = entry["data_offsets"]
+        numbers = re.fullmatch(r"(\d{1,15})_(\d{1,3})", name)
+        if numbers is None or entry["dtype"] not in _TYPES:
             raise ValueError(f"the tensor name `{name}` is not of the form `iteration_layer`")
-        tokens = np.frombuffer(raw[start + begin : start + end], _TYPES[entry["dtype"]])
+        iteration, layer = map(int, numbers.groups())
+
+        tokens = np.frombuffer(raw[data_start + begin : data_start + end], _TYPES[entry["dtype"]])
         if [len(tokens)] != entry["shape"]:
             raise ValueError(f"the tensor `{name}` is truncated or not a vector")
-        yield (int(key[1]), int(key[2])), tokens.astype(np.result_type(tokens, np.int64))
+        # 64 bits leave space for the sum over the ranks.
+        yield (iteration, layer), tokens.astype(np.result_type(tokens, np.int64))

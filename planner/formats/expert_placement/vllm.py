@@ -1,5 +1,13 @@
 """vLLM's initial expert placement, the `.npz` file of `EPLBConfig.initial_placement`."""
 
+# The archive's arrays, for two MoE layers with three experts in four slots:
+#
+#     phys2log     [[0, 1, 2, 0], [2, 1, 0, 1]]   the expert in each slot
+#     layer_ids    [3, 4]                         the decoder layer of each row
+#     world_size   2                              the number of GPUs
+#
+# The JSON list is `phys2log` alone.
+
 import io
 import json
 import logging
@@ -51,6 +59,8 @@ def check(result: Any, instance: ExpertPlacement) -> None:
     view = instance.view
     maps.placement_of(result, view)
     maps.need_whole_model(view)
+
+    # No known family includes the one model, named in `MODELS`, whose placement vLLM loads.
     if family := family_of(view.model.name):
         raise CapabilityError(
             f"{VLLM} does not load {view.model.name} in a given placement, and would stop at "
@@ -73,9 +83,11 @@ def write(result: Any, instance: ExpertPlacement, path: Path, options: Options) 
         log.warning("%s. Other models need the plug-in (`PLANNER_REBALANCE=1`).", MODELS)
 
     if is_archive:
-        archive, (layers, _) = io.BytesIO(), maps.decoder_rows(view, options)
+        layers, _ = maps.decoder_rows(view, options)
+        archive = io.BytesIO()
         np.savez_compressed(archive, phys2log=rows, layer_ids=layers, world_size=view.gpus)
         written = maps.save(result, view, path, archive.getvalue(), maps.from_npz)
+
         config = shlex.quote(json.dumps({"initial_placement": str(path), "rebalance": False}))
         flags = f"--data-parallel-size {view.gpus} --enable-expert-parallel --enable-eplb"
         log.warning("This plan is for %s --eplb-config %s", flags, config)

@@ -1,5 +1,12 @@
 """vLLM-Ascend's `expert_map_path` (0.23.0), or the snapshot that replaces it in 0.35.0rc1."""
 
+# The map, for one layer with three experts in four slots:
+#
+#     {"moe_layer_count": 1, "layer_list": [
+#       {"layer_id": 0, "device_count": 2, "device_list": [
+#         {"device_id": 0, "device_expert": [0, 1]},
+#         {"device_id": 1, "device_expert": [2, 0]}]}]}
+
 import logging
 from pathlib import Path
 from typing import Any
@@ -37,16 +44,17 @@ def write(result: Any, instance: ExpertPlacement, path: Path, options: Options) 
     maps.need_whole_model(view)
     if options.flag("snapshot"):
         return _write_snapshot(result, view, path)
-    layers = [
-        {
-            "layer_id": layer,
-            "device_count": view.gpus,
-            "device_list": [{"device_id": at, "device_expert": ids} for at, ids in enumerate(gpus)],
-        }
-        for layer, gpus in enumerate(placed.tolist())
-    ]
+
+    layers = []
+    for layer, experts_by_gpu in enumerate(placed.tolist()):
+        devices = [
+            {"device_id": gpu, "device_expert": experts}
+            for gpu, experts in enumerate(experts_by_gpu)
+        ]
+        layers.append({"layer_id": layer, "device_count": view.gpus, "device_list": devices})
     text = json_text({"moe_layer_count": view.layers, "layer_list": layers}) + "\n"
     written = maps.save(result, view, path, text, maps.from_json)
+
     log.warning(
         "vLLM-Ascend reads `expert_map_path` only with Model Runner V1 and expert parallelism "
         "over %d devices. For 0.35.0rc1, export with `--option snapshot=true`.",
@@ -60,7 +68,7 @@ def write(result: Any, instance: ExpertPlacement, path: Path, options: Options) 
 
 def _write_snapshot(result: Any, view: View, path: Path) -> list[Path]:
     """Write the newer format, whose runner rotates through the replicas token by token."""
-    redundant = view.width - view.experts
+    redundant = view.width - view.experts  # `width` counts the slots of a layer on all GPUs.
     target = {
         "num_logical_experts": view.experts,
         "num_redundant_experts": redundant,
@@ -68,6 +76,7 @@ def _write_snapshot(result: Any, view: View, path: Path) -> list[Path]:
     }
     text = json_text({"version": 1, "ep_size": view.gpus, "target": target}) + "\n"
     written = maps.save(result, view, path, text, maps.from_json)
+
     log.warning(
         "Serve with `--enable-expert-parallel --enable-eplb` on %d devices with %d redundant "
         "experts. In `additional_config.eplb_config`, set `mode: static` and "
