@@ -1,7 +1,8 @@
-"""Pictures of results.
+"""Plots of results, drawn with matplotlib.
 
-`<problem>.py` has `pictures(result) -> tuple[Picture, ...]`, the most telling first; `rcpsp.py` is
-the one to copy. It takes a `style.canvas` and draws on it with `charts`, `gantt` and `network`.
+Each problem has a module `<problem>.py` whose `pictures(result)` returns its plots, the most
+informative first; `rcpsp.py` is an example. A plot is drawn on a `style.canvas` with the helpers in
+`charts`, `grids`, `gantt` and `network`, and becomes a `Picture` with a caption and a table.
 """
 
 import importlib
@@ -16,20 +17,26 @@ if TYPE_CHECKING:
 
 
 def pictures_of(result: "Result", *, every: bool = False) -> "tuple[Picture, ...]":
-    """Return the pictures of a result: without a plan, only those of `infeasible_pictures`.
+    """Return the pictures of a result; raises `InputError` if data files of the instance are gone.
 
-    With `every`, also those that reports leave out because they show little (`all_pictures`).
-    Raises `InputError` where side-cars of the instance are missing.
+    Beside `pictures`, a problem's module may define `infeasible_pictures` for a result without a
+    plan, and `all_pictures`. The latter is used with `every`, and includes the plots that reports
+    leave out because they show little.
     """
-    module = get(result.problem).pictures or f"{__name__}.{result.problem}"
-    has_value = result.plan is not None and result.value is not None
-    if not (has_value or result.is_infeasible) or importlib.util.find_spec(module) is None:
+    module_name = get(result.problem).pictures or f"{__name__}.{result.problem}"
+    has_plan = result.plan is not None and result.value is not None
+    if not (has_plan or result.is_infeasible) or importlib.util.find_spec(module_name) is None:
         return ()
-    from planner.pictures.style import styled
 
-    plots = importlib.import_module(module)
-    draw = plots.pictures if has_value else getattr(plots, "infeasible_pictures", None)
-    if every and has_value:
-        draw = getattr(plots, "all_pictures", draw)
+    from planner.pictures.style import styled  # Importing matplotlib is slow.
+
+    module = importlib.import_module(module_name)
+    if not has_plan:
+        draw = getattr(module, "infeasible_pictures", None)
+    elif every:
+        draw = getattr(module, "all_pictures", module.pictures)
+    else:
+        draw = module.pictures
+
     with styled():
         return tuple(draw(result)) if draw else ()

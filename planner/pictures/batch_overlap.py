@@ -1,4 +1,8 @@
-"""Pictures of batch overlap: how the parts interleave, and at which sizes a split pays."""
+"""Plots of batch overlap: how micro-batches interleave, and at which batch sizes a split pays.
+
+A plan has one *rhythm* per batch size: a split into micro-batches with a cyclic schedule, whose
+period is the time per layer.
+"""
 
 from typing import cast
 
@@ -15,10 +19,14 @@ from planner.pictures.style import canvas, text
 from planner.results.instance import instance_of
 from planner.results.result import Result
 
+MAX_BAR_GROUPS = 6
+"""With more batch sizes, the periods are drawn as curves."""
+
 
 def pictures(result: Result) -> tuple[Picture, ...]:
-    """Return `rhythm`, of the largest batch, and `periods`."""
-    instance, plan = cast("Fields", instance_of(result)), cast("RhythmPlan", result.plan)
+    """Return `rhythm`, for the largest batch, and `periods`."""
+    instance = cast("Fields", instance_of(result))
+    plan = cast("RhythmPlan", result.plan)
     return _rhythm(instance, plan.rhythms[-1]), _periods(instance, plan)
 
 
@@ -27,6 +35,7 @@ def _rhythm(instance: Fields, rhythm: Rhythm) -> Picture:
     figure, (axes,) = canvas(rows=2 * len(instance.resources))
     gantt(axes, timeline(instance, RhythmPlan(rhythms=(rhythm,))))
     charts.limit(axes, rhythm.period, "time per layer", "x")
+
     busy = zip(instance.resources, instance.layer(rhythm.tokens).busy, strict=True)
     table = [{"resource": name, "busy per layer": text(time, DURATION)} for name, time in busy]
     caption = (
@@ -37,29 +46,37 @@ def _rhythm(instance: Fields, rhythm: Rhythm) -> Picture:
 
 @guarded
 def _periods(instance: Fields, plan: RhythmPlan) -> Picture:
-    sizes, halves = instance.batches, map(instance.halves, instance.batches)
-    series = {
-        "plan": [each.period for each in plan.rhythms],
-        "dual-batch overlap": [
-            instance.layer(each).in_turns()[0] if each else np.nan for each in halves
-        ],
-        "no split": [instance.layer((size,)).in_turns()[0] for size in sizes],
+    """Compare the plan's time per layer with that of two halves in turns, and of no split."""
+    sizes = instance.batches
+    periods = {
+        "plan": [rhythm.period for rhythm in plan.rhythms],
+        "dual-batch overlap": [_dual_batch_period(instance, size) for size in sizes],
+        "no split": [instance.layer((size,)).in_turns().period for size in sizes],
     }
-    figure, (axes,) = canvas(rows=3 * min(len(sizes), 6))
-    if len(sizes) <= 6:
-        charts.bars(
-            axes, [f"{size} tokens" for size in sizes], series, ("time per layer", DURATION)
-        )
+
+    scale = ("time per layer", DURATION)
+    figure, (axes,) = canvas(rows=len(periods) * min(len(sizes), MAX_BAR_GROUPS))
+    if len(sizes) <= MAX_BAR_GROUPS:
+        charts.bars(axes, [f"{size} tokens" for size in sizes], periods, scale)
     else:
-        known = {name: np.array([sizes, own])[:, np.isfinite(own)] for name, own in series.items()}
-        curves = {name: (x, y) for name, (x, y) in known.items() if len(x)}
-        charts.lines(
-            axes, curves, ("batch size (tokens)", "1"), ("time per layer", DURATION), log="xy"
-        )
+        curves = {}
+        for name, times in periods.items():
+            is_known = np.isfinite(times)
+            if is_known.any():
+                curves[name] = (np.array(sizes, float)[is_known], np.array(times)[is_known])
+        charts.lines(axes, curves, ("batch size (tokens)", "1"), scale, log="xy")
+
     table = [
-        {"tokens": str(size), **{name: text(own[at], DURATION) for name, own in series.items()}}
-        for at, size in enumerate(sizes)
+        {"tokens": str(size)}
+        | {name: text(times[index], DURATION) for name, times in periods.items()}
+        for index, size in enumerate(sizes)
     ]
-    split = sum(len(each.tokens) > 1 for each in plan.rhythms)
-    caption = f"The plan splits the batch at {split} of {counted(len(sizes), 'batch size')}."
+    split_count = sum(len(rhythm.tokens) > 1 for rhythm in plan.rhythms)
+    caption = f"The plan splits the batch at {split_count} of {counted(len(sizes), 'batch size')}."
     return Picture("periods", "Time per layer by batch size", caption, figure, table)
+
+
+def _dual_batch_period(instance: Fields, size: int) -> float:
+    """Return the period of two halves that take turns; NaN if their times are not known."""
+    halves = instance.halves(size)
+    return instance.layer(halves).in_turns().period if halves else np.nan

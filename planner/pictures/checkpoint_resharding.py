@@ -1,9 +1,15 @@
-"""Pictures of a re-sharding: who sends how much to whom."""
+"""Plots of a checkpoint re-sharding: the bytes between devices, and the bytes of each device.
 
-from typing import cast
+Under a `DirectPlan`, devices send each other ranges of parameters. Under any other plan, each
+device loads its shard from storage. Plans count parameters, and `view.weight` is the bytes of one.
+"""
+
+from collections.abc import Sequence
+from typing import NamedTuple, cast
 
 import numpy as np
 
+from planner.models.base.arrays import IntArray
 from planner.models.base.readable import counted
 from planner.models.checkpoint_resharding.instance import CheckpointResharding
 from planner.models.checkpoint_resharding.plan import DirectPlan, ReshardingPlan
@@ -14,12 +20,16 @@ from planner.pictures.style import SHARE, canvas, text
 from planner.results.instance import instance_of
 from planner.results.result import Result
 
-MOST_GROUPS = 64
-MOST_BARS = 8
+MAX_UNMERGED = 64
+"""The most devices or nodes that each get a row and a column of the heat map."""
+MAX_MERGED = 128
+"""The most rows and columns if each stands for a range of devices or nodes."""
+MAX_BAR_GROUPS = 8
+TABLE_ROWS = 10
 
 
 def pictures(result: Result) -> tuple[Picture, ...]:
-    """Return `transfers` where devices send each other something, and `devices`."""
+    """Return `transfers` if devices send each other something, and `devices`."""
     view = cast("CheckpointResharding", instance_of(result)).view
     plan = cast("ReshardingPlan", result.plan)
     if isinstance(plan, DirectPlan) and len(plan.sender):
@@ -29,33 +39,27 @@ def pictures(result: Result) -> tuple[Picture, ...]:
 
 @guarded
 def _transfers(view: View, plan: DirectPlan) -> Picture:
-    group, kind, step = np.arange(len(view.names)), "device", 1
-    if len(group) > MOST_GROUPS and 1 < view.node.max() + 1 < len(group):
-        group, kind = view.node, "node"
-    while group.max() // step >= MOST_GROUPS * (1 if step == 1 else 2):
-        step *= 8
-    senders, row = np.unique(group[plan.sender] // step, return_inverse=True)
-    receivers, column = np.unique(group[plan.receiver] // step, return_inverse=True)
+    """Draw the bytes between groups of devices, leaving out the groups without a transfer."""
+    groups = _device_groups(view)
+    senders, row = np.unique(groups.of_device[plan.sender], return_inverse=True)
+    receivers, column = np.unique(groups.of_device[plan.receiver], return_inverse=True)
     matrix = np.zeros((len(senders), len(receivers)))
     np.add.at(matrix, (row, column), plan.amount * view.weight)
 
-    def name(each: int) -> str:
-        if step > 1:
-            return f"{each * step}-{min((each + 1) * step - 1, group.max())}"
-        return view.names[each] if kind == "device" else str(each)
-
-    kinds = kind + "s" * (step > 1)
-    rows, columns = (
-        (f"from {kinds}", [*map(name, senders)]),
-        (f"to {kinds}", [*map(name, receivers)]),
-    )
+    from_label, to_label = f"from {groups.kind}", f"to {groups.kind}"
+    sender_names = [groups.names[group] for group in senders]
+    receiver_names = [groups.names[group] for group in receivers]
     figure, (axes,) = canvas(float(np.clip(0.3 * len(senders), 1.4, 3.4)))
-    charts.heat_map(axes, np.where(matrix > 0, matrix, np.nan), rows, columns, ("sent", "B"))
-    largest = np.unravel_index(np.argsort(-matrix, axis=None, kind="stable")[:10], matrix.shape)
+    cells = np.where(matrix > 0, matrix, np.nan)
+    charts.heat_map(
+        axes, cells, (from_label, sender_names), (to_label, receiver_names), ("sent", "B")
+    )
+
+    largest = np.argsort(-matrix, axis=None, kind="stable")[:TABLE_ROWS]
     table = [
-        {rows[0]: rows[1][a], columns[0]: columns[1][b], "sent": text(matrix[a, b], "B")}
-        for a, b in zip(*largest, strict=True)
-        if matrix[a, b]
+        {from_label: sender_names[i], to_label: receiver_names[j], "sent": text(matrix[i, j], "B")}
+        for i, j in zip(*np.unravel_index(largest, matrix.shape), strict=True)
+        if matrix[i, j]
     ]
     caption = (
         f"{text(matrix.sum(), 'B')} move in {counted(len(plan.sender), 'transfer')}, "
@@ -64,27 +68,72 @@ def _transfers(view: View, plan: DirectPlan) -> Picture:
     return Picture("transfers", "Transfers between devices", caption, figure, table)
 
 
+class _Groups(NamedTuple):
+    """The devices that share a row or a column of the heat map."""
+
+    kind: str
+    of_device: IntArray
+    names: Sequence[str]
+
+
+def _device_groups(view: View) -> _Groups:
+    """Return single devices if they are few, else their nodes, else ranges of either."""
+    device_count = len(view.names)
+    if device_count <= MAX_UNMERGED:
+        return _Groups("device", np.arange(device_count), view.names)
+
+    # Nodes are of no use as groups if there is only one, or if each has only one device.
+    node_count = int(view.node.max()) + 1
+    if not 1 < node_count < device_count:
+        return _ranges("devices", np.arange(device_count))
+    if node_count > MAX_UNMERGED:
+        return _ranges("nodes", view.node)
+    return _Groups("node", view.node, [str(node) for node in range(node_count)])
+
+
+def _ranges(kind: str, number_of_device: IntArray) -> _Groups:
+    """Merge device or node numbers into ranges of 8, 64, ..., the shortest that are few enough."""
+    last = int(number_of_device.max())
+    length = 8
+    while last // length >= MAX_MERGED:
+        length *= 8
+    names = [f"{first}-{min(first + length - 1, last)}" for first in range(0, last + 1, length)]
+    return _Groups(kind, number_of_device // length, names)
+
+
 @guarded
 def _devices(view: View, plan: ReshardingPlan) -> Picture:
-    count = len(view.names)
-    holds = np.bincount(plan.device, view.size, count)
-    sent, received = 0 * holds, holds
+    """Draw the bytes that each device sends, receives, and keeps from its old shard."""
+    device_count = len(view.names)
+    needed = np.bincount(plan.device, weights=view.size, minlength=device_count)
     if isinstance(plan, DirectPlan):
-        size = plan.amount
-        sent, received = (np.bincount(end, size, count) for end in (plan.sender, plan.receiver))
-    parameters = {"sent": sent, "received": received, "kept": (holds - received).clip(0)}
-    series = {name: each * view.weight for name, each in parameters.items()}
-    figure, (axes,) = canvas(rows=3 * count if count <= MOST_BARS else None)
-    if count <= MOST_BARS:
-        charts.bars(axes, view.names, series, ("checkpoint data", "B"))
+        sent = np.bincount(plan.sender, weights=plan.amount, minlength=device_count)
+        received = np.bincount(plan.receiver, weights=plan.amount, minlength=device_count)
     else:
-        charts.sorted_curves(axes, series, "devices, each curve sorted", ("checkpoint data", "B"))
-    most = {name: text(each.max(), "B") for name, each in series.items()}
-    caption = f"No device sends more than {most['sent']} or receives more than {most['received']}."
-    if not isinstance(plan, DirectPlan):
-        caption = f"Every device loads its shard from storage, at most {most['received']}."
+        sent = np.zeros_like(needed)
+        received = needed
+    parameters = {"sent": sent, "received": received, "kept": (needed - received).clip(0)}
+    sizes = {name: counts * view.weight for name, counts in parameters.items()}
+
+    scale = ("checkpoint data", "B")
+    if device_count <= MAX_BAR_GROUPS:
+        figure, (axes,) = canvas(rows=len(sizes) * device_count)
+        charts.bars(axes, view.names, sizes, scale)
+    else:
+        figure, (axes,) = canvas()
+        charts.sorted_curves(axes, sizes, "devices, each curve sorted", scale)
+
+    max_sent = text(sizes["sent"].max(), "B")
+    max_received = text(sizes["received"].max(), "B")
+    if isinstance(plan, DirectPlan):
+        caption = f"No device sends more than {max_sent} or receives more than {max_received}."
+    else:
+        caption = f"Every device loads its shard from storage, at most {max_received}."
+
+    busiest = np.argsort(-np.maximum(sent, received), kind="stable")[:TABLE_ROWS]
     table = [
-        {"device": view.names[at]} | {name: text(each[at], "B") for name, each in series.items()}
-        for at in np.argsort(-np.maximum(sent, received), kind="stable")[:10]
+        {"device": view.names[device]}
+        | {name: text(by_device[device], "B") for name, by_device in sizes.items()}
+        for device in busiest
     ]
     return Picture("devices", "Data sent, received and kept per device", caption, figure, table)

@@ -32,9 +32,10 @@ class Diagram:
         self.axes.add_patch(box)
 
     def write(self, x: float, top: float, words: str, space: float = WIDTH, **look: Any) -> None:
-        """Write one line below `top`, shortened to about `space` inches."""
-        letter = 1.15 * LETTER if "weight" in look else LETTER
-        line = short(words, int(space / letter))
+        """Write one line below `top`, shortened to about `space` inches; `look` sets its style."""
+        is_bold = "weight" in look
+        letter_width = 1.15 * LETTER if is_bold else LETTER
+        line = short(words, int(space / letter_width))
         self.axes.text(x, top + 0.75 * LINE, line, size=9.5, **look)
 
     def finished(self, height: float) -> StyledFigure:

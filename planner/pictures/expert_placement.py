@@ -1,8 +1,14 @@
-"""Pictures of a placement: loads before and after, copies of the experts, traffic between GPUs."""
+"""Plots of an expert placement: the slots of each GPU, loads, replicas, and traffic between GPUs.
+
+`placed` [layers, GPUs, slots] is the expert in each slot, or -1 if the slot is empty. `copies`
+[layers, experts] counts the slots of each expert. `view.profile` is the routing that was planned
+on, and its `loads` [layers, experts] are tokens. Loads and traffic are drawn beside the baseline's.
+"""
 
 from typing import cast
 
 import numpy as np
+from matplotlib.axes import Axes
 from matplotlib.figure import Figure
 
 from planner.models.base.arrays import FloatArray, IntArray
@@ -18,168 +24,202 @@ from planner.pictures import charts
 from planner.pictures.comparison import baseline_of
 from planner.pictures.gantt import gantt
 from planner.pictures.picture import MOST_ROWS, Picture, guarded
-from planner.pictures.style import ORANGE, SKY, canvas, name_axis, text
+from planner.pictures.style import ORANGE, SKY, canvas, text
+from planner.pictures.ticks import name_axis
 from planner.results.instance import instance_of
 from planner.results.result import Result
 from planner.solvers.expert_placement.reporting.rivals import baseline_placement, scored_placement
 
-MOST_GPUS = 32
-"""Rows of the placement."""
+MAX_GPUS = 32
+"""The most GPUs whose slots are drawn."""
+UNREPLICATED_COLUMNS = 4
+"""The experts that the plot of replicas shows after the last replicated one."""
+_TINY = 1e-300
+"""Replaces a divisor of zero in a layer without tokens."""
 
 
 def pictures(result: Result) -> tuple[Picture, ...]:
     """Return `placement`, `traffic` if that is minimised, `load`, and `copies` if any."""
-    view, plan = cast("ExpertPlacement", instance_of(result)).view, cast("Placement", result.plan)
+    view = cast("ExpertPlacement", instance_of(result)).view
+    plan = cast("Placement", result.plan)
     if any(malformations(view, plan)):
         return ()
     placed = plan.by_gpu(view)
     copies = by_expert(placed, view.experts)
-    found = [_placement(view, placed, copies)]
-    if not view.fields.balances:
-        found.append(_traffic(result, view, placed))
-    found.append(_load(result, view, plan))
+
+    plots = [_placement(view, placed, copies)]
+    minimises_traffic = not view.fields.balances
+    if minimises_traffic:
+        plots.append(_traffic(result, view, placed))
+    plots.append(_load(result, view, plan))
     if copies.max() > 1:
-        found.append(_copies(view, copies))
-    return tuple(found)
+        plots.append(_copies(view, copies))
+    return tuple(plots)
 
 
 @guarded
 def _placement(view: View, placed: IntArray, copies: IntArray) -> Picture:
-    """Draw the layer with the most skewed load; `placed` is [L, G, c] and `copies` [L, E]."""
+    """Draw the slots of the layer whose busiest expert has the largest share of the tokens."""
     loads = view.profile.loads
-    layer = int((loads.max(axis=1) / np.maximum(loads.sum(axis=1), 1e-300)).argmax())
-    slots = placed[layer, :MOST_GPUS]
-    gpu, slot = np.nonzero(slots >= 0)
-    expert = slots[gpu, slot]
-    names = [str(each) for each in view.working[:MOST_GPUS]]
+    busiest_share = loads.max(axis=1) / np.maximum(loads.sum(axis=1), _TINY)
+    layer = int(busiest_share.argmax())
+    experts_by_gpu = placed[layer, :MAX_GPUS]
+    gpu_names = [str(gpu) for gpu in view.working[:MAX_GPUS]]
+
+    # The boxes are drawn as a Gantt chart, with slots in the place of time.
+    gpu, slot = np.nonzero(experts_by_gpu >= 0)
+    expert = experts_by_gpu[gpu, slot]
     boxes = Timeline(
-        lanes=names,
+        lanes=gpu_names,
         groups=("single expert", "replicated expert"),
         lane=gpu,
-        group=(copies[layer, expert] > 1).astype(np.int64),
+        group=np.where(copies[layer, expert] > 1, 1, 0),
         start=slot - 0.5,
         end=slot + 0.5,
         lane_kind="GPU",
         unit="1",
-        labels=[str(each) for each in expert],
+        labels=list(map(str, expert)),
     )
-    figure, (axes,) = canvas(rows=len(names) + 1)
+
+    figure, (axes,) = canvas(rows=len(gpu_names) + 1)
     gantt(axes, boxes, window=(-0.5, view.slots - 0.5), colours=(SKY, ORANGE))
-    name_axis(axes.xaxis, [str(each) for each in range(view.slots)], "expert slot")
-    axes.set_ylabel("GPU" if view.gpus <= MOST_GPUS else f"first {MOST_GPUS} of {view.gpus} GPUs")
+    name_axis(axes.xaxis, list(map(str, range(view.slots))), "expert slot")
+    axes.set_ylabel("GPU" if view.gpus <= MAX_GPUS else f"first {MAX_GPUS} of {view.gpus} GPUs")
     axes.grid(visible=False)
+
     caption = f"The numbers are the experts of MoE layer {layer}"
     if view.layers > 1:
         caption += f", which has the most skewed load of the {view.layers} layers"
     table = [
-        {"GPU": name, "experts": ", ".join(map(str, row[row >= 0]))}
-        for name, row in zip(names, slots, strict=True)
+        {"GPU": name, "experts": ", ".join(map(str, experts[experts >= 0]))}
+        for name, experts in zip(gpu_names, experts_by_gpu, strict=True)
     ]
     return Picture("placement", "The expert in each slot of each GPU", f"{caption}.", figure, table)
 
 
-def _gpus(view: View) -> list[str] | None:
-    return list(map(str, view.working)) if view.fields.topology.failed_gpus else None
-
-
 @guarded
 def _load(result: Result, view: View, plan: Placement) -> Picture:
-    """Draw the loads of the tokens on which the headline compares."""
-    earlier, placed, shares = scored_placement(view, plan)
-    routing = earlier.evaluation or view.profile
-    tokens = {}
+    """Draw each GPU's load in each layer, relative to the layer's mean."""
+    # Like the headline, the plot compares on held-out tokens if there are any. They are the
+    # `evaluation` of `test_view`, and `placed` was planned without them.
+    test_view, placed, shares = scored_placement(view, plan)
+    routing = test_view.evaluation or view.profile
+
+    tokens = {}  # [layers, GPUs], for the baseline and the plan.
     if baseline := baseline_of(result):
-        usual, split = baseline_placement(view, earlier, result.method, baseline)
-        if view.fields.balances:  # EPLB's own split may differ from that of the instance.
-            tokens[baseline.name] = slot_loads(routing.loads, usual, split).sum(axis=2)
+        baseline_placed, baseline_shares = baseline_placement(
+            view, test_view, result.method, baseline
+        )
+        if view.fields.balances:
+            # The baseline, such as EPLB, keeps its own split among replicas, not the instance's.
+            by_slot = slot_loads(routing.loads, baseline_placed, baseline_shares)
+            tokens[baseline.name] = by_slot.sum(axis=2)
         else:
-            tokens[baseline.name] = gpu_loads(view, routing, usual, split)
+            tokens[baseline.name] = gpu_loads(view, routing, baseline_placed, baseline_shares)
     tokens["plan"] = gpu_loads(view, routing, placed, shares)
-    mean = np.maximum(routing.loads.sum(axis=1, keepdims=True) / view.speed.sum(), 1e-300)
-    loads = {name: each / view.speed / mean for name, each in tokens.items()}
-    matrices = {name: each.T for name, each in loads.items()}
+
+    # A GPU's load is its tokens divided by its relative speed.
+    mean_load = np.maximum(routing.loads.sum(axis=1, keepdims=True) / view.speed.sum(), _TINY)
+    ratios = {name: counts / view.speed / mean_load for name, counts in tokens.items()}
+    matrices = {name: ratio.T for name, ratio in ratios.items()}
     figure = _side_by_side(
-        matrices, ("GPU", _gpus(view)), ("MoE layer", None), "summed load / mean"
+        matrices, ("GPU", _gpu_names(view)), ("MoE layer", None), "summed load / mean"
     )
-    peaks = {name: each.max(axis=1) for name, each in loads.items()}
+
+    which_tokens = "held-out" if test_view.evaluation else "planned"
     caption = (
-        f"Each cell is a GPU's load in one layer, summed over the "
-        f"{'held-out' if earlier.evaluation else 'planned'} tokens and divided by the mean."
+        f"Each cell is a GPU's load in one layer, summed over the {which_tokens} tokens and "
+        "divided by the mean."
     )
     if view.sums_steps:
         caption += " Single steps are less even than their sum."
+
+    peaks = {name: ratio.max(axis=1) for name, ratio in ratios.items()}
     table = [
-        {"MoE layer": str(layer)} | {name: f"{each[layer]:.3f}" for name, each in peaks.items()}
+        {"MoE layer": str(layer)} | {name: f"{peak[layer]:.3f}" for name, peak in peaks.items()}
         for layer in np.argsort(-peaks["plan"], kind="stable")[:MOST_ROWS]
     ]
     return Picture("load", "GPU load by layer", caption, figure, table)
+
+
+@guarded
+def _copies(view: View, copies: IntArray) -> Picture:
+    """Draw the replicas of each layer's experts, from the busiest expert down."""
+    loads = view.profile.loads
+    replicas = copies - 1  # As in the answer, an expert's first copy is not a replica.
+    by_load = np.take_along_axis(replicas, np.argsort(-loads, axis=1, kind="stable"), axis=1)
+    last_replicated = np.flatnonzero(by_load.max(axis=0) > 0)[-1]
+    cells = by_load[:, : last_replicated + 1 + UNREPLICATED_COLUMNS]
+
+    figure, (axes,) = canvas()
+    columns = ("experts, busiest first", None)
+    span = (0, int(replicas.max()))
+    charts.heat_map(axes, cells, ("MoE layer", None), columns, ("replicas", "1"), span=span)
+
+    # The table lists replicated experts by their number of replicas, and then by their load.
+    row_count = min(MOST_ROWS, (replicas > 0).sum())
+    order = np.lexsort((-loads.ravel(), -replicas.ravel()))[:row_count]
+    table = [
+        {
+            "MoE layer": str(layer),
+            "expert": str(expert),
+            "replicas": str(replicas[layer, expert]),
+            "tokens": text(loads[layer, expert]),
+        }
+        for layer, expert in zip(*np.unravel_index(order, replicas.shape), strict=True)
+    ]
+    caption = "Each cell counts the replicas of an expert: its copies beyond the first."
+    return Picture("copies", "Expert replicas", caption, figure, table)
+
+
+@guarded
+def _traffic(result: Result, view: View, placed: IntArray) -> Picture:
+    planned = _tokens_between_gpus(view, placed)
+    matrices = {}
+    if baseline := baseline_of(result):
+        baseline_placed, _ = baseline_placement(view, view, result.method, baseline)
+        matrices[baseline.name] = _tokens_between_gpus(view, baseline_placed)
+    matrices["plan"] = planned
+
+    gpu_names = _gpu_names(view)
+    figure = _side_by_side(matrices, ("from GPU", gpu_names), ("to GPU", gpu_names), "tokens")
+
+    busiest = np.argsort(-planned, axis=None, kind="stable")[:MOST_ROWS]
+    table = [
+        {"from GPU": str(view.working[source]), "to GPU": str(view.working[target])}
+        | {name: text(tokens[source, target]) for name, tokens in matrices.items()}
+        for source, target in zip(*np.unravel_index(busiest, planned.shape), strict=True)
+        if planned[source, target] > 0
+    ]
+    caption = "Each cell counts the planned tokens that go from one GPU to another, in all layers."
+    return Picture("traffic", "Token traffic between GPUs", caption, figure, table)
+
+
+def _tokens_between_gpus(view: View, placed: IntArray) -> FloatArray:
+    """Return the tokens [GPUs, GPUs] of all exchanges, with NaN on the diagonal."""
+    tokens = sum(link_traffic(view, placed, None), np.zeros_like(view.distance))
+    return np.where(np.eye(view.gpus), np.nan, tokens)
+
+
+def _gpu_names(view: View) -> list[str] | None:
+    """Return the numbers of the working GPUs; `None` if these are simply 0, 1, 2, ..."""
+    return list(map(str, view.working)) if view.fields.topology.failed_gpus else None
 
 
 def _side_by_side(
     matrices: dict[str, FloatArray],
     rows: tuple[str, list[str] | None],
     columns: tuple[str, list[str] | None],
-    amount: str,
+    key_label: str,
 ) -> Figure:
-    """Return a heat map under each name, on one scale."""
+    """Return a heat map under each name, with one colour scale beside the last."""
     values = np.nan_to_num(list(matrices.values()))
     span = (values.min(), values.max())
+
     figure, panels = canvas(2.9, columns=len(matrices), sharey=True)
     for axes, (name, matrix) in zip(panels, matrices.items(), strict=True):
-        key = axes is panels[-1] and panels
-        charts.heat_map(axes, matrix, rows, columns, (amount, "1"), span=span, key=key)
+        key: bool | list[Axes] = panels if axes is panels[-1] else False
+        charts.heat_map(axes, matrix, rows, columns, (key_label, "1"), span=span, key=key)
         axes.set_title(name)
         axes.label_outer()
     return figure
-
-
-@guarded
-def _copies(view: View, copies: IntArray) -> Picture:
-    loads = view.profile.loads
-    ranked = np.take_along_axis(copies, np.argsort(-loads, axis=1, kind="stable"), axis=1)
-    ranked = ranked[:, : np.flatnonzero(ranked.max(axis=0) > 1)[-1] + 5]
-    figure, (axes,) = canvas()
-    # As in the answer, an expert's first copy is not a replica.
-    most = int(copies.max()) - 1
-    columns = ("experts, busiest first", None)
-    charts.heat_map(
-        axes, ranked - 1, ("MoE layer", None), columns, ("replicas", "1"), span=(0, most)
-    )
-    caption = "Each cell counts the replicas of an expert: its copies beyond the first."
-    order = np.lexsort((-loads.ravel(), -copies.ravel()))[: min(MOST_ROWS, (copies > 1).sum())]
-    table = [
-        {
-            "MoE layer": str(at // view.experts),
-            "expert": str(at % view.experts),
-            "replicas": str(copies.flat[at] - 1),
-            "tokens": text(loads.flat[at]),
-        }
-        for at in order
-    ]
-    return Picture("copies", "Expert replicas", caption, figure, table)
-
-
-@guarded
-def _traffic(result: Result, view: View, placed: IntArray) -> Picture:
-    def between_gpus(slots: IntArray) -> FloatArray:
-        tokens = sum(link_traffic(view, slots, None), np.zeros_like(view.distance))
-        return np.where(np.eye(view.gpus), np.nan, tokens)
-
-    planned = between_gpus(placed)
-    caption = "Each cell counts the planned tokens that go from one GPU to another, in all layers."
-    links = {}
-    if baseline := baseline_of(result):
-        usual, _ = baseline_placement(view, view, result.method, baseline)
-        links[baseline.name] = between_gpus(usual)
-    links["plan"] = planned
-    figure = _side_by_side(links, ("from GPU", _gpus(view)), ("to GPU", _gpus(view)), "tokens")
-    table = [
-        {
-            "from GPU": str(view.working[at // view.gpus]),
-            "to GPU": str(view.working[at % view.gpus]),
-        }
-        | {name: text(each.flat[at]) for name, each in links.items()}
-        for at in np.argsort(-planned, axis=None, kind="stable")[:MOST_ROWS]
-        if planned.flat[at] > 0
-    ]
-    return Picture("traffic", "Token traffic between GPUs", caption, figure, table)

@@ -1,4 +1,9 @@
-"""Gantt charts of any size."""
+"""Gantt charts of any size.
+
+A `Timeline` lists bars, each with a start, an end, a *lane* (its row) and a *group* (its colour).
+Up to `MAX_BARS` bars are drawn as boxes, and more as an image of their density. Sizes are tuning
+values.
+"""
 
 import math
 from collections.abc import Sequence
@@ -15,16 +20,18 @@ from planner.pictures.style import (
     COLOURS,
     MOST_MARKS,
     colour,
-    measure_axis,
-    name_axis,
     short,
     text,
 )
+from planner.pictures.ticks import measure_axis, name_axis
 
-MOST_BARS = 5_000
-"""More are drawn as density."""
-PIXELS = 500
-"""Columns of a density."""
+MAX_BARS = 5_000
+IMAGE_COLUMNS = 500
+MAX_IMAGE_ROWS = 200
+MIN_NAMED_LANE = 0.13
+"""The height in inches that a lane needs for names in its bars."""
+LETTER_WIDTH = 0.075
+"""The width in inches of a letter of such a name."""
 
 
 def gantt(
@@ -36,22 +43,27 @@ def gantt(
 ) -> None:
     """Draw the bars within a `window` of time, by default all; `colours` are those of the groups.
 
-    Up to seven groups are in the legend; of more the names stand in the bars that are wide enough.
+    If each group has a colour of its own, the legend names the groups. Otherwise the names are
+    written into the bars that are wide enough.
     """
     begin, end = window or (0, bars.end.max(initial=0) or 1)
-    seen = np.flatnonzero((bars.end >= begin) & (bars.start <= end))
-    paints = to_rgba_array(list(colours or map(colour, range(len(bars.groups)))))
-    has_key = len(bars.groups) <= len(colours or COLOURS)
-    if has_key:
-        for group in np.unique(bars.group[seen]):
-            axes.fill([], [], color=paints[group], label=short(bars.groups[group]))
-    if len(seen) > MOST_BARS:
-        _density(axes, bars, seen, paints, (begin, end))
-    elif len(seen):
-        _boxes(axes, bars, seen, paints, (end - begin) / PIXELS)
-        if bars.labels is not None or not has_key:
-            _names(axes, bars, seen, paints, (begin, end))
-    axes.set(xlim=(begin, end), ylim=(len(bars.lanes) - 0.4, -0.6))
+    visible = np.flatnonzero((bars.end >= begin) & (bars.start <= end))
+    group_rgba = to_rgba_array(list(colours or map(colour, range(len(bars.groups)))))
+
+    has_legend = len(bars.groups) <= len(colours or COLOURS)
+    if has_legend:
+        for group in np.unique(bars.group[visible]):
+            # An empty polygon only adds an entry to the legend.
+            axes.fill([], [], color=group_rgba[group], label=short(bars.groups[group]))
+
+    if len(visible) > MAX_BARS:
+        _draw_density(axes, bars, visible, group_rgba, (begin, end))
+    elif len(visible):
+        _draw_boxes(axes, bars, visible, group_rgba, (end - begin) / IMAGE_COLUMNS)
+        if bars.labels is not None or not has_legend:
+            _write_names(axes, bars, visible, group_rgba, (begin, end))
+
+    axes.set(xlim=(begin, end), ylim=(len(bars.lanes) - 0.4, -0.6))  # Lane 0 is at the top.
     axes.tick_params(axis="y", length=0)
     axes.grid(axis="x")
     name_axis(axes.yaxis, bars.lanes)
@@ -60,66 +72,102 @@ def gantt(
 
 
 def date_axis(axes: Axes, bars: Timeline) -> None:
-    """Write dates on the axis of time, where the bars have a calendar."""
+    """Write about four dates on the axis of time, if the bars have a calendar."""
     if bars.dates is None:
         return
-    (day, dates), (begin, end) = bars.dates, axes.get_xlim()
-    unit = day if end - begin > 2 * day else 1
+    day_length, dates_of = bars.dates
+    begin, end = axes.get_xlim()
+
+    # On an axis of more than two days, the ticks fall on whole days.
+    unit = day_length if end - begin > 2 * day_length else 1
     step = unit * math.ceil((end - begin) / unit / 4)
     ticks = np.arange(math.ceil(begin / step), int(end // step) + 1) * step
-    axes.set_xticks(ticks, [each.replace(" ", "\n") for each in dates(ticks)])
+    axes.set_xticks(ticks, [date.replace(" ", "\n") for date in dates_of(ticks)])
     axes.set_xlabel("working time")
 
 
-def _boxes(axes: Axes, bars: Timeline, seen: IntArray, paints: FloatArray, pixel: float) -> None:
-    start, end, lane = bars.start[seen], bars.end[seen], bars.lane[seen]
-    # A gap tells neighbours of one colour apart on any ground; a milestone gets a pixel.
-    gap = np.where(end > start, np.minimum(pixel / 2, (end - start) / 12), -pixel)
-    xs = np.c_[start + gap, start + gap, end - gap, end - gap]
-    ys = lane[:, None] + np.array([-0.4, 0.4, 0.4, -0.4])
-    boxes = PolyCollection(list(np.dstack([xs, ys])), fc=paints[bars.group[seen]], lw=0, snap=False)
-    if len(seen) <= MOST_MARKS:
+def _draw_boxes(
+    axes: Axes, bars: Timeline, visible: IntArray, group_rgba: FloatArray, pixel: float
+) -> None:
+    """Draw a rectangle for each visible bar; `pixel` is the time that about one pixel covers."""
+    start, end, lane = bars.start[visible], bars.end[visible], bars.lane[visible]
+
+    # Bars shrink a little, so that neighbours of one colour stay apart on any background. A bar
+    # without duration grows instead, so that it can be seen.
+    inset = np.where(end > start, np.minimum(pixel / 2, (end - start) / 12), -pixel)
+    corner_x = np.c_[start + inset, start + inset, end - inset, end - inset]
+    corner_y = lane[:, None] + np.array([-0.4, 0.4, 0.4, -0.4])
+    corners = np.dstack([corner_x, corner_y])  # [bars, 4, 2]
+    boxes = PolyCollection(list(corners), fc=group_rgba[bars.group[visible]], lw=0, snap=False)
+
+    # In our SVG output, the URL of a shape becomes its tooltip.
+    if len(visible) <= MOST_MARKS:
         boxes.set_urls(
             [
-                f"{bars.name(bar)}: {text(a, bars.unit)} to {text(b, bars.unit)}"
-                for bar, a, b in zip(seen, start, end, strict=True)
+                f"{bars.name(bar)}: {text(bar_start, bars.unit)} to {text(bar_end, bars.unit)}"
+                for bar, bar_start, bar_end in zip(visible, start, end, strict=True)
             ]
         )
     axes.add_collection(boxes, autolim=False)
 
 
-def _names(
-    axes: Axes, bars: Timeline, seen: IntArray, paints: FloatArray, window: tuple[float, float]
+def _write_names(
+    axes: Axes,
+    bars: Timeline,
+    visible: IntArray,
+    group_rgba: FloatArray,
+    window: tuple[float, float],
 ) -> None:
-    """Write into the bars that are wide enough what they are."""
-    width, height = np.divide(axes.bbox.size, axes.figure.dpi)
-    if height / len(bars.lanes) < 0.13:
+    """Write the name of each visible bar into it, if it fits."""
+    panel_width, panel_height = np.divide(axes.bbox.size, axes.figure.dpi)
+    if panel_height / len(bars.lanes) < MIN_NAMED_LANE:
         return
+
+    window_start, window_end = window
     start, end = np.clip(bars.start, *window), np.clip(bars.end, *window)
-    letters = (end - start) / (window[1] - window[0]) * width / 0.075
-    dark = (paints == to_rgba_array(BLUE)).all(axis=1)
-    for bar in seen[letters[seen] >= 1]:
-        if len(name := short(bars.name(bar))) <= letters[bar]:
-            ink = "white" if dark[bars.group[bar]] else "black"
-            at = ((start[bar] + end[bar]) / 2, bars.lane[bar])
+    letters_that_fit = (end - start) / (window_end - window_start) * panel_width / LETTER_WIDTH
+    is_dark_group = (group_rgba == to_rgba_array(BLUE)).all(axis=1)
+
+    for bar in visible[letters_that_fit[visible] >= 1]:
+        name = short(bars.name(bar))
+        if len(name) <= letters_that_fit[bar]:
+            ink = "white" if is_dark_group[bars.group[bar]] else "black"
+            centre = ((start[bar] + end[bar]) / 2, bars.lane[bar])
             axes.text(
-                *at, name, color=ink, ha="center", va="center_baseline", size=8, in_layout=False
+                *centre, name, color=ink, ha="center", va="center_baseline", size=8, in_layout=False
             )
 
 
-def _density(
-    axes: Axes, bars: Timeline, seen: IntArray, paints: FloatArray, window: tuple[float, float]
+def _draw_density(
+    axes: Axes,
+    bars: Timeline,
+    visible: IntArray,
+    group_rgba: FloatArray,
+    window: tuple[float, float],
 ) -> None:
-    """Draw each pixel in the mean colour of its bars, as opaque as it is busy."""
-    step = math.ceil(len(bars.lanes) / 200)
-    rows, row = math.ceil(len(bars.lanes) / step), bars.lane[seen] // step
-    change = np.zeros((rows, PIXELS + 2, 4))
+    """Draw an image in which each pixel has the mean colour of its bars, as opaque as it is busy.
+
+    A bar adds its colour to a difference array at its start, and subtracts it at its end. The
+    running sum along a row then gives each pixel's colours, weighted by the time that they cover.
+    """
+    lanes_per_row = math.ceil(len(bars.lanes) / MAX_IMAGE_ROWS)
+    row_count = math.ceil(len(bars.lanes) / lanes_per_row)
+    row = bars.lane[visible] // lanes_per_row
+    rgba = group_rgba[bars.group[visible]]
+
+    # A change at the position 7.25 takes effect by 75 % in column 7, and fully from column 8 on.
+    # Two extra columns take the changes at the end of the window.
+    change = np.zeros((row_count, IMAGE_COLUMNS + 2, 4))
     for times, sign in ((bars.start, 1), (bars.end, -1)):
-        part, whole = np.modf(np.interp(times[seen], window, (0, PIXELS)))
-        for shift, share in enumerate((1 - part, part)):
-            paint = sign * share[:, None] * paints[bars.group[seen]]
-            np.add.at(change, (row, whole.astype(int) + shift), paint)
-    pixels = change.cumsum(axis=1)[:, :PIXELS]
-    pixels[..., :3] /= np.maximum(pixels[..., 3:], 1e-9)
-    extent = (*window, rows * step - 0.5, -0.5)
+        fraction, whole = np.modf(np.interp(times[visible], window, (0, IMAGE_COLUMNS)))
+        column = whole.astype(int)
+        np.add.at(change, (row, column), sign * (1 - fraction)[:, None] * rgba)
+        np.add.at(change, (row, column + 1), sign * fraction[:, None] * rgba)
+
+    # The summed alpha is the covered time, so dividing by it gives the mean colour.
+    pixels = change.cumsum(axis=1)[:, :IMAGE_COLUMNS]
+    alpha = pixels[..., 3:]
+    pixels[..., :3] /= np.maximum(alpha, 1e-9)
+
+    extent = (*window, row_count * lanes_per_row - 0.5, -0.5)
     axes.imshow(pixels.clip(0, 1), aspect="auto", interpolation="nearest", extent=extent)

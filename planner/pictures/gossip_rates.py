@@ -1,12 +1,18 @@
-"""Pictures of gossip: which links average how often, and how fast the error falls."""
+"""Plots of gossip averaging: how much each link is used, and how fast the error falls.
+
+In asynchronous gossip, the two ends of a link average their states at the link's *rate*. In
+synchronous gossip all links mix in each round, and the arrays `rate` hold their weights, which may
+be negative. A plan may also list links that it has `dropped` from the network.
+"""
 
 import math
 from collections.abc import Mapping
 from typing import Any, cast
 
 import numpy as np
+from matplotlib.axes import Axes
 
-from planner.models.base.arrays import FloatArray
+from planner.models.base.arrays import BoolArray, FloatArray
 from planner.models.base.readable import counted
 from planner.models.gossip_rates import evaluate
 from planner.models.gossip_rates.evaluation.objectives import matching_rates
@@ -17,33 +23,43 @@ from planner.models.gossip_rates.view import NetworkView
 from planner.pictures import charts, network
 from planner.pictures.comparison import baseline_of
 from planner.pictures.picture import Picture, guarded
-from planner.pictures.style import BLUE, GREY, RED, SHARE, canvas, measure_axis, text
+from planner.pictures.style import BLUE, GREY, RED, SHARE, canvas, text
+from planner.pictures.ticks import measure_axis
 from planner.results.instance import instance_of
 from planner.results.result import Result
 from planner.solvers.gossip_rates.baselines.rules import equal_plan, metropolis_plan
 
-GOAL = 1e-6
-"""Squared error, of that at the start, at which the curves end."""
-RULES = {"uniform": equal_plan, "metropolis": metropolis_plan}
-"""The rates of the asynchronous baselines, by method."""
+FINAL_ERROR = 1e-6
+"""The squared error, relative to that at the start, at which the workers count as agreeing."""
+UNUSED_SHARE = 1e-6
+"""A link is unused if its rate is at most this share of the highest."""
+MAX_LINKS_PER_NODE = 5
+"""In a denser network, the map shows only the links in use, which give it a shape."""
+HISTOGRAM_BINS = 24
+TABLE_ROWS = 12
+BASELINE_PLANS = {"uniform": equal_plan, "metropolis": metropolis_plan}
+"""The functions that build the asynchronous baselines, by method."""
 
 
 def pictures(result: Result) -> tuple[Picture, ...]:
-    """Return `map` (after `rates` if it names no nodes), `rates`, and `error` where it falls."""
-    instance, plan = cast("GossipRates", instance_of(result)), cast("GossipPlan", result.plan)
+    """Return `rates`, `map` unless the network is large, and `error` if the gossip converges."""
+    instance = cast("GossipRates", instance_of(result))
+    plan = cast("GossipPlan", result.plan)
     view = instance.view
     rate = _link_rates(view, plan)
     if not rate.any():
         return ()
-    dropped = np.isin(np.arange(view.edges), getattr(plan, "dropped", []))
+
+    is_dropped = np.isin(np.arange(view.edges), getattr(plan, "dropped", []))
     scale = ("weight", "1") if view.objective in SYNCHRONOUS else ("rate", view.unit)
-    found = [_rates(result, view, rate, dropped, scale)]
+    plots = [_rates(result, view, rate, is_dropped, scale)]
     if network.has_map(view.nodes, view.edges):
-        position = 0 if view.nodes <= network.MOST_NAMED_NODES else 1
-        found.insert(position, _map(instance, rate, dropped, scale))
+        # A map comes first only if it is small enough to name its nodes.
+        position = 0 if view.nodes <= network.MAX_NAMED_NODES else 1
+        plots.insert(position, _map(instance, rate, is_dropped, scale))
     if error := _error(instance, result):
-        found.append(error)
-    return tuple(found)
+        plots.append(error)
+    return tuple(plots)
 
 
 def _link_rates(view: NetworkView, plan: GossipPlan) -> FloatArray:
@@ -51,65 +67,121 @@ def _link_rates(view: NetworkView, plan: GossipPlan) -> FloatArray:
 
 
 @guarded
-def _map(instance: GossipRates, rate: FloatArray, dropped: Any, scale: charts.Scale) -> Picture:
-    view, names = instance.view, instance.topology.names()
-    # Among very many candidates only the links in use give the network a shape.
-    seen = (rate != 0) | (view.edges <= 5 * view.nodes)
-    place, kept = network.layout(view.nodes, view.ends[seen]), seen & ~dropped
+def _map(
+    instance: GossipRates, rate: FloatArray, is_dropped: BoolArray, scale: charts.Scale
+) -> Picture:
+    view = instance.view
+    names = instance.topology.names()
+    is_sparse = view.edges <= MAX_LINKS_PER_NODE * view.nodes
+    is_shown = (rate != 0) | is_sparse
+    positions = network.layout(view.nodes, view.ends[is_shown])
+
     figure, (axes,) = canvas(3.8 if view.nodes > 10 else 2.7)
-    network.links(axes, place[view.ends[kept]], rate[kept], abs(rate[kept]), scale)
-    network.mark(axes, place[view.ends[seen & dropped]], color=BLUE, ls="--", lw=1, label="dropped")
-    weight = np.bincount(view.ends.ravel(), np.repeat(rate, 2), view.nodes).astype(float)
-    network.nodes(axes, place, names, weight)
+    is_solid = is_shown & ~is_dropped
+    network.links(axes, positions[view.ends[is_solid]], rate[is_solid], abs(rate[is_solid]), scale)
+    dropped_segments = positions[view.ends[is_shown & is_dropped]]
+    network.mark(axes, dropped_segments, color=BLUE, ls="--", lw=1, label="dropped")
+
+    # The nodes with the highest total rate on their links are labelled first.
+    node_rate = np.bincount(view.ends.ravel(), np.repeat(rate, 2), view.nodes).astype(float)
+    network.nodes(axes, positions, names, node_rate)
+
+    quantity, unit = scale
     table = [
         {
             "link": " - ".join(names[end] for end in view.ends[edge].tolist()),
-            scale[0]: text(rate[edge], scale[1]),
+            quantity: text(rate[edge], unit),
         }
-        for edge in np.argsort(-rate, kind="stable")[:12]
+        for edge in np.argsort(-rate, kind="stable")[:TABLE_ROWS]
     ]
-    caption = f"The wider a link, the higher its {scale[0]}."
-    return Picture("map", f"Gossip {scale[0]} of each link", caption, figure, table)
+    caption = f"The wider a link, the higher its {quantity}."
+    return Picture("map", f"Gossip {quantity} of each link", caption, figure, table)
 
 
 @guarded
 def _rates(
-    result: Result, view: NetworkView, rate: FloatArray, dropped: Any, scale: charts.Scale
+    result: Result, view: NetworkView, rate: FloatArray, is_dropped: BoolArray, scale: charts.Scale
 ) -> Picture:
-    used = abs(rate) > 1e-6 * abs(rate).max()
-    counts = {"in use": used.sum(), "unused": (~used & ~dropped).sum(), "dropped": dropped.sum()}
-    figure, (curve, histogram) = canvas(2.4, columns=2, sharey=True, width_ratios=(3, 1))
+    """Draw the sorted rates of the plan and the baseline, beside a histogram of the plan's."""
+    is_used = abs(rate) > UNUSED_SHARE * abs(rate).max()
+    counts = {
+        "in use": is_used.sum(),
+        "unused": (~is_used & ~is_dropped).sum(),
+        "dropped": is_dropped.sum(),
+    }
+
     series = {"plan": rate}
-    if (baseline := baseline_of(result)) and baseline.method in RULES:
-        usual = RULES[baseline.method](view)
-        series[baseline.name] = _link_rates(view, usual)
+    baseline = baseline_of(result)
+    if baseline and baseline.method in BASELINE_PLANS:
+        series[baseline.name] = _link_rates(view, BASELINE_PLANS[baseline.method](view))
+    figure, (curve, histogram) = canvas(2.4, columns=2, sharey=True, width_ratios=(3, 1))
     charts.sorted_curves(curve, series, "links, sorted", scale)
-    begin = int((used & (rate > 0)).sum())
+
+    # On the sorted curve, the unused and the dropped links follow those with a positive rate.
+    start = int((is_used & (rate > 0)).sum())
     for name, paint in (("unused", GREY), ("dropped", RED)):
         if count := int(counts[name]):
-            curve.axvspan(
-                begin, begin + count, color=paint, alpha=0.3, lw=0, label=f"{count:,} {name}"
-            )
-            begin += count
-    heights, edges = np.histogram(rate, 24, (min(rate.min(), 0), max(rate.max(), 0)))
-    if charts.is_wide([np.median(rate), rate.max()]) and rate.min() > 0:
-        curve.set(ylim=(rate[used].min() / 2, 2 * rate.max()), yscale="log")
-        measure_axis(curve.yaxis, *scale, rate[used])
-        heights, edges = np.histogram(np.log(rate[used]), 24)
-        edges = np.exp(edges)
-    histogram.stairs(heights, edges, orientation="horizontal", fill=True, color=BLUE)
-    measure_axis(histogram.xaxis, "links", "1", heights)
+            label = f"{count:,} {name}"
+            curve.axvspan(start, start + count, color=paint, alpha=0.3, lw=0, label=label)
+            start += count
+    _draw_histogram(curve, histogram, rate, is_used, scale)
+
+    quantity, _ = scale
     tenth = math.ceil(len(rate) / 10)
     share = np.sort(abs(rate))[-tenth:].sum() / abs(rate).sum()
     caption = (
-        f"Of the total {scale[0]}, {text(share, SHARE)} is on the top {counted(tenth, 'link')}."
+        f"Of the total {quantity}, {text(share, SHARE)} is on the top {counted(tenth, 'link')}."
     )
     table = [{"links": name, "number": text(count)} for name, count in counts.items()]
-    return Picture("rates", f"Gossip {scale[0]}s of the links, sorted", caption, figure, table)
+    return Picture("rates", f"Gossip {quantity}s of the links, sorted", caption, figure, table)
+
+
+def _draw_histogram(
+    curve: Axes, histogram: Axes, rate: FloatArray, is_used: BoolArray, scale: charts.Scale
+) -> None:
+    """Draw the histogram on the curve's axis of rates, which is logarithmic for a wide range."""
+    if charts.is_wide([np.median(rate), rate.max()]) and rate.min() > 0:
+        curve.set(ylim=(rate[is_used].min() / 2, 2 * rate.max()), yscale="log")
+        measure_axis(curve.yaxis, *scale, rate[is_used])
+        heights, log_edges = np.histogram(np.log(rate[is_used]), HISTOGRAM_BINS)
+        bin_edges = np.exp(log_edges)
+    else:
+        range_with_zero = (min(rate.min(), 0), max(rate.max(), 0))
+        heights, bin_edges = np.histogram(rate, HISTOGRAM_BINS, range_with_zero)
+
+    histogram.stairs(heights, bin_edges, orientation="horizontal", fill=True, color=BLUE)
+    measure_axis(histogram.xaxis, "links", "1", heights)
 
 
 @guarded
 def _error(instance: GossipRates, result: Result) -> Picture | None:
+    """Draw the exponential decay of the error; `None` if the plan has no time to agree."""
+    view = instance.view
+    times = _times_to_agree(instance, result)
+    if not times:
+        return None
+
+    if view.objective in SYNCHRONOUS:
+        unit = "rounds"
+        assumption = "From random states"
+    else:
+        unit = "s" if view.unit == "1/s" else "time units"
+        kind = "accelerated" if view.objective in ACCELERATED else "plain"
+        assumption = f"At the guaranteed convergence rate of {kind} gossip"
+
+    # On a logarithmic axis the decay is a straight line. Its ticks read 1, 1e-1, 1e-2 and so on.
+    figure, (axes,) = canvas(2.3)
+    series = {name: ([0, time], [1, FINAL_ERROR]) for name, time in times.items()}
+    charts.lines(axes, series, ("time", unit), ("relative squared error", "1"), log="y")
+    axes.yaxis.set_major_formatter(lambda value, _: f"1e{math.log10(value):.0f}".removesuffix("e0"))
+
+    caption = f"{assumption}, the squared error falls until the workers agree, at a millionth."
+    table = [{"rates": name, "to agree": text(time, unit)} for name, time in times.items()]
+    return Picture("error", "Convergence of the consensus error", caption, figure, table)
+
+
+def _times_to_agree(instance: GossipRates, result: Result) -> dict[str, Any]:
+    """Return the time or the rounds of the plan and its baseline; nothing if the plan has none."""
     view = instance.view
     is_synchronous = view.objective in SYNCHRONOUS
     key = "rounds_to_1e-6" if is_synchronous else "consensus_time"
@@ -117,24 +189,14 @@ def _error(instance: GossipRates, result: Result) -> Picture | None:
     if key not in metrics:  # A result of an earlier version.
         metrics = evaluate(instance, cast("GossipPlan", result.plan)).metrics
     if not metrics.get(key):
-        return None
-    needed: dict[str, Any] = {"plan": metrics[key]}
+        return {}
+
+    times: dict[str, Any] = {"plan": metrics[key]}
     baseline = baseline_of(result)
     if baseline and is_synchronous:
-        needed[baseline.name] = metrics["metropolis_rounds"]
-    elif baseline and baseline.method in RULES:
-        usual = evaluate(instance, RULES[baseline.method](view))
-        if usual.metrics.get(key):
-            needed[baseline.name] = usual.metrics[key]
-    time_unit = "s" if view.unit == "1/s" else "time units"
-    x = ("time", "rounds" if is_synchronous else time_unit)
-    figure, (axes,) = canvas(2.3)
-    series = {name: ([0, each], [1, GOAL]) for name, each in needed.items()}
-    charts.lines(axes, series, x, ("relative squared error", "1"), log="y")
-    axes.yaxis.set_major_formatter(lambda value, _: f"1e{math.log10(value):.0f}".removesuffix("e0"))
-    kind = "accelerated" if view.objective in ACCELERATED else "plain"
-    basis = f"At the guaranteed convergence rate of {kind} gossip"
-    start = "From random states" if is_synchronous else basis
-    caption = f"{start}, the squared error falls until the workers agree, at a millionth."
-    table = [{"rates": name, "to agree": text(each, x[1])} for name, each in needed.items()]
-    return Picture("error", "Convergence of the consensus error", caption, figure, table)
+        times[baseline.name] = metrics["metropolis_rounds"]
+    elif baseline and baseline.method in BASELINE_PLANS:
+        baseline_metrics = evaluate(instance, BASELINE_PLANS[baseline.method](view)).metrics
+        if baseline_metrics.get(key):
+            times[baseline.name] = baseline_metrics[key]
+    return times

@@ -1,22 +1,28 @@
-"""Pictures of compression: where bytes and error go, and when gradients arrive."""
+"""Plots of gradient compression: each layer's choice, its size and error, and its arrival time.
+
+The view has tables [layers, choices], with the layers in sending order. A plan is an array `chosen`
+with one column for each layer, and `of(table, chosen)` picks its entries.
+"""
 
 from collections import Counter
 from typing import cast
 
 import numpy as np
 
-from planner.models.base.arrays import IntArray
+from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.quantities import DURATION, SIZE
 from planner.models.base.readable import counted
 from planner.models.gradient_compression.evaluate import ChoicesPlan
 from planner.models.gradient_compression.instance import GradientCompression, View, of
-from planner.pictures import charts
+from planner.pictures import charts, grids
 from planner.pictures.picture import MOST_ROWS, Picture, guarded
 from planner.pictures.style import canvas, text
 from planner.results.instance import instance_of
 from planner.results.result import Result
 
-_LAYERS = ("layers, in sending order", "1")
+_LAYERS_LABEL = "layers, in sending order"
+MAX_NAMED_CHOICES = 3
+"""The caption names only the commonest choices."""
 
 
 def pictures(result: Result) -> tuple[Picture, ...]:
@@ -26,62 +32,92 @@ def pictures(result: Result) -> tuple[Picture, ...]:
     plans = {"plan": cast("ChoicesPlan", result.plan).chosen(view)}
     if instance.uniform:
         plans[f"uniform {instance.uniform}"] = view.uniform(instance.uniform)
-    layers = _layers(view, plans, instance.error_budget)
-    arrivals = (_arrivals(view, plans),) if instance.link else ()
-    return _choices(view, plans["plan"]), layers, *arrivals
+
+    plots = [_layers(view, plans, instance.error_budget)]
+    if instance.link:
+        plots.append(_arrivals(view, plans))
+    return _choices(view, plans["plan"]), *plots
 
 
 @guarded
 def _choices(view: View, chosen: IntArray) -> Picture:
-    names = [
-        next(name for name, column in own.items() if column == at)
-        for own, at in zip(view.choices, chosen.tolist(), strict=True)
-    ]
-    counts = Counter(names)
-    candidates = dict.fromkeys(name for own in view.choices for name in own)
-    listed = [name for name in candidates if name in counts or len(candidates) <= MOST_ROWS]
-    row = {name: at for at, name in enumerate(listed)}
-    cells = np.array([row[name] for name in names]), np.arange(len(names))
-    figure, (axes,) = canvas(rows=min(len(listed), MOST_ROWS) + 2)
+    """Draw a grid of choices and layers, with a mark at each layer's choice."""
+    # For each layer, `view.choices` maps the name of a choice to its column.
+    choice_of_layer = []
+    for columns, chosen_column in zip(view.choices, chosen.tolist(), strict=True):
+        choice_of_layer.append(next(name for name in columns if columns[name] == chosen_column))
+    counts = Counter(choice_of_layer)
+    layer_count = len(choice_of_layer)
+
+    # Unused choices get a row only if there are few choices in all.
+    row_names = list(dict.fromkeys(name for columns in view.choices for name in columns))
+    if len(row_names) > MOST_ROWS:
+        row_names = [name for name in row_names if name in counts]
+    row_of = {name: row for row, name in enumerate(row_names)}
+    cells = np.array([row_of[name] for name in choice_of_layer]), np.arange(layer_count)
+
     # Among many layers, a few of their names would say less than their numbers.
-    layers = view.layers if len(names) <= MOST_ROWS else [str(at) for at in range(len(names))]
-    charts.assignment(axes, ("compression", listed), (_LAYERS[0], layers), {"": cells})
-    common = [f"{name} in {counted(count, 'layer')}" for name, count in counts.most_common(3)]
-    caption = f"The plan uses {', '.join(common)}{', and others' if len(counts) > 3 else ''}."
-    table = [{"compression": name, "layers": text(each)} for name, each in counts.most_common()]
+    layer_names = view.layers if layer_count <= MOST_ROWS else list(map(str, range(layer_count)))
+    figure, (axes,) = canvas(rows=min(len(row_names), MOST_ROWS) + 2)
+    grids.assignment(axes, ("compression", row_names), (_LAYERS_LABEL, layer_names), {"": cells})
+
+    commonest = counts.most_common(MAX_NAMED_CHOICES)
+    uses = [f"{name} in {counted(count, 'layer')}" for name, count in commonest]
+    if len(counts) > MAX_NAMED_CHOICES:
+        uses.append("and others")
+    caption = f"The plan uses {', '.join(uses)}."
+    table = [{"compression": name, "layers": text(count)} for name, count in counts.most_common()]
     return Picture("choices", "Compression of each layer", caption, figure, table)
 
 
 @guarded
 def _layers(view: View, plans: dict[str, IntArray], budget: float) -> Picture:
+    """Draw the cumulative size and error of each plan over the layers."""
+    layers_sent = np.arange(len(view.layers) + 1)
+    size_curves = {}
+    error_curves = {}
+    rows = {}
+    for name, chosen in plans.items():
+        size = np.r_[0, of(view.size, chosen).cumsum()]
+        error = np.r_[0, of(view.error, chosen).cumsum()]
+        size_curves[name] = (layers_sent, size)
+        error_curves[name] = (layers_sent, error)
+        rows[name] = {"choices": name, "size": text(size[-1], SIZE), "error": text(error[-1])}
+
     figure, (top, bottom) = canvas(1.9, 1.9, sharex=True)
-    at = np.arange(len(view.layers) + 1)
-    sizes, errors = (
-        {name: (at, np.r_[0, of(each, chosen).cumsum()]) for name, chosen in plans.items()}
-        for each in (view.size, view.error)
-    )
-    charts.lines(top, sizes, ("", "1"), ("cumulative size", SIZE))
-    charts.lines(bottom, errors, _LAYERS, ("cumulative error", "1"))
+    charts.lines(top, size_curves, ("", "1"), ("cumulative size", SIZE))
+    charts.lines(bottom, error_curves, (_LAYERS_LABEL, "1"), ("cumulative error", "1"))
     charts.limit(bottom, budget, "error budget")
-    table = [
-        {"choices": name, "size": text(sizes[name][1][-1], SIZE), "error": text(error[-1])}
-        for name, (_, error) in errors.items()
-    ]
-    caption = f"The plan sends {table[0]['size']} with an error of {table[0]['error']}."
+
+    caption = f"The plan sends {rows['plan']['size']} with an error of {rows['plan']['error']}."
+    table = list(rows.values())
     return Picture("layers", "Cumulative size and compression error", caption, figure, table)
 
 
 @guarded
 def _arrivals(view: View, plans: dict[str, IntArray]) -> Picture:
-    at, series = np.arange(len(view.layers)) + 1, {}
-    for name, chosen in plans.items():
-        time = of(view.time, chosen)
-        series[name] = at, time.cumsum() + np.maximum.accumulate(view.ready + time - time.cumsum())
-    series["ready"] = at, view.ready
+    """Draw when each gradient is ready, and when it arrives under each plan."""
+    times = {name: _arrival_times(view, chosen) for name, chosen in plans.items()}
+    times["ready"] = view.ready
+
+    layer_numbers = np.arange(len(view.layers)) + 1
+    series = {name: (layer_numbers, ys) for name, ys in times.items()}
     figure, (axes,) = canvas(3.0)
-    charts.lines(axes, series, _LAYERS, ("time", DURATION))
-    table = [{"line": name, "ends": text(ys[-1], DURATION)} for name, (_, ys) in series.items()]
-    caption = (
-        f"The last gradient is ready at {table[-1]['ends']}, and arrives at {table[0]['ends']}."
-    )
+    charts.lines(axes, series, (_LAYERS_LABEL, "1"), ("time", DURATION))
+
+    ends = {name: text(ys[-1], DURATION) for name, ys in times.items()}
+    table = [{"line": name, "ends": end} for name, end in ends.items()]
+    caption = f"The last gradient is ready at {ends['ready']}, and arrives at {ends['plan']}."
     return Picture("arrivals", "Gradient arrival times", caption, figure, table)
+
+
+def _arrival_times(view: View, chosen: IntArray) -> FloatArray:
+    """Return when each gradient arrives, if the link sends them in turn as soon as they are ready.
+
+    This solves `arrival[i] = max(arrival[i - 1], ready[i]) + duration[i]`: a gradient arrives after
+    the link's busy time so far, plus its idle time so far.
+    """
+    duration = of(view.time, chosen)
+    busy = duration.cumsum()
+    idle = np.maximum.accumulate(view.ready + duration - busy)
+    return np.asarray(busy + idle)

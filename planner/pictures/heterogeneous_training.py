@@ -1,4 +1,10 @@
-"""Pictures of a training pipeline: its schedule, and the time and memory of its stages."""
+"""Plots of a training pipeline: its schedule, and where the time of each stage goes.
+
+An `Iteration` is one simulated training step of a plan. A stage's `work` is the time of one
+micro-batch's forward and backward pass. `pools` draws the stages on the hardware, and
+`stage_memory` their memory. Two other kinds of instance have one plot each: devices that are
+scattered over regions, and a graph of layers.
+"""
 
 from collections.abc import Iterator
 from dataclasses import replace
@@ -7,10 +13,8 @@ from typing import cast
 import numpy as np
 
 from planner.models.base.arrays import FloatArray
-from planner.models.base.quantities import MEMORY
 from planner.models.heterogeneous_training.costs.graph import stage_loads
 from planner.models.heterogeneous_training.costs.grid import stage_seconds
-from planner.models.heterogeneous_training.evaluate import cluster_names
 from planner.models.heterogeneous_training.input.graph_fields import LayerGraph
 from planner.models.heterogeneous_training.input.machines import Scattered
 from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
@@ -22,15 +26,13 @@ from planner.pictures import charts
 from planner.pictures.gantt import gantt
 from planner.pictures.picture import Picture, guarded
 from planner.pictures.pools import layers
+from planner.pictures.stage_memory import memory, stage_names
 from planner.pictures.style import (
     BLUE,
-    COLOURS,
     GREEN,
     GREY,
-    GROUND,
     ORANGE,
     PURPLE,
-    RED,
     SHARE,
     SKY,
     canvas,
@@ -43,30 +45,37 @@ from planner.results.result import Result
 from planner.solvers.heterogeneous_training.search.layouts.least_memory import least_memory_plan
 
 VISIBLE_SHARE = 0.01
-"""Of a step; a shorter activity gets no bar of its own."""
+"""The share of a step below which an activity gets no bar of its own."""
+MAX_REGION_ROWS = 24
+"""The figure of regions grows no taller for more regions than these."""
 
 
 def pictures(result: Result, *, every: bool = False) -> tuple[Picture, ...]:
-    """Return `layers`, `schedule`, `stages` and `memory`, where they show something; or `grid`."""
+    """Return the plots of a plan; with `every`, also those that show little for a single stage."""
     instance = cast("HeterogeneousTraining", instance_of(result))
     if instance.scattered is not None:
         return (_grid(instance.scattered, cast("GridPlan", result.plan)),)
     if instance.graph is not None:
         return (_graph(instance.graph, cast("GraphPlan", result.plan)),)
-    played = Iteration(instance.view, cast("PipelinePlan", result.plan))
-    names = _stage_names(played)
-    if len(names) == 1 and not every:
-        found = [layers(result, played)] if len(instance.view.alive) > 1 else []
-        found += _memory(played)
-        if len(_activity_shares(played)) > 1:
-            found.append(_stages(played, names))
-        return tuple(found)
-    return (
-        layers(result, played),
-        *_schedule(instance, played, names, shown.error_words(result.metrics)),
-        _stages(played, names),
-        *_memory(played),
-    )
+
+    iteration = Iteration(instance.view, cast("PipelinePlan", result.plan))
+    names = stage_names(iteration)
+    if len(names) > 1 or every:
+        return (
+            layers(result, iteration),
+            *_schedule(instance, iteration, names, shown.error_words(result.metrics)),
+            _stages(iteration, names),
+            *memory(iteration),
+        )
+
+    plots = []
+    has_several_pools = len(instance.view.alive) > 1
+    if has_several_pools:
+        plots.append(layers(result, iteration))
+    plots.extend(memory(iteration))
+    if len(_activity_shares(iteration)) > 1:
+        plots.append(_stages(iteration, names))
+    return tuple(plots)
 
 
 def all_pictures(result: Result) -> tuple[Picture, ...]:
@@ -75,187 +84,147 @@ def all_pictures(result: Result) -> tuple[Picture, ...]:
 
 
 def infeasible_pictures(result: Result) -> Iterator[Picture]:
-    """Yield the `memory` of the layout that comes closest to fitting."""
+    """Yield the `memory` of the layout that comes closest to fitting, under cost model 2."""
     instance = cast("HeterogeneousTraining", instance_of(result))
-    has_closest = lacks_memory(result) and instance.cost_model == 2
-    if has_closest and (plan := least_memory_plan(instance.view)):
-        yield from _memory(Iteration(instance.view, plan, simulate=False))
-
-
-def _stage_names(played: Iteration) -> list[str]:
-    return [f"{at}: {cluster_names(played.view, place)}" for at, place in enumerate(played.places)]
+    if not lacks_memory(result) or instance.cost_model != 2:
+        return
+    if plan := least_memory_plan(instance.view):
+        yield from memory(Iteration(instance.view, plan, simulate=False))
 
 
 def _schedule(
-    instance: HeterogeneousTraining, played: Iteration, names: list[str], error: str
+    instance: HeterogeneousTraining, iteration: Iteration, names: list[str], error_words: str
 ) -> Iterator[Picture]:
+    """Yield the Gantt chart of a step; `error_words` state the expected error of its time."""
+    # Such an instance is timed by the formula of Sailor's simulator, not by a schedule.
     if instance.sailor_network:
         return
-    bars, time = replace(timeline(instance, played.plan), labels=None), played.time
-    drained = played.stages[0].passes[-1].end
-    width = (len(names) + 4) * max(stage.work for stage in played.stages)
-    windows = {"": (0.0, time)}
-    if 3 * width < drained:
-        windows = {
-            "warm-up": (0.0, width),
-            "steady state": ((drained - width) / 2, (drained + width) / 2),
-            "cool-down": (drained - width, time),
-        }
-    figure, panels = canvas(*[min(0.19 * len(bars.lanes), 3.0) + 0.7] * len(windows))
+
+    bars = replace(timeline(instance, iteration.plan), labels=None)
+    last_pass_end = iteration.stages[0].passes[-1].end  # The backward passes end at stage 0.
+    windows = _windows(iteration, last_pass_end)
+    panel_height = min(0.19 * len(bars.lanes), 3.0) + 0.7
+    figure, panels = canvas(*[panel_height] * len(windows))
     for axes, (title, window) in zip(panels, windows.items(), strict=True):
         gantt(axes, bars, window=window, colours=(SKY, BLUE, ORANGE, GREEN, PURPLE))
         axes.set_title(title)
+
     caption = (
-        f"The last backward pass ends after {text(drained, 's')}, the step after "
-        f"{text(time, 's')}{error}; gaps in the row of a stage are pipeline bubbles."
+        f"The last backward pass ends after {text(last_pass_end, 's')}, the step after "
+        f"{text(iteration.time, 's')}{error_words}; gaps in the row of a stage are pipeline "
+        "bubbles."
     )
     table = [
         {
             "stage": name,
-            "first pass starts": text(x.passes[0].start, "s"),
-            "last pass ends": text(x.passes[-1].end, "s"),
+            "first pass starts": text(stage.passes[0].start, "s"),
+            "last pass ends": text(stage.passes[-1].end, "s"),
         }
-        for name, x in zip(names, played.stages, strict=True)
+        for name, stage in zip(names, iteration.stages, strict=True)
     ]
     yield Picture("schedule", "Pipeline schedule of one step", caption, figure, table)
 
 
-def _activities(played: Iteration) -> dict[str, FloatArray]:
+def _windows(iteration: Iteration, last_pass_end: float) -> dict[str, tuple[float, float]]:
+    """Return the time ranges to draw by their titles: the whole step, or three parts of it."""
+    # A window is long enough to fill the pipeline, and to run four more micro-batches.
+    width = (len(iteration.stages) + 4) * max(stage.work for stage in iteration.stages)
+    if 3 * width < last_pass_end:
+        return {
+            "warm-up": (0.0, width),
+            "steady state": ((last_pass_end - width) / 2, (last_pass_end + width) / 2),
+            "cool-down": (last_pass_end - width, iteration.time),
+        }
+    return {"": (0.0, iteration.time)}
+
+
+def _work(iteration: Iteration) -> FloatArray:
+    """Return the seconds of all passes of each stage, including their collectives."""
+    return iteration.batches * np.array([stage.work for stage in iteration.stages], float)
+
+
+def _activities(iteration: Iteration) -> dict[str, FloatArray]:
     """Return the seconds of each stage by activity."""
-    work, tensor, sync, update = np.array(
-        [
-            (played.batches * x.work, played.batches * x.collectives, x.sync, x.update)
-            for x in played.stages
-        ]
-    ).T
-    waiting = np.maximum(played.time - work - sync - update, 0)
+    stages = iteration.stages
+    work = _work(iteration)
+    collectives = iteration.batches * np.array([stage.collectives for stage in stages], float)
+    sync = np.array([stage.sync for stage in stages], float)
+    update = np.array([stage.update for stage in stages], float)
     return {
-        "compute": work - tensor,
-        played.view.costs.collectives_label: tensor,
+        "compute": work - collectives,
+        iteration.view.costs.collectives_label: collectives,
         "gradient sync": sync,
         "optimizer update": update,
-        "idle": waiting,
+        "idle": np.maximum(iteration.time - work - sync - update, 0),
     }
 
 
-def _activity_shares(played: Iteration) -> dict[str, float]:
+def _activity_shares(iteration: Iteration) -> dict[str, float]:
     """Return the visible shares of the step in the first stage."""
-    shares = {name: x[0] / played.time for name, x in _activities(played).items()}
-    return {name: round(x, 3) for name, x in shares.items() if x >= VISIBLE_SHARE}
+    shares = {name: times[0] / iteration.time for name, times in _activities(iteration).items()}
+    return {name: round(share, 3) for name, share in shares.items() if share >= VISIBLE_SHARE}
 
 
 @guarded
-def _stages(played: Iteration, names: list[str]) -> Picture:
+def _stages(iteration: Iteration, names: list[str]) -> Picture:
+    """Draw the time by activity: a stacked bar per stage, or a bar per activity for one stage."""
     if len(names) == 1:
-        shares = _activity_shares(played)
+        shares = _activity_shares(iteration)
         figure, (axes,) = canvas(rows=len(shares))
         charts.bars(axes, list(shares), list(shares.values()), ("share of the step", SHARE))
         caption = "Communication counts only where computation does not hide it."
         return Picture("stages", "Step time by activity", caption, figure)
-    parts = _activities(played)
-    work = played.batches * np.array([stage.work for stage in played.stages])
+
+    activities = _activities(iteration)
     figure, (axes,) = canvas(rows=len(names) + 2)
-    charts.stacked_bars(
-        axes, names, parts, ("time", "s"), colours=(BLUE, ORANGE, GREEN, PURPLE, GREY)
-    )
-    low, high = (text(x / played.time, SHARE) for x in (work.min(), work.max()))
-    caption = f"The busiest stage computes for {high} of the step, the least busy for {low}."
+    colours = (BLUE, ORANGE, GREEN, PURPLE, GREY)
+    charts.stacked_bars(axes, names, activities, ("time", "s"), colours=colours)
+
+    work = _work(iteration)
+    highest = text(work.max() / iteration.time, SHARE)
+    lowest = text(work.min() / iteration.time, SHARE)
+    caption = f"The busiest stage computes for {highest} of the step, the least busy for {lowest}."
     table = [
-        {"stage": names[at], "layers": str(played.plan.stages[at].layers)}
-        | {name: text(x[at], "s") for name, x in parts.items()}
-        for at in np.argsort(-work, kind="stable")
+        {"stage": names[stage], "layers": str(iteration.plan.stages[stage].layers)}
+        | {name: text(times[stage], "s") for name, times in activities.items()}
+        for stage in np.argsort(-work, kind="stable")
     ]
     return Picture("stages", "Step time by stage", caption, figure, table)
 
 
-def _memory(played: Iteration) -> Iterator[Picture]:
-    state, kept, held, limit = np.array(
-        [(x.state, x.activations, x.memory, x.memory_limit) for x in played.stages]
-    ).T
-    if not held.any():
-        return
-    parts = {
-        "weights and optimizer": state,
-        "activations": kept,
-        "logits and buffers": held - state - kept,
-    }
-    if breakdowns := [x.breakdown for x in played.stages if x.breakdown]:
-        parts = dict(zip(breakdowns[0]._fields, np.array(breakdowns).T, strict=True))
-    names = _stage_names(played)
-    if len(names) == 1:
-        yield _breakdown({name: x[0] for name, x in parts.items()}, limit[0])
-        return
-    colours = (*COLOURS[: len(parts)], GREY)
-    parts["free"] = np.maximum(limit - held, 0)
-    figure, (axes,) = canvas(rows=len(names) + 2)
-    charts.stacked_bars(axes, names, parts, ("memory per GPU", MEMORY), colours=colours)
-    # The length of a bar is the GPU's capacity; what matters is how much of it is used.
-    for label, used in zip(axes.texts, held, strict=False):
-        label.set_text(f"{text(used, MEMORY)} used")
-    axes.set_xlim(0, 1.4 * np.maximum(held, limit)[np.isfinite(limit)].max(initial=held.max()))
-    if (held > limit).any():
-        charts.limit(axes, limit[np.argmax(held - limit)], "usable", "x")
-    order = np.argsort(limit - held, kind="stable")
-    table = [
-        {"stage": names[at], "used": text(held[at], MEMORY), "limit": text(limit[at], MEMORY)}
-        for at in order
-    ]
-    caption = (
-        f"Stage {order[0]} has the least headroom, using {table[0]['used']} of {table[0]['limit']}."
-    )
-    yield Picture("memory", "GPU memory by stage", caption, figure, table)
-
-
-def _gibibytes(size: float) -> str:
-    """Return bytes with the digits of the training summary, unless nothing would be left."""
-    return f"{size / 2**30:.1f} GiB" if size >= 2**30 / 20 else text(size, MEMORY)
-
-
-def _breakdown(sizes: dict[str, float], limit: float) -> Picture:
-    """Return the bytes of each kind of tensor on one GPU, and their sum against the limit."""
-    total = sum(sizes.values())
-    bars = {name: size for name, size in sizes.items() if size} | {"total": total}
-    colours = [*[SKY] * (len(bars) - 1), RED if total > limit else BLUE]
-    figure, (axes,) = canvas(rows=len(bars))
-    charts.bars(axes, list(bars), list(bars.values()), ("memory per GPU", MEMORY), colours=colours)
-    for label, size in zip(axes.texts, bars.values(), strict=True):
-        label.set_text(_gibibytes(size))
-        label.set_bbox({"facecolor": GROUND, "linewidth": 0, "pad": 1})  # Above the limit's line.
-    caption = f"Each GPU needs {_gibibytes(total)} at its peak"
-    if np.isfinite(limit):
-        charts.limit(axes, limit, f"usable: {_gibibytes(limit)}", "x")
-        caption += f", {100 * total / limit:.0f} % of what a plan may allocate"
-    return Picture("memory", "GPU memory", f"{caption}.", figure)
-
-
 @guarded
-def _grid(given: Scattered, plan: GridPlan) -> Picture:
-    sync, send = stage_seconds(given, plan)
-    names = [region.name for region in given.regions]
-    counts = [[row.count(name) or np.nan for row in plan.regions] for name in names]
-    figure, (axes,) = canvas(rows=min(len(names), 24) + 4)
+def _grid(scattered: Scattered, plan: GridPlan) -> Picture:
+    """Draw how many devices of each stage are in each region."""
+    sync_times, boundary_times = stage_seconds(scattered, plan)
+    names = [region.name for region in scattered.regions]
+    # `plan.regions` has the region of each device, by stage. NaN leaves a cell empty.
+    counts = [[devices.count(name) or np.nan for devices in plan.regions] for name in names]
+    figure, (axes,) = canvas(rows=min(len(names), MAX_REGION_ROWS) + 4)
     charts.heat_map(axes, counts, ("region", names), ("stage", None), ("devices", "1"))
+
     caption = (
-        f"The slowest stage exchanges gradients in {text(sync.max(), 's')}; activations take "
-        f"{text(send.sum(), 's')} through all stages and back."
+        f"The slowest stage exchanges gradients in {text(sync_times.max(), 's')}; activations take "
+        f"{text(boundary_times.sum(), 's')} through all stages and back."
     )
-    table = [
-        {
-            "stage": str(at),
-            "gradients": text(x, "s"),
-            "next boundary": text(send[at], "s") if at < len(send) else "",
-        }
-        for at, x in enumerate(sync)
-    ]
+    table = []
+    for stage, sync_time in enumerate(sync_times):
+        boundary = text(boundary_times[stage], "s") if stage < len(boundary_times) else ""
+        table.append(
+            {"stage": str(stage), "gradients": text(sync_time, "s"), "next boundary": boundary}
+        )
     return Picture("grid", "Devices by stage and region", caption, figure, table)
 
 
 @guarded
-def _graph(given: LayerGraph, plan: GraphPlan) -> Picture:
-    seconds, _ = stage_loads(given, plan)
-    names = [f"{at}: DP {x.data}, TP {x.tensor}" for at, x in enumerate(plan.stages)]
+def _graph(graph: LayerGraph, plan: GraphPlan) -> Picture:
+    """Draw the time per micro-batch of each stage of a graph of layers."""
+    seconds, _ = stage_loads(graph, plan)
+    names = [f"{i}: DP {stage.data}, TP {stage.tensor}" for i, stage in enumerate(plan.stages)]
     figure, (axes,) = canvas(rows=len(names))
     charts.bars(axes, names, seconds, ("time per micro-batch", "s"))
+
     caption = f"Stage {np.argmax(seconds)} is the bottleneck, at {text(max(seconds), 's')}."
-    table = [{"stage": x, "time": text(y, "s")} for x, y in zip(names, seconds, strict=True)]
+    table = [
+        {"stage": name, "time": text(time, "s")} for name, time in zip(names, seconds, strict=True)
+    ]
     return Picture("stages", "Time per stage", caption, figure, table)

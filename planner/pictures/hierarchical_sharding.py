@@ -1,8 +1,15 @@
-"""Pictures of a sharding: what memory buys, what is cut where, and where time and memory go."""
+"""Plots of a sharding: time against memory, and the parts of the step time and of the memory.
+
+The Pareto front is that of the *uniform* plans, which shard all layers alike. `hierarchy` draws the
+plan on the levels of the machine.
+"""
 
 import math
 from collections.abc import Sequence
 from typing import cast
+
+import numpy as np
+from matplotlib.axes import Axes
 
 from planner.models.base.quantities import MEMORY
 from planner.models.hierarchical_sharding.instance import HierarchicalSharding
@@ -11,18 +18,25 @@ from planner.models.hierarchical_sharding.view import TIE, View
 from planner.pictures import charts
 from planner.pictures.hierarchy import levels
 from planner.pictures.picture import Picture, guarded
-from planner.pictures.style import COLOURS, GREY, SHARE, canvas, text
+from planner.pictures.style import BLUE, COLOURS, GREY, PURPLE, SHARE, canvas, text
 from planner.results.instance import instance_of
 from planner.results.result import Result
 from planner.solvers.hierarchical_sharding.reporting.runners_up import Candidate, landscape
 
-TIMES = {
+FAR_LIMIT = 4
+"""A memory limit above this multiple of the front's largest memory is not drawn to scale."""
+TABLE_ROWS = 12
+ROWS_BEFORE_PLAN = 3
+"""The table of the front begins this many points before the chosen plan."""
+
+COLLECTIVE_LABELS = {
     "forward": "all-gather, forward",
     "backward": "all-gather, backward",
     "gradients": "gradient reduction",
     "sync": "replica all-reduce",
     "update": "all-gather after update",
 }
+"""The label of each metric `<key>_time`."""
 MEMORY_PARTS = {
     "parameters": ("parameters",),
     "gradients": ("gradients",),
@@ -32,89 +46,137 @@ MEMORY_PARTS = {
     "buffers": ("gather_buffer", "scatter_buffer", "framework"),
     "reserve": ("reserve",),
 }
+"""For each label, the metrics `memory_<name>` that it adds up."""
 
 
 def pictures(result: Result) -> tuple[Picture, ...]:
     """Return `levels`, `pareto` if the front is known, `step` and `memory`."""
     view = cast("HierarchicalSharding", instance_of(result)).view
     metrics = cast("dict[str, float]", result.metrics)
-    seen = None if result.is_extended else landscape(view)
     chosen = (metrics["memory"], metrics[view.objective_name])
-    front = (pareto(view, seen.front, chosen),) if seen is not None and seen.front else ()
+
+    # The front would ignore the user's changes to the model of an extended result.
+    alternatives = None if result.is_extended else landscape(view)
+    front = []
+    if alternatives is not None and alternatives.front:
+        front.append(pareto(view, alternatives.front, chosen))
     return (levels(result, view), *front, _step(metrics), _memory(metrics, view))
 
 
 @guarded
 def pareto(view: View, front: Sequence[Candidate], chosen: charts.Point | None) -> Picture:
-    """Return the front of uniform plans, with the plan of (memory, time) `chosen` ringed."""
-    name = view.objective_name.replace("_", " ")
-    device = unit_names(view.machine)[0]
+    """Return the plot of a front sorted by memory, with a ring at the `chosen` (memory, time)."""
+    objective = view.objective_name.replace("_", " ")
+    device, *_ = unit_names(view.machine)
+    points = [(candidate.memory, candidate.time) for candidate in front]
+    fastest = front[-1]
+
     figure, (axes,) = canvas()
-    points = [(each.memory, each.time) for each in front]
-    charts.pareto(axes, points, (f"memory per {device}", MEMORY), (name, "s"), chosen=chosen)
-    most, least = points[-1]
+    _draw_front(axes, points, (f"memory per {device}", MEMORY), (objective, "s"), chosen)
     if view.memory is not None:
         label = f"memory limit {text(view.memory, MEMORY)}"
         # A limit far to the right would squeeze the front to the left.
-        if view.memory <= 4 * most:
+        if view.memory <= FAR_LIMIT * fastest.memory:
             charts.limit(axes, view.memory, label, "x")
         else:
             axes.set_title(f"{label}, beyond the axis", loc="right")
-    caption = f"The fastest uniform plan needs {text(most, MEMORY)} per {device}"
-    if chosen is not None and least < chosen[1] * (1 - TIE):
-        caption += f", and takes {text(1 - least / chosen[1], SHARE)} less time than this plan."
-    else:
-        caption += "; more memory does not help."
-    first = max(sum(chosen is not None and memory < chosen[0] for memory, _ in points) - 3, 0)
+
+    first_row = 0
+    conclusion = "; more memory does not help."
+    if chosen is not None:
+        chosen_memory, chosen_time = chosen
+        smaller_plans = sum(candidate.memory < chosen_memory for candidate in front)
+        first_row = max(smaller_plans - ROWS_BEFORE_PLAN, 0)
+        if fastest.time < chosen_time * (1 - TIE):  # `TIE` is a relative tolerance.
+            saving = text(1 - fastest.time / chosen_time, SHARE)
+            conclusion = f", and takes {saving} less time than this plan."
+
+    needed = text(fastest.memory, MEMORY)
+    caption = f"The fastest uniform plan needs {needed} per {device}{conclusion}"
     table = [
         {
             "memory": text(memory, MEMORY),
-            name: text(time, "s"),
+            objective: text(time, "s"),
             "fits": "yes" if memory <= (view.memory or math.inf) * (1 + TIE) else "no",
         }
-        for memory, time in points[first : first + 12]
+        for memory, time in points[first_row : first_row + TABLE_ROWS]
     ]
-    return Picture("pareto", f"{name.capitalize()} against memory", caption, figure, table)
+    return Picture("pareto", f"{objective.capitalize()} against memory", caption, figure, table)
+
+
+def _draw_front(
+    axes: Axes,
+    points: Sequence[charts.Point],
+    x: charts.Scale,
+    y: charts.Scale,
+    chosen: charts.Point | None,
+) -> None:
+    """Draw the points (memory, time) as steps, on logarithmic axes where their range is wide."""
+    memories, times = np.array(points, float).T
+    log_axes = ""
+    if charts.is_wide(memories):
+        log_axes += "x"
+    if charts.is_wide(times):
+        log_axes += "y"
+
+    charts.lines(axes, {"": (memories, times)}, x, y, log=log_axes, steps=True)
+    axes.plot(memories, times, "o", color=BLUE, markersize=4.5, label="Pareto front")
+    if chosen is not None:
+        memory, time = chosen
+        charts.ring(axes, chosen, f"chosen: {text(memory, MEMORY)}, {text(time, 's')}")
+    if "y" not in log_axes:
+        charts.from_zero(axes)
 
 
 @guarded
 def _step(metrics: dict[str, float]) -> Picture:
-    step, compute = metrics["step_time"], metrics["compute_time"]
-    times = {label: metrics[f"{name}_time"] for name, label in TIMES.items()}
+    """Draw a bar of the collectives, and one of the step if the compute time is known."""
+    step_time, compute_time = metrics["step_time"], metrics["compute_time"]
+    times = {label: metrics[f"{name}_time"] for name, label in COLLECTIVE_LABELS.items()}
+
+    # Each part has a length in both bars, of which one is 0.
     parts = {label: [time, 0] for label, time in times.items()}
-    parts |= {"compute": [0, compute], "exposed communication": [0, step - compute]}
-    names = ["collectives", "step"] if compute else ["collectives"]
-    figure, (axes,) = canvas(rows=len(names) + 1)
-    shown = {label: values[: len(names)] for label, values in parts.items()}
-    colours = (*COLOURS[:5], GREY, COLOURS[5])
-    charts.stacked_bars(axes, names, shown, ("time per optimizer step", "s"), colours=colours)
-    caption = f"Collectives take {text(metrics['communication_time'], 's')} per step"
-    if compute:
-        caption += f"; exposed communication is {text(1 - compute / step, SHARE)} of the step."
+    parts["compute"] = [0, compute_time]
+    parts["exposed communication"] = [0, step_time - compute_time]
+    bar_names = ["collectives", "step"] if compute_time else ["collectives"]
+    drawn = {label: lengths[: len(bar_names)] for label, lengths in parts.items()}
+
+    figure, (axes,) = canvas(rows=len(bar_names) + 1)
+    colours = (*COLOURS[: len(times)], GREY, PURPLE)
+    charts.stacked_bars(axes, bar_names, drawn, ("time per optimizer step", "s"), colours=colours)
+
+    if compute_time:
+        caption = (
+            f"Collectives take {text(metrics['communication_time'], 's')} per step; exposed "
+            f"communication is {text(1 - compute_time / step_time, SHARE)} of the step."
+        )
     else:
         caption = "The step consists of collectives only, since the instance gives no compute time."
-    times["compute"] = compute
-    table = [{"part": label, "time": text(time, "s")} for label, time in times.items() if time]
+    listed = times | {"compute": compute_time}
+    table = [{"part": label, "time": text(time, "s")} for label, time in listed.items() if time]
     return Picture("step", "Step time breakdown", caption, figure, table)
 
 
 @guarded
 def _memory(metrics: dict[str, float], view: View) -> Picture:
     sizes = {
-        label: sum(metrics.get(f"memory_{x}", 0) for x in of) for label, of in MEMORY_PARTS.items()
+        label: sum(metrics.get(f"memory_{name}", 0) for name in names)
+        for label, names in MEMORY_PARTS.items()
     }
-    if sizes["buffers"] < 0:  # FSDP2's master weights are its parameters.
+    # FSDP2's master weights are its parameters, so its correction to the memory can be negative. A
+    # bar cannot show that, so it is taken off the optimizer states.
+    if sizes["buffers"] < 0:
         sizes["optimizer"] += sizes.pop("buffers")
-    device = unit_names(view.machine)[0]
+
+    device, *_ = unit_names(view.machine)
     figure, (axes,) = canvas(rows=2)
-    charts.stacked_bars(
-        axes, [""], {a: [b] for a, b in sizes.items()}, (f"memory per {device}", MEMORY)
-    )
+    parts = {label: [size] for label, size in sizes.items()}
+    charts.stacked_bars(axes, [""], parts, (f"memory per {device}", MEMORY))
+
     caption = "Memory is not limited"
     if view.memory:
         charts.limit(axes, view.memory, f"limit {text(view.memory, MEMORY)}", "x")
         caption = f"A {device} uses {text(metrics['memory'] / view.memory, SHARE)} of its memory"
-        # The sum would stand on the line of the limit.
-        axes.texts[0].remove()
+        axes.texts[0].remove()  # The label of the bar's sum would stand on the line of the limit.
     table = [{"part": label, "memory": text(size, MEMORY)} for label, size in sizes.items() if size]
     return Picture("memory", f"Memory per {device}", f"{caption}.", figure, table)

@@ -1,4 +1,11 @@
-"""A sharding on its machine: nested frames for the levels, and a bar across them for each state."""
+"""A diagram of a sharding on the levels of its machine, such as GPU, node and cluster.
+
+The levels are nested frames, each of which reaches one column further to the right. Each *state*
+(parameters, gradients or optimizer states) is a row. In a level's column, a bar shows over how many
+of the level's members, its *fanout*, the state is sharded.
+
+Coordinates are inches from the top left corner, and `edges` are the right sides of the frames.
+"""
 
 import math
 from collections.abc import Sequence
@@ -29,7 +36,7 @@ STATES = {
 """The label and the colour of each state."""
 DEVICE_WIDTH, LEVEL_WIDTH = 2.0, 0.8
 """Inches for the innermost frame, and the least that each further one adds."""
-MOST_STATES = 36
+MAX_STATES = 36
 INSET = 0.035
 """Inches between nested frames."""
 
@@ -38,30 +45,37 @@ INSET = 0.035
 def levels(result: Result, view: View) -> Picture:
     """Return how far each state is sharded over the levels of the machine."""
     machine = view.machine
-    count = len(machine.names)
-    inner = INSET * (count + 1)
-    diagram = Diagram(max(WIDTH, inner + DEVICE_WIDTH + count * LEVEL_WIDTH))
-    edges = np.linspace(inner + DEVICE_WIDTH, diagram.width - INSET, count + 1).tolist()
-    top = _headings(diagram, view, edges, inner + PAD)
+    level_count = len(machine.names)
+    margin = INSET * (level_count + 1)  # From the figure's edge to the innermost frame.
+    diagram = Diagram(max(WIDTH, margin + DEVICE_WIDTH + level_count * LEVEL_WIDTH))
+    edges = np.linspace(margin + DEVICE_WIDTH, diagram.width - INSET, level_count + 1).tolist()
+    left = margin + PAD
+    top = _write_headings(diagram, view, edges, left)
+
     states = plan_table(result)
-    columns = {column.name: column.values.tolist() for column in states.head(MOST_STATES).columns}
+    columns = {column.name: column.values.tolist() for column in states.head(MAX_STATES).columns}
     for values in zip(*columns.values(), strict=True):
         row = dict(zip(columns, values, strict=True))
+        # If the table distinguishes groups of layers, each group begins with its parameters.
         if "layers" in row and row["state"] == "parameters":
-            diagram.write(inner + PAD, top, row["layers"], DEVICE_WIDTH - PAD, style="italic")
+            diagram.write(left, top, row["layers"], DEVICE_WIDTH - PAD, style="italic")
             top += LINE
-        top = _state(diagram, view, row, edges, inner + PAD, top)
+        top = _draw_state(diagram, view, row, edges, left, top)
+
+    # The frames come last, because the rows determine their height.
     for level, right in enumerate(edges):
-        corner = inner - level * INSET
+        corner = margin - level * INSET
         diagram.frame(corner, corner, right, top + level * INSET)
+
     caption = (
         "A state is sharded as far as its bar reaches, and replicated beyond. "
         "Each member of a level sends at the stated rate."
     )
     if any(columns.get("kept for backward", ())):
         caption += " Kept parameters stay gathered until the backward pass."
-    if len(states) > MOST_STATES:
-        caption += f" These are the first {MOST_STATES} of {len(states):,} states."
+    if len(states) > MAX_STATES:
+        caption += f" These are the first {MAX_STATES} of {len(states):,} states."
+
     received = mean_received(view, result.metrics)
     device, *units = unit_names(machine)
     table = [
@@ -69,34 +83,39 @@ def levels(result: Result, view: View) -> Picture:
         for unit, size in zip(units, received, strict=True)
     ]
     title = f"Sharding of each state on {device_count(machine, machine.devices)}"
-    return Picture("levels", title, caption, diagram.finished(top + inner), table)
+    return Picture("levels", title, caption, diagram.finished(top + margin), table)
 
 
-def _headings(diagram: Diagram, view: View, edges: Sequence[float], corner: float) -> float:
-    """Write what each frame is, what it holds and at which rate; return the height below."""
+def _write_headings(diagram: Diagram, view: View, edges: Sequence[float], corner: float) -> float:
+    """Write each frame's name, members and link rate; return the position below them.
+
+    The text begins at the point (`corner`, `corner`).
+    """
     machine = view.machine
-    names = unit_names(machine)
+    names = unit_names(machine)  # The device, then the unit that each level forms.
     if is_named_by_members(machine):
-        contents = [
-            f"{count:,} x {name}" for count, name in zip(machine.fanout, names, strict=False)
-        ]
+        members = zip(machine.fanout, names, strict=False)
+        contents = [f"{count:,} x {name}" for count, name in members]
     else:
         contents = [f"x {count:,}" for count in machine.fanout]
+
     diagram.write(corner, corner, names[0], weight="bold")
     if view.memory is not None:
         diagram.write(corner, corner + LINE, f"{text(view.memory, MEMORY)} usable")
-    space = edges[1] - edges[0]
+
+    column_width = edges[1] - edges[0]
     for level, rate in enumerate(machine.unit_bandwidth):
-        centre = edges[level] + space / 2
-        diagram.write(centre, corner, names[level + 1], space, ha="center", weight="bold")
-        diagram.write(centre, corner + LINE, contents[level], space, ha="center")
+        centre = edges[level] + column_width / 2
+        diagram.write(centre, corner, names[level + 1], column_width, ha="center", weight="bold")
+        diagram.write(centre, corner + LINE, contents[level], column_width, ha="center")
         diagram.write(centre, corner + 2 * LINE, text(rate, RATE), ha="center")
-    rule = corner + 3 * LINE + PAD
-    diagram.axes.hlines(rule, corner - PAD, edges[-1], color=GREY, linewidth=0.5)
-    return rule + PAD
+
+    separator = corner + 3 * LINE + PAD
+    diagram.axes.hlines(separator, corner - PAD, edges[-1], color=GREY, linewidth=0.5)
+    return separator + PAD
 
 
-def _state(
+def _draw_state(
     diagram: Diagram,
     view: View,
     row: dict[str, Any],
@@ -104,27 +123,31 @@ def _state(
     left: float,
     top: float,
 ) -> float:
-    """Draw a row of the plan's table, and return the height below it."""
+    """Draw a row of the plan's table, and return the position below it."""
     label, paint = STATES[row["state"]]
     if row.get("kept for backward"):
         label += ", kept"
     size = text(row["per device"], MEMORY)
-    diagram.write(left, top, label, weight="bold")
     shards = f"{row['pieces']:,} shards of {size}" if row["pieces"] > 1 else f"unsharded, {size}"
+    diagram.write(left, top, label, weight="bold")
     diagram.write(left, top + LINE, shards)
-    space = edges[1] - edges[0]
-    layer_name = row.get("layers", "").partition(" x ")[2]
-    layer = next((each for each in view.layers if each.name == layer_name), view.layers[0])
-    for level, edge in enumerate(edges[:-1]):
+
+    # The column `layers` reads like `32 x block`. Without it, the first kind of layer is used.
+    _, _, layer_name = row.get("layers", "").partition(" x ")
+    layer = next((layer for layer in view.layers if layer.name == layer_name), view.layers[0])
+
+    column_width = edges[1] - edges[0]
+    for level, column_left in enumerate(edges[:-1]):
         fanout = view.machine.fanout[level]
         degree = row[f"over {view.machine.names[level]}"]
-        centre = edge + space / 2
+        centre = column_left + column_width / 2
         if degree > 1:
             # Degrees multiply, so lengths are logarithmic.
-            length = space * math.log(degree, fanout)
-            diagram.axes.barh(top + 1.5 * LINE, length, 0.7 * LINE, edge, color=paint)
+            length = column_width * math.log(degree, fanout)
+            diagram.axes.barh(top + 1.5 * LINE, length, 0.7 * LINE, column_left, color=paint)
             diagram.write(centre, top, f"{degree:,} of {fanout:,}", ha="center")
         elif fanout > 1:
+            # A layer's own fanout counts only the members that expert parallelism leaves over.
             words = "replicated" if layer.fanout[level] > 1 else "by expert"
             diagram.write(centre, top + LINE, words, ha="center", alpha=0.65)
     return top + 2 * LINE + 1.5 * PAD

@@ -1,4 +1,8 @@
-"""Maps of networks: nodes placed by their distances, links by width and colour."""
+"""Maps of networks: a layout of the nodes, and links whose width and colour show a value.
+
+`positions` [nodes, 2] are points in the unit square. `ends` [links, 2] has the two nodes of each
+link, so `positions[ends]` gives the links' `segments` [links, 2, 2]. Sizes are tuning values.
+"""
 
 from collections.abc import Sequence
 from typing import Any
@@ -11,54 +15,87 @@ from scipy.sparse.csgraph import shortest_path
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.pictures import charts
-from planner.pictures.style import AMOUNTS, COLOURS, GREY, GROUND, INK, short
+from planner.pictures.style import AMOUNTS, COLOURS, GREY, GROUND, INK, colour, short
 
-MOST_NODES, MOST_LINKS = 500, 3_000
-"""A map of more is a hairball."""
-MOST_NAMES, MOST_NAMED_NODES = 40, 100
-"""Names on a map, and the nodes up to which it has any."""
-MOST_ROUTES = 2 * len(COLOURS)
-"""Routes that colours and dashes tell apart."""
+MAX_NODES, MAX_LINKS = 500, 3_000
+"""A larger map could not be read."""
+MAX_NAMED_NODES = 100
+"""A map with more nodes shows no names."""
+MAX_NAMES = 40
+MAX_ROUTES = 2 * len(COLOURS)
+"""Each colour serves one solid and one dashed route."""
+LAYOUT_ITERATIONS = 60
+STRAND_SPACING = 0.05
+"""The inches between routes that share a link."""
 UNUSED = {"color": GREY, "linewidth": 0.8, "linestyle": ":", "label": "unused"}
 
 
 def has_map(nodes: int, links: int) -> bool:
-    """Return whether a network is small enough to be drawn."""
-    return nodes <= MOST_NODES and 0 < links <= MOST_LINKS
+    """Return whether a network has links, and is small enough to be drawn."""
+    return nodes <= MAX_NODES and 0 < links <= MAX_LINKS
 
 
 def layout(nodes: int, ends: IntArray) -> FloatArray:
-    """Return places (n, 2) from 0 to 1 whose distances follow the hops along the links (m, 2).
+    """Return positions whose distances are about proportional to the hops between the nodes.
 
-    Stress majorisation (Gansner, Koren and North 2004), started from classical scaling.
+    This is stress majorisation (Gansner, Koren and North 2004), started from classical scaling.
     """
-    links = coo_array((np.ones(len(ends)), tuple(ends.T.astype(np.int32))), shape=(nodes, nodes))
-    hops = shortest_path(links.tocsr(), directed=False, unweighted=True)
+    adjacency = coo_array(
+        (np.ones(len(ends)), tuple(ends.T.astype(np.int32))), shape=(nodes, nodes)
+    )
+    hops = shortest_path(adjacency.tocsr(), directed=False, unweighted=True)
+    # Unconnected nodes count as one hop further apart than any connected ones.
     hops[np.isinf(hops)] = hops[np.isfinite(hops)].max() + 1
-    centre = np.eye(nodes) - 1 / nodes
-    values, vectors = np.linalg.eigh(-centre @ hops**2 @ centre / 2)
-    # Nodes with the same neighbours would stay on one spot.
+
+    # Without noise, nodes with the same neighbours would stay on one spot.
     noise = np.random.default_rng(0).normal(0, 0.05, (nodes, 2))
-    place = (vectors[:, :-3:-1] * np.sqrt(values[:-3:-1].clip(0)) + noise) @ [1, 1j]
-    pull = np.divide(1, hops, out=np.zeros_like(hops), where=hops > 0)
-    inverse = np.linalg.inv(np.diag((pull**2).sum(axis=1)) - pull**2 + 1 / nodes)
-    for _ in range(60):
-        place = inverse @ (pull * np.sign(place[:, None] - place)).sum(axis=1)
-    flat = np.c_[place.real, place.imag]
-    size = np.ptp(flat, axis=0)
-    middle = flat.min(axis=0) + size / 2
-    return np.asarray(0.5 + (flat - middle) / np.maximum(size, size.max() / 3)).round(4)
+    positions = _minimise_stress(hops, _classical_scaling(hops) + noise)
+
+    # Each axis is stretched to fill the square, but at most three times as much as the other.
+    size = np.ptp(positions, axis=0)
+    middle = positions.min(axis=0) + size / 2
+    return np.asarray(0.5 + (positions - middle) / np.maximum(size, size.max() / 3)).round(4)
+
+
+def _classical_scaling(distances: FloatArray) -> FloatArray:
+    """Return points [n, 2] from the two leading eigenvectors of the centred squared distances."""
+    centring = np.eye(len(distances)) - 1 / len(distances)
+    eigenvalues, eigenvectors = np.linalg.eigh(-centring @ distances**2 @ centring / 2)
+    two_largest = slice(None, -3, -1)  # `eigh` sorts in ascending order.
+    return np.asarray(eigenvectors[:, two_largest] * np.sqrt(eigenvalues[two_largest].clip(0)))
+
+
+def _minimise_stress(distances: FloatArray, start: FloatArray) -> FloatArray:
+    """Return points z that reduce the stress, the sum of (|z_i - z_j| / d_ij - 1)^2.
+
+    Each iteration solves L z = b, where L is the Laplacian with the weights 1 / d_ij^2, and b_i is
+    the sum over j of the unit vector from z_j to z_i, divided by d_ij.
+    """
+    reciprocal = np.divide(1, distances, out=np.zeros_like(distances), where=distances > 0)
+    laplacian = np.diag((reciprocal**2).sum(axis=1)) - reciprocal**2
+    # L is singular. Adding 1 / n to each entry selects the solution that is centred on 0.
+    inverse = np.linalg.inv(laplacian + 1 / len(distances))
+
+    # Points are complex numbers here, of which `np.sign` gives the unit vector.
+    points = start @ [1, 1j]
+    for _ in range(LAYOUT_ITERATIONS):
+        directions = np.sign(points[:, None] - points)
+        points = inverse @ (reciprocal * directions).sum(axis=1)
+    return np.asarray(np.c_[points.real, points.imag])
 
 
 def links(
     axes: Axes, segments: FloatArray, value: FloatArray, width: FloatArray, amount: charts.Scale
 ) -> None:
-    """Draw links (m, 2, 2) in the colour of their `value`, the largest on top; at 0 dotted."""
-    idle = abs(value) <= 1e-6 * abs(value).max()
-    mark(axes, segments[idle], **UNUSED)
-    order = np.flatnonzero(~idle)[np.argsort(value[~idle], kind="stable")]
-    widest = np.clip(30 / np.sqrt(len(value)), 1, 5)
-    widths = widest * (0.25 + 0.75 * width[order] / (width.max() or 1))
+    """Draw links with relative `width`, coloured by `value`. Links of value 0 are dotted."""
+    is_unused = abs(value) <= 1e-6 * abs(value).max()
+    mark(axes, segments[is_unused], **UNUSED)
+
+    # The largest values are drawn last, and so lie on top. The more links, the thinner they are.
+    order = np.flatnonzero(~is_unused)[np.argsort(value[~is_unused], kind="stable")]
+    max_width = np.clip(30 / np.sqrt(len(value)), 1, 5)
+    widths = max_width * (0.25 + 0.75 * width[order] / (width.max() or 1))
+
     used = LineCollection(list(segments[order]), array=value[order], cmap=AMOUNTS, lw=widths)
     used.set_clim(min(value.min(), 0), value.max() or 1)
     axes.add_collection(used)
@@ -66,54 +103,74 @@ def links(
 
 
 def routes(
-    axes: Axes, place: FloatArray, ends: IntArray, named: Sequence[tuple[str, list[int]]]
+    axes: Axes, positions: FloatArray, ends: IntArray, named: Sequence[tuple[str, list[int]]]
 ) -> None:
     """Draw routes, each a name and its links, as strands side by side; unused links are dotted."""
-    segments, drawn = place[ends], np.zeros(len(ends))
-    strands = np.bincount([link for _, own in named for link in own], minlength=len(ends))
-    mark(axes, segments[strands == 0], **UNUSED)
+    segments = positions[ends]
+    strand_count = np.bincount([link for _, route in named for link in route], minlength=len(ends))
+    mark(axes, segments[strand_count == 0], **UNUSED)
+
+    # The step [links, 2] between strands is at a right angle to the link on paper. As complex
+    # numbers, `np.sign` gives the link's unit vector, and the factor 1j turns that by 90 degrees.
     inches = np.array(axes.figure.bbox.size) / axes.figure.dpi
-    normal = 1j * np.sign((segments[:, 1] - segments[:, 0]) * inches @ [1, 1j])
-    spacing = 0.05 * np.c_[normal.real, normal.imag] / inches
-    names = list(dict(named))
-    for name, own in named:
-        shifted = segments + ((drawn - (strands - 1) / 2)[:, None] * spacing)[:, None]
-        is_dashed, colour = divmod(names.index(name), len(COLOURS))
-        style = "--" if is_dashed else "-"
-        mark(axes, shifted[own], color=COLOURS[colour], lw=2, linestyle=style, label=name)
-        drawn[own] += 1
+    direction = np.sign((segments[:, 1] - segments[:, 0]) * inches @ [1, 1j])
+    normal = 1j * direction
+    step = STRAND_SPACING * np.c_[normal.real, normal.imag] / inches
+
+    distinct_names = list(dict(named))
+    strands_drawn = np.zeros(len(ends))
+    for name, route in named:
+        steps_from_centre = strands_drawn - (strand_count - 1) / 2
+        offset = steps_from_centre[:, None] * step
+        shifted = segments + offset[:, None]
+
+        index = distinct_names.index(name)
+        style = "-" if index < len(COLOURS) else "--"
+        mark(axes, shifted[route], color=colour(index), lw=2, linestyle=style, label=name)
+        strands_drawn[route] += 1
 
 
 def mark(axes: Axes, segments: FloatArray, **look: Any) -> None:
-    """Draw links (m, 2, 2) that all look alike, if there are any."""
+    """Draw links that all have the same style, if there are any."""
     if len(segments):
         axes.add_collection(LineCollection(list(segments), **look))
 
 
 def nodes(
     axes: Axes,
-    place: FloatArray,
+    positions: FloatArray,
     names: Sequence[str],
-    weight: FloatArray,
+    priority: FloatArray,
     counts: IntArray | None = None,
 ) -> None:
-    """Draw nodes, and names with any `counts` where they cover no other; most `weight` first."""
-    axes.plot(*place.T, "o", color=INK, markersize=np.clip(25 / np.sqrt(len(place)), 1, 6))
+    """Draw the nodes, and label those of the highest `priority` with their names and `counts`."""
+    marker_size = np.clip(25 / np.sqrt(len(positions)), 1, 6)
+    axes.plot(*positions.T, "o", color=INK, markersize=marker_size)
     axes.set(xlim=(-0.09, 1.09), ylim=(-0.08, 1.08))
     axes.set_axis_off()
-    ground = {"facecolor": GROUND, "alpha": 0.7, "linewidth": 0, "pad": 0.5}
-    # Boxes as centre and half size, in shares of the map.
-    taken = np.c_[place, np.full_like(place, 0.008)]
-    for node in np.argsort(-weight, kind="stable")[
-        : MOST_NAMES if len(place) <= MOST_NAMED_NODES else 0
-    ]:
-        name = short(names[int(node)], 14) + ("" if counts is None else f": {counts[node]}")
-        half = np.array([0.0095 * len(name) + 0.004, 0.023])
-        out = np.where(place[node] < 0.5, -1, 1)
+    if len(positions) > MAX_NAMED_NODES:
+        return
+
+    # The boxes that a label must not overlap: the nodes, and the labels placed so far.
+    box_centres = positions
+    box_half_sizes = np.full_like(positions, 0.008)
+    gap = 0.018 if len(positions) > 10 else 0.04
+    background = {"facecolor": GROUND, "alpha": 0.7, "linewidth": 0, "pad": 0.5}
+
+    for node in np.argsort(-priority, kind="stable")[:MAX_NAMES]:
+        label = short(names[int(node)], 14)
+        if counts is not None:
+            label += f": {counts[node]}"
+        half_size = np.array([0.0095 * len(label) + 0.004, 0.023])
+
+        # Try above and below the node, then beside it, each first away from the map's centre.
+        outwards = np.where(positions[node] < 0.5, -1, 1)
         for side in ((0, 1), (0, -1), (1, 0), (-1, 0)):
-            at = place[node] + out * side * (half + (0.018 if len(place) > 10 else 0.04))
-            is_free = (abs(taken[:, :2] - at) >= taken[:, 2:] + half).any(axis=1).all()
-            if is_free:
-                axes.text(at[0], at[1], name, ha="center", va="center", size=9, bbox=ground)
-                taken = np.vstack([taken, [*at, *half]])
+            centre = positions[node] + outwards * side * (half_size + gap)
+            is_clear_of_box = (abs(box_centres - centre) >= box_half_sizes + half_size).any(axis=1)
+            if is_clear_of_box.all():
+                x, y = centre
+                axes.text(x, y, label, ha="center", va="center", size=9, bbox=background)
+                box_centres = np.vstack([box_centres, centre])
+                box_half_sizes = np.vstack([box_half_sizes, half_size])
                 break

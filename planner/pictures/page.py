@@ -14,7 +14,7 @@ from planner.pictures.picture import Picture, Undrawn
 from planner.results.outline import TEXT_BYTES, Outline, Section
 
 PICTURE_BYTES = 1_400_000
-"""For all pictures of a report, which stays below 2 MB."""
+"""The bytes of SVG that the pictures of a report share equally, so that it stays below 2 MB."""
 
 
 class Report(str):
@@ -41,17 +41,22 @@ def page(
     outline: Outline | None = None,
     opening: int = 0,
 ) -> Report:
-    """Return a report.
+    """Return a report with the pictures that `draw` returns.
 
-    In order: headline, `comparison`, warnings, the first `opening` pictures of `draw`,
-    description, the `leading` sections, the other pictures and the other sections. An `outline`
-    adds its answer before `leading`, and its basis after the pictures.
+    Its parts are, in order:
+
+    1. The headline, the `comparison` and the warnings.
+    2. The first `opening` pictures, and the description.
+    3. The answer of the `outline`, if there is one, and the `leading` sections.
+    4. The other pictures.
+    5. The sections on the basis of the `outline`, and the other `sections`.
     """
     try:
         pictures = draw()
     except Exception as error:  # A picture that fails must not hide the plan.
         pictures = [Undrawn("pictures", error)]
-    drawn = [_drawn(each, PICTURE_BYTES // len(pictures)) for each in pictures]
+    drawn = [_rendered(picture, PICTURE_BYTES // len(pictures)) for picture in pictures]
+
     templates = jinja2.Environment(
         loader=jinja2.PackageLoader("planner.pictures", "."),
         autoescape=True,
@@ -75,16 +80,18 @@ def page(
     return Report(text)
 
 
-def _drawn(picture: Picture, most: int) -> tuple[Picture, Any, Section]:
+def _rendered(picture: Picture, max_bytes: int) -> tuple[Picture, Any, Section]:
+    """Return a picture with its HTML and its table. An SVG above `max_bytes` becomes a PNG."""
     try:
         image = Markup("" if isinstance(picture, Undrawn) else picture.svg())
     except Exception as error:  # Matplotlib does most of its work only now.
-        picture, image = Undrawn(picture.name, error), Markup()
-    if len(image) > most:
+        picture = Undrawn(picture.name, error)
+        image = Markup()
+
+    if len(image) > max_bytes:
         file = io.BytesIO()
         picture.figure.savefig(file, format="png", dpi=96)
         pixels = base64.b64encode(file.getvalue()).decode()
-        image = Markup('<img alt="{}" src="data:image/png;base64,{}">').format(
-            picture.title, pixels
-        )
+        tag = Markup('<img alt="{}" src="data:image/png;base64,{}">')
+        image = tag.format(picture.title, pixels)
     return picture, image, Section(picture.title, *picture.cells())

@@ -16,20 +16,22 @@ from planner.results.result import Result
 
 def pictures(result: Result) -> tuple[Picture, ...]:
     """Return `schedule`."""
-    instance, plan = cast("PassingOrder", instance_of(result)), cast("OrdersPlan", result.plan)
-    return (_schedule(instance, plan),)
+    instance = cast("PassingOrder", instance_of(result))
+    return (_schedule(instance, cast("OrdersPlan", result.plan)),)
 
 
 @guarded
 def _schedule(instance: PassingOrder, plan: OrdersPlan) -> Picture:
-    bars = timeline(instance, plan)
+    bars = timeline(instance, plan)  # A lane for each robot.
     figure, (axes,) = canvas(rows=min(len(bars.lanes), 32))
     gantt(axes, bars)
-    lost = np.bincount(bars.lane, (bars.end - bars.start) * bars.group)
+
+    is_wait = bars.group == bars.groups.index("waits")
+    waiting = np.bincount(bars.lane, weights=np.where(is_wait, bars.end - bars.start, 0.0))
     caption = (
-        f"The last robot arrives after {text(bars.end.max(), 's')}; "
-        f"{np.count_nonzero(lost)} of {len(lost)} must wait, for at most {text(lost.max(), 's')}."
+        f"The last robot arrives after {text(bars.end.max(), 's')}; {np.count_nonzero(waiting)} "
+        f"of {len(waiting)} must wait, for at most {text(waiting.max(), 's')}."
     )
-    worst = np.argsort(-lost, kind="stable")[:MOST_ROWS].tolist()
-    table = [{"robot": bars.lanes[at], "waits": text(lost[at], "s")} for at in worst]
+    longest = np.argsort(-waiting, kind="stable")[:MOST_ROWS].tolist()
+    table = [{"robot": bars.lanes[robot], "waits": text(waiting[robot], "s")} for robot in longest]
     return Picture("schedule", "Robot schedule", caption, figure, table)

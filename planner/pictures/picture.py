@@ -1,15 +1,17 @@
-"""A picture with its words, and how it becomes SVG, PNG or PDF."""
+"""A figure with its title, caption and table, and its output as SVG, PNG or PDF.
+
+Output is reproducible: the same figure gives the same bytes. Lengths are in inches, and are tuning
+values. A plot that fails is replaced by a sentence, so that the rest of a report survives.
+"""
 
 import functools
 import io
 import logging
 import math
-import re
 import textwrap
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, ParamSpec, TypeVar
-from xml.etree import ElementTree
 
 import numpy as np
 from matplotlib.artist import Artist
@@ -18,15 +20,20 @@ from matplotlib.transforms import Bbox
 
 from planner.models.base.errors import CapabilityError, PlannerError
 from planner.pictures.style import GROUND, INK, MOST_MARKS, WIDTH, short, styled
+from planner.pictures.svg import plain_svg
 
 KINDS = ("svg", "png", "pdf")
 MOST_ROWS = 20
 DPI = 192
 
 _UNDATED = {"svg": {"Date": None}, "png": {}, "pdf": {"CreationDate": None}}
-_NOT_XML = re.compile("[\x00-\x08\x0b\x0c\x0e-\x1f\ufffe\uffff]")
 _LINE = 0.2
-"""Inches for a line of text."""
+"""The height of a line in the title or the legend."""
+_CAPTION_LINE = 0.16
+_TITLE_LETTERS_PER_INCH = 9.5
+_CAPTION_LETTERS_PER_INCH = 13.5
+_RESERVED_MARKS = 400
+"""The part of `MOST_MARKS` that is set aside for ticks, grid lines and the legend."""
 _Given = ParamSpec("_Given")
 _Drawn = TypeVar("_Drawn")
 
@@ -61,70 +68,49 @@ class Picture:
         return head, [[str(row.get(name, "")) for name in head] for row in self.table]
 
     def svg(self) -> str:
-        """Return the figure alone, to stand inside a page: no ground, text in `currentColor`.
+        """Return the figure alone, to stand inside a page, whose colours it takes.
 
         It has neither `<style>` nor `style=`, which a content security policy would refuse.
         """
-        plain = self._plain_svg(self._saved("svg", facecolor="none"))
-        return plain.replace(f'="{GROUND}"', '="Canvas"')
+        saved = self._saved("svg", facecolor="none")
+        plain = plain_svg(saved, self.name, self.title, self.caption)
+        return plain.replace(f'="{GROUND}"', '="Canvas"')  # CSS's name for the page's background.
 
     def file(self, kind: str) -> bytes:
         """Return a file of one of the `KINDS`: title, figure and caption on white."""
         width, height = self.figure.get_size_inches()
-        title = textwrap.wrap(short(self.title, 200), int(width * 9.5))
-        caption = textwrap.wrap(
-            self.caption.replace(" %", "\N{NO-BREAK SPACE}%"), int(width * 13.5)
-        )
-        above, below = _LINE * len(title) + 0.15, 0.16 * len(caption) + 0.12
+        title = textwrap.wrap(short(self.title, 200), int(width * _TITLE_LETTERS_PER_INCH))
+        unbroken_caption = self.caption.replace(" %", "\N{NO-BREAK SPACE}%")
+        caption = textwrap.wrap(unbroken_caption, int(width * _CAPTION_LETTERS_PER_INCH))
+
+        # Both texts stand outside the figure, on a larger sheet, and are removed after saving.
+        above = _LINE * len(title) + 0.15
+        below = _CAPTION_LINE * len(caption) + 0.12
+        sheet = Bbox.from_extents(-0.08, -below, width + 0.08, height + above)
+        gap = 0.05 / height  # As a share of the figure's height.
         with styled():
-            write = self.figure.text
-            words = [
-                write(
-                    0.01, 1 + 0.05 / height, "\n".join(title), va="bottom", weight="bold", size=11
+            texts = [
+                self.figure.text(
+                    0.01, 1 + gap, "\n".join(title), va="bottom", weight="bold", size=11
                 ),
-                write(0.01, -0.05 / height, "\n".join(caption), va="top", size=9),
+                self.figure.text(0.01, -gap, "\n".join(caption), va="top", size=9),
             ]
-            sheet = Bbox.from_extents(-0.08, -below, width + 0.08, height + above)
             try:
                 saved = self._saved(kind, bbox_inches=sheet)
             finally:
-                for each in words:
-                    each.remove()
-        return self._plain_svg(saved, color=INK).encode() if kind == "svg" else saved
+                for text in texts:
+                    text.remove()
+
+        if kind == "svg":
+            return plain_svg(saved, self.name, self.title, self.caption, color=INK).encode()
+        return saved
 
     def _saved(self, kind: str, **settings: Any) -> bytes:
         file = io.BytesIO()
         with styled():
-            # Laid out once: each further pass would cost as much, and move the panels a little.
-            if (engine := self.figure.get_layout_engine()) is not None:
-                engine.execute(self.figure)
-                self.figure.set_layout_engine(None)
-                for legend in self.figure.legends:
-                    # Else it would move up with the edge of the sheet, onto the title.
-                    legend.set_bbox_to_anchor((0, 0, 1, 1), self.figure.transFigure)
-                for axes in self.figure.axes:
-                    # The last digits depend on addresses in memory, and would get into the ids.
-                    axes.set_position(Bbox(axes.get_position(original=True).get_points().round(5)))
+            _freeze_layout(self.figure)
             self.figure.savefig(file, format=kind, dpi=DPI, metadata=_UNDATED[kind], **settings)
         return file.getvalue()
-
-    def _plain_svg(self, saved: bytes, **attributes: str) -> str:
-        """Return matplotlib's SVG with presentation attributes in the place of styles."""
-        root = ElementTree.fromstring(_NOT_XML.sub("", saved.decode()))
-        for element in list(root.iter()):
-            element[:] = [each for each in element if not each.tag.endswith(("style", "metadata"))]
-            _simplify(element, self.name)
-        for tag, words in (("desc", self.caption), ("title", self.title)):
-            root.insert(0, ElementTree.Element(tag))
-            root[0].text = _NOT_XML.sub("", words)
-        root.attrib |= {
-            "xmlns": "http://www.w3.org/2000/svg",
-            "role": "img",
-            "stroke-linejoin": "round",
-            "font-family": "DejaVu Sans, Verdana, sans-serif",
-            **attributes,
-        }
-        return ElementTree.tostring(root, encoding="unicode") + "\n"
 
 
 class Undrawn(Picture):
@@ -143,7 +129,7 @@ class Undrawn(Picture):
 
 
 def guarded(draw: Callable[_Given, _Drawn]) -> Callable[_Given, _Drawn | Picture]:
-    """Let a function that draws one picture fail alone: it then returns `Undrawn`."""
+    """Make a function that draws a picture return `Undrawn`, named after it, if it fails."""
 
     @functools.wraps(draw)
     def attempt(*given: _Given.args, **named: _Given.kwargs) -> _Drawn | Picture:
@@ -155,66 +141,62 @@ def guarded(draw: Callable[_Given, _Drawn]) -> Callable[_Given, _Drawn | Picture
     return attempt
 
 
-def _simplify(element: ElementTree.Element, prefix: str) -> None:
-    """Strip name spaces and styles; ids get a prefix, since pictures share a page."""
-    element.tag, element.tail = element.tag.rpartition("}")[2], None
-    values = {name.rpartition("}")[2]: value for name, value in element.attrib.items()}
-    if element.tag not in ("text", "tspan"):
-        element.text = None
-    if element.tag == "a":
-        # The `url` of a mark is the only text that matplotlib carries along: it is our tooltip.
-        element.tag, element.attrib = "g", {}
-        ElementTree.SubElement(element[0], "title").text = values["href"]
+def _freeze_layout(figure: Figure) -> None:
+    """Lay the figure out once: each further pass would cost as much, and shift the panels."""
+    engine = figure.get_layout_engine()
+    if engine is None:
         return
-    for name, value in re.findall(r"([\w-]+):\s*([^;]+)", values.pop("style", "")):
-        if name not in ("font-family", "white-space"):
-            values[name] = value.replace(INK, "currentColor")
-    if (known_as := values.pop("id", None)) and element.tag not in ("g", "image"):
-        values["id"] = f"{prefix}-{known_as}"
-    if "d" in values:
-        values["d"] = " ".join(re.sub(r"(\.\d\d)\d+", r"\1", values["d"]).split())
-    if values.get("href", "").startswith("#"):
-        values["href"] = f"#{prefix}-{values['href'][1:]}"
-    element.attrib = {
-        name: each.replace("url(#", f"url(#{prefix}-") for name, each in values.items()
-    }
+    engine.execute(figure)
+    figure.set_layout_engine(None)
+
+    # Without an anchor, a legend would move up with the edge of a larger sheet, onto the title.
+    for legend in figure.legends:
+        legend.set_bbox_to_anchor((0, 0, 1, 1), figure.transFigure)
+
+    # The last digits of a position depend on addresses in memory, and would get into the SVG's ids.
+    for axes in figure.axes:
+        corners = axes.get_position(original=True).get_points()
+        axes.set_position(Bbox(corners.round(5)))
 
 
 def _add_legend(figure: Figure) -> None:
     """Put one legend above the panels, in as many columns as fit, and make space for it."""
-    found: dict[str, Artist] = {}
+    handles: dict[str, Artist] = {}
     for axes in figure.axes:
         if axes.get_legend() is None:
             for handle, label in zip(*axes.get_legend_handles_labels(), strict=True):
-                found.setdefault(label, handle)
-    if not found or figure.legends:
+                handles.setdefault(label, handle)
+    if not handles or figure.legends:
         return
-    labels = [short(label, 56) for label in found]
-    widths = np.array([0.08 * len(label) + 0.45 for label in labels])
+
+    # An entry is as wide as its letters and its symbol, and a column as its widest entry.
+    labels = [short(label, 56) for label in handles]
+    entry_widths = np.array([0.08 * len(label) + 0.45 for label in labels])
     for rows in range(1, len(labels) + 1):
         columns = math.ceil(len(labels) / rows)
-        if sum(part.max() for part in np.array_split(widths, columns)) <= figure.get_figwidth():
+        legend_width = sum(column.max() for column in np.array_split(entry_widths, columns))
+        if legend_width <= figure.get_figwidth():
             break
-    figure.legend(list(found.values()), labels, loc="outside upper left", ncols=columns)
+
+    figure.legend(list(handles.values()), labels, loc="outside upper left", ncols=columns)
     figure.set_figheight(figure.get_figheight() + _LINE * rows + 0.15)
 
 
 def _limit_marks(figure: Figure) -> None:
-    """Turn the largest sets of marks into pixels until few enough are left; text stays text."""
-    sets: list[tuple[int, Sequence[Artist]]] = []
+    """Rasterise the largest groups of shapes, until few enough vector shapes are left."""
+    groups: list[tuple[int, Sequence[Artist]]] = []  # The number of shapes, and their artists.
     for axes in figure.axes:
-        sets.append((len(axes.patches), list(axes.patches)))
-        for marks in axes.collections:
-            if not marks.get_rasterized():
-                sets.append(
-                    (max(len(marks.get_paths()), np.shape(marks.get_offsets())[0]), [marks])
-                )
+        groups.append((len(axes.patches), list(axes.patches)))
+        for collection in axes.collections:
+            if not collection.get_rasterized():
+                positions = np.shape(collection.get_offsets())[0]
+                groups.append((max(len(collection.get_paths()), positions), [collection]))
         for line in axes.lines:
             if line.get_marker() not in ("None", "", None):
-                sets.append((np.size(line.get_xdata()), [line]))
-    # Ticks, grid lines and legend are marks too.
-    marks_left = MOST_MARKS - 400
-    for count, artists in sorted(sets, key=lambda each: each[0]):
+                groups.append((np.size(line.get_xdata()), [line]))
+
+    marks_left = MOST_MARKS - _RESERVED_MARKS
+    for count, artists in sorted(groups, key=lambda group: group[0]):
         marks_left -= count
         if marks_left < 0:
             for artist in artists:

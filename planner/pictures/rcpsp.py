@@ -1,4 +1,9 @@
-"""Pictures of a project: when activities run, and how full the resources are."""
+"""Plots of a project schedule: when activities run, and how much of each resource they use.
+
+The timeline and the table of a plan list the activities in the same order, that of their starts.
+A renewable resource, such as a machine, is released when an activity ends. A non-renewable one,
+such as a budget, is consumed when it starts.
+"""
 
 from dataclasses import replace
 from typing import cast
@@ -6,6 +11,7 @@ from typing import cast
 import numpy as np
 from matplotlib.axes import Axes
 
+from planner.models.base.arrays import BoolArray, FloatArray, IntArray
 from planner.models.base.readable import counted
 from planner.models.base.timeline import Timeline, packed
 from planner.models.rcpsp.instance import Rcpsp
@@ -14,67 +20,96 @@ from planner.models.rcpsp.table import table, timeline
 from planner.pictures import charts
 from planner.pictures.gantt import date_axis, gantt
 from planner.pictures.picture import MOST_ROWS, Picture, guarded
-from planner.pictures.style import BLUE, SHARE, canvas, measure_axis, short, text
+from planner.pictures.style import BLUE, SHARE, canvas, short, text
+from planner.pictures.ticks import measure_axis
 from planner.results.instance import instance_of
 from planner.results.result import Result
 
-MOST_LANES = 32
-MOST_RESOURCES = 6
+MAX_LANES = 32
+"""With more activities, several share a lane of the Gantt chart."""
+MAX_RESOURCES = 6
+BREAK_SAMPLES = 2000
+"""The most periods that are tested for whether a resource has a break."""
 
 
 def pictures(result: Result) -> tuple[Picture, ...]:
-    """Return `schedule` and, where there are any, `resources`."""
-    instance, plan = cast("Rcpsp", instance_of(result)), cast("RcpspPlan", result.plan)
-    schedule = _schedule(instance, plan, result.bound)
-    return (schedule, _resources(instance, plan)) if instance.view.resources else (schedule,)
+    """Return `schedule` and, if there are any, `resources`."""
+    instance = cast("Rcpsp", instance_of(result))
+    plan = cast("RcpspPlan", result.plan)
+    plots = [_schedule(instance, plan, result.bound)]
+    if instance.view.resources:
+        plots.append(_resources(instance, plan))
+    return tuple(plots)
 
 
 @guarded
 def _schedule(instance: Rcpsp, plan: RcpspPlan, bound: float | None) -> Picture:
-    bars = timeline(instance, plan)
-    rows = {each.name: each.values for each in table(instance, plan).columns[::-1]}
-    critical = np.isin(np.arange(len(bars.lanes)), bars.lane[bars.group == 1])
+    project = instance.project
+    bars = timeline(instance, plan)  # A lane for each activity.
+    # Of two columns with the same name, the first one is kept.
+    columns = {column.name: column.values for column in reversed(table(instance, plan).columns)}
+    critical_lanes = bars.lane[bars.group == bars.groups.index("critical path")]
+    is_critical = np.isin(np.arange(len(bars.lanes)), critical_lanes)
+
     names = bars.lanes
-    if instance.project.has_modes:
-        pairs = zip(names, rows["mode"], strict=True)
+    if project.has_modes:
+        pairs = zip(names, columns["mode"], strict=True)
         names = [name if mode is None else f"{name} ({mode})" for name, mode in pairs]
     bars = replace(bars, lanes=names)
-    if len(names) > MOST_LANES:
-        row = packed(rows["start"], rows["end"], critical.astype(np.int64))
-        lane = np.where(critical, row, row + row[critical].max() + 1)[bars.lane]
-        labels = [names[each] for each in bars.lane]
-        bars = replace(bars, lanes=[""] * (int(lane.max()) + 1), lane=lane, labels=labels)
-    figure, (axes,) = canvas(rows=min(len(bars.lanes), MOST_LANES))
+    if len(names) > MAX_LANES:
+        bars = _with_shared_lanes(bars, columns["start"], columns["end"], is_critical)
+
+    figure, (axes,) = canvas(rows=min(len(bars.lanes), MAX_LANES))
     gantt(axes, bars)
-    _mark_dates(axes, bars)
-    if bound is not None and not instance.project.minimises_tardiness:
+    if len(names) <= MAX_LANES:
+        _mark_dates(axes, bars)
+    # A bound on the tardiness is not a point in time.
+    if bound is not None and not project.minimises_tardiness:
         charts.limit(axes, bound, f"lower bound {text(bound)}", "x")
-    start, end = (list(map(text, rows[key])) for key in ("start", "end"))
+
     when = f"after {text(bars.end.max(), 'periods')}"
-    if instance.calendar is not None:
-        start, end = rows["start_date"].tolist(), rows["end_date"].tolist()
-        when = f"on {end[rows['end'].argmax()]}, {when}"
+    if instance.calendar is None:
+        starts = list(map(text, columns["start"]))
+        ends = list(map(text, columns["end"]))
+    else:
+        starts = columns["start_date"].tolist()
+        ends = columns["end_date"].tolist()
+        when = f"on {ends[columns['end'].argmax()]}, {when}"
+
     caption = (
         f"The project ends {when}; its critical path has "
-        f"{counted(int(critical.sum()), 'activity', 'activities')}."
+        f"{counted(int(is_critical.sum()), 'activity', 'activities')}."
     )
-    if instance.project.dates.has_dues:
-        late = np.count_nonzero(instance.project.dates.tardiness(instance.project.ends(plan)))
+    if project.dates.has_dues:
+        late = np.count_nonzero(project.dates.tardiness(project.ends(plan)))
         caption += f" {counted(int(late), 'activity is', 'activities are')} late."
-    chain = [
-        {"critical": names[each], "start": start[each], "end": end[each]}
-        for each in np.flatnonzero(critical)[:MOST_ROWS].tolist()
+    critical_path = [
+        {"critical": names[activity], "start": starts[activity], "end": ends[activity]}
+        for activity in np.flatnonzero(is_critical)[:MOST_ROWS].tolist()
     ]
-    return Picture("schedule", "Schedule", caption, figure, chain)
+    return Picture("schedule", "Schedule", caption, figure, critical_path)
+
+
+def _with_shared_lanes(
+    bars: Timeline, start: IntArray, end: IntArray, is_critical: BoolArray
+) -> Timeline:
+    """Pack the activities into few lanes, the critical ones on top, with names in their bars."""
+    # `packed` numbers the rows of the critical and of the other activities separately, from 0.
+    row = packed(start, end, is_critical.astype(np.int64))
+    critical_rows = row[is_critical].max() + 1
+    lane_of_activity = np.where(is_critical, row, row + critical_rows)
+
+    lane = lane_of_activity[bars.lane]
+    labels = [bars.lanes[activity] for activity in bars.lane]
+    return replace(bars, lanes=[""] * (int(lane.max()) + 1), lane=lane, labels=labels)
 
 
 def _mark_dates(axes: Axes, bars: Timeline) -> None:
-    """Mark releases, deadlines and due dates in the lanes, where each activity has its own."""
-    if bars.labels is not None:
-        return
+    """Mark each activity's release, deadline and due date in its lane."""
+    _, right = axes.get_xlim()
     for name, marker in (("earliest_start", ">"), ("latest_end", "<"), ("due", "d")):
         times = np.array(bars.details.get(name, ()), float)
-        shown = np.flatnonzero((times >= 0) & (times <= axes.get_xlim()[1]))
+        shown = np.flatnonzero((times >= 0) & (times <= right))
         if len(shown):
             lanes = bars.lane[shown]
             axes.plot(times[shown], lanes, marker, mfc="white", mec="k", clip_on=False, label=name)
@@ -82,39 +117,70 @@ def _mark_dates(axes: Axes, bars: Timeline) -> None:
 
 @guarded
 def _resources(instance: Rcpsp, plan: RcpspPlan) -> Picture:
-    project, view = instance.project, instance.project.realised(plan)
-    times, held = view.usage(plan.start)
-    used = view.energy.sum(axis=0) / np.maximum(view.capacity * float(times[-1]), 1)
-    spent = np.zeros_like(held)
-    np.add.at(spent, np.searchsorted(times, plan.start), project.demand[project.chosen(plan)])
-    held = np.where(project.renewable, held, spent.cumsum(axis=0))
-    used = np.where(project.renewable, used, held[-1] / np.maximum(view.capacity, 1))
-    order = np.argsort(-used, kind="stable")
-    figure, panels = canvas(*[1.1] * min(view.resources, MOST_RESOURCES), sharex=True)
-    for axes, each in zip(panels, order, strict=False):
-        axes.fill_between(times, held[:, each], step="post", color=BLUE, lw=0, label="in use")
-        if (shift := project.resource_shifts[each]) is not None:
-            edges = np.unique(np.linspace(0, times[-1], 2000).astype(np.int64))
-            off = (shift.worked(edges + 1) == shift.worked(edges)) * view.capacity[each]
-            axes.fill_between(edges, off, step="post", color="grey", alpha=0.5, lw=0, label="break")
-        axes.set_title(f"{short(view.resource_names[each])}: {text(used[each], SHARE)}")
+    """Draw a panel for each of the busiest resources, with its units in use over time."""
+    view = instance.project.realised(plan)
+    times, in_use, utilisation = _usage(instance, plan)
+    order = np.argsort(-utilisation, kind="stable")
+
+    figure, panels = canvas(*[1.1] * min(view.resources, MAX_RESOURCES), sharex=True)
+    for axes, resource in zip(panels, order, strict=False):
+        capacity = view.capacity[resource]
+        axes.fill_between(times, in_use[:, resource], step="post", color=BLUE, lw=0, label="in use")
+        if (shift := instance.project.resource_shifts[resource]) is not None:
+            # `worked(t)` counts the working periods before t, so it stands still during a break.
+            periods = np.unique(np.linspace(0, times[-1], BREAK_SAMPLES).astype(np.int64))
+            is_break = shift.worked(periods + 1) == shift.worked(periods)
+            heights = np.where(is_break, capacity, 0)
+            axes.fill_between(
+                periods, heights, step="post", color="grey", alpha=0.5, lw=0, label="break"
+            )
+
+        name = short(view.resource_names[resource])
+        axes.set_title(f"{name}: {text(utilisation[resource], SHARE)}")
         axes.set(xlim=(0, times[-1] or 1), ylim=(0, None))
-        charts.limit(axes, view.capacity[each], "capacity")
-        measure_axis(axes.yaxis, "units in use", "1", held[:, each])
+        charts.limit(axes, capacity, "capacity")
+        measure_axis(axes.yaxis, "units in use", "1", in_use[:, resource])
+
     measure_axis(panels[-1].xaxis, "time", "periods", times)
     if instance.calendar is not None:
         date_axis(panels[-1], timeline(instance, plan))
+
+    busiest = order[0]
     caption = (
-        f"The busiest resource is {short(view.resource_names[order[0]])}, with "
-        f"{text(used[order[0]], SHARE)} of its capacity in use over the project."
+        f"The busiest resource is {short(view.resource_names[busiest])}, with "
+        f"{text(utilisation[busiest], SHARE)} of its capacity in use over the project."
     )
     rows = [
         {
-            "resource": view.resource_names[each],
-            "capacity": text(view.capacity[each]),
-            "peak": text(held[:, each].max()),
-            "utilisation": text(used[each], SHARE),
+            "resource": view.resource_names[resource],
+            "capacity": text(view.capacity[resource]),
+            "peak": text(in_use[:, resource].max()),
+            "utilisation": text(utilisation[resource], SHARE),
         }
-        for each in order[:MOST_ROWS]
+        for resource in order[:MOST_ROWS]
     ]
     return Picture("resources", "Resource usage", caption, figure, rows)
+
+
+def _usage(instance: Rcpsp, plan: RcpspPlan) -> tuple[IntArray, IntArray, FloatArray]:
+    """Return the times of all starts and ends, the units in use from each on, and utilisations.
+
+    The shapes are [times], [times, resources] and [resources].
+    """
+    project = instance.project
+    view = project.realised(plan)
+
+    # Renewable resources. An activity's `energy` is its demand times its duration.
+    times, occupied = view.usage(plan.start)
+    makespan = float(times[-1])
+    occupied_share = view.energy.sum(axis=0) / np.maximum(view.capacity * makespan, 1)
+
+    # Non-renewable resources, whose consumption adds up over time.
+    consumed_at = np.zeros_like(occupied)
+    demands = project.demand[project.chosen(plan)]  # Of each activity, in its chosen mode.
+    np.add.at(consumed_at, np.searchsorted(times, plan.start), demands)
+    consumed = consumed_at.cumsum(axis=0)
+    consumed_share = consumed[-1] / np.maximum(view.capacity, 1)
+
+    in_use = np.where(project.renewable, occupied, consumed)
+    return times, in_use, np.where(project.renewable, occupied_share, consumed_share)

@@ -1,26 +1,21 @@
-"""How all pictures look: colours, sizes, and axes that know units and names."""
+"""The style of all plots: colours, sizes, empty figures, and the text of values and names."""
 
 import io
 import math
-import textwrap
 import threading
 import warnings
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
 
 import matplotlib as mpl
 import matplotlib.style
 import numpy as np
-from matplotlib import ticker
 from matplotlib.axes import Axes
-from matplotlib.axis import Axis
 from matplotlib.colors import ListedColormap
 from matplotlib.figure import Figure
-from numpy.typing import ArrayLike
 
 from planner.models.base.measures import Unit
-from planner.models.base.readable import natural_unit
 from planner.results import shown
 
 INK = "#1b1f24"
@@ -29,7 +24,7 @@ GROUND = "#fffffe"
 """Behind text that stands on lines. In a page it becomes `Canvas`, which follows `color-scheme`."""
 GREY = "#8c929a"
 COLOURS = ("#0072b2", "#d55e00", "#009e73", "#e69f00", "#56b4e9", "#cc79a7", "#f0e442")
-"""Classes, after Okabe and Ito (2008): apart with every kind of colour vision."""
+"""For categories, after Okabe and Ito (2008): distinct with every kind of colour vision."""
 BLUE, RED, GREEN, ORANGE, SKY, PURPLE, YELLOW = COLOURS
 AMOUNTS = ListedColormap(mpl.colormaps["YlOrRd"](np.linspace(0.2, 0.95, 256)))
 """Yellow to dark red, the largest darkest; the ends would vanish on a white or a dark page."""
@@ -37,11 +32,13 @@ SHARE = "%"
 """The unit of values from 0 to 1 that are shown in per cent."""
 
 WIDTH = 5.8
-"""Inches; shrunk to a telephone, the text is still 9 pixels high."""
+"""A figure's width in inches; shrunk to a telephone's screen, its text is still 9 pixels high."""
 ROW = 0.19
-"""Inches for a named row."""
+"""The height in inches of a row with a name on the axis, such as a bar."""
+AXIS_MARGIN = 0.55
+"""The inches of a figure's height that are set aside for the horizontal axis and its label."""
 MOST_MARKS = 2_000
-"""Vector marks in a picture; browsers take seconds for ten thousand."""
+"""The most vector shapes in a picture; browsers take seconds for ten thousand."""
 
 _SETTINGS: dict[Any, Any] = {
     **dict.fromkeys(("text.color", "axes.labelcolor", "xtick.labelcolor", "ytick.labelcolor"), INK),
@@ -69,7 +66,7 @@ _LOCK = threading.RLock()
 
 @contextmanager
 def styled() -> Iterator[None]:
-    """Draw in our style, whatever the user's settings. They are global: threads take turns."""
+    """Apply our style in place of the user's. Matplotlib's settings are global, hence the lock."""
     with _LOCK, matplotlib.style.context(["default", _SETTINGS]), warnings.catch_warnings():
         # In SVG the browser finds a font for the scripts that matplotlib's own lacks.
         warnings.filterwarnings("ignore", "Glyph .* missing|Matplotlib currently does not support")
@@ -80,7 +77,7 @@ class StyledFigure(Figure):
     """A figure that keeps its style in the user's hands; notebooks show it without pyplot."""
 
     def draw(self, renderer: Any) -> None:
-        """Draw it; ticks are made only now."""
+        """Draw the figure in our style, since matplotlib creates the ticks only now."""
         with styled():
             super().draw(renderer)
 
@@ -95,23 +92,28 @@ def canvas(
 ) -> tuple[Figure, list[Axes]]:
     """Return a figure and its panels, row by row: `figure, (axes,) = canvas()`.
 
-    Panels stand below each other with `heights` in inches, or there is one with space for `rows`
-    named rows. `shared` goes to `Figure.subplots`: `sharex`, `width_ratios`.
+    Panels stand below each other with `heights` in inches. Without these there is one panel, with
+    space for `rows` named rows if given. `shared` goes to `Figure.subplots`, such as `sharex`.
     """
     if not heights:
-        heights = (2.7,) if rows is None else (ROW * rows + 0.12 * min(rows, 6) + 0.15,)
-    figure = StyledFigure(figsize=(width, sum(heights) + 0.55), layout="constrained")
+        if rows is None:
+            heights = (2.7,)
+        else:
+            # The first six rows get extra space, so that a chart with few rows is not too flat.
+            heights = (ROW * rows + 0.12 * min(rows, 6) + 0.15,)
+
+    figure = StyledFigure(figsize=(width, sum(heights) + AXIS_MARGIN), layout="constrained")
     panels = figure.subplots(len(heights), columns, squeeze=False, height_ratios=heights, **shared)
     return figure, list(panels.flat)
 
 
-def colour(place: int) -> str:
-    """Return the colour of a class; after seven they repeat."""
-    return COLOURS[place % len(COLOURS)]
+def colour(index: int) -> str:
+    """Return the colour of a category; after seven they repeat."""
+    return COLOURS[index % len(COLOURS)]
 
 
 def text(value: float | None, unit: Unit = "1") -> str:
-    """Return a figure for captions and tables: `1.34 ms`, `87.5 %`; a dash for none."""
+    """Format a value for captions and tables: `1.34 ms`, `87.5 %`, or a dash if there is none."""
     if value is None or not math.isfinite(value):
         return shown.NOTHING
     if unit == SHARE:
@@ -124,77 +126,13 @@ def sentences(*parts: str) -> str:
     return " ".join(filter(None, parts))
 
 
-def short(name: str, most: int = 26) -> str:
-    """Return a name in one line of at most so many letters; names often differ at their end."""
+def short(name: str, max_length: int = 26) -> str:
+    """Return a name on one line, shortened in the middle because names often differ at the end."""
     name = " ".join(str(name).split())
-    if len(name) > most:
-        name = f"{name[: most // 2]}…{name[most // 2 + 1 - most :]}"
-    # Legends skip what begins with an underscore.
+    if len(name) > max_length:
+        head = max_length // 2
+        tail = max_length - head - 1
+        name = f"{name[:head]}…{name[-tail:]}"
+
+    # Matplotlib's legends skip labels that begin with an underscore.
     return f" {name}" if name.startswith("_") else name
-
-
-class _UnitLocator(ticker.MaxNLocator):
-    """Ticks that are round in the unit shown, such as minutes or bits."""
-
-    def __init__(self, factor: float, *, integer: bool) -> None:
-        super().__init__("auto", steps=[1, 2, 5, 10], integer=integer)
-        self._factor = factor
-
-    def tick_values(self, vmin: float, vmax: float) -> Sequence[float]:
-        if vmax >= 1e4 * self._factor and self.axis is not None:
-            # "auto" counts on labels of three or four digits.
-            self.set_params(nbins=min(max(self.axis.get_tick_space() // 2, 1), 5))
-        ticks = super().tick_values(vmin / self._factor, vmax / self._factor)
-        return [tick * self._factor for tick in ticks]
-
-
-def measure_axis(axis: Axis, label: str, unit: Unit, values: ArrayLike) -> None:
-    """Label an axis of `values` in base units, with ticks in the unit that suits their size."""
-    finite = np.ma.masked_invalid(np.asarray(values, float)).compressed()
-    factor, name = 0.01 if unit == SHARE else 1.0, str(unit)
-    size = float(np.abs(finite).max(initial=0))
-    if axis.get_scale() == "log":
-        size = math.sqrt(size * np.abs(finite).min(initial=size))
-    if (dimension := shown.dimension_of(unit)) is not None:
-        factor, name = natural_unit(size, dimension)
-    if axis.get_scale() == "log":
-        is_narrow = finite.max(initial=0) < 60 * finite.min(initial=np.inf)
-        # Round numbers of bits are not round in bytes.
-        shift = 10 ** (math.log10(factor) % 1)
-        steps = [shift * step for step in ((1, 2, 5) if is_narrow else (1,))]
-        steps = sorted(step / 10 if step >= 10 else step for step in steps)
-        axis.set_major_locator(ticker.LogLocator(subs=steps, numticks=8))
-        axis.set_minor_locator(ticker.NullLocator())
-    else:
-        is_whole = factor == 1 and np.asarray(values).dtype.kind in "iu"
-        axis.set_major_locator(_UnitLocator(factor, integer=is_whole))
-    axis.set_major_formatter(lambda value, _: f"{value / factor + 0.0:,.7g}")
-    axis.set_label_text(label if name == "1" else f"{label} ({name})".strip())
-
-
-def name_axis(axis: Axis, names: Sequence[str], label: str = "") -> None:
-    """Put names at 0, 1, 2, ... of an axis; every k-th where not all fit."""
-    assert axis.axes is not None
-    figure, panel = axis.axes.figure, axis.axes.get_subplotspec()
-    assert panel is not None
-    width, height = np.divide(figure.bbox.size, figure.dpi)
-    grid, turned, labels = panel.get_gridspec(), {}, [short(name) for name in names]
-    if axis is axis.axes.yaxis:
-        heights = np.asarray(grid.get_height_ratios())
-        most_labels = (height - 0.55) * heights[panel.rowspan.start] / heights.sum() / ROW
-    else:
-        across = (width - 1.8) / grid.ncols
-        if len(names) <= 6:
-            letters = max(int(across / max(len(names), 1) / 0.085) - 2, 1)
-            labels = [textwrap.fill(label, letters, break_long_words=False) for label in labels]
-        longest = max((len(line) for label in labels for line in label.split("\n")), default=0)
-        most_labels = across / (0.085 * longest + 0.1)
-        if longest > 4 and most_labels < len(names) <= 24:
-            most_labels = across / 0.25
-            turned = {"rotation": 40, "ha": "right", "rotation_mode": "anchor"}
-            if isinstance(figure, Figure):
-                figure.set_figheight(height + 0.055 * longest / grid.ncols)
-    step = 1 << (math.ceil(len(names) / max(most_labels, 1)) - 1).bit_length()
-    places = range(0, len(names), step)
-    axis.set_ticks(places, labels[::step], minor=False, **turned)
-    axis.set_label_text(label)

@@ -1,4 +1,8 @@
-"""Pictures of training over a slow link: what bandwidth buys, and where a period waits."""
+"""Plots of training over a slow link: utilisation by bandwidth, and the waits within one period.
+
+Sites compute on their own, and synchronise once in a *period* of several steps. Compute utilisation
+is the share of the time in which they do not wait for the link.
+"""
 
 from typing import cast
 
@@ -19,90 +23,119 @@ from planner.pictures.style import GREY, SHARE, canvas, text
 from planner.results.instance import instance_of
 from planner.results.result import Result
 
-PEERS = {"diloco": "DiLoCo", "dp": "data parallel"}
+BASELINES = {"diloco": "DiLoCo", "dp": "data parallel"}
+"""The published methods that are drawn beside the plan, with their labels."""
+TABLE_FACTORS = (0.25, 0.5, 1.0, 2.0, 4.0, 8.0)
+"""The bandwidths of the table, as multiples of the plan's."""
+CURVE_POINTS = 120
+COMPUTE, WAIT, SEND = range(3)
+LANES = ("sites compute", "sites wait", "link sends")
 
 
 def pictures(result: Result) -> tuple[Picture, ...]:
     """Return `period` and `utilisation`, at the bandwidth that is given or else required."""
-    instance, plan = cast("WanTraining", instance_of(result)), cast("SchedulePlan", result.plan)
-    instance = on_ring(instance, plan)
+    plan = cast("SchedulePlan", result.plan)
+    instance = on_ring(cast("WanTraining", instance_of(result)), plan)
     bandwidth = cast("float", instance.link.bandwidth or result.value)
     return _period(instance, plan, bandwidth), _utilisation(instance, plan, bandwidth)
 
 
 @guarded
 def _utilisation(instance: WanTraining, plan: SchedulePlan, bandwidth: float) -> Picture:
-    search, curves = instance.search, {"plan": curve_of(instance, plan)}
-    for name, label in PEERS.items():
-        curves[label] = curve_of(
-            instance, plan_of(family(instance, name)[0], instance.model.layers)
-        )
-    near = bandwidth * 2.0 ** np.arange(-2, 4)
-    ends = min(search.lowest, near[0]), max(search.highest, near[-1])
-    points = np.union1d(np.geomspace(*ends, 120), near)
+    # Each curve is a function from bandwidths to utilisations.
+    curves = {"plan": curve_of(instance, plan)}
+    for method, label in BASELINES.items():
+        first_variant = family(instance, method)[0]
+        curves[label] = curve_of(instance, plan_of(first_variant, instance.model.layers))
+
+    # The axis covers the range of the search for a bandwidth, and the bandwidths of the table.
+    table_rates = bandwidth * np.array(TABLE_FACTORS)
+    lowest = min(instance.search.lowest, table_rates[0])
+    highest = max(instance.search.highest, table_rates[-1])
+    rates = np.union1d(np.geomspace(lowest, highest, CURVE_POINTS), table_rates)
+
     figure, (axes,) = canvas()
-    series = {name: (points, curve(points)) for name, curve in curves.items()}
+    series = {name: (rates, curve(rates)) for name, curve in curves.items()}
     charts.lines(axes, series, ("bandwidth", LINK_RATE), ("compute utilisation", SHARE), log="x")
     axes.set_ylim(0, 1.05)
     axes.axhline(1.0, color=GREY, linewidth=1, zorder=1)
-    shares = {name: curve(near) for name, curve in curves.items()}
-    half, here, twice = shares["plan"][1:4]
+
+    shares = {name: curve(table_rates) for name, curve in curves.items()}
+    plan_at_factor = dict(zip(TABLE_FACTORS, shares["plan"], strict=True))
     rate = text(bandwidth, LINK_RATE)
-    # The published rule names the last point of the grid that misses the target.
-    required = "required, rounded down" if search.rule == "published" else "required"
-    label = "given" if instance.link.bandwidth else required
-    charts.ring(axes, (bandwidth, here), f"{label}: {rate}")
+    charts.ring(axes, (bandwidth, plan_at_factor[1.0]), f"{_bandwidth_label(instance)}: {rate}")
     if instance.target_utilisation is not None:
         charts.limit(axes, instance.target_utilisation, "target")
+
     caption = (
-        f"At {rate} compute utilisation is {text(here, SHARE)}; at half the bandwidth "
-        f"{text(half, SHARE)}, at twice the bandwidth {text(twice, SHARE)}."
+        f"At {rate} compute utilisation is {text(plan_at_factor[1.0], SHARE)}; at half the "
+        f"bandwidth {text(plan_at_factor[0.5], SHARE)}, at twice the bandwidth "
+        f"{text(plan_at_factor[2.0], SHARE)}."
     )
     table = [
-        {"bandwidth": text(each, LINK_RATE)}
-        | {name: text(shares[name][at], SHARE) for name in shares}
-        for at, each in enumerate(near)
+        {"bandwidth": text(table_rate, LINK_RATE)}
+        | {name: text(shares[name][index], SHARE) for name in shares}
+        for index, table_rate in enumerate(table_rates)
     ]
     return Picture("utilisation", "Compute utilisation by bandwidth", caption, figure, table)
 
 
+def _bandwidth_label(instance: WanTraining) -> str:
+    if instance.link.bandwidth:
+        return "given"
+    # The published rule names the last point of the grid that misses the target.
+    if instance.search.rule == "published":
+        return "required, rounded down"
+    return "required"
+
+
 @guarded
 def _period(instance: WanTraining, plan: SchedulePlan, bandwidth: float) -> Picture:
-    transfer = float(transfer_seconds(instance, plan, np.array([bandwidth]))[0])
-    if plan.schedule == "co2":
-        # Its utilisation is a closed form, not the simulation.
-        block, sent = plan.inner_steps * instance.model.step_time, transfer + instance.link.latency
-        spans = {
-            "compute": [(0.0, block)],
-            "wait": [(block, sent)] * (sent > block),
-            "send": [(0.0, sent)],
-        }
-    else:
-        spans = second_period(timing_of(instance, plan), transfer)
-    kind = np.repeat(np.arange(3), [len(each) for each in spans.values()])
-    start, end = np.array([span for each in spans.values() for span in each]).T
-    length = float(end[kind < 2].max())
-    lanes = ("sites compute", "sites wait", "link sends")
+    """Draw one period as a Gantt chart with the three `LANES`."""
+    intervals = _intervals(instance, plan, bandwidth)
+    lane = np.repeat([COMPUTE, WAIT, SEND], [len(of_lane) for of_lane in intervals.values()])
+    start, end = np.array([interval for of_lane in intervals.values() for interval in of_lane]).T
     bars = Timeline(
-        lanes=lanes,
-        groups=list(spans),
-        lane=kind,
-        group=kind,
+        lanes=LANES,
+        groups=list(intervals),
+        lane=lane,
+        group=lane,
         start=start,
         end=end,
         lane_kind="state",
     )
-    figure, (axes,) = canvas(rows=3)
-    gantt(axes, bars, window=(0, length))
-    seconds = np.bincount(kind, end.clip(0, length) - start.clip(0, length), 3)
+
+    # The sites determine the period. Transfers may reach beyond it, and are cut off.
+    period = float(end[lane != SEND].max())
+    figure, (axes,) = canvas(rows=len(LANES))
+    gantt(axes, bars, window=(0, period))
+
+    durations = end.clip(0, period) - start.clip(0, period)
+    seconds = np.bincount(lane, weights=durations, minlength=len(LANES))
     caption = (
         f"Sites synchronise every {counted(plan.inner_steps, 'step')}, in "
         f"{counted(len(plan.send_step), 'fragment')} at {plan.bits:g} bits per parameter. At "
-        f"{text(bandwidth, LINK_RATE)} a period takes {text(length, 's')}; each site waits "
-        f"{text(seconds[1], 's')}, and the link is busy {text(seconds[2] / length, SHARE)} of it."
+        f"{text(bandwidth, LINK_RATE)} a period takes {text(period, 's')}; each site waits "
+        f"{text(seconds[WAIT], 's')}, and the link is busy "
+        f"{text(seconds[SEND] / period, SHARE)} of it."
     )
     table = [
-        {"what": lane, "time": text(each, "s"), "of the period": text(each / length, SHARE)}
-        for lane, each in zip(lanes, seconds, strict=True)
+        {"what": name, "time": text(time, "s"), "of the period": text(time / period, SHARE)}
+        for name, time in zip(LANES, seconds, strict=True)
     ]
     return Picture("period", "One synchronisation period", caption, figure, table)
+
+
+def _intervals(
+    instance: WanTraining, plan: SchedulePlan, bandwidth: float
+) -> dict[str, list[tuple[float, float]]]:
+    """Return the (start, end) of each bar under `compute`, `wait` and `send`, in this order."""
+    transfer_time = float(transfer_seconds(instance, plan, np.array([bandwidth]))[0])
+    if plan.schedule != "co2":
+        return second_period(timing_of(instance, plan), transfer_time)
+
+    # CO2 is not simulated. Its closed form overlaps one transfer with the steps of a whole period.
+    compute_end = plan.inner_steps * instance.model.step_time
+    send_end = transfer_time + instance.link.latency
+    waits = [(compute_end, send_end)] if send_end > compute_end else []
+    return {"compute": [(0.0, compute_end)], "wait": waits, "send": [(0.0, send_end)]}

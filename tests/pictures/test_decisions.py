@@ -44,7 +44,7 @@ def test_both_panels_of_a_fabric_are_sampled_and_compared_with_the_bound():
 def test_the_busiest_link_of_the_baseline_takes_about_its_stated_time(example):
     result = pl.solve(ROOT / f"instances/flow_splitting/{example}.yaml")
     links = compared_loads(result).baseline.links
-    drawn = links.step.repeat * max(links.most, links.nic or 0)
+    drawn = links.step.repeat * max(links.max_time, links.nic_time or 0)
     assert drawn == pytest.approx(result.performance.baseline.objective, rel=0.05)
 
 
