@@ -16,14 +16,7 @@ from numpy.typing import ArrayLike
 from planner.models.base.arrays import FloatArray
 from planner.models.base.measures import Unit
 from planner.pictures import grids
-from planner.pictures.style import (
-    AMOUNTS,
-    INK,
-    RED,
-    SHARE,
-    colour,
-    text,
-)
+from planner.pictures.style import AMOUNTS, INK, RED, SHARE, colour, text
 from planner.pictures.ticks import measure_axis, name_axis
 
 Scale = tuple[str, Unit]
@@ -58,9 +51,14 @@ def bars(
     bar_height = GROUP_HEIGHT / len(series)
 
     for index, (label, lengths) in enumerate(zip(series, table, strict=True)):
-        paint: str | Sequence[str] = colour(index)
-        if colours is not None:
-            paint = colours[index] if label else colours
+        paint: str | Sequence[str]
+        if colours is None:
+            paint = colour(index)
+        elif label:
+            paint = colours[index]
+        else:  # A single series has no label, and a colour for each bar.
+            paint = colours
+
         centres = np.arange(len(names)) - GROUP_HEIGHT / 2 + bar_height * (index + 0.5)
         axes.barh(centres, np.nan_to_num(lengths), bar_height, color=paint, label=label)
         _label_bars(axes, centres, lengths, x)

@@ -39,7 +39,8 @@ def assignment(
     """
     row_label, row_names = rows
     column_label, column_names = columns
-    height, width = len(row_names), len(column_names)
+    height = len(row_names)
+    width = len(column_names)
 
     marker_points = np.clip(50 * _cell_size(axes, height, width).min(), 2.5, 10)
     for index, (label, (row, column)) in enumerate(series.items()):

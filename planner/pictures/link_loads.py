@@ -175,7 +175,7 @@ def _baseline(instance: FlowSplitting, step: int, practice: Practice) -> Routing
     context = EvaluationContext(instance)
     loads: Loads | FloatArray | None
     if practice.method is None:
-        # The only remaining baseline that is no method of `solve` takes single shortest paths.
+        # On a graph, only the baseline of single shortest paths has no method of `solve`.
         loads = best_igp(context.network, context.steps[step].flows, single_path_loads).load
     else:
         method = next(method for method in METHODS if method.name == practice.method)
