@@ -1,7 +1,9 @@
 """Matching of the nodes and edges of a changed graph to those of the old one, by node names.
 
 A map is an array with the old index of each new node or edge, and -1 for one that was added. If the
-nodes a, b, c become c, d, a, the map is [2, -1, 0]. The functions apply such maps to arrays.
+nodes a, b, c become c, d, a, the map is [2, -1, 0]. A warm start uses such maps to carry over an
+earlier plan and its certificate. The certificate proves a bound by an embedding (a point for each
+node) and by dual variables of the budgets, which limit the duration and the cost of exchanges.
 """
 
 import numpy as np
@@ -23,7 +25,7 @@ class IndexMap:
     old_node_count, old_edge_count
         The size of the old graph.
     duration_ratio, cost_ratio
-        The factors for the duals of budgets on durations and on costs; see `_dual_scale`.
+        The factors that keep the old duals of these budgets feasible; see `_dual_scale`.
     """
 
     def __init__(self, old: GossipRates, new: GossipRates) -> None:
@@ -37,7 +39,9 @@ class IndexMap:
         self.old_node = np.array(
             [-1 if node is None else node for node in old_nodes], dtype=np.int64
         )
-        self.old_edge = _find_edges(old.view, self.old_node[new.view.ends])
+        # `ends` (edges, 2) holds the two nodes of each edge, the lower index first.
+        old_ends = self.old_node[new.view.ends]
+        self.old_edge = _find_edges(old.view, old_ends)
 
         surviving = np.flatnonzero(self.old_edge >= 0)
         old_edge = self.old_edge[surviving]
@@ -73,8 +77,8 @@ def _dual_scale(before: FloatArray, after: FloatArray) -> float:
     twice as fast is charged half as much. Doubling the dual then keeps every charge at least as
     high as before, and so keeps the duals feasible.
     """
-    known = after > 0
-    return float((before[known] / after[known]).max()) if known.any() else 1.0
+    uses_budget = after > 0
+    return float((before[uses_budget] / after[uses_budget]).max()) if uses_budget.any() else 1.0
 
 
 def reindex(old_index: IntArray, column: FloatArray) -> FloatArray:
@@ -85,13 +89,16 @@ def reindex(old_index: IntArray, column: FloatArray) -> FloatArray:
 
 
 def map_embedding(mapping: IndexMap, points: FloatArray) -> FloatArray:
-    """Return one point per new node: its old point, or the mean of its surviving neighbours'."""
+    """Return the embedding (new nodes, dimensions) for the old `points` (old nodes, dimensions).
+
+    A surviving node keeps its point, and an added one gets the mean of its surviving neighbours'.
+    """
     survives = mapping.old_node >= 0
     mapped = np.where(survives[:, None], points[np.maximum(mapping.old_node, 0)], 0.0)
     if survives.all():
         return mapped
 
-    # The mean of its neighbours keeps a new node's edges short, and so the bound tight.
+    # The certificate's bound weakens as edges get longer, and the mean keeps the new edges short.
     neighbour_sum = np.zeros_like(mapped)
     neighbour_count = np.zeros(len(mapped))
     first, second = mapping.view.ends.T

@@ -2,8 +2,8 @@
 
 Each range is what the field `search` lists, or else a default that suits the model and the GPUs.
 With hybrid sharding (HSDP), a *shard group* of replicas shards one copy of the state. An NVLink
-*domain* is a set of GPUs that NVLink joins. "Trainer" is that of Hugging Face, which has only data
-parallelism.
+*domain* is a set of GPUs that NVLink joins. `search.per_stage` names the settings that each
+pipeline stage may choose for itself, such as `tensor`, the degree of tensor parallelism (TP).
 """
 
 from planner.models.costs.layout import LOSS_CHUNKS, Layout, Sharding, Values
@@ -15,10 +15,10 @@ CONTEXT_TOKENS = 1_024
 
 
 class Ranges:
-    """The search space of the degrees that only a `model` has.
+    """The values to try for `context`, `expert`, `expert_tensor`, `sharding` and `shard_group`.
 
-    These are `context`, `expert`, `expert_tensor`, `sharding` and `shard_group`. The `offers_`
-    methods take numbers or arrays, and say which values go together unless `search` lists them.
+    These are searched only if the input describes the transformer (`model`). The `offers_` methods
+    say which values go together. They take `Values`, which are numbers or arrays.
 
     `tensors` has the allowed TP degrees in ascending order, and `is_sharded_choices` the allowed
     values of `sharded_optimizer`.
@@ -41,18 +41,19 @@ class Ranges:
 
         self.shard_groups = sorted(set(search.shard_group or powers_of_two))
         """For hybrid sharding (HSDP), the numbers of replicas that may shard one copy."""
+        # `view.alive` lists the clusters that have nodes.
         domains = (view.clusters[index].gpus_per_domain for index in view.alive)
         self._smallest_domain = min(domains, default=1)
         self._needs_even_shards = bool(view.training.even_shards)
         self._min_tensor = tensors[0] if "tensor" in search.per_stage else None
         """The smallest TP degree, if each stage chooses its own."""
 
-        # The pieces of the loss are searched only for the exported recipe of TorchTitan.
+        # TorchTitan can compute the loss in chunks. Their number is searched unless it is given.
         has_chunks = Layout(recipe=view.training).follows_torchtitan
         chooses_chunks = has_chunks and view.training.loss_chunks is None
         self.loss_chunks: list[int | None] = [1, LOSS_CHUNKS] if chooses_chunks else [None]
-        """The numbers of pieces in which the loss may be computed; `None` leaves it to the recipe.
-        More pieces save the memory of the logits, but gather the output layer more often."""
+        """The numbers of chunks in which the loss may be computed; `None` leaves it to `training`.
+        More chunks save the memory of the logits, but gather the output layer more often."""
 
     def offers_expert_tensor(self, expert_tensor: Values, tensor: Values) -> Values:
         """Return whether an expert TP degree is allowed with a TP degree."""
@@ -71,6 +72,7 @@ class Ranges:
         if self._needs_even_shards and is_domain_irregular:
             return True
 
+        # If each stage chooses its own TP degree, the group must fill a domain at the smallest.
         group_gpus = shard_group * (self._min_tensor or tensor)
         return (shard_group > 1) & (group_gpus >= self._smallest_domain)
 
@@ -85,13 +87,13 @@ class Ranges:
 def _max_default_context(view: BaseView) -> int:
     """Return the highest context-parallel degree that is tried by default."""
     assert view.model is not None
-    if view.training.uses_trainer:
+    if view.training.uses_trainer:  # Hugging Face's Trainer has only data parallelism.
         return 1
     return max(view.model.sequence // CONTEXT_TOKENS, 1)
 
 
 def _default_experts(view: BaseView) -> list[int]:
-    """Return the expert-parallel degrees that divide the number of experts."""
+    """Return the EP degrees that divide the number of experts; 1 for a dense model or Trainer."""
     assert view.model is not None
     if not view.transformer.moe_layers or view.training.uses_trainer:
         return [1]
@@ -111,10 +113,10 @@ def _default_expert_tensors(view: BaseView, tensors: list[int]) -> list[int]:
 
 
 def _shardings(view: BaseView, is_sharded_choices: list[bool]) -> list[Sharding]:
-    """Return the shardings that `search` lists in either field, or else the framework's."""
+    """Return the shardings of `search.sharding` or `search.sharded_optimizer`, or the default."""
     search = view.search
     if search.sharding is not None:
         return list(dict.fromkeys(search.sharding))
     if search.sharded_optimizer is not None:
         return ["optimizer" if sharded else "none" for sharded in is_sharded_choices]
-    return list(offered_shardings(view.training))
+    return list(offered_shardings(view.training))  # Those that the framework offers.

@@ -11,8 +11,8 @@ once. For the ring costs, see Thakur, Rabenseifner and Gropp 2005, "Optimization
 communication operations in MPICH".
 
 In the code, s is a row of `vectors.table`, s_1 ... s_{l-1} is `vectors.inner`, and the group size
-is `vectors.product`. A unit of a level is one of its children, such as a node of a rack. The
-`machine.uplinks`, if any, are the oversubscribed switches of the outermost level.
+is `vectors.product`. A unit of a level is one of its children, such as a node of a rack, and
+`machine.fanout` counts them. Like the machine's latencies and rates, it has one entry per level.
 """
 
 import numpy as np
@@ -42,11 +42,11 @@ def collective_times(
         `all_gather`, `reduce_scatter` or `all_reduce`.
     strides
         For each volume, the distance in units of the outermost level between the members of a
-        group (1 for neighbours). It matters only below oversubscribed switches.
+        group (1 for neighbours). It matters only if that level is oversubscribed.
     """
     latency = buckets * _latency(machine, vectors, operation)
     if machine.has_curves:
-        # The efficiency depends on the size of a call, so each volume is priced separately.
+        # The achieved bandwidth is a curve over the size of a call, so price each volume apart.
         calls = max(buckets, 1)
         return latency + _transfer_time(machine, vectors, volumes, calls, operation, strides)
 
@@ -63,9 +63,10 @@ def _latency(machine: MachineArrays, vectors: DegreeVectors, operation: str) -> 
         result: FloatArray = passes * (vectors.product - 1) * slowest
         return result
 
-    steps = (vectors.table - 1.0) * passes
+    steps = (vectors.table - 1.0) * passes  # [vector, level]
     if operation == "all_reduce":
-        # Up to the switch and down again, however many members there are.
+        # At an `in_network` level the switch reduces. That takes one step up to it and one down,
+        # however many members there are.
         switched = np.array(machine.in_network) & (vectors.table > 1)
         steps = np.where(switched, 2.0, steps)
     total: FloatArray = steps @ machine.latency
@@ -98,6 +99,7 @@ def _transfer_time(
             # The switch reduces, so a device receives the buffer at most once.
             moved = np.minimum(moved, np.where(degree > 1, buffer, 0.0))
 
+        # `machine.rate` is the B/s of one device while all devices of its unit send.
         rate = machine.rate[level] * _efficiency(machine, level, operation, buffer / calls, degree)
         seconds = moved / rate
         total = np.maximum(total, seconds) if machine.algorithm == "pipelined" else total + seconds
@@ -123,7 +125,7 @@ def _efficiency(
 
 
 def _torus_rate(machine: MachineArrays, vectors: DegreeVectors) -> FloatArray:
-    """Return for each vector the total B/s of the axes that it spans."""
+    """Return for each vector the total B/s of the torus axes (the levels) that it spans."""
     # A part of an axis has no wrap-around link, and so half the rate.
     is_full_axis = vectors.table == np.array(machine.fanout)
     axis_rate = np.where(is_full_axis, machine.rate, machine.rate / 2)
@@ -149,15 +151,17 @@ def _ring_rate(
     group_size = vectors.product.astype(np.int64)
 
     for level in range(len(machine.fanout)):
-        # A ring leaves each unit once, so all groups with a member in a unit share its links.
+        # A ring leaves each unit once. Each group has `inner` members among the unit's `devices`,
+        # so `rings` groups share the unit's links. No ring is faster than one device's own link.
         devices = machine.unit_devices[level]
         degree = vectors.table[:, level]
         rings = devices / vectors.inner[:, level]
         rate = np.minimum(machine.unit_bandwidth[level] / rings, machine.device_bandwidth[level])
 
+        # `machine.uplinks` models the switches of the outermost level, if they are oversubscribed.
         if machine.uplinks and level == len(machine.fanout) - 1:
-            # The uplinks' seconds per byte if such groups fill the cluster, and every device sends
-            # to another unit. The cluster is the only pool of GPUs below these switches.
+            # `filled` gives their seconds per byte if such groups fill the cluster (pool 0), and
+            # every device sends to another unit.
             rank_stride = np.reshape(strides, (-1, 1)) * devices
             seconds_if_all_send = machine.uplinks.filled(
                 pool=0, pattern="ring", members=degree, stride=rank_stride

@@ -1,8 +1,8 @@
 """Says how a plan can be deployed, or what prevents that and what to deploy instead.
 
-The export `frr-policy` holds routes for the switches, which need one next hop per target. The
-export `nccl-env` sets the number of queue pairs of tuned ECMP (`Tuning`), the alternative that
-needs no routes. `NEGLIGIBLE_RATIO` is a ratio of times of 5 %.
+The export `frr-policy` holds routes for the switches, which need one next hop per target (the
+destination of a flow). The export `nccl-env` configures tuned ECMP, the alternative that needs no
+routes. A `Tuning` has its `count` of queue pairs per connection, and its completion `time`.
 
 `summary` is the answer's `Headline`. The functions return a copy with a changed decision, remark
 below the table, or list of exports.
@@ -33,17 +33,20 @@ ON_INFINIBAND = (
 def with_deployment(
     instance: FlowSplitting, plan: FlowPlan, summary: Headline, tuning: Tuning
 ) -> Headline:
-    """Name the export that deploys a plan without hashed flows, or what to deploy instead."""
+    """Name the export that deploys a plan, or what to deploy instead.
+
+    The plan must fix the path of every flow, and leave none to ECMP's hash.
+    """
     # Only plans on two tiers can be exported as routes.
     if not isinstance(plan, FabricPlan) or instance.topology.kind != "leaf_spine":
-        if instance.pin:  # Tuned ECMP is no substitute, as it cannot keep the pins.
+        if instance.pin:  # The user has fixed some paths, which tuned ECMP cannot keep.
             return _if_paths_can_be_chosen(summary, "Stock NCCL cannot follow the plan.")
         instruction = _lower_first(ecmp_instruction(tuning))
         remark = f"With stock NCCL, which cannot follow the plan, {instruction}."
         return replace(_if_paths_can_be_chosen(summary, remark), exports=["nccl-env"])
 
-    # Switches can follow the plan if it has one next hop per target. A `per_target` plan has that
-    # by construction. Any other is checked flow by flow, unless there are too many flows.
+    # Switches can follow the plan if it has one next hop per target. With `view.per_target`, the
+    # instance requires that. Otherwise each flow is checked for `conflicts`, unless too many.
     if flow_count(instance) > MAX_TRACED_FLOWS and not instance.view.per_target:
         return summary
 
@@ -53,12 +56,12 @@ def with_deployment(
     except (CapabilityError, LookupError, ValueError):  # A stored plan may not fit its instance.
         return summary
 
-    # This plan cannot be loaded, so the last remark suggests solving again for routes per target.
-    # If `why_not_hashed` gives a reason why no target may be left to ECMP, those routes would keep
-    # every flow unsplit. They are then not worth suggesting if tuned ECMP is within 5 % of the
-    # lower bound for unsplit flows.
-    must_pin_all_targets = bool(instance.why_not_hashed(instance.view))
-    if must_pin_all_targets:
+    # This plan cannot be loaded. The usual advice is to solve again, so that each target is either
+    # routed or left to ECMP. `why_not_hashed` returns a reason if the latter is not supported.
+    must_route_all_targets = bool(instance.why_not_hashed(instance.view))
+    if must_route_all_targets:
+        # Routes alone split no flow. They are not worth suggesting if tuned ECMP is within 5 %
+        # (`NEGLIGIBLE_RATIO`) of the lower bound on the time of unsplit (`whole`) flows.
         unsplit = replace(instance.view, splitting="whole")
         bound = sum(step.repeat * counting_bound(unsplit, step) for step in unsplit.steps)
         if tuning.time < NEGLIGIBLE_RATIO * bound:
@@ -73,7 +76,8 @@ def with_deployment(
 
 
 def on_infiniband(summary: Headline, outcome: Outcome) -> Headline:
-    """Say that the paths of a plan cannot be loaded; adaptive routing needs none."""
+    """Say that InfiniBand cannot load the paths of a plan, unless the plan needs no routes."""
+    # `outcome.method` made the plan. The option `method` is what the user named, such as a scheme.
     if outcome.method == "ecmp" or outcome.options.get("method") in SPRAYING:
         return summary
     return _if_paths_can_be_chosen(summary, ON_INFINIBAND)

@@ -1,9 +1,12 @@
-"""The time and memory of many candidate stages at once, for the contiguous search.
+"""The time and memory of many candidate pipeline stages at once, for one configuration.
 
 A *state* is one placement of a stage on GPUs, and a *candidate* is a stage with a state and a range
 of layers. The *kind* of a state is its TP degree and its set of clusters, which determine the costs
 of its layers. `StageCostTables.candidates` looks up these costs, chooses a recomputation that fits
 into memory, and adds the gradient synchronisation.
+
+The configuration fixes the number of `stages`, the data-parallel degree `data`, the chunks of
+layers per stage (`interleave`), and whether the optimizer state is `sharded` over the replicas.
 
 If the instance has `sailor_fits`, the bandwidth curves of the Sailor simulator, then that
 simulator's rules apply instead to four things: the synchronisation, the optimizer step, the passes
@@ -93,15 +96,17 @@ class StageCostTables:
         config = self.config
         kind = self.placements.kind[state]
 
-        # The first chunk, the *lead*, is the largest.
+        # A stage's layers are divided into chunks, of which the first (the lead) is the largest.
         layers = end - start
         lead_layers = -(-layers // config.interleave)  # Rounded up.
         lead_end = start + lead_layers
 
-        # Each chunk in flight counts with the activations of the first one.
+        # `parameters` is a count and `logits` is in bytes, both by proposal. `activations` holds
+        # the bytes of the lead, as `[recompute, proposal]`; each chunk in flight counts as much.
         parameters, logits, activations = self._sums.memory_terms(kind, start, lead_end, end)
         in_flight = self._chunks_in_flight(stage, extra_warmup)
-        resident = parameters * view.state_bytes(config.data, config.sharded) + logits
+        bytes_per_parameter = view.state_bytes(config.data, config.sharded)
+        resident = parameters * bytes_per_parameter + logits
         fits = resident + in_flight * activations <= self._sums.free_memory[:, kind]
 
         # `fits` is `[recompute, proposal]`. Keep the proposals that fit under some recomputation.
@@ -141,6 +146,7 @@ class StageCostTables:
     def _chunks_in_flight(self, stage: int, extra_warmup: IntArray) -> IntArray:
         """Return the number of forward passes whose activations a stage holds at once."""
         chunks = self.config.interleave
+        # `usual_depth` is that number under the standard 1F1B schedule.
         in_flight: IntArray = usual_depth(stage, self.config.stages, chunks) + extra_warmup
 
         # A stage cannot hold more passes than an iteration has, but Sailor's model ignores that.
@@ -160,15 +166,15 @@ class StageCostTables:
         return times._replace(work=times.forward + times.backward)
 
     def output(self, state: IntArray, end: IntArray) -> FloatArray:
-        """Return the bytes that the layer before `end` outputs."""
+        """Return the bytes that stages send on, which are the output of the layer before `end`."""
         self._sums.add_new_kinds()
         return self._sums.output(self.placements.kind[state], end)
 
     def _ring_sync(
         self, state: IntArray, parameters: FloatArray, layers: IntArray, times: LayerTimes
     ) -> FloatArray:
-        """Return the synchronisation time that no pass hides, on the better of the two rings."""
-        # Both are `[flat or hierarchical ring, candidate]`.
+        """Return the synchronisation time that no pass hides, on a flat or a hierarchical ring."""
+        # `rings` is `[state, ring, latency or s/B]`, so both of these are `[ring, candidate]`.
         latency, per_byte = np.ascontiguousarray(self.placements.rings[state].T)
         by_ring = exposed_sync(
             self.view.training,
@@ -177,7 +183,7 @@ class StageCostTables:
             parameters=parameters,
             layers=layers,
             forward=times.forward,
-            window=times.window,
+            window=times.window,  # The backward pass without recomputation.
         )
         return np.asarray(by_ring.min(axis=0))
 
@@ -186,5 +192,6 @@ class StageCostTables:
         sync = np.zeros(len(state))
         for number in np.unique(state):
             in_state = state == number
-            sync[in_state] = self.placements.sailor_sync(number)[start[in_state], end[in_state]]
+            by_layer_range = self.placements.sailor_sync(number)  # [start, end]
+            sync[in_state] = by_layer_range[start[in_state], end[in_state]]
         return sync
