@@ -1,19 +1,16 @@
 """Certificates of lower bounds and of infeasibility for expert placement.
 
 A result stores a certificate beside its plan. `bound` is the claimed lower bound on the objective,
-and the other fields hold the dual variables that `check.py` needs to recompute it. The bounds are
-derived in the other modules of this folder:
+and the other fields hold what verification needs to recompute it, such as dual variables (also
+called prices or multipliers). Each kind of certificate serves some of the objectives:
 
-    PeakCertificate       load objectives         peaks, packings, shared_replicas
-    WindowCertificate     `affinity`, `max_link`  locality
-    PartitionCertificate  small traffic problems  partitions
-    FanOutCertificate     `fan_out`               locality
-    PriceCertificate      `distance`              check
-    ShortageCertificate   no placement exists     infeasibility
+    PeakCertificate       the load objectives, which add up the busiest GPU's load in each layer
+    WindowCertificate     `affinity` and `max_link`, which count tokens that move between layers
+    PartitionCertificate  traffic objectives, if the instance is small enough to enumerate
+    FanOutCertificate     `fan_out`, which counts the destinations of each token
+    PriceCertificate      `distance`, which adds up the tokens' ways to their experts and back
 
 A *slot* holds one expert of one layer on a GPU. A layer's *peak* is the load of its busiest GPU.
-A *window* is a run of consecutive layers that is bounded as a whole. *Prices* are dual variables.
-A step (batch) *wants* the replicas that greedy replication would add for that step's loads alone.
 """
 
 from typing import Literal
@@ -31,21 +28,28 @@ class PeakCertificate(Certificate):
     kind: Literal["peaks"] = "peaks"
     bound: float
     exhausted: Floats | None = None
-    """Per layer, a peak that no packing goes below; 0 if only counting is used."""
+    """Per layer, a peak load that no placement goes below, as exhaustive search shows; 0 for a
+    layer that was not searched."""
     multipliers: FloatTable | None = Field(default=None, exclude_if=lambda table: table is None)
-    """For `step_load`: positive duals [layers, replicas] of the spare replicas that steps want."""
+    """For the objective `step_load`, whose steps (batches) share one set of replicas: positive
+    dual variables [layers, replicas]. There is one for each extra replica that greedy replication
+    would add if it saw the loads of just one step."""
 
 
 class Window(Record):
-    """Multipliers that bound the tokens staying on their GPU over consecutive layers."""
+    """A run of consecutive layers, with an upper bound on the tokens that stay on their GPU.
+
+    The bound comes from one of three relaxations: a sub-graph bound if `prices` is given, a
+    semidefinite bound if `multipliers` is given, and otherwise a spectral (eigenvalue) bound.
+    """
 
     layers: Index
     """Number of layers; the next window starts at the last of them."""
     prices: Floats | None = None
-    """Sub-graph bound for two layers: a dual variable for each slot of the second."""
+    """For a window of two layers, a dual variable for each slot of the second layer."""
     multipliers: Integers | None = None
-    """Semidefinite bound: an upper triangle by rows, one row for each slot of each layer, or
-    only its diagonal. With neither prices nor multipliers the bound is the spectral one."""
+    """A symmetric matrix of dual variables, with one row for each slot of each layer. It is
+    stored as its upper triangle, row by row, or as its diagonal alone."""
     scale: Number = 1.0
     """Tokens per unit of `multipliers`."""
 
@@ -56,14 +60,15 @@ class WindowCertificate(Certificate):
     kind: Literal["windows"] = "windows"
     bound: float
     gpus: tuple[Window, ...] = ()
-    """Windows from the first layer on; later pairs of layers use the sub-graph bound with zero
-    duals.
+    """The windows for tokens that change GPU, from the first layer on. Pairs of layers after the
+    last window use the sub-graph bound with all prices zero.
     """
     nodes: tuple[Window, ...] = ()
+    """The same for tokens that change node."""
 
 
 class PartitionCertificate(Certificate):
-    """The optimum over all partitions of all layers; verification recomputes it."""
+    """The optimum over all ways to divide each layer's experts; verification recomputes it."""
 
     kind: Literal["partitions"] = "partitions"
     bound: float
@@ -77,14 +82,14 @@ class FanOutCertificate(Certificate):
 
 
 class PriceCertificate(Certificate):
-    """The dual of the min-cost flow."""
+    """A lower bound on `distance`, from the dual of placing the experts as a min-cost flow."""
 
     kind: Literal["prices"] = "prices"
     bound: float
     slot_prices: FloatTable
-    """[layers, GPUs], zero or more."""
+    """Dual variables [layers, GPUs] of the number of a GPU's slots in a layer; zero or more."""
     gpu_prices: Floats
-    """[GPUs], zero or more."""
+    """Dual variables [GPUs] of the limit on a GPU's experts over all layers; zero or more."""
 
 
 class ShortageCertificate(Certificate):

@@ -4,8 +4,8 @@ Colour refinement (Weisfeiler and Leman 1968) recolours each node by its own and
 colours. It alternates with individualising a node, that is, giving it a colour of its own, until
 all colours differ (McKay and Piperno 2014). Such a colouring is called discrete.
 
-The edges have the nodes `ends`, and a `rate_class` below 256. Edges of different classes count as
-different kinds of neighbourhood.
+Two discrete colourings with the same colours define a permutation of the nodes, which is a
+candidate for an automorphism of the graph. A colour is a 64-bit hash.
 """
 
 from typing import Any
@@ -25,6 +25,9 @@ class ColourRefinement:
 
     A cell is the set of nodes that have one colour. The choices of which node of a cell to
     individualise form a search tree, whose leaves are the discrete colourings.
+
+    `ends` (edges, 2) holds the two nodes of each edge. `rate_class` (edges,) holds an integer below
+    256 for each edge; an automorphism may map an edge only to one of the same class.
     """
 
     def __init__(self, nodes: int, ends: IntArray, rate_class: Any) -> None:
@@ -41,7 +44,8 @@ class ColourRefinement:
         self.root = np.zeros(nodes, dtype=np.uint64)
         """The colours before any node is individualised; `first_leaf` refines them."""
         self.steps: list[tuple[Any, int]] = []
-        """Colour of each individualised node, and the number of refinement rounds after it."""
+        """The path to the first leaf: for each individualised node, its former colour and the
+        number of refinement rounds that followed."""
 
     def first_leaf(self, max_orbits: int) -> _Hashes | None:
         """Return a discrete colouring and record its `steps`; `None` if the search gives up.
@@ -58,7 +62,8 @@ class ColourRefinement:
                 return colour
             # Automorphisms preserve the root's colours, so the edges of one orbit touch at most two
             # of these colours. With more than 2 * max_orbits colours, there are too many orbits.
-            if not self.steps and len(distinct) > 2 * max_orbits:
+            is_at_root = not self.steps
+            if is_at_root and len(distinct) > 2 * max_orbits:
                 return None
 
             # Individualise the first node of the largest cell.
@@ -93,7 +98,8 @@ class ColourRefinement:
 
     def _round(self, colour: _Hashes) -> _Hashes:
         """Return a hash of each node's colour and of the multiset of its neighbours' colours."""
-        # A sum does not depend on the order of the neighbours. It wraps around at 2^64.
+        # A sum does not depend on the order of the neighbours. It wraps around at 2^64. The
+        # neighbours are hashed once more, which tells their colours from the node's own.
         mixed = _splitmix(colour)
         result: _Hashes = mixed + self.adjacency @ _splitmix(mixed)
         return result

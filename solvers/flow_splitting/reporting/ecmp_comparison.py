@@ -1,8 +1,9 @@
 """Tuned ECMP as the baseline of a plan on a fabric.
 
-Tuned ECMP is ECMP with a well-chosen number of queue pairs per connection (`Tuning`). It is
-weighted (`is_weighted`) if hashing in proportion to the links' bandwidths is faster than a uniform
-hash, and `Tuning.plain` then holds the times of the uniform hash.
+Tuned ECMP is ECMP with a well-chosen number of queue pairs per connection. A `Tuning` has that
+`count`, its mean completion `time`, and the sampled `times` of each count that was tried. It
+`is_weighted` if hashing in proportion to the links' bandwidths is faster than a uniform hash.
+`Tuning.plain` is the tuning of the uniform hash in either case.
 
 A flow is pinned if the plan fixes its path; `instance.pin` holds the user's own pins. A plan may
 leave some flows to ECMP, with its own number of queue pairs (`uses_ecmp`). `summary` is the
@@ -43,9 +44,9 @@ def against_ecmp(
 
     rows = [*summary.details, *job_rows(instance, outcome, tuning)]
 
-    # On a fabric with planes, stock NCCL stripes each flow over all ports of its NIC. `under_nccl`
-    # is a different instance only if the plan chooses the ports instead, and then an unsplit flow
-    # uses just one of them.
+    # On a fabric with planes, stock NCCL stripes each flow over all ports of its NIC. If the plan
+    # chooses the ports instead, an unsplit (`whole`) flow uses just one. `under_nccl` is the
+    # instance with NCCL's ports, so it is another object only in that case.
     overrides_nccl_ports = instance.under_nccl is not instance
     if overrides_nccl_ports and instance.view.splitting == "whole":
         rows.append(("planes", ONE_PORT))
@@ -74,6 +75,7 @@ def against_ecmp(
         return _as_tuned_ecmp(instance, summary, outcome, tuning)
 
     summary = replace(summary, baselines=_ecmp_baselines(instance, tuning))
+    # If the user asked for a scheme that sprays packets over all paths, there is nothing to load.
     if outcome.options.get("method") in SPRAYING:
         return replace(summary, exports=[])
     return with_advice(instance, plan, summary, outcome, tuning)
@@ -108,11 +110,12 @@ def _as_tuned_ecmp(
     instance: FlowSplitting, summary: Headline, outcome: Outcome, tuning: Tuning
 ) -> Headline:
     """Describe a plan that pins nothing; it has no baseline, since it is tuned ECMP itself."""
+    # Both times include the start-up latency, which is 0 if the answer does not state it.
     startup = stated_startup(instance, outcome.metrics)
     default_time = tuning.times[1].mean + startup
     plan_time = outcome.value + startup
-    gain = default_time / (plan_time or 1.0)
-    if gain < NEGLIGIBLE_RATIO:
+    gain = default_time / (plan_time or 1.0)  # The 1.0 only avoids a division by zero.
+    if gain < NEGLIGIBLE_RATIO:  # Less than 5 % faster.
         return replace(summary, reason="the plan needs no routes")
 
     remark = f"Default ECMP has 1 queue pair, and takes {format_time(instance, default_time)}."

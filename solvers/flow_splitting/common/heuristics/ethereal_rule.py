@@ -41,10 +41,11 @@ class _Groups(NamedTuple):
 def why_not_covered(instance: FlowSplitting) -> str | None:
     """Return why the published rule does not cover the instance, or `None`."""
     fabric = instance.view.fabric
-    reason = cannot_list(instance)
+    reason = cannot_list(instance)  # The rule needs a leaf-spine fabric and a list of its flows.
     if reason is not None or fabric is None:
         return reason
     for step in instance.view.steps:
+        # A uniform all-to-all, or a step whose flows all have one size, needs no test by group.
         if isinstance(step.traffic, AllPairs) or step.traffic.equal_size is not None:
             continue
 
@@ -60,6 +61,7 @@ def why_not_covered(instance: FlowSplitting) -> str | None:
 
 def _group_flows(fabric: Fabric, flows: Flows) -> _Groups:
     """Group the flows that leave their leaf by sender and destination leaf."""
+    # `flows.source` and `flows.target` are leaves, and `crosses` lists the flows where they differ.
     # A flow without a host (-1) is sent by its leaf. Such senders are numbered after the hosts.
     host = flows.source_host[flows.crosses]
     leaf = flows.source[flows.crosses]
@@ -73,7 +75,7 @@ def _group_flows(fabric: Fabric, flows: Flows) -> _Groups:
 
 
 def plan_step(view: View, fabric: Fabric, step: Step) -> Routed:
-    """Return the subflows that the rule gives a step."""
+    """Return the subflows that the rule gives a step, which is a set of concurrent flows."""
     flows = step.flows
     if not len(flows.crosses):
         return no_subflows()
@@ -81,12 +83,15 @@ def plan_step(view: View, fabric: Fabric, step: Step) -> Routed:
     groups = _group_flows(fabric, flows)
     flow = groups.flow
 
-    # A path is a slot: a spine with one of its parallel links. A stable sort puts the working slots
-    # of each pair of leaves at the front of its row in slots[pair, path].
+    # Number the distinct pairs of leaves; `pair` is that of each flow.
     pair_key = flows.source[flow] * fabric.leaves + flows.target[flow]
     keys, pair = np.unique(pair_key, return_inverse=True)
-    pairs = LeafPairs(*np.divmod(keys, fabric.leaves), np.ones_like(keys))
-    is_working = pair_rates(fabric, pairs) > 0
+    source_leaf, target_leaf = np.divmod(keys, fabric.leaves)
+    pairs = LeafPairs(source_leaf, target_leaf, count=np.ones_like(keys))  # A placeholder count.
+
+    # A slot is a spine with one of its parallel links. The paths of a pair are its working slots,
+    # which a stable sort puts at the front of its row in slots[pair, path].
+    is_working = pair_rates(fabric, pairs) > 0  # [pair, slot]
     slots = np.argsort(~is_working, axis=1, kind="stable")
 
     # `spans(first, count)` concatenates ranges of count[i] integers from first[i]. It returns the i

@@ -6,10 +6,7 @@ placement of its pipeline stages on GPUs, and the partition of the layers over t
 
 `explore` takes configurations in the order of their lower bounds. Each gets a few heuristic
 placements with a balanced partition. Only the best of these candidates are improved by local search
-and simulated. The other phases of the search are functions of a `LayoutSearch`; see `method.py`.
-
-Times are seconds per iteration: `objective` is that of the best plan, and `target` is that less the
-requested gap. Effort is counted in *steps* of about a microsecond.
+and simulated. Times are seconds per iteration. Effort is counted in *steps* of about a microsecond.
 """
 
 import math
@@ -42,16 +39,27 @@ class StepBudget(NamedTuple):
     """The steps that each phase of the search may spend, and the size of the shortlist."""
 
     exploration: float = 0
+    """For building candidates of new configurations."""
     hill_climbing: float = 0
+    """For improving the best plans by local search."""
     exhaustion: float = 0
+    """For the exhaustive search that proves a lower bound."""
     shortlist: int = parameters.SHORTLIST_SIZE
 
 
 class LayoutSearch(LayoutState):
     """The state of the search, with the configurations that may have a better plan.
 
-    `LayoutState` describes `cutoff` and `is_collecting`. If `may_spread`, stages are spread over
-    their cluster's nodes wherever that speeds up their sends.
+    The base class keeps the best plan (`solution`), the effort so far (`steps`), the `table` of all
+    configurations, and two times:
+
+    - `objective` is the time to beat: that of the best plan, or at first the argument `cutoff`.
+      `has_cutoff` says whether it is finite. If `is_collecting`, it stays at `cutoff`, so that many
+      good plans are recorded.
+    - `target` is `objective` less the requested gap. A configuration whose lower bound reaches it
+      need not be searched.
+
+    If `may_spread`, a stage takes GPUs on many nodes wherever their NICs speed up its sends.
     """
 
     exploration_margin = 0.0
@@ -79,7 +87,7 @@ class LayoutSearch(LayoutState):
         """Candidates that fit into memory, and are waiting to be improved and simulated."""
 
     def run_stages(self, phases: Iterable[SearchPhase], budget: StepBudget = StepBudget()) -> None:
-        """Run phases of the search in order; raises `StoppedError`."""
+        """Run phases of the search in order; raises `StoppedError` if the run is stopped."""
         self.budget = budget
         for phase in phases:
             phase(self)
@@ -87,7 +95,8 @@ class LayoutSearch(LayoutState):
     def by_bound(self, configs: Configurations) -> Iterator[tuple[Degrees, float]]:
         """Yield configurations with their bounds, the lowest first.
 
-        Interleaved configurations have weaker bounds, so they alternate with the plain ones.
+        Interleaved configurations, with several chunks of layers per stage, have weaker bounds. So
+        that they do not all come first, they alternate with the plain ones.
         """
         configs = configs.by_bound()
         is_interleaved = configs.interleave > 1
@@ -140,7 +149,8 @@ class LayoutSearch(LayoutState):
         while self._pending:
             if self.has_cutoff and self.steps > step_limit:
                 break
-            if self._pending[-1].time > self.objective * (parameters.PROMISING_RATIO + margin):
+            slowest_promising = self.objective * (parameters.PROMISING_RATIO + margin)
+            if self._pending[-1].time > slowest_promising:
                 break
             self.improve_and_submit(self._pending.pop(), margin)
 
@@ -153,7 +163,8 @@ class LayoutSearch(LayoutState):
         """Yield a candidate per initial placement; `seconds` is the expected iteration time."""
         arranger = self.arranger(degrees)
 
-        # The arranger works with uncorrected predictions, so undo the correction by measured runs.
+        # `seconds` includes a factor that calibrates the cost model to the user's measured runs.
+        # The arranger works without it, so divide by the least factor of this configuration.
         least_correction = self.view.corrections.factor_bound(degrees)
         predicted = seconds / least_correction
         for arrangement in initial_arrangements(arranger, predicted):
