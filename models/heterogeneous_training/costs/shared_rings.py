@@ -3,11 +3,12 @@
 Each pipeline stage reduces its gradients on rings through its data-parallel replicas. A `Place`
 gives the GPUs of a stage, as one or more ranges (`Part`) within clusters. The rings of two stages
 compete if they cross the same trunk (the link between two clusters), or if both leave a node that
-the stages share. This module counts the competitors, and `Network.rings` divides the rates.
+the stages share on the same *fabric* (a network, such as InfiniBand). This module counts the
+competitors.
 
 Competing rings are assumed to run at the same time, each at an equal share of the rate. A stage's
-time then depends on its own layers alone, as the lower bounds require. That is pessimistic where
-the rings take turns, or where one has far fewer bytes than the other.
+time then depends on its own layers alone. That is pessimistic where the rings take turns, or where
+one has far fewer bytes than the other.
 """
 
 import functools
@@ -73,8 +74,9 @@ class SharedRings:
         """Return the stages whose synchronisation is prolonged by the exchange of a tied embedding.
 
         The first and the last stage all-reduce the gradient of an embedding that both hold. This
-        exchange follows the gradient reduction of the first stage, which is the last to have its
-        gradient. It also follows the reduction of any stage whose rings use the same NICs.
+        exchange runs after the gradient reduction of stage 0, whose backward pass ends last. It
+        also runs after the reduction of any stage whose rings use the same NICs. Its time is added
+        to all of these stages.
         """
         waiting = {0, *self._spread_stages_on_exchange_fabric(places)}
         if self._counts_nics:
@@ -139,10 +141,11 @@ class SharedRings:
 
         With 8 GPUs per node, a part with the GPUs 4 to 19 has the ports of the nodes 0 and 2.
         """
-        if place.spread:  # The price of its rings already allows for the shared NICs.
+        if place.spread:  # A spread stage is always charged for sharing NICs, so it needs no count.
             return []
 
-        # A node is filled only partly if the part begins or ends in the middle of it.
+        # The part has consecutive GPUs from number `first` on, `place.tensor` for each replica. It
+        # fills a node only partly if it begins or ends in the middle of it.
         node_gpus = self._clusters[part.cluster].gpus_per_node
         end_gpu = part.first + part.replicas * place.tensor
         nodes = [gpu // node_gpus for gpu in (part.first, end_gpu) if gpu % node_gpus]

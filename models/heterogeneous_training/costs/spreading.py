@@ -6,11 +6,11 @@ sends to another cluster. A *spread* stage has GPUs on as many nodes as possible
 A *block* is the smallest set of a stage's GPUs that splits no TP, CP, EP or HSDP shard group. In a
 spread cluster of N nodes, the stages still take consecutive GPU numbers, but block k of these
 numbers lies on node k mod N. `Place.spread` is the number of GPUs in a block, or 0 if the stage is
-not spread. A spread stage lies in one cluster, so its `Place` has a single part.
+not spread. A spread stage has a single `Part`: its cluster, its first GPU number, and its number of
+data-parallel replicas, each of `Place.tensor` GPUs.
 
 Spread stages share their nodes with other stages, whose gradient rings run at the same time. Each
-GPU of such a ring therefore gets only its own share of the node's NICs. Costs are in seconds per
-byte (s/B), as in `network`.
+GPU of such a ring therefore gets only its own share of the node's NICs.
 """
 
 import math
@@ -64,7 +64,11 @@ def _fewest_gpus_on_a_node(count: int, block: int, nodes: int) -> int:
 
 
 class SpreadNetwork(Network):
-    """A `Network` that also places and prices spread stages."""
+    """A `Network` that also places spread stages, and gives their costs in seconds per byte (s/B).
+
+    A fabric is one network, such as InfiniBand. `hop((cluster,))` is the path between two nodes of
+    a cluster, or `None` without a fabric. Its `cards` has one entry, the B/s of a node's NICs.
+    """
 
     def gpus(self, place: Place, part: Part) -> IntArray:
         """Return the GPUs of some replicas of a stage in rank order, counted node by node."""
@@ -91,10 +95,11 @@ class SpreadNetwork(Network):
         cluster, _, replicas = place.parts[0]
         consecutive_ring = flat_ring(self, place.tensor, (Part(cluster, 0, replicas),))
         gpus = self.gpus(place, place.parts[0])
+        # Inside one NVLink domain, the ring uses no NICs, so spreading does not change it.
         if self.in_one_domain(cluster, int(gpus.min()), int(gpus.max()) + 1):
             return consecutive_ring
 
-        hop = self.hop((cluster,))  # The path between two nodes; `cards` has a node's NIC rate.
+        hop = self.hop((cluster,))
         if hop is None or consecutive_ring is None:
             return None
 
@@ -104,11 +109,11 @@ class SpreadNetwork(Network):
         members = fewest_gpus // place.tensor
         (nic_rate,) = hop.cards
         per_byte = self.gpus_per_node[cluster] / (members * nic_rate)
-        if hop.fabric in self.uplinks:
+        if hop.fabric in self.uplinks:  # The links between its switches may be the bottleneck.
             per_byte = max(per_byte, self._spread_ring_uplinks(place, hop.fabric))
 
         # Each of a ring's n members sends (n - 1) / n of the bytes. The ring is never priced below
-        # one on consecutive GPUs, so the lower bounds hold for it.
+        # one on consecutive GPUs, so that lower bounds for consecutive stages hold for it too.
         per_byte = max((1 - 1 / replicas) * per_byte, consecutive_ring.per_byte)
         return Ring((replicas - 1) * hop.latency, per_byte, hop.fabric)
 
@@ -127,7 +132,10 @@ class SpreadNetwork(Network):
         return self.uplinks[fabric].rings(groups.reshape(stage_count, replicas, place.tensor))
 
     def send(self, sender: Place, receiver: Place, crossings: int) -> Send | None:
-        """Return the boundary between two stages, which may be spread over the same nodes."""
+        """Return the cost of a send between two stages, which may be spread over the same nodes.
+
+        `crossings` is the number of transfers that share the link between two clusters.
+        """
         is_in_one_cluster = sender.parts[0].cluster == receiver.parts[0].cluster
         if sender.spread and receiver.spread and is_in_one_cluster:
             return self._send_within_spread(sender, receiver)
@@ -151,17 +159,20 @@ class SpreadNetwork(Network):
         return max(senders, min(self.nics[cluster][fabric].count, self.gpus_per_node[cluster]))
 
     def _send_within_spread(self, sender: Place, receiver: Place) -> Send | None:
-        """Return the boundary between two stages of one spread cluster; `None` without a fabric."""
+        """Return the cost of a send within one spread cluster; `None` without a fabric."""
         cluster = sender.parts[0].cluster
         tensor = sender.tensor
 
         # Each tensor rank sends its slice of the bytes. `handling` is the software overhead in s/B.
         handling = self._handling[cluster] / tensor
-        inside_per_byte = 1 / (self.inside[cluster] * tensor)
+        nvlink_rate = self.inside[cluster]
+        inside_per_byte = 1 / (nvlink_rate * tensor)
+
+        # The sending GPUs `[replica, tensor rank]` of the replicas whose sends leave NVLink.
 
         remote_gpus, _ = self.remote_replicas(sender, sender.parts[0], receiver, receiver.parts[0])
         if not remote_gpus.size:
-            return Send(inside_per_byte, 0.0, handling, INSIDE)
+            return Send(inside_per_byte, latency=0.0, handling=handling, fabric=INSIDE)
 
         hop = self.hop((cluster,))
         if hop is None:

@@ -1,9 +1,11 @@
 """The wrapper around every method of expert placement, and helpers for answers and options.
 
 A method is written as `solve(view, run)`, where the view is the instance as arrays. The decorator
-`method` checks for infeasibility before the call, and afterwards adds the *trial*: for the
-objective `step_load`, a second plan that is made without the held-out steps. Evaluating the trial
-on those steps shows how well the method does on traffic that it has not seen.
+`method` checks for infeasibility before the call, and afterwards adds the *trial*.
+
+The objective `step_load` plans on all recorded steps (batches), which leaves none to test on. The
+trial is a second plan, made without the last steps. Evaluating it on those steps shows how well the
+method does on traffic that it has not seen.
 """
 
 import functools
@@ -27,7 +29,11 @@ NO_GROUP_ASSIGNMENT = "No plan was found that keeps both `pin` and `limits.group
 
 
 def method(solve: Callable[[View, Run], Answer]) -> Callable[[ExpertPlacement, Run], Answer]:
-    """Wrap `solve` as a method's entry point; `solve` may assume enough slots, memory and moves."""
+    """Wrap `solve` as a method's entry point.
+
+    `solve` is called only if there is no `shortage` of expert slots, of memory, or of allowed moves
+    (copies of an expert to another GPU).
+    """
 
     @functools.wraps(solve)
     def entry(instance: ExpertPlacement, run: Run) -> Answer:
@@ -37,7 +43,7 @@ def method(solve: Callable[[View, Run], Answer]) -> Callable[[ExpertPlacement, R
         with blas_threads(run.budget.workers):
             try:
                 answer = _with_trial(solve, instance.view, run)
-            except GroupAssignmentError:
+            except GroupAssignmentError:  # No assignment of expert groups to nodes was found.
                 answer = Answer(notes=(NO_GROUP_ASSIGNMENT,))
 
         return replace(answer, stopped_by=run.stopping() or answer.stopped_by)
@@ -46,26 +52,30 @@ def method(solve: Callable[[View, Run], Answer]) -> Callable[[ExpertPlacement, R
 
 
 def _with_trial(solve: Callable[[View, Run], Answer], view: View, run: Run) -> Answer:
-    """Plan on all steps, and if time is left, attach the trial to that plan."""
+    """Plan on all steps, and if time is left, attach the trial to that plan.
+
+    `view.trial` is the view without the last steps, or `None` if no trial is wanted.
+    """
     answer = solve(view, run)
     if view.trial is None or not isinstance(answer.plan, Placement) or run.stopping():
         return answer
 
     # The report keeps the plan in case the run is stopped during the trial.
     run.report("search", answer=answer, bound=getattr(answer.certificate, "bound", None))
-    trial_run = run.part()
+    trial_run = run.part()  # A run of its own, within the remaining time.
     trial_run.options = run.options
     trial_plan = solve(view.trial, trial_run).plan
     if not isinstance(trial_plan, Placement):
         return answer
 
+    # The checksum identifies the steps that the trial was planned on. With others, it is ignored.
     checksum = view.trial.profile.checksum
     trial = Trial(experts=trial_plan.experts, shares=trial_plan.shares, checksum=checksum)
     return replace(answer, plan=answer.plan.model_copy(update={"trial": trial}))
 
 
 def infeasible_answer(layer: int | None = None) -> Answer:
-    """Return the answer of an infeasible instance; `layer` is one that exceeds the load cap."""
+    """Return the answer of an infeasible instance; `layer` cannot meet the cap on GPU load."""
     return Answer(infeasible=True, certificate=ShortageCertificate(layer=layer))
 
 

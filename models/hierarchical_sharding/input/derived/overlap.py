@@ -5,7 +5,8 @@
 - `training.buckets` describes the ZeRO stages that send their gradients in buckets.
 
 A `Pool` is a set of identical nodes, and its `Tiers` are its links. The functions write into an
-`Expansion`; `given` holds the fields that the user wrote.
+`Expansion`, which collects the derived input `fields` and `notes` for the user. `given` holds the
+fields that the user wrote.
 """
 
 from collections.abc import Mapping
@@ -28,7 +29,8 @@ def overrides_overlap(given: Mapping[str, Any]) -> bool:
     if overlap is None:
         return False
 
-    # Since schema version 2, writing `all` only restates the default.
+    # Writing `all` only restates the default, so the overlap is still derived. In files of schema
+    # version 1, any written value turns the derivation off, and these files keep their meaning.
     return bool(overlap != "all" or given.get("schema_version") == 1)
 
 
@@ -39,16 +41,19 @@ def add_overlap(
     job: Job,
     given: Mapping[str, Any],
 ) -> None:
-    """Overlap all collectives with compute where possible, or else only prefetch, on request."""
+    """Set `training.overlap`, by default to `all`.
+
+    Where that is unsupported, it becomes `prefetch` if `job.overlap_gradients` asks for overlap.
+    """
     requests_overlap = job.overlap_gradients
 
-    # Full overlap is calibrated, and needs both the GPU and the model.
+    # The mode `all` rests on calibrated estimates, which need both the GPU and the model.
     if pool is None or model is None:
         if requests_overlap:
             _add_prefetch(expansion)
         return
 
-    # The search of mixed plans, with a sharding per layer, does not support full overlap.
+    # The search of mixed plans, with a sharding per layer, does not support the mode `all`.
     if given_at(given, "policy.mixed") is True:
         if requests_overlap:
             _add_prefetch(expansion)
@@ -78,14 +83,16 @@ def _forbids_overlap(job: Job) -> bool:
 def add_buckets(expansion: Expansion, tiers: Tiers, model: Transformer, job: Job) -> None:
     """Describe the ZeRO stages that send gradients in buckets, not layer by layer as FSDP does.
 
-    These are stages 0 and 1 in Megatron-LM, and 0 to 2 in DeepSpeed. TorchTitan has none.
+    These are stages 0 and 1 in Megatron-LM, and 0 to 2 in DeepSpeed. TorchTitan has none. The
+    description has the `count` of calls that send the gradients, and the list `exposed`.
     """
     pool = tiers.pool
     framework = job.effective_framework
     if framework == "torchtitan":
         return
 
-    # For each such stage from 0: the share of overlapped time that still lengthens the step.
+    # `exposed[stage]` is the share of overlapped time that still lengthens the step. It is
+    # calibrated for a replicated optimizer (`gradients_exposed`) and for a sharded one.
     constants = constants_of(framework_calibration(pool, job))
     exposed = [constants.gradients_exposed, constants.optimizer_exposed]
     if framework == "deepspeed":
@@ -100,7 +107,8 @@ def add_buckets(expansion: Expansion, tiers: Tiers, model: Transformer, job: Job
         count += bucket_count(constants, framework, gradient_bytes, pool.gpus)
     buckets = {"count": count, "exposed": exposed}
 
-    # Where FSDP's ring steps are slower than the NIC's latency, buckets still pay only the latter.
+    # On some NICs, a ring step of FSDP is modelled as `fsdp_latency_factor` times the NIC's
+    # latency. That factor does not apply to buckets, so they get the plain latency.
     if tiers.network and tiers.network.nic.fsdp_latency_factor > 1:
         buckets["latency"] = quantity(tiers.network.nic.one_way_latency, DURATION)
     expansion.fields["training"]["buckets"] = buckets

@@ -1,8 +1,8 @@
 """The layered graph of candidate pipeline stages, and its traversal from the last stage backwards.
 
 A node is a *state* (one placement of a stage on GPUs) with the number of layers assigned so far,
-packed into an integer, its *label*. Every contiguous plan that beats the cutoff time is a walk
-through the graph, in which two kinds of arc alternate:
+packed into an integer, its *label*. Every plan of the search space whose iteration time beats the
+`cutoff` is a walk through the graph, in which two kinds of arc alternate:
 
 - A *candidate* is a stage. It keeps the state, and advances the layers.
 - A *boundary* is the send to the next stage. It keeps the layers, and changes the state.
@@ -63,8 +63,9 @@ class StageGraph:
     """The boundaries after each stage, sorted by their target. The last stage sends nothing, and
     has a single boundary that takes no time."""
     prefix: list[FloatArray] = field(default_factory=list)
-    """For each stage, the least length that each critical path has in the stages before it, as
-    `[critical path, candidate]`."""
+    """For each stage, lower bounds `[critical path, candidate]` on the seconds that a path spends
+    in the stages before it. A critical path is a chain of dependent passes and sends, such as the
+    round trip of one micro-batch."""
 
     has_plans: bool = False
     """Whether any plan may beat the cutoff. If not, the lists above may be incomplete."""
@@ -102,7 +103,8 @@ class StageGraph:
         next_warmup = next_stage.extra_warmup[rows]
         suffix, boundary, candidate = self._arcs_into(stage, start_labels)
 
-        # The extra warm-up never rises along the pipeline.
+        # A stage's extra warm-up is the forward passes that it runs ahead, beyond those of standard
+        # 1F1B. A stage must have at least as many as the next one.
         is_valid = self.stages[stage].extra_warmup[candidate] >= next_warmup[suffix]
         return suffix[is_valid], np.array([candidate[is_valid], boundary[is_valid]])
 
@@ -114,7 +116,7 @@ class StageGraph:
         boundaries = self.boundaries[stage]
 
         # Pair each label with every boundary into it, and each such pair with every candidate that
-        # ends where its boundary begins.
+        # ends where its boundary begins. `join(a, b)` returns all indices i, j with a[i] == b[j].
         label_of_pair, boundary_of_pair = join(labels, boundaries.target)
         pair, candidate = join(boundaries.source[boundary_of_pair], self.end_labels[stage])
         return label_of_pair[pair], boundary_of_pair[pair], candidate
@@ -123,6 +125,7 @@ class StageGraph:
         """Return the costs of the stages and boundaries of a trail."""
         length = trail.shape[1]
 
+        # `Candidates` is a named tuple of columns, each with one entry per candidate.
         stages = []
         for candidates, rows in zip(self.stages[-length:], trail[CANDIDATE], strict=True):
             stages.append([column[rows] for column in candidates])
@@ -132,7 +135,7 @@ class StageGraph:
             busy.append(boundaries.busy[rows])
             delay.append(boundaries.delay[rows])
 
-        # Stack each column over the stages.
+        # Stack each column over the stages, so that all results are `[stage, suffix]`.
         stacked = Candidates._make(map(np.array, zip(*stages, strict=True)))
         return Suffixes(stacked, np.array(busy), np.array(delay))
 
@@ -140,6 +143,7 @@ class StageGraph:
         """Return plan `number` of a trail that has all stages."""
         stages = []
         for candidates, row in zip(self.stages, trail[CANDIDATE, :, number], strict=True):
+            # A place is the GPUs and the tensor-parallel degree of a stage.
             place = self.tables.placements.states[candidates.state[row]].place
             stage = Stage(
                 hosts=self.tables.view.hosts(place),
