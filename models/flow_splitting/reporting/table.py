@@ -1,8 +1,13 @@
 """A plan as a lazily built table of subflows with their endpoints, sizes and paths.
 
 Plans may have millions of rows, so each kind of plan has a row builder that makes the columns only
-for the rows that are requested. The columns `uplink` and `downlink` give the lane, which is one of
-the parallel links or the plane.
+for the rows that are requested. A plan is a set of arrays with one entry per row. On a graph
+(`view.network`), it lists each subflow's path, or aggregates the traffic by source and arc. On a
+leaf-spine fabric (`view.fabric`), it lists each subflow's spine, aggregates the traffic by pair of
+leaves and spine, or has a rule for each step that chooses the spines.
+
+`pick(names, indices)` looks up a name for each index. `Labels` has the names of the `hosts`, the
+`spines`, and the `ends` of flows, which are the leaves of a fabric or the nodes of a graph.
 """
 
 from collections.abc import Callable
@@ -80,7 +85,8 @@ def _within_racks(instance: FlowSplitting) -> str:
     """Return a note on the number of flows that use no spine; empty if there are none."""
     view = instance.view
     if view.fabric is not None and view.fabric.port is not None:
-        # Only a fabric with planes has `port`. There, these flows choose a port, and so have rows.
+        # The fabric has planes, which are parallel networks with one NIC port each. Flows within a
+        # rack then choose a port, and so have rows.
         return ""
     local = sum(len(step.traffic) - count_crossing(step.traffic) for step in view.steps)
     return f"Flows within a rack count as subflows but have no row: {local:,}" if local else ""
@@ -94,7 +100,7 @@ def _explicit_rows(instance: FlowSplitting, plan: ExplicitPlan, labels: Labels) 
         columns.append(Column("size", plan.size[rows], size_unit(instance)))
 
         spines = pick(labels.spines, plan.spine[rows])
-        if plan.queue_pairs:
+        if plan.queue_pairs:  # The flows that are left to ECMP have `HASHED` in place of a spine.
             spines = np.where(plan.spine[rows] == HASHED, HASHED_NAME, spines)
             columns.append(Column("queue pairs", np.full(len(rows), plan.queue_pairs)))
 
@@ -103,6 +109,7 @@ def _explicit_rows(instance: FlowSplitting, plan: ExplicitPlan, labels: Labels) 
         else:
             columns.append(Column("spine", spines))
 
+        # A lane is one of the parallel links, or a plane. The arrays are empty if there is just one.
         for name, lane in (("uplink", plan.up_lane), ("downlink", plan.down_lane)):
             if len(lane):
                 columns.append(Column(name, lane[rows]))
@@ -123,6 +130,7 @@ def _tiered_paths(
         up = plan.up_lane[selected] if len(plan.up_lane) else first_lane
         down = plan.down_lane[selected] if len(plan.down_lane) else first_lane
 
+        # `number` encodes a path's two lanes, its spine and its core switch as one integer.
         routes = Routes(fabric, instance.view.steps[step].flows)
         route = routes.number(up, plan.spine[selected], plan.core[selected], down)
         switches = labels.paths(routes, plan.flow[selected], route)
@@ -147,6 +155,7 @@ def _path_rows(
     instance: FlowSplitting, network: ArcNetwork, plan: ExplicitPathsPlan, labels: Labels
 ) -> RowBuilder:
     def path(subflow: int) -> str:
+        # `plan.arcs` holds all paths, one after the other. An arc leads from `tail` to `head`.
         arcs = plan.arcs[plan.path_start[subflow] : plan.path_start[subflow + 1]]
         nodes = [*network.tail[arcs[:1]].tolist(), *network.head[arcs].tolist()]
         return " > ".join(labels.ends[node] for node in nodes)
@@ -206,7 +215,7 @@ def _flow_columns(
     for number in np.unique(step).tolist():
         traffic = steps[number].traffic
         in_step = step == number
-        if isinstance(traffic, AllPairs):
+        if isinstance(traffic, AllPairs):  # An all-to-all lists no flows; a number gives the ranks.
             source_rank, target_rank = traffic.ranks_of(flow[in_step])
             source[in_step] = pick(labels.hosts, traffic.host[source_rank])
             target[in_step] = pick(labels.hosts, traffic.host[target_rank])
@@ -222,5 +231,5 @@ def _flow_columns(
 
 
 def _ends(labels: Labels, host: IntArray, leaf: IntArray) -> NDArray[Any]:
-    """Return the names of hosts, those of leaves (or nodes) where a flow ends at no host."""
+    """Return the name of each host, or of the leaf or node where there is no host (-1)."""
     return np.where(host >= 0, pick(labels.hosts, host), pick(labels.ends, leaf))

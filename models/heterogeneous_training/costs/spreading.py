@@ -169,7 +169,6 @@ class SpreadNetwork(Network):
         inside_per_byte = 1 / (nvlink_rate * tensor)
 
         # The sending GPUs `[replica, tensor rank]` of the replicas whose sends leave NVLink.
-
         remote_gpus, _ = self.remote_replicas(sender, sender.parts[0], receiver, receiver.parts[0])
         if not remote_gpus.size:
             return Send(inside_per_byte, latency=0.0, handling=handling, fabric=INSIDE)

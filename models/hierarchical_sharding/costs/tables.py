@@ -6,8 +6,9 @@ and its product S = 8 is the shard count. Vectors are divided level by level, so
 the group of the 4 replicas of one shard.
 
 A plan has four vectors: s_p for the parameters, s_q for their secondary copy (hpZ), s_g for the
-gradients and s_o for the optimizer state. A `PlanBatch` holds them as indices into the list of all
-vectors. `keep` means that gathered parameters stay in memory until the backward pass.
+gradients and s_o for the optimizer state. A `PlanBatch` holds them as indices into `vectors.table`
+[vector, level], and `vectors.product` has each vector's S. `keep` means that gathered parameters
+stay in memory until the backward pass.
 """
 
 import functools
@@ -48,9 +49,11 @@ class Durations:
     overlaps_update: BoolArray
     """Whether the framework overlaps `update` with compute even for unsharded parameters."""
     rings_apart: BoolArray
-    """Whether the rings inside and between shard groups use different levels."""
+    """Whether the rings inside and between shard groups use different levels, and so can run at
+    the same time."""
     margin: FloatArray
-    """The fraction added to the step time of a plan that only Megatron-FSDP runs."""
+    """The fraction by which the step time is raised if Megatron-FSDP is the only allowed framework
+    that can run the plan; 0 otherwise."""
 
 
 class CostTables:
@@ -96,13 +99,15 @@ class CostTables:
 
         replica_group = vectors.indices(np.array(vectors.fanout) // vectors.table)  # n / s_o
         all_reduce = self._tabulate("sync", "all_reduce", sharded)
+        # Both indices have one entry per s_o, and so select one (buffer, group) for each.
         self.all_reduce = all_reduce[:, self._buffer_of, replica_group]
 
-        # The lowest ZeRO stages may send gradient buckets, which have another latency than layers.
+        # With `view.buckets`, the ZeRO stages below `view.bucket_stages` communicate in buckets
+        # instead of layer by layer. That changes the latency, so they get tables of their own.
         self._bucket_tables = CostTables(view.in_buckets()) if view.buckets else None
 
     def durations(self, plans: PlanBatch, keep: bool, bits: Precisions | None = None) -> Durations:
-        """Return the time of each collective at `bits`, or else at its fastest allowed width."""
+        """Return each collective's time at its width in `bits`, or else at its fastest width."""
         seconds = {}
         for name, by_width in self.by_bit_width(plans).items():
             if bits is None:
@@ -123,8 +128,8 @@ class CostTables:
         )
 
     def by_bit_width(self, plans: PlanBatch) -> dict[str, list[FloatArray]]:
-        """Return the seconds of each collective, one array for each of `view.bits(name)`."""
-        p, q, g, o = plans.states
+        """Return the seconds of each collective, one array per allowed width in `view.bits`."""
+        p, q, g, o = plans.states  # The indices of s_p, s_q, s_g and s_o, by plan.
         sync_buffer, sync_group = self._buffer_of[g], plans.optimizer_gradients  # s_o / s_g
         update_buffer, update_group = self._buffer_of[p], plans.optimizer_parameters  # s_o / s_p
         seconds = {
@@ -161,23 +166,25 @@ class CostTables:
         vectors = self.vectors
         shard_counts = shards.prod(axis=1)
         outermost_degrees = shards[:, -1]
-        width = view.parameter_bytes if operation == "all_gather" else view.gradient_bytes
+        element_bytes = view.parameter_bytes if operation == "all_gather" else view.gradient_bytes
         passes = 2 if operation == "all_reduce" else 1
-        quantisation_per_byte = passes * getattr(view.precision.kernel, collective)
+        kernel_seconds_per_byte = getattr(view.precision.kernel, collective)
+        quantisation_per_byte = passes * kernel_seconds_per_byte
 
         tables = np.zeros((len(view.bits(collective)), len(shard_counts), len(vectors)))
         for table, bits in zip(tables, view.bits(collective), strict=True):
-            for layer in view.layers:
-                payload = width * layer.parameters / shard_counts
-                volumes = view.wire_share(bits) * payload
+            for layer in view.layers:  # Each stands for `count` equal layers.
+                payload = element_bytes * layer.parameters / shard_counts
+                volumes = view.wire_share(bits) * payload  # The bytes after quantisation.
 
                 # The stride is the distance between a group's members at the outermost level. The
-                # holders of other shards and of other experts lie between them.
+                # holders of other shards and of other experts lie between them; `layer.experts` is
+                # the degree vector of expert parallelism.
                 strides = outermost_degrees * layer.experts[-1]
                 seconds = collective_times(
                     view.machine, vectors, volumes, layer.buckets, operation, strides
                 )
-                # A group of one device sends nothing, and so quantises nothing.
+                # Widths below 16 bits need quantisation, unless the group is a single device.
                 if bits < 16:
                     seconds[:, vectors.product > 1] += quantisation_per_byte * payload[:, None]
                 table += layer.count * seconds
@@ -235,7 +242,7 @@ def objective_time(view: View, schedule: Schedule, times: Durations) -> FloatArr
     # `training.overlap` has three modes.
     if not view.overlap:  # `none`
         return scale * without_overlap
-    if view.exposed is None:  # `prefetch`
+    if view.exposed is None:  # `prefetch`; only the mode `all` has an exposed fraction.
         return scale * _step_with_prefetch(schedule, times)
     return np.asarray(scale * (without_overlap - _saved_by_full_overlap(view, schedule, times)))
 
@@ -252,6 +259,8 @@ def _saved_by_full_overlap(view: View, schedule: Schedule, times: Durations) -> 
     """Return the seconds that `overlap: all` saves, which also hides `sync` and `update`."""
     microbatches = schedule.microbatches
 
+    # `hidden_seconds` returns the communication that passes hide. It takes one pass's compute, the
+    # number of passes, the collectives of every pass, and a collective that runs once per step.
     # The forward passes hide their all-gathers. The first one also hides `update`, if the
     # parameters are sharded or the framework overlaps it anyway.
     has_sharded_parameters = times.forward > 0

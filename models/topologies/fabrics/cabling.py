@@ -37,23 +37,23 @@ class Cabling:
 
     switches: Naming
     tail: IntArray
-    """Switch[link] that a link leaves."""
+    """For each link, the switch that it leaves."""
     head: IntArray
-    """Switch[link] that a link enters."""
+    """For each link, the switch that it enters."""
     lane: IntArray
-    """Lane[link]: its position among the parallel links from `tail` to `head`."""
+    """For each link, its position among the parallel links from `tail` to `head`."""
     rate: FloatArray
-    """Rate[link]."""
+    """The rate of each link."""
     hosts: Naming
     host_switch: IntArray
-    """Switch[host]; -1 for a host without a working cable."""
+    """The switch of each host; -1 for a host without a working cable."""
     host_rate: FloatArray
-    """Rate[host] per direction; infinite without a NIC limit, 0 without a working cable."""
+    """Each host's rate per direction; infinite without a NIC limit, 0 without a working cable."""
     servers: dict[str, IntArray]
-    """Host[rail] of each server."""
+    """By server name, the hosts that are its NIC ports, in the order of their rails."""
 
     def job_ports(self, traffic: TrainingTraffic) -> tuple[tuple[str, ...], IntArray]:
-        """Return the servers that a job may use, and host[server, rail]."""
+        """Return the servers that a job may use, and their hosts as an array [server, rail]."""
         return job_ports(self.servers, traffic)
 
     def find_links(self, tail: IntArray, head: IntArray, lane: IntArray) -> IntArray:
@@ -67,7 +67,8 @@ class Cabling:
     def _key(self, tail: IntArray, head: IntArray, lane: IntArray) -> IntArray:
         """Return one integer for each triple, by which links are sorted and searched.
 
-        They are its digits: with 10 switches, lane 1 from switch 2 to switch 3 has the key 123.
+        Its digits are the lane, the tail and the head, in the base of the number of switches. With
+        10 switches, lane 1 from switch 2 to switch 3 has the key 123.
         """
         return (lane * len(self.switches) + tail) * len(self.switches) + head
 
@@ -107,6 +108,7 @@ def check_cabling(topology: LeafSpine | Graph) -> Iterator[Issue]:
     if not len(host_names(topology)):
         yield unsupported("hosts", "the topology has no hosts", "Add `hosts`.")
     elif isinstance(topology, Graph):
+        # A graph has two-way `links` between `a` and `b`, and one-way `arcs`.
         hosts = set(topology.hosts)
         cables = Counter(end for link in topology.links for end in (link.a, link.b))
         in_arcs = {end for arc in topology.arcs for end in (arc.source, arc.target)}
@@ -118,7 +120,7 @@ def check_cabling(topology: LeafSpine | Graph) -> Iterator[Issue]:
         ):
             if found:
                 yield unsupported("hosts", f"`{found[0]}` {what}")
-    elif topology.planes is not None:
+    elif topology.planes is not None:  # Parallel networks, with a cable from each host to each.
         yield unsupported("planes", "`planes` gives them several")
 
 
@@ -141,7 +143,8 @@ def _of_fabric(topology: LeafSpine) -> Cabling:
     fabric = compile_fabric(topology)
     hosts = topology.host_names()
 
-    # The switches are numbered leaves first, then the spines pod by pod, then the cores.
+    # `fabric.up` and `fabric.down` are rates [leaf, spine of its pod, lane], with 0 for a link that
+    # is absent or down. The switches are numbered leaves first, then the spines pod by pod.
     leaf, spine, lane = np.nonzero(fabric.up)
     spine_switch = fabric.leaves + fabric.pod(leaf) * fabric.spines + spine
     tiers = [
@@ -150,8 +153,9 @@ def _of_fabric(topology: LeafSpine) -> Cabling:
     ]
 
     if fabric.core is not None:
+        # A fat-tree also has the rates [pod, spine, core of that spine, plane]. `check_cabling`
+        # refuses several planes, so the last index is always 0, and can serve as the lane.
         pods, _, cores, _ = fabric.core.shape
-        # The last axis lists planes. A cabling has none, so every lane here is 0.
         pod, spine, core, lane = np.nonzero(fabric.core)
         spine_switch = fabric.leaves + pod * fabric.spines + spine
         core_switch = fabric.leaves + pods * fabric.spines + spine * cores + core
@@ -187,12 +191,13 @@ def _of_graph(graph: Graph) -> Cabling:
     tail_name, head_name = np.array(ends, dtype=str).reshape(-1, 2).T
     rate = np.array([each.rate or graph.link_rate for each in connections], dtype=float)
 
+    # `working_links` and `working_arcs` return the indices of those that are not down.
     link_of_direction = np.arange(2 * len(graph.links)) // 2
     link_works = np.isin(link_of_direction, graph.working_links())
     arc_works = np.isin(np.arange(len(graph.arcs)), graph.working_arcs())
     works = np.concatenate([link_works, arc_works])
 
-    # An end is -1 where it is not a switch, or not a host.
+    # `positions` gives -1 for an unknown name: for a host among the switches, and vice versa.
     tail = switches.positions(tail_name)
     head = switches.positions(head_name)
     sender = hosts.positions(tail_name)
@@ -203,7 +208,7 @@ def _of_graph(graph: Graph) -> Cabling:
     host_rate = np.zeros(len(hosts))
     host_rate[sender[from_host]] = rate[from_host]
 
-    # Lanes number the connections that have the same tail and head.
+    # `rank_by` numbers the connections that have the same tail and head from 0, giving their lanes.
     between_switches = np.flatnonzero((tail >= 0) & (head >= 0))
     lane = rank_by(tail[between_switches] * len(switches) + head[between_switches])
     is_working = works[between_switches]

@@ -1,9 +1,9 @@
 """The minimum-latency swap-only protocol of a chain, by bisection and dynamic programming.
 
 The protocol generates an entangled pair on each link of a repeater chain, and swaps them into one.
-Each link has several settings, which trade fidelity F against duration. The swaps multiply the
-Werner parameters (4 F - 1) / 3 of the links. The task is to choose settings that reach a fidelity
-in the shortest window, which is the number of slots before the swaps.
+Link i of its `hops` links joins the nodes i and i + 1. A link's settings trade fidelity F against
+duration, and the swaps multiply the links' Werner parameters (4 F - 1) / 3. The task is to choose
+settings that reach a fidelity in the shortest window, the number of time slots before the swaps.
 
 A node with one communication qubit generates its two links in sequence, so links of durations d_i
 need a window of max(d_i + d_{i+1}) slots. This bound is attained by generating odd and even links
@@ -65,6 +65,7 @@ def place_swap_chain(chain: Chain, solution: SwapChain) -> ProtocolBuilder:
         )
         builder.link(link, setting, start - earliest, stored)
 
+    # `builder.swap` joins the pairs of two operations, and returns its own operation's number.
     # Operation i is the generation on link i. Each swap extends the pair so far by the next link,
     # and all swaps start at the end of the window.
     left_pair = 0
@@ -78,14 +79,18 @@ def _swap_slots(chain: Chain) -> int:
 
 
 def _can_swap(chain: Chain) -> bool:
-    """Return whether every repeater has a qubit for each of its two links."""
+    """Return whether every repeater has a qubit for each of its two links.
+
+    A node has `communication` qubits, which generate pairs, and `storage` qubits, which hold them.
+    """
     repeaters = range(1, chain.hops)
     return all(chain.communication[node] + chain.storage[node] >= 2 for node in repeaters)
 
 
-def _node_time(chain: Chain, node: int, before: int, after: int) -> int:
+def _node_time(chain: Chain, node: int, left_slots: int, right_slots: int) -> int:
     """Return the slots in which a node generates its two links, given their durations."""
-    return before + after if chain.communication[node] == 1 else max(before, after)
+    is_sequential = chain.communication[node] == 1
+    return left_slots + right_slots if is_sequential else max(left_slots, right_slots)
 
 
 def _shortest_window(chain: Chain, min_fidelity: float) -> int | None:
@@ -96,10 +101,10 @@ def _shortest_window(chain: Chain, min_fidelity: float) -> int | None:
         windows = set(slots[0])
     else:
         windows = {
-            _node_time(chain, node, before, after)
+            _node_time(chain, node, left_slots, right_slots)
             for node in range(1, chain.hops)
-            for before in slots[node - 1]
-            for after in slots[node]
+            for left_slots in slots[node - 1]
+            for right_slots in slots[node]
         }
 
     ordered = sorted(windows)
@@ -121,7 +126,8 @@ def _shortest_window(chain: Chain, min_fidelity: float) -> int | None:
 def _best_product(chain: Chain, window: int) -> float:
     """Return the largest product of Werner parameters that fits a window.
 
-    If no settings fit, the result is -1/3, which stands for the fidelity 0.
+    `parameter` converts a fidelity into a Werner parameter, and `fidelity` converts it back. If no
+    settings fit, the result is -1/3, which stands for the fidelity 0.
     """
     # Setting of the latest link -> the best product over the links so far.
     best = {
@@ -153,11 +159,11 @@ def _usable_settings(chain: Chain, link: int, window: int) -> list[tuple[int, Li
     ]
 
 
-def _pair_fits(chain: Chain, node: int, before: int, after: int, window: int) -> bool:
-    """Return whether a node's two links, in the settings `before` and `after`, fit a window."""
-    first = chain.settings[node - 1][before].slots
-    second = chain.settings[node][after].slots
-    return _node_time(chain, node, first, second) <= window
+def _pair_fits(chain: Chain, node: int, left_setting: int, right_setting: int, window: int) -> bool:
+    """Return whether a node's two links fit a window; they are the links node - 1 and node."""
+    left_slots = chain.settings[node - 1][left_setting].slots
+    right_slots = chain.settings[node][right_setting].slots
+    return _node_time(chain, node, left_slots, right_slots) <= window
 
 
 def _cheapest_settings(chain: Chain, min_fidelity: float, window: int) -> tuple[int, ...]:

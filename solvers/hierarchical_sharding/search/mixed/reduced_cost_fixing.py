@@ -1,8 +1,9 @@
 """Solves the knapsack of one branch by a core ILP and reduced-cost fixing.
 
 Each layer picks one option (a sharding) of its layer class, for the least time within the memory
-budget. `branches.pool` lists the options of each class. A branch fixes the schedule and the buffer
-sizes, and has a Lagrangian bound.
+budget. `branches.pool` lists the options of each class, and the ILP counts the layers that take
+each option. A branch fixes the schedule (micro-batches and recomputation) and the sizes of the
+communication buffers. Its `bound` is a Lagrangian lower bound on the time, in seconds.
 
 A plan that uses an option of reduced cost r takes at least that bound plus r. A first ILP over the
 options of least reduced cost (the core; Balas and Zemel 1980) finds a good incumbent. If a gap
@@ -85,6 +86,8 @@ def _solve_restricted(
     selected, omitted_cost = _select_options(branches, branch, cutoff, max_columns)
     classes = []
     for options, rows in zip(branches.pool, selected, strict=True):
+        # `view.communicators` limits the number of distinct process groups. Only with such a limit
+        # does the ILP need the groups that each option uses.
         groups = []
         if view.communicators is not None:
             groups = [process_groups(options, row) for row in rows.tolist()]
@@ -101,18 +104,19 @@ def _solve_restricted(
     if outcome.status is Status.INFEASIBLE:
         bound = omitted_bound
     elif outcome.bound is not None:
-        ilp_bound = outcome.bound * time_scale * (1 - TIE)
+        ilp_bound = outcome.bound * time_scale * (1 - TIE)  # `TIE` allows for rounding errors.
         bound = max(bound, min(ilp_bound, omitted_bound))
     result = BranchResult(bound=bound, stopped_by=outcome.stopped_by, backends=outcome.backends)
     if not outcome.has_solution:
         return result
 
-    counts = layer_counts(program.x)
+    counts = layer_counts(program.x)  # The values of the variables, by class and option.
     if outcome.status is Status.OPTIMAL:
         counts = _break_tie_by_memory(program, counts, run, backend)
 
     # Within its tolerances, the solver may return counts that slightly exceed the memory.
     totals = total_terms(program.classes, counts)
+    # `totals[STATE]` is the bytes of model state per device, and `budget` the bytes left for it.
     if view.memory is not None and float(totals[STATE]) > program.budget():
         return result
     return replace(
@@ -134,7 +138,7 @@ def _break_tie_by_memory(
     def memory(solution: list[IntArray]) -> float:
         return float(total_terms(program.classes, solution)[STATE])
 
-    minimise_memory(program, time(counts))
+    minimise_memory(program, time(counts))  # Replaces the objective, and limits the time.
     if not solve_pulp(program.problem, run=run, backend=backend).has_solution:
         return counts
 
@@ -153,7 +157,7 @@ def _select_options(
     selected
         For each class, the rows of its selected options in `branches.pool`.
     omitted_cost
-        A lower bound on the reduced cost of every useful option that was not selected.
+        A lower bound on the reduced cost of every undominated option that was not selected.
     """
     view = branches.view
     costs = branches.reduced_costs(branch)
@@ -166,6 +170,7 @@ def _select_options(
 
     candidates = []
     for options, cost in zip(branches.pool, costs, strict=True):
+        # The reduced cost is infinite for an option that needs larger buffers than the branch has.
         rows = np.flatnonzero(np.isfinite(cost) & (cost <= slack))
         # Dominated options are of no use, unless they help to meet a limit on process groups.
         if view.communicators is None:
