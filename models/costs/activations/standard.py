@@ -1,8 +1,8 @@
 """The activations that one GPU saves in a layer with fused kernels, if all weights are trained.
 
 `standard_layer` lists the tensors of one micro-batch that Megatron-Core and Transformer Engine save
-(Korthikanti et al. 2022, arXiv 2205.05198). Routed experts keep the tokens of the busiest GPU, at
-the recipe's `expert_load`.
+(Korthikanti et al. 2022, arXiv 2205.05198). A `Layout` has the parallelism degrees, such as
+`tensor` and `expert`, and the training options (`recipe`). `Widths` describes the layer.
 
 Each term is bytes per element, times a width in elements per token, times a number of tokens. An
 element has 2 bytes (`ACTIVATION_BYTES`) or, in 32 bits, 4 (`MASTER_BYTES`). Sizes may be arrays,
@@ -38,10 +38,11 @@ class Kept(NamedTuple):
     latents: Values
     """Compressed vectors of latent attention, and the low-rank activations of LoRA adapters."""
     mixer: Values
-    """Inside DeltaNet or Mamba, and the gate of attention."""
+    """The inner tensors of a DeltaNet or Mamba block, and the output gate of attention."""
     feed_forward: Values
-    """Of the dense block, or of the shared experts."""
+    """The inner tensors of the dense feed-forward block, or of the shared experts."""
     expert_inputs: Values
+    """The tokens that are dispatched to the routed experts."""
     expert_inner: Values
     """The input of the activation function of the routed experts."""
     expert_activated: Values
@@ -51,11 +52,16 @@ class Kept(NamedTuple):
 
 
 def standard_layer(setting: Setting, widths: Widths, input_bytes: int) -> Kept:
-    """Return the tensors that a layer keeps with fused kernels if all its weights are trained."""
+    """Return the tensors that a layer keeps with fused kernels if all its weights are trained.
+
+    `input_bytes` is the size of an element that is saved as the input of a matrix product. It is 1
+    where the framework keeps such inputs in a narrow precision such as FP8, and otherwise 2.
+    """
     layout = setting.layout
 
     # Sequence parallelism divides the tokens of a tensor-parallel group in norms and residuals.
     # Inside a block, a GPU has all tokens of the group, but only its share of each width.
+    # `block_tokens` applies that share to the tokens instead, so that full widths can be used.
     tokens = setting.gpu_tokens
     block_tokens = setting.group_tokens / layout.tensor
 
@@ -65,11 +71,13 @@ def standard_layer(setting: Setting, widths: Widths, input_bytes: int) -> Kept:
     is_unfused = not layout.recipe.flash_attention
 
     norm_elements = tokens * widths.hidden * widths.norms
-    # TorchTitan keeps the gathered input of a block; Transformer Engine gathers it again.
+    # A block gathers its input from the `sequence_split` GPUs that divide the tokens. TorchTitan
+    # keeps the gathered input, whereas Transformer Engine gathers it again.
     block_inputs = norm_elements * (layout.sequence_split if layout.follows_torchtitan else 1)
 
     queries_keys_values = scores = core_output = latents = 0.0
     if attention := widths.attention:
+        # Keys and values are divided among at most as many GPUs as they have heads.
         key_value_split = setting.key_value_split(widths)
         keys_and_values = setting.group_tokens * attention.keys_and_values / key_value_split
         queries = block_tokens * attention.queries
@@ -77,11 +85,13 @@ def standard_layer(setting: Setting, widths: Widths, input_bytes: int) -> Kept:
         all_scores = SCORE_BYTES * attention.heads * setting.sequence * block_tokens
         scores = only_if(is_unfused, all_scores)
         core_output = ACTIVATION_BYTES * attention.output * block_tokens
+        # A latent vector is kept twice, once as the input of a matrix product.
         latents = (ACTIVATION_BYTES + input_bytes) * attention.latents * tokens
 
+    # Routed experts are counted for the GPU that receives the most tokens.
     routed_tokens = tokens * experts_per_token(setting, widths) * _expert_load(layout, widths)
     expert_width = widths.experts.width if widths.experts else 0
-    dispatched_width = widths.experts.token if widths.experts else 0
+    dispatched_width = widths.experts.token if widths.experts else 0  # Of a token, as it is sent.
 
     # A feed-forward block saves the input of its activation function, and that of its down matrix.
     # The `expert_tensor` GPUs that divide an expert gather each other's tokens. That multiplies the
@@ -103,13 +113,16 @@ def standard_layer(setting: Setting, widths: Widths, input_bytes: int) -> Kept:
 
 
 def worst_expert_load(ranks: Values, experts: int, per_token: int) -> Values:
-    """Return a GPU's load over the mean if all tokens choose as many of its experts as they can."""
+    """Return a GPU's load over the mean if all tokens choose as many of its experts as they can.
+
+    The `experts` are divided among `ranks` GPUs, and each token chooses `per_token` of them.
+    """
     return np.minimum(ranks, experts / per_token)
 
 
 def _expert_load(layout: Layout, widths: Widths) -> Values:
     """Return the routed tokens of the busiest GPU over the mean, at most the worst possible."""
-    load = layout.recipe.effective_expert_load
+    load = layout.recipe.effective_expert_load  # The ratio that the job assumes.
     experts = widths.experts
     if load == 1 or experts is None:
         return 1.0
@@ -120,12 +133,16 @@ def experts_per_token(setting: Setting, widths: Widths) -> int:
     """Return the number of routed experts that compute with each token."""
     if widths.experts is None:
         return 0
-    family = family_of(widths.model)
-    runs_all = setting.layout.recipe.follows_family and "runs_all_experts" in family
+
+    # Some models' code in `transformers` passes every token through all experts. That counts only
+    # if the job's activations are those of this code (`follows_family`).
+    traits = family_of(widths.model)
+    runs_all = setting.layout.recipe.follows_family and "runs_all_experts" in traits
     return widths.experts.total if runs_all else widths.experts.per_token
 
 
 def stream_bytes(setting: Setting) -> float:
     """Return the bytes of an element of the residual stream, which has the embedding's format."""
+    # Under autocast, trained weights have 32 bits. With a LoRA adapter, the embedding is frozen.
     is_wide = setting.layout.uses_autocast and setting.layout.recipe.adapter is None
     return MASTER_BYTES if is_wide else ACTIVATION_BYTES

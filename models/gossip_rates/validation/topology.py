@@ -5,7 +5,7 @@ in `edges` or read from the data file `edge_table`. With a complete overlay, any
 exchange messages, whether or not a link joins them.
 
 These checks read only the input, since the graph can be compiled only if they pass. Each yields an
-`Issue` per error. `issues.py` calls them, and documents the error codes of gossip.
+`Issue` per error, whose `loc` is the path of the offending field.
 """
 
 from collections.abc import Iterator
@@ -28,10 +28,14 @@ from planner.models.topologies.naming import Naming
 MAX_EXPONENT = 19
 """Dimension of a hypercube, or depth of a binary tree, beyond which nodes are not even counted."""
 MAX_CLIQUE_NODES = 1000
+"""Largest clique of a generated family; its edges grow with the square of its nodes."""
 
 
 class _SizeRule(NamedTuple):
-    """How many numbers the `size` of a family may have, and the minimum of the first."""
+    """How many numbers the `size` of a family may have, and the minimum of the first.
+
+    For example, the size of a cycle is (nodes,), and that of a torus has one number per axis.
+    """
 
     lengths: tuple[int, ...] = (1,)
     minimum: int = 2
@@ -131,8 +135,12 @@ def _size_error(family: Family) -> str | None:
 
 
 def _check_edge_table(topology: EdgeList, table: Sidecar) -> Iterator[Issue]:
-    """Yield columns that are missing, differ in length, or hold invalid values."""
-    arrays = table.content.arrays
+    """Yield columns that are missing, differ in length, or hold invalid values.
+
+    The table is a data file beside the input (a sidecar), with a row per edge. Its columns are the
+    two ends `a` and `b`, and optionally `cost` and `max_rate`.
+    """
+    arrays = table.content.arrays  # The columns, by name.
     missing = [f"`{name}`" for name in ("a", "b") if name not in arrays]
     if missing:
         message = f"`{table.file}` has no column {' and no '.join(missing)}"
@@ -151,10 +159,12 @@ def _check_edge_table(topology: EdgeList, table: Sidecar) -> Iterator[Issue]:
         return
 
     names = topology.names()
+    # `table_ends` is (edges, 2): the index of the node at each end, or -1 if there is no such node.
     for name, indices in zip(("a", "b"), topology.table_ends(table).T, strict=True):
         is_unknown = indices < 0
         if is_unknown.any():
-            entry = table.content.entry(name, int(np.argmax(is_unknown)))
+            first_unknown_row = int(np.argmax(is_unknown))
+            entry = table.content.entry(name, first_unknown_row)
             message = f"`{name}` in `{table.file}` has an unknown node: {entry}"
             fix = f"Write integers from 0 to {len(names) - 1} or names: {names.describe()}."
             yield table_issue("sidecar-index", message, fix)
@@ -165,8 +175,8 @@ def _check_edge_table(topology: EdgeList, table: Sidecar) -> Iterator[Issue]:
 def _check_table_numbers(table: Sidecar) -> Iterator[Issue]:
     """Yield costs and maximum rates of an edge table that are not numeric, or out of range."""
     for name, error in (("cost", "a cost is zero, negative"), ("max_rate", "a rate is negative")):
-        column = table.content.arrays.get(name, np.ones(0))
-        if column.dtype.kind not in "iuf":
+        column = table.content.arrays.get(name, np.ones(0))  # An absent column passes.
+        if column.dtype.kind not in "iuf":  # Neither integers nor floats.
             entry = no_number(table.content, name)
             message = f"`{name}` in `{table.file}` is not numeric: {entry}"
             yield table_issue("sidecar-size", message, "Write a number for every edge.")
@@ -194,7 +204,7 @@ def table_issue(code: str, message: str, fix: str) -> Issue:
 
 def check_overlay(instance: Fields) -> Iterator[Issue]:
     """Yield what rules out a complete overlay: too many workers, or rate limits of links."""
-    if instance.overlay == "given":
+    if instance.overlay == "given":  # The default: only the given edges are used.
         return
 
     topology = instance.topology

@@ -4,9 +4,10 @@ A demand must run a protocol that reaches its fidelity once in each period. It i
 of its candidate protocols fits into that period and the qubits, even without other demands.
 `why_unserved` finds the cause, and returns a message for the user that suggests a fix.
 
-The shape of a candidate says how long it takes, and which qubits it holds. A rigid task has one
-shape, which is given in the input. If the view `counts_pairs`, the rate counts delivered pairs
-rather than runs, so a protocol's success probability matters too.
+The shape of a candidate says how many time slots it takes, and which qubits it holds. If the view
+`is_rigid`, the demands are tasks, each with one shape that is given in the input. A rate normally
+counts runs of the protocol. If the view `counts_pairs`, it counts delivered pairs instead, so a
+protocol's success probability matters too.
 """
 
 from planner.models.entanglement_scheduling.compiled.demands import DemandSpec
@@ -73,13 +74,14 @@ def _overloaded_pool(view: View, demand: int) -> str:
     # All shapes fit into the period: longer protocols are no candidates, and a task has one shape.
     for shape in view.shapes[demand]:
         for pool, levels in levels_of(shape).items():
-            if len(levels) > view.capacity[pool]:  # There is one level per qubit at the peak.
+            peak_qubits = len(levels)  # There is one level for each qubit that is held at once.
+            if peak_qubits > view.capacity[pool]:
                 return view.pools[pool]
     return "a pool"
 
 
 def _highest_rate(view: View, period: int, round_down: bool) -> float:
-    """Return the rate of one pair per `period` slots, in pairs per second.
+    """Return the rate of one pair per `period` slots of `view.slot` seconds, per second.
 
     Messages print six digits. `rate_to_request` rounds down to these, so that a user who enters
     the printed rate does not get a shorter period.
@@ -94,6 +96,7 @@ def candidate_hint(view: View) -> str:
 
 def _why_no_candidate(view: View, demand: DemandSpec, *, round_down: bool) -> str:
     """Return why the search found no candidate protocol for a demand, and what would help."""
+    # Only rigid tasks may omit these.
     if demand.source is None or demand.target is None or demand.min_fidelity is None:
         return "It has no candidate protocol."
 
@@ -103,9 +106,9 @@ def _why_no_candidate(view: View, demand: DemandSpec, *, round_down: bool) -> st
 
     between = f"from {source} to {target}"
 
-    # Test whether a qubit budget is the cause. Under a budget, `communication` is the most qubits
-    # that each node could get, and this view gives all nodes that many at once. Without a budget,
-    # the view is unchanged, and again has no candidates.
+    # A qubit budget is a total that the planner divides among the nodes. To test whether it is the
+    # cause, give every node the most communication qubits that it could get. Without a budget,
+    # this changes nothing, so there are again no candidates.
     without_budget = view.with_qubits(view.network.communication)
     if without_budget.candidates_for(demand, view.instance.protocols):
         return f"Its protocols {between} need more qubits in all. Raise `topology.qubit_budget`."
@@ -166,9 +169,10 @@ def _why_not_delivered(view: View, demand: DemandSpec, between: str) -> str:
             "If a time limit ended the search, raise that."
         )
 
-    # A network has `spare` qubits only under a qubit budget.
-    more_qubits = "raise `topology.qubit_budget`" if view.network.spare else "add qubits"
+    has_budget = bool(view.network.spare)  # Only a budget has spare qubits to distribute.
+    more_qubits = "raise `topology.qubit_budget`" if has_budget else "add qubits"
     fix = _slow_link(view, demand) or f"Ask for less, improve the links, or {more_qubits}"
+    # `confidence` is the required probability that each `window` of time brings its pairs.
     if demand.request.confidence is not None:
         fix += ", or lower `confidence` or lengthen `window`"
     fix += _settings_hint(view, demand)
@@ -182,7 +186,7 @@ def _candidates_of_any_length(
     view: View, demand: DemandSpec, fidelity: float
 ) -> list[CandidateProtocol]:
     """Return the protocols that reach a fidelity, whether or not they fit into the period."""
-    # Rates count attempts here, so a protocol never runs in parallel copies (lanes).
+    # This is called only if rates count runs. A protocol then has no parallel copies (lanes).
     source, target, _ = demand.ends_and_fidelity
     rules = view.instance.protocols
     return all_candidates(view.network, source, target, fidelity, rules, for_lanes=False)
@@ -192,9 +196,11 @@ def _settings_hint(view: View, demand: DemandSpec) -> str:
     """Return the end of a list of fixes: the settings under which a demand would be served."""
     rules = view.instance.protocols
 
-    # If rates count attempts rather than delivered pairs, any candidate protocol serves the demand,
-    # so the test is whether `candidates_for` returns any.
+    # If rates count runs rather than delivered pairs, any candidate protocol serves the demand, so
+    # the test is whether `candidates_for` returns any. Both tests take (view, demand, rules).
     is_served = is_served_under if view.counts_pairs else View.candidates_for
+
+    # Each is a pair: a setting as the user would write it, and the rules with that setting.
     wider_searches = (*more_protocols(rules), *more_distillation(rules))
     helpful = [text for text, wider in wider_searches if is_served(view, demand, wider)]
     return f", or write {' or '.join(helpful)}." if helpful else "."

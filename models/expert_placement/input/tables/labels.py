@@ -13,12 +13,14 @@ from collections.abc import Sequence
 
 _NUMBER = re.compile(r"\d{1,15}")
 
-# These patterns match the forms of statistics, of row identifiers, and of the array's own columns.
+# The forms of totals and other statistics; `summe` and `gesamt` are German for sum and total.
 _SUMMARY = re.compile(
     r"(grand|row|sub)?(totals?|sum|summe|gesamt|all|mean|avg|average|median|min|max|std)"
     r"(tokens|load|count)?"
 )
+# The forms of other columns to drop. pandas calls a column without a heading `Unnamed: 0`.
 _BOOKKEEPING = re.compile(r"unnamed#|index|id|row|time(stamp)?|date|iter(ation)?|(im)?balance")
+# The forms of the array's own columns: a number, alone or after the name of an axis.
 _AXIS = re.compile(r"(e|exp|expert|l|layer|slot|g|gpu|cuda|device|rank)?#")
 
 
@@ -38,10 +40,11 @@ def is_index(label: str) -> bool:
 
 
 def varying_numbers(labels: Sequence[str]) -> list[tuple[int, ...]]:
-    """Return, for each number that varies between the labels, its value in every label.
+    """Return the numbers that differ between the labels, each as its values in all labels.
 
-    `l3_e0, l3_e1` give `[(0, 1)]`. If no number varies, the last one is returned. The result is
-    empty unless all labels hold equally many numbers.
+    In `l3_e0, l3_e1`, the first number is always 3 and the second varies, so the result is
+    `[(0, 1)]`. If no number varies, the last one is returned. The result is empty unless all labels
+    hold equally many numbers.
     """
     numbers_by_label = [tuple(map(int, _NUMBER.findall(label))) for label in labels]
     if len({len(numbers) for numbers in numbers_by_label}) != 1:
@@ -90,6 +93,8 @@ def order_of(labels: Sequence[str]) -> list[int]:
     numbers = numbers_of(labels)
     if numbers:
         return sorted(positions, key=lambda position: numbers[position])
+
+    # No single number identifies the labels. Their order is kept, unless it is alphabetical.
     if list(labels) != sorted(labels):
         return list(positions)
 

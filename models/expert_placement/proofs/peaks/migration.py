@@ -1,7 +1,8 @@
 """Lower bounds on the peak GPU loads if changing the current placement has a price or a limit.
 
-There are L layers of E experts on G GPUs. A layer's *peak* is the maximum over the GPUs of
-load / speed. A *move* copies an expert to a GPU that does not hold it in the current placement.
+There are L layers of E experts on G GPUs, and a GPU has `view.slots` slots for experts in each
+layer. A layer's *peak* is the maximum over the GPUs of load / speed. A *move* copies an expert to a
+GPU that does not hold it in the current placement, and adds `view.price` to the objective.
 
 Some moves are *forced*, because no valid placement does without them. The others are *optional*,
 and each can relieve only a few of the busiest GPUs. `bound_with_moves` divides the budget of moves
@@ -20,11 +21,12 @@ def needed_moves(view: View) -> tuple[IntArray, IntArray]:
 
     Moves are forced by experts that no GPU holds, and by slots that a GPU cannot fill.
     """
-    # [L, G, E]: the experts that a GPU holds now, and that the pins allow it to keep.
+    # These masks are [L, G, E]. `held` marks the experts that a GPU holds now, and `allowed` those
+    # that the user's pins let it hold; that is `None` without pins.
     can_keep = view.held if view.allowed is None else view.held & view.allowed
     lost_experts = (~can_keep.any(axis=1)).sum(axis=1)
 
-    # If a GPU may repeat an expert, a single one can fill all its slots.
+    # Without `distinct_gpus` a GPU may repeat an expert, so a single one can fill all its slots.
     min_experts_per_gpu = view.slots if view.fields.limits.distinct_gpus else 1
     shortfall = np.maximum(min_experts_per_gpu - can_keep.sum(axis=2), 0)  # [L, G]
 
@@ -37,21 +39,23 @@ def _divide_rounding_up(dividend: IntArray, divisor: IntArray | int) -> IntArray
 
 
 def bound_with_moves(view: View, bounds: FloatArray) -> float:
-    """Minimise the layers' bounds plus move penalties over all divisions of the move budget.
+    """Return a lower bound on the sum of the layers' peaks and of the prices of their moves.
 
-    This is a multiple-choice knapsack problem, which dynamic programming solves.
+    `bounds` [L] are lower bounds on the peaks that hold for any number of moves. Dividing the
+    budget of moves is a multiple-choice knapsack problem, which dynamic programming solves.
     """
     forced_moves, _ = needed_moves(view)
     budget = view.fields.limits.moves
 
-    # The current loads bound the peak too, but only in layers without forced moves.
+    # [L, G + 1]: the current loads bound the peak too, but only in layers without forced moves.
     current_bounds = np.where(forced_moves[:, None] == 0, _peaks_by_moves(view), 0.0)
 
     # costs[l, m] bounds the cost of layer l with m optional moves, beyond the forced ones.
     costs = np.maximum(bounds[:, None], current_bounds)
     costs += view.price * (forced_moves[:, None] + np.arange(costs.shape[1]))
 
-    # If the budget cannot bind, each layer takes its best number of moves.
+    # The layers take fewer than `costs.size` optional moves in all. If the budget allows that many,
+    # each layer takes its best number.
     if budget is None or budget - forced_moves.sum() >= costs.size:
         return float(costs.min(axis=1).sum())
 
@@ -72,11 +76,11 @@ def _peaks_by_moves(view: View) -> FloatArray:
     replicas elsewhere. So m moves relieve only some of the busiest GPUs, and the next one bounds
     the peak. The last column is 0, and holds for any number of moves.
     """
-    current = view.current
+    current = view.current  # [L, G, slots]: the expert in each slot.
     assert current is not None
     bounds = np.zeros((view.layers, view.gpus + 1))
     slot_count_changes = current.shape[2] != view.slots
-    if slot_count_changes or _can_shift_load_without_moves(view):
+    if slot_count_changes or _can_shift_load_without_moves(view):  # The argument above fails.
         return bounds
 
     loads = slot_loads(view.profile.weights, current).sum(axis=2) / view.speed  # [L, G]
@@ -94,11 +98,12 @@ def _peaks_by_moves(view: View) -> FloatArray:
 
 def _can_shift_load_without_moves(view: View) -> bool:
     """Return whether the load of a GPU can fall although no expert is copied."""
-    if view.width <= view.experts:  # No expert has a second replica to take its load.
+    has_spare_slots = view.width > view.experts  # `width` is the slots of a layer on all GPUs.
+    if not has_spare_slots:  # No expert has a second replica to take its load.
         return False
     if not view.fields.limits.distinct_gpus:  # A GPU may change how often it repeats an expert.
         return True
-    return not view.splits_evenly
+    return not view.splits_evenly  # Unless replicas take equal shares, these shares may change.
 
 
 def _moves_to_relieve(view: View, layer: int, busiest_first: IntArray) -> IntArray:
@@ -106,7 +111,8 @@ def _moves_to_relieve(view: View, layer: int, busiest_first: IntArray) -> IntArr
     k = np.arange(1, view.gpus + 1)
 
     # Without spare slots, a move relieves only the GPU on which it replaces an expert.
-    if view.width <= view.experts:
+    has_spare_slots = view.width > view.experts
+    if not has_spare_slots:
         return k
 
     # Otherwise it may add a replica, which also relieves every GPU that holds the copied expert.
