@@ -51,6 +51,8 @@ MAX_EDGES = 30_000
 
 def supports_sequence_bound(view: View) -> bool:
     """Return whether the argument holds for an instance, and its tables are small enough."""
+    # The argument needs runs that end within the hyperperiod (`wraps` lets them cross its end), and
+    # an objective that adds up the values of alternatives.
     if view.wraps or view.instance.objective == "latency" or view.hyperperiod > MAX_HYPERPERIOD:
         return False
     if sum(map(len, view.shapes)) > MAX_ALTERNATIVES:
@@ -60,13 +62,15 @@ def supports_sequence_bound(view: View) -> bool:
     if not shapes:
         return False
 
-    # The table of collisions has an entry for every two distinct shapes and every offset.
+    # A shape is given by its length and its `segments`, the intervals in which it holds qubits. The
+    # table of collisions has an entry for every two distinct shapes and every offset.
     distinct = {(shape.length, segments(shape)) for shape in shapes}
     longest = max(shape.length for shape in shapes)
     return 2 * longest * len(distinct) ** 2 <= MAX_CELLS
 
 
 def _shapes_of(view: View, table: Alternatives) -> list[Shape]:
+    """Return the shape of each alternative; `table.index` is its number within its demand."""
     return [view.shapes[j][a] for j, a in zip(table.demand, table.index, strict=True)]
 
 
@@ -95,7 +99,7 @@ class WindowModel:
     window
         (A, H): the window of the alternative's demand in which each slot lies.
     max_edges
-        The largest automaton that verification builds.
+        The most edges of an automaton that verification builds.
 
     """
 
@@ -198,7 +202,8 @@ class WindowModel:
             earned += self._earnings(automaton, group_multipliers, allowed)
             # Sum the multipliers over each demand's windows.
             payment_by_demand = np.add.reduceat(group_multipliers, self.first)
-            uses_group = automaton.kind[self.shape] >= 0  # The group's automaton ignores the rest.
+            # `automaton.kind` is by shape, and is -1 for the shapes that this group ignores.
+            uses_group = automaton.kind[self.shape] >= 0
             reduced_value -= np.where(uses_group, payment_by_demand[table.demand], 0.0)
 
         # Each demand takes its best alternative that has starts; an optional one may take none.
@@ -219,7 +224,8 @@ class WindowModel:
 
         # The sums run over the multipliers, the slots and the alternatives; 16 covers the rest.
         operations = multipliers.size + self.view.hyperperiod + 2 * len(values) + 16
-        return upper(magnitude, operations) - magnitude
+        rounded_up = upper(magnitude, operations)
+        return rounded_up - magnitude
 
     def _earnings(self, automaton: Automaton, multipliers: FloatArray, allowed: Flags) -> float:
         """Return the most that one group can earn, for its multipliers (W,) and `allowed` starts.
@@ -228,7 +234,7 @@ class WindowModel:
         multiplier among the alternatives of that kind that may start in the slot.
         """
         kind = automaton.kind[self.shape]  # -1 for the alternatives that the group ignores.
-        kind_count = len(automaton.forbids)
+        kind_count = len(automaton.forbids)  # It has one set of collisions per kind.
         gain = np.zeros((kind_count, self.view.hyperperiod))
         for alternative in np.flatnonzero(kind >= 0).tolist():
             by_slot = np.where(allowed[alternative], multipliers[self.window[alternative]], 0.0)
@@ -248,7 +254,11 @@ def _true_runs(flags: Flags, length: int) -> tuple[IntArray, IntArray]:
 
 
 def sequences_bound(view: View, certificate: SequencesCertificate) -> float | None:
-    """Return the weakest leaf bound of a well-formed certificate, or `None` if it proves none."""
+    """Return the upper bound that a well-formed certificate proves, or `None` if it proves none.
+
+    The certificate has a branch-and-bound tree, and in `price` the multipliers of each leaf. The
+    largest bound of any leaf holds for all schedules.
+    """
     leaves = leaf_fixings(certificate)
     if leaves is None or not supports_sequence_bound(view):
         return None

@@ -8,7 +8,8 @@ Three kinds of certificate show that no such plan exists:
 - `FewEdgesCertificate`: connecting the workers needs more edges than may be selected.
 
 Each `check_*` function verifies one of them, and its `*_reason` function tells the user what to
-change. `COMBINATORIAL` is the relative tolerance for rounding errors.
+change. `view.ends` (m, 2) holds the two workers (nodes) of each edge. `COMBINATORIAL` is the
+relative tolerance for rounding errors.
 """
 
 import numpy as np
@@ -23,6 +24,7 @@ from planner.models.gossip_rates.laplacian.matrices import components
 from planner.models.gossip_rates.proofs.certificate import LeastCertificate, PiecesCertificate
 from planner.models.gossip_rates.view import NetworkView
 
+# For each code of a reason, its description and an example.
 REASONS = {
     "edges-too-few": (
         "The edge budget is too small to connect the network.",
@@ -43,7 +45,7 @@ SATURATED_BUDGET_FIX = (
 
 
 def check_disconnected(instance: GossipRates, proof: PiecesCertificate) -> CheckedBound:
-    """Verify that no available edge crosses the cut of the certificate."""
+    """Verify that no available edge joins the nodes in `proof.side` to the other nodes."""
     view = instance.view
     if len(proof.side) and (proof.side.min() < 0 or proof.side.max() >= view.nodes):
         return refused("certificate-shape", "`side` names nodes that do not exist")
@@ -73,7 +75,8 @@ def disconnected_reason(instance: GossipRates) -> Reason:
         f"no usable edge connects {' with '.join(shown)}{more}. "
         "Add an edge between them, or allow one that `max_rate: 0` forbids"
     )
-    if (is_available != view.usable).any():
+    has_starved_edges = (is_available != view.usable).any()  # Allowed, but left without budget.
+    if has_starved_edges:
         message += SATURATED_BUDGET_FIX
     return Reason(
         code="network-in-pieces",
@@ -95,23 +98,26 @@ def _node_names(instance: GossipRates, nodes: IntArray) -> str:
 def available_edges(view: NetworkView) -> np.ndarray:
     """Return which edges can have a rate above zero (a mask), shape (m,).
 
-    An edge without a minimum rate is unavailable if the minimum rates of other edges exhaust the
-    total budget, or that of one of its workers.
+    An edge is `usable` unless its `max_rate` is 0. A usable edge without a minimum rate is still
+    unavailable if the minimum rates of other edges exhaust the total budget, or that of one of its
+    workers.
     """
     is_mandatory = view.usable & (view.min_rate > 0)
     node_utilisation, total_utilisation = min_rate_loads(view)
     if total_utilisation is not None and total_utilisation >= 1 - COMBINATORIAL:
         return is_mandatory
 
-    has_capacity = (node_utilisation < 1 - COMBINATORIAL)[view.ends].all(axis=1)
+    node_has_capacity = node_utilisation < 1 - COMBINATORIAL
+    has_capacity = node_has_capacity[view.ends].all(axis=1)
     return is_mandatory | (view.usable & has_capacity)
 
 
 def min_rate_loads(view: NetworkView) -> tuple[FloatArray, float | None]:
     """Return the utilisation of each node, (n,), and of the total budget, at the minimum rates.
 
-    A node's utilisation is that of its concurrency limit or of its NIC, whichever is higher. The
-    second value is `None` without a total budget.
+    `view.concurrency` (n,) limits each node's mean number of concurrent exchanges. A node's
+    utilisation is that of this limit or of its NIC, whichever is higher. `view.total` limits the
+    sum of cost times rate over all edges; without it, the second value is `None`.
     """
     exchanges = node_loads(view, view.min_rate)
     utilisation = np.zeros(view.nodes) if view.concurrency is None else exchanges / view.concurrency
@@ -126,12 +132,15 @@ def exchanges_within(view: NetworkView, members: IntArray) -> float:
 
 
 def min_rates_reason(instance: GossipRates, proof: LeastCertificate) -> Reason:
-    """Return why the minimum rates leave no plan, naming the limit."""
+    """Return why the minimum rates leave no plan, naming the limit that `proof` shows exceeded."""
     view = instance.view
     names = instance.topology.names()
     node = proof.node
     nic_utilisation = nic_loads(view, view.min_rate)
 
+    # The certificate names a set of `members`, or one `node`, or else neither for the total budget.
+    # With `is_matching`, exchanges run in rounds, in each of which a worker has at most one peer.
+    # A round then has at most (k - 1) / 2 exchanges among an odd number k of members.
     if len(proof.members):
         count = len(proof.members)
         exchanges = exchanges_within(view, proof.members)

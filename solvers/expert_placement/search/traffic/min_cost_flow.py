@@ -49,10 +49,13 @@ class _LayerArcs(NamedTuple):
 @method
 def solve(view: View, run: Run) -> Answer:
     """Return the optimal placement, with the dual variables that prove it."""
-    costs = view.profile.loads[:, :, None] * view.detour[:, None]  # [L, E, G]
+    # Tokens [L, E] times detours [L, G] give the costs [L, E, G], which are rounded to `unit`s.
+    costs = view.profile.loads[:, :, None] * view.detour[:, None]
     is_integral = costs.max() <= MAX_ARC_COST and (costs == np.rint(costs)).all()
     unit = 1.0 if is_integral else costs.max() / MAX_ARC_COST
     costs = np.rint(costs / unit)
+
+    # `allowed` [L, G, E] marks where the user's pins let an expert be; it is `None` without pins.
     if view.allowed is not None:
         costs[~view.allowed.swapaxes(1, 2)] = np.inf
 
@@ -62,7 +65,9 @@ def solve(view: View, run: Run) -> Answer:
     bound = lagrangian_bound(view, slot_duals, gpu_duals)
     proof = PriceCertificate(bound=bound, slot_prices=slot_duals, gpu_prices=gpu_duals)
 
-    answer = answer_of(view, relabelled(view, into_slots(view, gpu_of)), proof)
+    # `relabelled` permutes equivalent GPUs, so that few experts move from the current placement.
+    placed = relabelled(view, into_slots(view, gpu_of))  # [L, G, slots]: the expert in each slot.
+    answer = answer_of(view, placed, proof)
     return replace(answer, backends={"ortools": importlib.metadata.version("ortools")})
 
 
@@ -73,7 +78,7 @@ def _solve_flow(view: View, costs: FloatArray) -> IntArray:
     # The vertices 0 to G - 1 are the GPUs, and the sink follows them.
     network = SimpleMinCostFlow()
     sink = gpus
-    experts_per_gpu, _ = view.capacity
+    experts_per_gpu, _ = view.capacity  # The limit over all layers, and the field that sets it.
     _add_arcs(network, np.arange(gpus), sink, capacities=experts_per_gpu)
 
     layer_arcs = []
@@ -87,6 +92,7 @@ def _solve_flow(view: View, costs: FloatArray) -> IntArray:
 
     gpu_of = np.empty((layers, experts), dtype=np.int64)
     for layer, arcs in enumerate(layer_arcs):
+        # Each expert's unit of flow takes one of the arcs in its row of [E, classes].
         class_of_expert = network.flows(arcs.expert_to_class).reshape(experts, -1).argmax(axis=1)
         experts_on_gpu = network.flows(arcs.class_to_gpu)
 
@@ -104,7 +110,7 @@ def _add_layer(
     # GPUs form a class if they have the same detour, and the pins allow them the same experts.
     _, key = np.unique(detour, return_inverse=True)
     if view.allowed is not None:
-        _, pin_pattern = distinct_rows(view.allowed[layer])
+        _, pin_pattern = distinct_rows(view.allowed[layer])  # [G]: equal rows get equal numbers.
         key = key * view.gpus + pin_pattern
     _, representatives, class_of_gpu = np.unique(key, return_index=True, return_inverse=True)
 
@@ -149,7 +155,8 @@ def _capacity_duals(
     optimal if no expert has a lower cost plus potential on another GPU. Bellman-Ford raises them
     from zero until that holds.
     """
-    experts_on_gpu = by_expert(gpu_of, view.gpus)  # This counts GPU numbers here: [L, G].
+    # `by_expert` counts how often each number occurs in each row. Here the numbers are GPUs.
+    experts_on_gpu = by_expert(gpu_of, view.gpus)  # [L, G]
     has_free_slot = experts_on_gpu < view.slots
     # `saving` [L, E, G] is by how much an expert's cost would fall on another GPU.
     saving = np.take_along_axis(costs, gpu_of[:, :, None], axis=2) - costs
@@ -161,7 +168,8 @@ def _capacity_duals(
         before = potential.copy()
 
         # An expert on GPU g does not prefer GPU h if potential[h] >= its saving on h +
-        # potential[g]. `required` [changed layers, G] is the largest such value over the experts.
+        # potential[g]. `present_potential` [changed layers, E, 1] is each expert's potential[g],
+        # and `required` [changed layers, G] is the largest right-hand side over the experts.
         present_potential = potential[changed_layers[:, None], gpu_of[changed_layers], None]
         required = (saving[changed_layers] + present_potential).max(axis=1)
         potential[changed_layers] = np.maximum(potential[changed_layers], required)

@@ -1,12 +1,11 @@
 """Equal splits on a graph: insertion and local search over candidate paths, and a MILP if small.
 
 A flow may be split into k equal subflows on k different paths. The objective is the highest
-utilisation (load over rate) of any arc. `EQUAL_PATH_STAGES` run in order on each step of the
-workload, until it meets its lower bound:
+utilisation (load over rate) of any arc. Each step of the workload has a `GraphState`, which keeps
+the best submitted plan and lower `bound`. `EQUAL_PATH_STAGES` run in order until the two meet:
 
-1. Every unsplit routing is an equal split, so the heuristics of `exact_paths` come first. Between
-   them, the multi-commodity flow LP gives the bound. If the graph is a Clos network (tiers of
-   switches), the stages named after it route on shortest paths; elsewhere they do nothing.
+1. Every unsplit routing is an equal split, so the unsplit heuristics of `exact_paths` come first.
+   They leave their routing in `state.single_paths`. The multi-commodity flow LP gives the bound.
 2. Each flow gets candidate paths: those of the LP or, on small graphs, all simple paths.
 3. Greedy splitting, bisection, a MILP, and ruin and recreate choose among the candidates. They all
    modify one working solution, `state.equal_splits`. With all simple paths, the MILP is exact.
@@ -47,7 +46,10 @@ RECREATE_TIME_SHARE = 0.9
 
 @in_any_step
 def refuses(view: View) -> str | None:
-    """Return why the method does not support a step, or `None`."""
+    """Return why the method does not support a step, or `None`.
+
+    The decorator makes this a function of an instance, which calls it with a view of each step.
+    """
     network = view.network
     if network is None:
         return "it plans general graphs; use `equal_search` for leaf-spine fabrics"
@@ -93,7 +95,10 @@ def split_over_lp_paths(state: GraphState) -> None:
 
 
 def bisect_by_insertion(state: GraphState) -> None:
-    """Insert all flows within lower utilisations, relieving the busiest arc before and after."""
+    """Bisect on the utilisation, inserting all flows anew under each trial value.
+
+    Before and after that, `relieve` splits the flows of the busiest arc anew while this helps.
+    """
     routing = state.equal_splits
     assert routing is not None
 
@@ -112,14 +117,15 @@ def split_single_paths(state: GraphState) -> None:
     if unsplit.utilisation() >= routing.utilisation():
         return
 
-    # Each flow's single path becomes one of its candidates, and the only one that it uses.
+    # `chosen[flow]` is a tuple of the indices of the candidate paths that a flow uses. `include`
+    # adds the flow's single path to its candidates, and returns its index.
     chosen = routing.chosen.copy()
     for flow in state.flows.largest_first:
         chosen[flow] = (routing.paths.include(flow, unsplit.paths[flow]),)
 
     # A new routing is needed, since the old one has cached the candidates without these paths.
     state.equal_splits = EqualSplitRouting(state.flows, routing.paths)
-    state.equal_splits.restore(chosen)
+    state.equal_splits.restore(chosen)  # Routes all flows as `chosen` says.
     state.equal_splits.relieve(_target(state), state.run)
     state.submit_plan(state.equal_splits.plan())
 
@@ -142,7 +148,7 @@ def solve_milp_if_small(state: GraphState) -> None:
             routing.restore(old_splits)
         state.submit_plan(routing.plan())
 
-    # The solver's bound holds for all plans only if the candidates are all simple paths.
+    # The solver's bound holds for all plans only if every simple path is a candidate.
     if routing.paths.is_complete:
         bound = program.bound(outcome)
         if bound is not None:
@@ -154,6 +160,7 @@ def ruin_and_recreate(state: GraphState) -> None:
     routing = state.equal_splits
     assert routing is not None
 
+    # Without a time limit, the search ends after `PATIENCE` failed tries in a row.
     tries = PATIENCE if state.run.budget.time_limit is None else math.inf
     run = state.run.part(RECREATE_TIME_SHARE)
     for _ in equal_heuristics.recreate(routing, _target(state), run, run.rng("equal paths"), tries):
@@ -173,6 +180,7 @@ def _target(state: GraphState) -> float:
     return state.bound * (1 + COMBINATORIAL)
 
 
+# The two `clos` stages apply only to a Clos network (tiers of switches), and use shortest paths.
 EQUAL_PATH_STAGES = (
     split_on_clos,
     exact_paths.route_initially,
@@ -183,7 +191,7 @@ EQUAL_PATH_STAGES = (
     exact_paths.ruin_and_recreate,
     split_over_lp_paths,
     bisect_by_insertion,
-    bound_by_enumeration,
+    bound_by_enumeration,  # The exact optimum, if the step is small enough.
     split_single_paths,
     solve_milp_if_small,
     ruin_and_recreate,

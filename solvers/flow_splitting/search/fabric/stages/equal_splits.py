@@ -1,7 +1,11 @@
 """Stages that split flows into equal subflows, and place these by edge colouring and tabu search.
 
-A stage submits better subflows or bounds to the `RoutingState` of one step. The step is *closed*
-once its time is within the allowed gap of its lower bound.
+A stage submits better subflows to the `RoutingState` of one step (a set of concurrent flows). The
+step is *closed* once its time is within the allowed gap of its lower `bound`. A link is overloaded
+if its time, load / rate, exceeds that bound times `TARGET_FACTOR`, a margin for rounding errors.
+
+`state.routes` numbers the links, and the `count` paths (routes) that a flow can take. Its `routed`
+lists the flows that use any link.
 
 `view.splitting` says whether a flow may be split into any sizes (`free`), into equal sizes
 (`equal`), or not at all (`whole`). The budgets in `view.limits` cap the number of subflows.
@@ -33,7 +37,7 @@ TABU_TIME_SHARE = 0.1
 
 
 def split_overflow_equally(state: RoutingState) -> None:
-    """Split the flows that overflow the unsplit routing into the fewest subflows that all fit."""
+    """Split the flows that overload links in `state.unsplit` into the fewest subflows that fit."""
     for subflows in split_overflow(state.routes, state.unsplit, state.bound, state.run):
         state.submit_subflows(subflows)
         if state.routes.time(subflows) <= state.bound * TARGET_FACTOR:
@@ -54,9 +58,12 @@ def split_equally(state: RoutingState) -> None:
 def _flows_at_overloaded_nodes(state: RoutingState) -> IntArray:
     """Return the flows that pass a host, leaf or pod with a link that colouring overloads."""
     routes = state.routes
-    is_overloaded = routes.times(routes.loads(state.coloured)) > state.bound * TARGET_FACTOR
+    # `state.coloured` is the routing of unsplit flows by edge colouring.
+    link_times = routes.times(routes.loads(state.coloured))
+    is_overloaded = link_times > state.bound * TARGET_FACTOR
 
-    # A tier is one layer of links in one direction, such as the uplinks of all leaves.
+    # A tier is one layer of links in one direction, such as the uplinks of all leaves. Its rates
+    # are an array [node, ...], where a node is the host, leaf or pod at the links' lower end.
     is_affected = np.zeros(len(state.flows), dtype=bool)
     for tier, rate_by_node in enumerate(routes.tiers):
         first_link = routes.first[tier]
@@ -65,7 +72,7 @@ def _flows_at_overloaded_nodes(state: RoutingState) -> IntArray:
         # Within a tier, the links are numbered node by node.
         links_per_node = rate_by_node[0].size
         overloaded_nodes = np.flatnonzero(is_overloaded_in_tier) // links_per_node
-        node_of_flow = routes.ends[tier]
+        node_of_flow = routes.ends[tier]  # -1 for a flow that does not use this tier.
         is_affected |= np.isin(node_of_flow, overloaded_nodes)
     return np.flatnonzero(is_affected)
 
@@ -88,9 +95,11 @@ def _try_equal_splits(state: RoutingState, selected: IntArray) -> None:
             return
         previous_total = total
 
+        # Colouring ignores failed links, so subflows on these move to random working paths.
+        coloured = rehash_broken(routes, colour_routes(routes, subflow_count), state.rng)
+
         # Subflows that land on one path are merged, which makes their sizes unequal. So each flow
         # is divided again, equally over the distinct paths that it got.
-        coloured = rehash_broken(routes, colour_routes(routes, subflow_count), state.rng)
         flow, route, _ = merge_subflows(coloured)
         paths_of_flow = np.bincount(flow)
         subflows = Routed(flow, route, state.flows.size[flow] / paths_of_flow[flow])
@@ -117,6 +126,7 @@ def _counts_within_budgets(state: RoutingState, selected: IntArray, count: int) 
     subflow_count[largest_first] = count
 
     for _, owner_of_flow, spare in budgets(state.view.limits, flows):
+        # `spare` has one entry per owner, and `owner` one per selected flow.
         owner = owner_of_flow[largest_first]
         selected_per_owner = np.bincount(owner)
         extra, remainder = np.divmod(spare[owner], selected_per_owner[owner])
