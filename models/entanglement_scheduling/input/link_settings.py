@@ -10,6 +10,7 @@ the probability that it succeeds. Pairs arrive as a Poisson process.
 - If it is a probability, a generation lasts until it has succeeded with that probability.
 - Under `uniform`, the planner chooses that probability from `LINK_SUCCESSES`.
 - Under `fitted`, each protocol chooses its own durations, and a setting gives only their minimum.
+- `auto` stands for `fitted` where that applies.
 """
 
 import functools
@@ -52,13 +53,14 @@ class LinkSetting:
     success: float
     """Probability that a pair comes in that time: 1 - exp(-rate * slots * slot length)."""
     bright: float | None = None
-    """Bright-state population of single-click generation, where the pair is of that form."""
+    """The parameter alpha of single-click generation (see `single_click`); else `None`."""
 
 
 def whole_slots(seconds: float, slot: float) -> int:
     """Return the least number of slots that lasts `seconds`.
 
-    Both are taken as the decimal numbers that the user wrote, so that 1 / (6.25 * 0.01) is 16.
+    Both are taken as the decimal numbers that the user wrote. So 0.07 s are 7 slots of 0.01 s,
+    although the quotient of these floats is slightly above 7.
     """
     return math.ceil(Fraction(repr(seconds)) / Fraction(repr(slot)))
 
@@ -73,8 +75,9 @@ def settings_of(
 ) -> tuple[LinkSetting, ...]:
     """Return a link's settings: its own list, else the hardware's, else those of the link model.
 
-    Modelled settings that take longer than the longest period are dropped, unless all do. Lists
-    are never filtered, because plans refer to their entries by index.
+    The link model is the table `hardware.profile`, or else the formulas of `single_click`. Its
+    settings are dropped if they take more than `MAX_PERIOD` slots, the longest period of a demand,
+    unless all do. Lists are never filtered, because plans refer to their entries by index.
     """
     listed = link_capabilities or hardware.capabilities
     if listed is not None:
@@ -99,9 +102,13 @@ def settings_of(
 def profile(source: str | LinkProfile, length: float) -> tuple[Capability, ...]:
     """Return the capabilities of tabulated hardware over `length` metres.
 
-    At a tabulated length the rates are those of the table. Elsewhere the success probability of an
-    attempt is interpolated (constant beyond the table) and divided by the attempt time, which is
-    the emission time plus the flight time.
+    `source` is a table, or the name of a published one. At a tabulated length, the rates are those
+    of the table. Elsewhere,
+
+        attempt time = emission time + length / FIBRE_SPEED
+        rate = success probability of an attempt / attempt time
+
+    where the probability is interpolated over the length, and is constant beyond the table.
     """
     table = published_profile(source) if isinstance(source, str) else source
     lengths = np.array(table.length_km) * 1e3
@@ -126,9 +133,13 @@ def profile(source: str | LinkProfile, length: float) -> tuple[Capability, ...]:
 def single_click(model: SingleClick, length: float) -> tuple[Capability, ...]:
     """Return the capabilities of a link of `length` metres driven by single-click generation.
 
+    Both nodes may emit a photon towards a detector midway, and a single click signals a pair. The
+    probability alpha of emitting (the bright-state population) raises the rate, and lowers the
+    fidelity. There is one capability for each alpha in `model.bright`.
+
     An attempt lasts the emission and one flight over the link, and succeeds with probability
-    2 * bright * detection * transmission. Each photon passes half of the fibre, so it loses
-    d = loss_db_per_km * kilometres / 2 decibels, and its transmission is 10^(-d / 10).
+    2 * alpha * detection * transmission. Each photon passes half of the fibre, so it loses
+    d = loss_db_per_km * length / 2,000 decibels, and its transmission is 10^(-d / 10).
     """
     transmission = 10 ** (-model.loss_db_per_km * length / 2_000 / 10)
     attempt = model.emission + length / FIBRE_SPEED
@@ -137,7 +148,7 @@ def single_click(model: SingleClick, length: float) -> tuple[Capability, ...]:
     for alpha in model.bright:
         fidelity = model.intercept - model.slope * alpha
         rate = 2.0 * alpha * model.detection * transmission / attempt
-        if rate < SMALLEST:
+        if rate < SMALLEST:  # Below the least valid quantity, so quotients could overflow.
             continue
         # No pair is worse than pure noise, whose fidelity is 0.25. `model_construct` skips the
         # validation, which would refuse values that are already in base units.

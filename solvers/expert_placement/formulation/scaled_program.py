@@ -1,9 +1,12 @@
-"""One interface to CP-SAT and PuLP for `load_ilp`: scaled coefficients, and numbered rows.
+"""One interface to CP-SAT and PuLP for the load-balancing ILP, with scaled coefficients.
 
 The program balances the loads of GPUs that hold replicas of experts, and a replica takes 1 / r of
 the load of an expert with r replicas. CP-SAT needs integer coefficients, so its loads are
 multiplied by the least common multiple of all possible r. Programs that cannot be made integral go
 to HiGHS through PuLP. They are scaled so that the largest lower bound on a peak load is 1,000.
+
+A layer's peak load is that of its busiest GPU. The cost of a placement is the sum of these peaks,
+plus `view.price` for each move, which copies an expert to a GPU that does not hold it yet.
 """
 
 import math
@@ -66,7 +69,7 @@ class ScaledProgram:
             self.scale = SCALED_BOUND / (largest_bound or 1.0)
 
     def scaled(self, value: float) -> float:
-        """Return a cost or a share in the units of the program."""
+        """Return a value times `scale`, such as a cost or a replica's share 1 / r."""
         return round(value * self.scale) if self.is_integral else float(value * self.scale)
 
     def coefficients(self, values: FloatArray) -> list[float]:
@@ -74,14 +77,17 @@ class ScaledProgram:
         return list((values.astype(np.int64) if self.is_integral else values).tolist())
 
     def variable(self, upper_bound: float, kind: str = "Integer") -> Any:
-        """Return a new variable from 0 to `upper_bound`; in CP-SAT every kind is an integer."""
+        """Return a new variable from 0 to `upper_bound`.
+
+        `kind` is PuLP's category, such as `Continuous`. CP-SAT ignores it, having only integers.
+        """
         self._variables += 1
         if self.is_integral:
             return self.model.new_int_var(0, int(upper_bound), "")
         return self.model.add_variable(f"v{self._variables}", 0, upper_bound, kind)
 
     def add(self, family: str, constraint: Any) -> None:
-        """Add a row, named after its family and its number within it."""
+        """Add a constraint (a row), named after its family of constraints and its number there."""
         name = f"{family}_{self._rows[family]}"
         self._rows[family] += 1
         if self.is_integral:
@@ -118,7 +124,8 @@ def has_integer_loads(view: View, layers: list[int]) -> bool:
     if view.fields.split == "uneven" or (view.speed != 1).any():
         return False
 
-    loads = step_weights(view, view.profile.step_count)[:, layers]  # [steps, layers, experts]
+    # The experts' loads in each recorded step (batch), as [steps, layers, experts].
+    loads = step_weights(view, view.profile.step_count)[:, layers]
     if (loads != np.rint(loads)).any():
         return False
 
@@ -130,5 +137,7 @@ def _integer_scale(view: View) -> int:
     """Return the factor that makes integers of the replicas' shares and of the price of a move."""
     price_denominator = Fraction(str(view.price)).denominator
     scale = math.lcm(*range(1, max_replicas(view) + 1), price_denominator)
-    # Under an engine's replica rule, each GPU sends an equal part of the tokens.
+
+    # A `planning_rule` is a serving engine's rule for the replica to which each GPU sends its
+    # tokens. Each GPU sends an equal part, so the shares are then multiples of 1 / GPUs.
     return scale * view.gpus if view.planning_rule else scale

@@ -5,8 +5,9 @@ leaves these two numbers open. The *shortfall* of a configuration is the memory 
 need in addition. It is found by bisection, until a relaxation of the stage placement can hold all
 layers, and is therefore a lower bound.
 
-`closest` finds the configuration with the smallest shortfall. If no configuration can run at all,
-`out_of_range` and `obstacles` name the input fields that are responsible.
+`closest` finds the configuration with the smallest shortfall in a `FamilyTable`, which lists all
+families with their costs. If no configuration can run at all, `out_of_range` and `obstacles` name
+the input fields that are responsible.
 """
 
 import math
@@ -81,18 +82,21 @@ def _fits(
     """Return whether each configuration may fit if every GPU has `extra_bytes` more memory."""
     costs = inputs.costs._replace(free_memory=inputs.costs.free_memory + extra_bytes)
     with_more_memory = inputs._replace(costs=costs)
+
+    # The relaxation lets each stage have the best of any placement, so it rejects nothing that
+    # fits. `FINE` is its tighter and slower resolution.
     relaxation = build_relaxation(table.best_case, table.families, configs, with_more_memory, FINE)
     return fits_memory(relaxation)
 
 
 def closest(table: FamilyTable) -> tuple[float, Degrees] | None:
     """Return the smallest shortfall and its configuration; `None` if no configuration can run."""
-    if table.closest is not None:
+    if table.closest is not None:  # The result of an earlier call.
         return table.closest
 
-    # A family's bound on the time is finite if some cluster can run it, memory aside.
-    # `table.shortfall` is a cheaper lower bound on the shortfall of each family.
+    # `table.bounds` bounds each family's time, and is finite if it can run, memory aside.
     families = np.flatnonzero(np.isfinite(table.bounds))
+    # `table.shortfall` is a quick lower bound on each family's shortfall, without bisection.
     families = families[np.argsort(table.shortfall[families], kind="stable")]
 
     # A coarse pass over the likeliest families gives an upper limit on the smallest shortfall. The
@@ -120,11 +124,13 @@ def obstacles(view: View) -> list[tuple[str, str, int]]:
     """
     breaking_families = Counter[tuple[str, str]]()
     family_count = 0
+
+    # The families come in batches of one `style`, the choices that are not degrees (such as the
+    # sharding). Each degree, such as `data`, is an array with one entry per family.
     for style, families in candidates(view):
         family_count += len(families.data)
 
-        # The families come in batches, as arrays. Where stages may choose their own TP degree or
-        # recomputation, only the first of these variants is tested.
+        # Where stages may choose their own TP degree or recomputation, only the first is tested.
         layout = variants(view, style, families)[0]
         for rule in broken_rules(view.transformer, view.prices.sequence, layout):
             is_broken = np.broadcast_to(rule.is_broken, families.data.shape)
@@ -141,7 +147,8 @@ def obstacles(view: View) -> list[tuple[str, str, int]]:
 
 def out_of_range(view: View) -> Iterator[tuple[str, str]]:
     """Yield the fields whose every value is too large or indivisible, each with the reason."""
-    # The allowed values of each degree are sorted, so the first is the smallest.
+    # The view lists the allowed values of each degree under its plural, such as `datas` for DP. The
+    # lists are sorted, so the first value is the smallest.
     ranges = view.ranges
     stages = view.pipelines[0]
     chunks = view.interleaves[0]
@@ -151,14 +158,15 @@ def out_of_range(view: View) -> Iterator[tuple[str, str]]:
         return
 
     min_gpus = view.tensors[0] * ranges.contexts[0] * view.datas[0] * stages
-    if min_gpus > view.most_gpus:
+    if min_gpus > view.most_gpus:  # The most GPUs that the network lets one plan use.
         degrees = "the smallest TP, CP, DP and PP degrees"
         yield "search", f"{degrees} need {min_gpus:,} GPUs of {view.most_gpus:,}"
 
     min_expert_gpus = ranges.experts[0] * ranges.expert_tensors[0]
-    if min_expert_gpus > max(view.usable):
+    if min_expert_gpus > max(view.usable):  # The GPUs of each cluster that one plan can use.
         yield "search.expert", f"the experts need {min_expert_gpus:,} GPUs in one cluster"
 
+    # With one stage of one chunk, `indivisible` tests only the division of the batch.
     batch_splits = product(view.datas, view.micro_batches)
     if all(view.indivisible(data, size, interleave=1, stages=1) for data, size in batch_splits):
         yield "training.global_batch", "no DP x micro-batch size divides the global batch"
@@ -171,6 +179,8 @@ def out_of_range(view: View) -> Iterator[tuple[str, str]]:
         field = "search.interleave" if chunks > 1 else "search.pipeline"
         yield field, f"{view.layers} layers are too few for {stages * chunks:,} chunks"
 
+    # `every_cluster` requires a plan to use all clusters that have nodes (`alive`). Unless a stage
+    # may span clusters (`may_mix`), that takes a stage for each.
     if view.search.every_cluster and not view.may_mix and view.pipelines[-1] < len(view.alive):
         reason = "there are fewer stages than clusters, and no stage spans clusters"
         yield "search.every_cluster", reason

@@ -4,12 +4,15 @@
     subject to  load <= capacity + excess,   0 <= excess <= max_excess        (each arc)
 
 The unit cost of an arc is its latency, or 1 if the network has no latencies. An arc may carry
-utilisation * rate in all. Normally that is its `capacity`, and `max_excess` is zero. In a WAN whose
-utilisation is above 1, the capacity is only the rate, and `max_excess` is the remainder.
+utilisation * rate in all. Normally that is its `capacity`, and `max_excess` is zero. In a wide-area
+network with a utilisation above 1, the capacity is the rate, and `max_excess` is the remainder.
 
-A commodity is a group of flows with the same ends. Nearly every commodity changes its path at some
-point, so a master LP that kept all known paths would take minutes at 150 nodes. Each round of
-`cheaper_flows` therefore builds a new, small master from the most promising paths (sifting).
+A commodity is a group of flows with the same ends, and its `amount` is their total size. A flow in
+path form (`PathFlows`) has `paths`, with the `commodity` and the traffic (`size`) of each.
+
+Nearly every commodity changes its path at some point, so a master LP that kept all known paths
+would take minutes at 150 nodes. Each round of `cheaper_flows` therefore builds a new, small master
+from the most promising paths (sifting).
 """
 
 from collections.abc import Iterator
@@ -89,7 +92,7 @@ class MinCostMaster(PathMaster):
         matrix, row_upper = self._rows(costs, max_load)
         column_cost, column_upper = self._columns(costs, max_load)
 
-        cost_unit = self.commodities.amount.mean()
+        cost_unit = self.commodities.amount.mean()  # The objective is divided by this.
         outcome = solve_lp(
             column_cost / cost_unit,
             matrix,
@@ -108,8 +111,9 @@ class MinCostMaster(PathMaster):
         added_path_count = len(self.commodity)
         self.share = outcome.values[:added_path_count].clip(0.0, 1.0)
 
-        # An arc's dual per unit of traffic is its row's dual * cost_unit / (utilisation * rate).
-        # `_read_duals` makes the division by the rate, and stores the result as `self.length`.
+        # Undo the scaling, to get each arc's dual per unit of traffic:
+        #     self.length = row dual * cost_unit / (utilisation * rate).
+        # `_read_duals` divides by the rate, and sets `self.length`.
         row_duals = np.maximum(-outcome.duals, 0.0)  # HiGHS gives upper limits negative duals.
         self._read_duals(row_duals * cost_unit / self._reference)
         return True
@@ -118,17 +122,20 @@ class MinCostMaster(PathMaster):
         """Return the sparse matrix and the right-hand sides: first arcs, then commodities."""
         from scipy.sparse import eye_array, hstack
 
-        free_capacity = costs.capacity / max_load - self._first_utilisation()
+        first_path_load = self._first_utilisation()  # By arc, in units of `max_load`.
+        free_capacity = costs.capacity / max_load - first_path_load
         row_upper = np.concatenate([free_capacity, np.ones(self._commodity_row_count)])
 
-        # The base class has the same rows, and the columns x after one for the utilisation.
+        # The base class's matrix has the same rows. Its column 0 is a variable for the utilisation,
+        # which is fixed here, and the others are the x. Each e has -1 in the row of its arc.
         path_columns = self._matrix(lower_bound=0.0)[:, 1:]
         excess_columns = -eye_array(len(row_upper), len(max_load))
         return hstack([path_columns, excess_columns], "csc"), row_upper
 
     def _columns(self, costs: ArcCosts, max_load: FloatArray) -> tuple[FloatArray, FloatArray]:
         """Return the costs and the upper bounds of the variables: first all x, then all e."""
-        # Traffic that moves pays for its added path instead of the first path that this replaces.
+        # Traffic that moves pays for its added path instead of its commodity's first path, which
+        # `_replaced_paths` holds for each added path. `lengths` sums arc values along each path.
         detour = self.paths.lengths(costs.unit) - self._replaced_paths.lengths(costs.unit)
         path_cost = detour * self.commodities.amount[self.commodity]
 
@@ -146,8 +153,8 @@ def cheaper_flows(
     bound = 0.0
 
     for _ in range(MAX_ROUNDS):
-        # Pricing: find each commodity's shortest path under cost plus dual. Its `cell` is its
-        # entry in the table of distances between all ends.
+        # Pricing: find each commodity's shortest path under cost plus dual. `trees` has a tree of
+        # shortest paths for each source, and a commodity's `cell` indexes its (source, target).
         length = costs.unit + dual
         _, trees = demand.trees(length)
         distance = trees.lengths(length)[commodities.cell]
@@ -170,7 +177,7 @@ def cheaper_flows(
 
         yield master
         known = all_paths(master)
-        dual = master.length
+        dual = master.length  # The master's dual of each arc.
 
 
 def _lagrangian_bound(
@@ -194,6 +201,7 @@ def _lagrangian_bound(
 
 def _is_within_gap(flow: PathFlows, costs: ArcCosts, bound: float, *, has_latencies: bool) -> bool:
     """Return whether the cost of a flow is close enough to a lower bound to count as minimal."""
+    # `arcs` lists the arcs of all paths, and `owner` the path to which each of them belongs.
     load = sum_by(flow.paths.arcs, flow.size[flow.paths.owner], len(costs.unit))
     path_cost = float(load @ costs.unit)
     penalty = costs.penalty(load)

@@ -1,10 +1,10 @@
 """Tightens a dual bound by multiplicative updates of the certificate's reference rates.
 
-A certificate linearises the effective resistances at reference rates, which gives each edge e a
-coefficient a_e. Its bound rests on an upper limit on sum_e w_e a_e over all feasible rates w. That
-limit needs a_e <= d_e, where the dual cost d_e is the price of a unit of rate under the budgets.
-Verification raises the prices until this holds, so a single large ratio a_e / d_e weakens the whole
-bound. The interior-point method can leave such ratios on edges that barely affect the optimum.
+Gossip gives each edge e of a graph an exchange rate w_e, which acts as its conductance. A
+certificate linearises the effective resistances at reference rates, giving each edge a coefficient
+a_e. Its bound needs a_e <= d_e, where the dual cost d_e is what the duals of the budgets charge for
+a unit of rate. Verification scales up the duals until this holds, so a single large ratio a_e / d_e
+weakens the whole bound. The interior-point method can leave such ratios on unimportant edges.
 
 Any positive reference rates give a valid bound, so they can be changed to bring the ratios to 1. On
 a tree, an edge has the resistance 1 / rate, whose slope is proportional to 1 / rate^2. Each step
@@ -37,6 +37,8 @@ MIN_FACTOR = 0.5
 """Smallest factor by which a step multiplies a rate, so that no edge is lost to rounding."""
 
 Referenced = MessagesCertificate | ReferenceCertificate
+"""The certificates with `reference` rates, one per edge. The first serves the objectives
+`fewest_messages` and `gradient_rate`, and the second the total effective resistance."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,7 +55,7 @@ def polished(view: NetworkView, proof: Referenced, stop: Callable[[], bool]) -> 
     `proof.value` must hold the certificate's bound. `stop` is polled before each step.
     """
     duals = duals_of(view, proof)
-    if duals is None:
+    if duals is None:  # The certificate's duals of the budgets are malformed.
         return proof
 
     dual_cost, is_fixed = _dual_costs(view, duals)
@@ -84,6 +86,7 @@ def polished(view: NetworkView, proof: Referenced, stop: Callable[[], bool]) -> 
         if stalled_steps > PATIENCE:
             break
 
+        # The other edges keep their reference rates; the 1.0 avoids a division by zero.
         divisor = np.where(is_adjustable, dual_cost, 1.0)
         ratio = np.where(is_adjustable, linearised.coefficient / divisor, 1.0)
         reference = reference * np.maximum(np.sqrt(ratio), MIN_FACTOR)
@@ -91,7 +94,10 @@ def polished(view: NetworkView, proof: Referenced, stop: Callable[[], bool]) -> 
 
 
 def _dual_costs(view: NetworkView, duals: BudgetDuals) -> tuple[FloatArray, BoolArray]:
-    """Return each edge's dual cost d_e, and whether its reference rate must stay fixed."""
+    """Return each edge's dual cost d_e, and whether its reference rate must stay fixed.
+
+    An edge is `usable` unless its maximum rate is 0, and `view.cost` is its cost per exchange.
+    """
     if view.objective == "fewest_messages":
         # This bound compares the coefficients with the plain costs; see `_linearise_messages`.
         return view.cost, ~view.usable
@@ -124,6 +130,7 @@ def _linearise_total_resistance(
     ends = view.ends[usable]
     inverse = pseudo_inverse(view.nodes, ends, rate[usable])
 
+    # Column i of L^+ is a point for node i, so |L^+ b_e| is the length of edge e among the points.
     coefficient = 0 * rate
     coefficient[usable] = squared_lengths(inverse, ends) / float(np.trace(inverse))
     return _Linearisation(proof.model_copy(update={"reference": rate}), coefficient)
@@ -155,9 +162,10 @@ def _linearise_gradient_rate(
 def _linearise_messages(
     view: NetworkView, proof: MessagesCertificate, rate: FloatArray
 ) -> _Linearisation | None:
-    """Linearise the messages, total cost / gradient rate, and choose the best `beta`.
+    """Linearise the objective `fewest_messages`, and choose the best `beta`.
 
-    The total cost is sum_e w_e cost_e. So by the bound of `_linearise_gradient_rate`,
+    It is messages = sum_e w_e cost_e / gradient rate. With the bound and the symbols of
+    `_linearise_gradient_rate`,
 
         messages >= 2 beta rho sum_e w_e cost_e / sum_e w_e a_e
                  >= 2 rho / max_e ((stretch_e / beta + beta sensitivity_e) / cost_e).
