@@ -1,7 +1,12 @@
 """Conversion between PuLP models and the sparse matrix form `Linear`.
 
-`Linear` is min cost x + offset, with lower and upper bounds on each row of `matrix` x and on each
-variable. An absent bound is infinite there, and `None` in PuLP.
+A `Linear` is the program
+
+    minimise    cost @ x + offset
+    subject to  row_lower <= matrix @ x <= row_upper,   col_lower <= x <= col_upper,
+
+in which the variables marked `integral` are integers. An absent bound is infinite there, and `None`
+in PuLP.
 """
 
 import math
@@ -27,7 +32,7 @@ def to_linear(problem: Any) -> Linear:
         raise ValueError("special ordered sets are not supported; write them as binaries")
     variables = problem.variables()
     if len({variable.name for variable in variables}) < len(variables):
-        problem.checkDuplicateVars()
+        problem.checkDuplicateVars()  # Raises PuLP's error.
 
     # Variables are keyed by `id`, because `==` on PuLP variables builds a constraint.
     column_of = {id(variable): column for column, variable in enumerate(variables)}
@@ -71,7 +76,7 @@ def to_linear(problem: Any) -> Linear:
 def to_pulp(program: Linear, name: str, rows: Sequence[str] | None = None) -> tuple[Any, list[Any]]:
     """Return arrays as a `pulp.LpProblem`, and its variables in the order of the columns.
 
-    `rows` names the constraints. `name_variables` gives the variables readable names.
+    `rows` has a name for each row; the default is `row_0`, `row_1` and so on.
     """
     import pulp
 
@@ -96,7 +101,8 @@ def to_pulp(program: Linear, name: str, rows: Sequence[str] | None = None) -> tu
     matrix = program.matrix.tocsr()
     matrix.eliminate_zeros()
 
-    # A variable in no row is part of the problem only if the objective lists it.
+    # PuLP drops a variable that occurs nowhere, so the objective lists those that are in no row,
+    # even at a cost of 0.
     is_unused = np.bincount(matrix.indices, minlength=len(variables)) == 0
     in_objective = np.flatnonzero((program.cost != 0) | is_unused)
     problem += expression(in_objective, program.cost[in_objective]) + program.offset

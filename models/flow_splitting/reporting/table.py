@@ -109,7 +109,7 @@ def _explicit_rows(instance: FlowSplitting, plan: ExplicitPlan, labels: Labels) 
         else:
             columns.append(Column("spine", spines))
 
-        # A lane is one of the parallel links, or a plane. The arrays are empty if there is just one.
+        # A lane is one of the parallel links, or a plane. With just one, the arrays are empty.
         for name, lane in (("uplink", plan.up_lane), ("downlink", plan.down_lane)):
             if len(lane):
                 columns.append(Column(name, lane[rows]))

@@ -1,8 +1,12 @@
 """Baselines: the fixed shardings of DDP, ZeRO stages 1 to 3, FSDP, hpZ and MiCS (HSDP).
 
-A sharding gives each state its number of shards at every level of the cluster, innermost first.
-The outermost level is taken to join the nodes. A baseline fixes the sharding, and only chooses a
-schedule (a micro-batch size and recomputation) with which it fits in memory.
+A sharding gives each state its number of shards at every level of the cluster, innermost first. The
+states are the parameters, their secondary copy for the backward pass, the gradients and the
+optimizer state. The outermost level is taken to join the nodes. So 4 nodes of 8 GPUs have the
+`fanout` (8, 4), and (8, 1) shards a state within each node.
+
+A baseline fixes the sharding, and only chooses a schedule (a micro-batch size and recomputation)
+with which it fits in memory.
 """
 
 import functools
@@ -21,15 +25,16 @@ from planner.solvers.hierarchical_sharding.search.answers import certified_answe
 def sharding_of(name: str, fanout: tuple[int, ...]) -> Sharding:
     """Return a named sharding on a machine.
 
-    Sources: ZeRO (arXiv 1910.02054), hpZ (ZeRO++, arXiv 2306.10209), MiCS (arXiv 2205.00119),
-    three levels (arXiv 2501.04266: weights over the innermost level, gradients over the node,
-    optimizer over all). `SHARD_GRAD_OP` of FSDP keeps the parameters after the forward pass.
+    The sources are ZeRO (arXiv 1910.02054), hpZ (ZeRO++, arXiv 2306.10209), MiCS (arXiv 2205.00119)
+    and `frontier_3level` (arXiv 2501.04266). FSDP's `SHARD_GRAD_OP` is ZeRO-3 with `keep`: gathered
+    parameters stay in memory until the backward pass. A single device has nothing to gather.
     """
     replicated = (1,) * len(fanout)
     everywhere = fanout
     in_node = (*fanout[:-1], 1)
     innermost = (fanout[0], *replicated[1:])
-    # With only two levels, `in_node` is the innermost level, so the next wider choice is all ranks.
+    # `frontier_3level` shards the gradients one level wider than the parameters. That is the node,
+    # unless there are only two levels, in which case the parameters already span the node.
     middle = in_node if len(fanout) > 2 else everywhere
 
     parameters, secondary, gradients, optimizer = {
@@ -52,7 +57,10 @@ def sharding_of(name: str, fanout: tuple[int, ...]) -> Sharding:
 
 
 def plan_of(view: View, name: str) -> UniformPlan:
-    """Return a named plan, with the first bits allowed and the fewest micro-batches."""
+    """Return a named plan, with the schedule that has the fewest micro-batches.
+
+    Each collective gets the first of its allowed bit widths (of quantisation).
+    """
     sharding = sharding_of(name, view.layers[0].fanout)
     bits = Precisions.model_validate(
         {collective: view.bits(collective)[0] for collective in COLLECTIVES}
@@ -62,11 +70,13 @@ def plan_of(view: View, name: str) -> UniformPlan:
 
 
 def _within_memory(instance: HierarchicalSharding, plan: UniformPlan) -> UniformPlan:
-    """Return the plan with the fastest schedule that fits, if its own does not and another does."""
+    """Return the plan, changed to the fastest schedule that fits if its own exceeds the memory."""
     schedules = instance.view.schedules
     if len(schedules) == 1:
         return plan
-    headroom = evaluate(instance, plan).metrics["memory_headroom"]  # `None` without a limit.
+
+    # The headroom is the memory limit minus the plan's bytes per device; `None` without a limit.
+    headroom = evaluate(instance, plan).metrics["memory_headroom"]
     if not isinstance(headroom, float) or headroom >= 0:
         return plan
 
@@ -78,7 +88,8 @@ def _within_memory(instance: HierarchicalSharding, plan: UniformPlan) -> Uniform
             compute = schedule.microbatches * (schedule.forward + schedule.backward)
             fitting.append((schedule.microbatches, compute, index))
 
-    # More micro-batches never send less, so they can win only with less compute.
+    # More micro-batches never send less, so they can win only with less compute, by more than the
+    # rounding tolerance `TIE`.
     candidates = []
     least_compute = math.inf
     for _, compute, index in sorted(fitting):
@@ -103,7 +114,7 @@ def _solve(name: str, instance: HierarchicalSharding, run: Run) -> Answer:
     return certified_answer(instance, run, fitting_plan(instance, name))
 
 
-# The entries of `METHODS`, which says what each of them is.
+# One solver method for each baseline, with the arguments (instance, run).
 ddp = functools.partial(_solve, "ddp")
 zero1 = functools.partial(_solve, "zero1")
 zero2 = functools.partial(_solve, "zero2")

@@ -27,11 +27,12 @@ from planner.solvers.entanglement_scheduling.common.edf.tasks import (
 )
 
 MAX_WORK = 30_000
-"""Limit on demands times repetitions, summed over the variants. A tuning value."""
+"""Limit on the work of all variants; a tuning value. The work of one is the number of demands times
+the number of their runs in the cycle, the least common multiple of the periods."""
 
 
 class Modes(NamedTuple):
-    """The period of a demand, and the shapes of its protocols, including parallel copies."""
+    """The period of a demand, in which it runs once, and the shapes among which it may choose."""
 
     period: int
     shapes: Sequence[Shape]
@@ -48,8 +49,10 @@ def tuned_edf(view: View, modes: Mapping[int, Modes]) -> dict[int, Scheduled]:
     """Return the admitted demands of the best variant, with their shapes and starts.
 
     The best variant admits the most mandatory demands, and then the highest value. The schedule
-    respects jitter limits, but ignores a qubit budget.
+    respects jitter limits. It takes each pool's `view.capacity` as given, and so ignores a budget
+    on the total of all qubits.
     """
+    # The canonical order sorts the demands by their requirements, so the input breaks no tie.
     modes = {j: modes[j] for j in view.canonical_order if j in modes and modes[j].shapes}
     if not modes:
         return {}
@@ -108,12 +111,15 @@ def _variants(
 def _tasks(
     view: View, modes: Mapping[int, Modes], shape_index: Mapping[int, int]
 ) -> list[PeriodicTask]:
-    """Map the demands to qubits in their order, so that the first ones are spread evenly."""
+    """Return a task for each demand, which is its shape bound to particular qubits of the pools.
+
+    The demands take the least utilised qubits in turn, so the first ones are spread evenly.
+    """
     mapper = QubitMapper(view.capacity.tolist(), balances=True)
     tasks = []
     for j, (period, shapes) in modes.items():
         shape = shapes[shape_index[j]]
-        spans = mapper.assign(shape, period)
+        spans = mapper.assign(shape, period)  # Each is (qubit, begin, end).
         label = label_of(view, view.demands[j])
         tasks.append(PeriodicTask(j, label, period, shape.length, spans, pauses=()))
     return tasks
@@ -127,6 +133,7 @@ def _admitted_starts(
     Tasks that are connected by shared qubits form a component. Each component is scheduled over
     its own hyperperiod, so its starts are repeated to fill the cycle.
     """
+    # `admit` keeps a task if the given scheduler can fit it beside those admitted before.
     admitted = admit(tasks, partial(_edf_within_jitter, view))
     if admitted.is_stopped:
         raise StoppedError
@@ -142,7 +149,11 @@ def _admitted_starts(
 def _edf_within_jitter(
     view: View, tasks: Sequence[PeriodicTask], tick: Tick
 ) -> dict[int, list[int]] | None:
-    """Return the EDF starts, or `None` if they miss a deadline or exceed a jitter limit."""
+    """Return the starts of non-preemptive EDF; `None` if they miss a deadline or a jitter limit.
+
+    A jitter limit is the most by which the time between two starts may differ from the period.
+    `tick` is a callback that raises `StoppedError` when the time is up.
+    """
     starts = np_edf(tasks, tick)
     if starts is None:
         return None
@@ -152,7 +163,7 @@ def _edf_within_jitter(
         if jitter is None:
             continue
         times = starts[task.index]
-        # The last start is followed by the first one of the next cycle.
+        # The last start is followed by the first one of these tasks' next hyperperiod.
         pairs = itertools.pairwise([*times, times[0] + hyperperiod(tasks)])
         if any(abs(later - earlier - task.period) > jitter for earlier, later in pairs):
             return None

@@ -7,8 +7,9 @@ relaxation otherwise. It is solved in three steps:
 2. On dense demands, flow deviation (the Frank-Wolfe method) quickly finds a good plan and bound.
 3. Column generation adds paths to a restricted master LP until the gap is closed.
 
-Lower bounds are passed around as arc lengths, from which the state computes the metric bound
-sum(demand * distance) / sum(length * rate).
+A `GraphState` keeps the best plan (`solution`) and its utilisation (`objective`). Lower bounds are
+submitted to it as an array `length` of non-negative arc lengths. With each demand's shortest
+distance under these, the utilisation is at least sum(demand * distance) / sum(length * rate).
 """
 
 import functools
@@ -58,8 +59,8 @@ def route_by_column_generation(state: GraphState) -> None:
     initial_solution = state.solution
     initial_objective = state.objective
 
-    # With the default gap, which is `CONTINUOUS`, the LP is solved to optimality (`CLOSED_GAP`). If
-    # the user allows a larger gap, half of it is left for rounding errors.
+    # `run.budget.gap` is the relative gap that the user accepts. Up to its default, `CONTINUOUS`,
+    # the LP is solved to optimality (`CLOSED_GAP`). Of a larger gap, half is left for rounding.
     gap = run.budget.gap / 2 if run.budget.gap > CONTINUOUS else CLOSED_GAP
 
     next_report = 0.0
@@ -85,6 +86,8 @@ def _solve_stepwise(
     After each iteration, yields a function that builds the current plan, and the arc lengths of the
     best bound. It yields at least once.
     """
+    # `generation` holds the master LP, the best `bound` with its `length`, and the relative `gap`
+    # between that bound and the master's `value`, which is the utilisation of its plan.
     generation, trees = _start(state)
     master = state.master = generation.master
     build_master_plan = functools.partial(master_plan, master)
@@ -146,7 +149,9 @@ def _start(state: GraphState) -> tuple[PathGeneration, Trees | None]:
 
 
 def _suits_deviation(view: View, demand: Demand) -> bool:
-    # Flow deviation gives amounts on arcs, so it can neither list paths nor keep pinned ones.
+    """Return whether flow deviation is applicable, and the demands are dense enough for it."""
+    # It gives only amounts on arcs. So it cannot serve a caller that needs a plan in the form of
+    # paths, nor keep pinned paths.
     if view.plan_form == "paths" or view.pins is not None:
         return False
 

@@ -43,7 +43,8 @@ class _SuffixTimes(NamedTuple):
     """That stage's forward passes before its first backward pass, beyond those of standard 1F1B."""
     run_time: FloatArray
     run_in_flight: FloatArray
-    """The two results of `_slowest_run`, which only overlapping transfers use."""
+    """The round trip and the micro-batches in flight of the slowest range of stages that begins at
+    the front (see `_slowest_run`). They stay 0 unless transfers overlap with compute."""
 
 
 class _NewStage(NamedTuple):
@@ -71,8 +72,8 @@ def beam_search(
     tick
         Called once per stage; it may raise an exception to stop the search.
     is_closed_form
-        Whether to use the usual closed form instead, whose period is the slowest stage and whose
-        tail is the longest synchronisation.
+        Whether to simplify the estimate: the period is then the time of the slowest stage, and the
+        tail is the longest of any stage.
 
     Returns
     -------
@@ -83,7 +84,7 @@ def beam_search(
         The seconds of each plan.
     """
     tables = graph.tables
-    period_count = tables.batches - 1 / graph.config.interleave
+    period_count = tables.batches - 1 / graph.config.interleave  # m - 1 / v
 
     # Begin with a single empty suffix. `beam` has one row per field of `_SuffixTimes`.
     trail = np.zeros((2, 0, 1), np.int64)
@@ -99,7 +100,8 @@ def beam_search(
         later = _SuffixTimes._make(beam[:, parents])
         times = _prepend_stage(graph, new, later, is_closed_form)
 
-        # The stages before the suffix count with the least round trip that the graph allows.
+        # The stages before the suffix are not chosen yet. `graph.prefix` has a lower bound on their
+        # part of the round trip, for each candidate that may follow them.
         earlier_round_trip = graph.prefix[stage][ROUND_TRIP, candidate_index]
         estimates = earlier_round_trip + times.round_trip + period_count * times.period + times.tail
 
@@ -140,7 +142,7 @@ def _prepend_stage(
     """Return the times of the longer suffixes, by the model of transfers that applies."""
     view = graph.tables.view
     chunks = graph.config.interleave
-    if view.sailor_fits:
+    if view.sailor_fits:  # The instance uses the cost model of the planner Sailor.
         return _prepend_as_in_sailor(new, later, chunks)
     if is_closed_form:
         return _prepend_in_closed_form(new, later, chunks)
@@ -161,7 +163,7 @@ def _prepend_in_closed_form(new: _NewStage, later: _SuffixTimes, chunks: int) ->
 
 
 def _prepend_as_in_sailor(new: _NewStage, later: _SuffixTimes, chunks: int) -> _SuffixTimes:
-    """Prepend a stage as the planner Sailor does: it pays `busy`, and the next stage `delay`."""
+    """Prepend a stage as in Sailor: `busy` counts towards its time, and `delay` the next one's."""
     times = _joined(new, later, chunks, occupied=new.work + new.busy, in_transit=new.delay)
     return _with_min_period(times, later.front_work + new.delay)
 
@@ -249,7 +251,7 @@ def _best_per_node(
     `front` is the index of each suffix's first candidate. A *node* is the GPUs, first layer and
     extra warm-up of that candidate. The estimate is not a bound, so a node keeps several suffixes.
     """
-    # Encode each node as one integer.
+    # Encode each node as one integer. `label` packs the GPUs (`state`) and the first layer.
     candidates = graph.stages[stage]
     start_labels = label(candidates.state[front], candidates.start[front])
     nodes = start_labels * (graph.tables.max_extra_warmup + 1) + candidates.extra_warmup[front]
