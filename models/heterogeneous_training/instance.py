@@ -71,11 +71,17 @@ class HeterogeneousTraining(Fields):
         return "iteration_time" if self.scattered is None else "communication_time"
 
     def corrected(self) -> Self:
-        """Return the instance with its derived defaults, and with the corrected cost formulas."""
+        """Return the instance as it is prepared for a new solve.
+
+        A stored result must keep its value, so each later correction of a cost formula has a switch
+        that is off by default. This turns the switches on, and fills in the derived defaults.
+        """
         return former.with_corrections(self._with_derived_defaults())
 
     def _with_derived_defaults(self) -> Self:
-        """Fill in the defaults of a layout search that depend on the GPUs, model and network."""
+        """Fill in the defaults that depend on the GPUs, the model and the network."""
+        # They apply only to a `model` under cost model 2, which a new solve takes by default. Cost
+        # model 1 is the older one, for dense layers without context parallelism or FSDP.
         if self.model is None or self.cost_model == 1:
             return self
         changes: dict[str, Any] = {}
@@ -97,13 +103,16 @@ class HeterogeneousTraining(Fields):
 
     def _spreads_stages_by_default(self) -> bool:
         """Return whether a stage may lie on as many nodes as possible, to use more NICs."""
+        # Files of schema version 1 keep their search space without spread stages, since some
+        # exports cannot launch these.
         if self.schema_version <= 1:
-            return False  # Such files keep their search space: some exports cannot spread stages.
+            return False
         return has_nic_bound_links(self)
 
     def _limits_reserved_memory_by_default(self) -> bool:
         """Return whether the memory that PyTorch reserves must fit, besides what it allocates."""
-        # A user who raises `memory_share` has chosen a smaller safety margin.
+        # `memory_share` is the usable fraction of GPU memory. A user who raises it has chosen a
+        # smaller safety margin, and so does not get this further limit.
         default_share = Limits().memory_share
         return self.limits.memory_share <= default_share
 
@@ -112,12 +121,12 @@ class HeterogeneousTraining(Fields):
         is_decided = training.attention_by_gpu is not None or not training.flash_attention
         if is_decided:
             return {}
-        has_old_gpus = needs_fp16(self.clusters)
+        has_old_gpus = needs_fp16(self.clusters)  # Old GPUs lack both bf16 and FlashAttention.
         if not has_old_gpus:
             return {}
 
         # The user wrote `flash_attention: true`. A stored instance omits that value, as it is the
-        # default, so the choice is recorded in the other field.
+        # default, so the choice is recorded by turning `attention_by_gpu` off.
         if "flash_attention" in training.model_fields_set:
             return {"attention_by_gpu": False}
 
@@ -130,12 +139,13 @@ class HeterogeneousTraining(Fields):
     def _has_expert_parallelism(self) -> bool:
         """Whether experts may be spread over GPUs, which uneven routing then loads unequally."""
         has_experts = self.model is not None and bool(self.model.experts)
+        # Hugging Face's Trainer has only data parallelism.
         return has_experts and self.training is not None and not self.training.uses_trainer
 
     def _with_training(self, job: Training, **fields: Any) -> Self:
-        """Return a variant that stands for the same written input."""
+        """Return a variant in which these `fields` of its `training`, here `job`, are changed."""
         variant = self.model_copy(update={"training": job.model_copy(update=fields)})
-        variant._written = self._written  # A changed copy forgets what the user wrote.
+        variant._written = self._written  # The user's raw input, which `model_copy` drops.
         return variant
 
     def _with_flash_attention(self, is_on: bool) -> Self:
@@ -146,7 +156,7 @@ class HeterogeneousTraining(Fields):
         return self._with_training(job, flash_attention=is_on)
 
     def _with_expert_load(self, load: float) -> Self:
-        """Return the instance at a load, if that is for the search to choose; else itself."""
+        """Return the variant with this expert load; the instance itself if the load is fixed."""
         job = self.training
         if job is None or not job.chooses_expert_load or job.chosen_expert_load == load:
             return self
@@ -165,7 +175,7 @@ class HeterogeneousTraining(Fields):
 
     @property
     def _is_last_resort(self) -> bool:
-        """Whether the old GPUs add so little that they are tried only if nothing else fits."""
+        """Whether the variant with old GPUs adds so few that it is tried only if nothing fits."""
         return has_few_old_gpus(self.clusters)
 
     def _prepared_as(self, stored: Mapping[str, Any]) -> Self:
@@ -182,7 +192,8 @@ class HeterogeneousTraining(Fields):
         variant = self._with_flash_attention(not uses_old_gpus)
         yield variant
 
-        # An expert load that a search chose is no reason to refuse a given plan.
+        # A higher expert load needs more memory. If the planner chose it and not the user, it is no
+        # reason to refuse a given plan, so the even load is tried too.
         even = variant._with_expert_load(_EVEN_LOAD)
         had_higher_load = even is not variant
         if had_higher_load:
@@ -197,7 +208,8 @@ class HeterogeneousTraining(Fields):
         for cluster in self.clusters:
             nics = tuple(nic.model_copy(update={"profile": None}) for nic in cluster.nics)
 
-            # Under cost model 2, the constants of the formulas depend on the framework too.
+            # A calibration holds the constants of the cost formulas. Under cost model 2, they
+            # depend on the framework too.
             calibration = cluster.calibration
             if self.cost_model == 2 and self.training is not None:
                 calibration = cluster.constants(self.training.effective_framework)
@@ -250,8 +262,8 @@ class HeterogeneousTraining(Fields):
         if issues or not self.clusters:
             return
 
-        # A family is a choice of all degrees but the number of stages. Cost model 2, which prices
-        # whole layouts, has further degrees.
+        # A family is a choice of all degrees but the number of stages. `prices_layouts` means cost
+        # model 2, whose families have further degrees (context, expert) and so their own count.
         view = View(self)
         count = count_families(view) if view.costs.prices_layouts else view.combinations
         limit = view.costs.max_families

@@ -47,7 +47,8 @@ def optimum(instance: FlowSplitting) -> float | None:
     """
     view = instance.view
 
-    # The enumeration models neither subflow budgets (`limits`) nor one next hop per target.
+    # The enumeration does not model subflow budgets (`limits`), one next hop per target, or fabrics
+    # whose paths also choose a core switch or a NIC port (`is_tiered`).
     if view.limits or view.per_target or (view.fabric is not None and view.fabric.is_tiered):
         return None
 
@@ -58,6 +59,7 @@ def optimum(instance: FlowSplitting) -> float | None:
     known = [value for value in values if value is not None]
     if len(known) < len(values):
         return None
+    # The steps run one after the other, each `repeat` times.
     return math.fsum(step.repeat * value for step, value in zip(view.steps, known, strict=True))
 
 
@@ -71,17 +73,22 @@ def step_optimum(view: View, step: Step) -> float | None:
     options = routing_choices(view, step, equal_parts=view.splitting == "equal")
     if options is None:
         return None
+    # `nic_time` is the time of the busiest NIC, or `None` if NICs are no limit.
     return _enumerate_loads(view, options, nic_time(view, step) or 0.0)
 
 
 def step_bound(view: View, step: Step) -> float | None:
     """Return `step_optimum` as a safe lower bound, allowing for `TIE` and rounding errors."""
     time = step_optimum(view, step)
+    # `lower(x, n)` rounds x down by the error of n floating-point operations.
     return None if time is None else lower(time * (1 - TIE), len(step.traffic) + ROUNDING_MARGIN)
 
 
 def _enumerate_loads(view: View, options: RoutingChoices, nic: float) -> float | None:
-    """Return the minimum time, at least the NIC time `nic`, or `None` if a limit is exceeded."""
+    """Return the minimum time, at least the NIC time `nic`, or `None` if a limit is exceeded.
+
+    `options` has the `rate` of each link, and in `flows` an array load[choice, link] for each flow.
+    """
     incumbent = max(nic, _greedy_time(options))
     if incumbent <= nic:
         return incumbent
@@ -128,7 +135,8 @@ def _spine_sorter(fabric: Fabric) -> Callable[[FloatArray], FloatArray]:
 
     Any fixed order serves, so the sort key is a random weighted sum of a spine's link loads.
     """
-    # Spines are identical if their rows of rate[spine, link of that spine] are equal.
+    # Links are numbered spine by spine, and each spine has `lanes` parallel links to and from each
+    # leaf. Spines are identical if their rows of rate[spine, link of that spine] are equal.
     links_per_spine = 2 * fabric.leaves * fabric.lanes
     rates = fabric_rates(fabric).reshape(fabric.spines, links_per_spine)
     _, spine_class = np.unique(rates, axis=0, return_inverse=True)

@@ -163,7 +163,7 @@ def _prepend_in_closed_form(new: _NewStage, later: _SuffixTimes, chunks: int) ->
 
 
 def _prepend_as_in_sailor(new: _NewStage, later: _SuffixTimes, chunks: int) -> _SuffixTimes:
-    """Prepend a stage as in Sailor: `busy` counts towards its time, and `delay` the next one's."""
+    """Prepend a stage as in Sailor: it is occupied for `busy`, and the next stage for `delay`."""
     times = _joined(new, later, chunks, occupied=new.work + new.busy, in_transit=new.delay)
     return _with_min_period(times, later.front_work + new.delay)
 
