@@ -110,7 +110,7 @@ else:
         ) -> None: ...
 
     class QuantumLink(_QuantumLink):
-        """A fibre between two nodes; `fidelity` and `rate` on it stand for one capability."""
+        """A fibre between two nodes."""
 
         capabilities: tuple[Capability, ...] | None
 

@@ -17,7 +17,7 @@
 - {set: {budget.matching: true}, objective: falls}
 - {set: {budget.link: true}, objective: same, limited_by: {budget.node: 4}}
 - {set: {budget.bandwidth: false}, objective: same, limited_by: {budget.node: 4}}
-- {set: {algorithm: dadao}, objective: unused, says: "gradient steps that communication sustains, for `dadao`"}
+- {set: {algorithm: dadao}, objective: unused, says: "the exchanges can keep up with, for `dadao`"}
 - {set: {algorithm: dsgd}, objective: differs}
 - {set: {algorithm: dimat}, objective: differs}
 - {set: {algorithm: gradient_tracking}, objective: differs}

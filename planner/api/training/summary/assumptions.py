@@ -64,7 +64,9 @@ def _measurements(instance: HeterogeneousTraining) -> Iterator[str]:
     corrections = instance.view.corrections
     timed_runs = corrections.timed
     if not timed_runs and not corrections.speeds:
-        yield "GPU efficiency is fitted to published runs, unless a pool gives its `calibration`."
+        yield Aside(
+            "GPU efficiency is fitted to published runs, unless a pool has a `calibration`."
+        )
 
     if corrections.speeds:
         speeds = []
