@@ -15,7 +15,7 @@ ROOT = Path(__file__).parents[2]
 PACKAGES = ("models", "solvers", "planner")
 
 CODE = re.compile(r"[a-z]+(-[a-z0-9]+)*")
-MAKERS = {"fault", "field_error", "add_error", "refuse", "name_each", "_bad", "_entry"}
+MAKERS = {"fault", "field_error", "add_error", "refuse", "name_each", "_input_error", "_entry"}
 """Functions whose first argument is a code, be it a single word."""
 MAY_RAISE = re.compile(rf"""-[a-z0-9]+["']|code ?=|({"|".join(MAKERS)})\(""")
 """Text without which a source has no code, and need not be parsed."""
