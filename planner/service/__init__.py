@@ -1,6 +1,6 @@
 """`planner serve`: the planner over HTTP, and its page.
 
-The server process keeps jobs and time (`jobs`, `runner`) and speaks HTTP (`app`, `guard`,
-`routes`). Whatever reads an instance is an errand in a worker process (`intake`, `solves`,
-`studies`), so that no request can hang the server or fill its memory.
+The server process stores and schedules jobs (`jobs`, `runner`) and speaks HTTP (`app`, `guard`,
+`routes`). Code that reads an instance (`intake`, `solves`, `studies`) is called in a worker process
+under a deadline (`errands`), so that no request can hang the server or fill its memory.
 """

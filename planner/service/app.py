@@ -29,8 +29,10 @@ STATIC = Path(__file__).with_name("static")
 
 _PROBE_INTERVAL = 0.1
 """Seconds between the trial writes of `/healthz`, which anyone can request."""
-_SEE = "`/v1/openapi.json` describes every route."
-_ERRORS = {
+_MAX_FAILURES = 50
+"""Validation errors of one request that are reported."""
+_SCHEMA_FIX = "`/v1/openapi.json` describes every route."
+_STATUS_MEANINGS = {
     400: "The body is not JSON, or the host is not this server.",
     401: "The token is missing or wrong.",
     403: "The request comes from another origin.",
@@ -49,23 +51,31 @@ _ERRORS = {
 def application(service: Service) -> FastAPI:
     """Return the ASGI application of a service."""
     content = {MEDIA_TYPE: {"schema": {"$ref": "#/components/schemas/Trouble"}}}
+    error_responses: dict[int | str, dict[str, Any]] = {
+        status: {"description": meaning, "content": content}
+        for status, meaning in _STATUS_MEANINGS.items()
+    }
     app = _Application(
         title="topoplan",
         summary="Plans with a bound that can be verified without a solver.",
         version=VERSION,
         openapi_url="/v1/openapi.json",
-        # Their pages load scripts from the internet.
+        # FastAPI's documentation pages load scripts from the internet.
         docs_url=None,
         redoc_url=None,
         redirect_slashes=False,
         generate_unique_id_function=lambda route: "_".join(map(str, (*route.tags, route.name))),
-        responses={code: {"description": why, "content": content} for code, why in _ERRORS.items()},
-        exception_handlers={RequestValidationError: _invalid, HTTPException: _no_route},
+        responses=error_responses,
+        exception_handlers={
+            RequestValidationError: _answer_invalid,
+            HTTPException: _answer_no_route,
+        },
     )
     app.state.service = service
     app.add_middleware(Guard, settings=service.settings)
-    own = (general.router, imports.router, solves.router, studies.router)
-    for router in (*own, jobs.router_of("solve"), jobs.router_of("study")):
+
+    routers = (general.router, imports.router, solves.router, studies.router)
+    for router in (*routers, jobs.router_of("solve"), jobs.router_of("study")):
         app.include_router(router)
     app.add_route("/", lambda request: FileResponse(STATIC / "index.html"))
     app.add_route("/healthz", _healthz)
@@ -74,6 +84,8 @@ def application(service: Service) -> FastAPI:
 
 
 class _Application(FastAPI):
+    """An application whose OpenAPI document declares the token, if the server has one."""
+
     def openapi(self) -> dict[str, Any]:
         document = super().openapi()
         if self.state.service.settings.token is not None:
@@ -89,26 +101,36 @@ def _healthz(request: Request) -> Response:
     return Response(status_code=503 if is_down else 200)
 
 
-async def _invalid(request: Request, error: RequestValidationError) -> Response:
-    messages: dict[str, list[str]] = {}
-    for failure in error.errors()[:50]:
-        messages.setdefault(shorten(str(failure["loc"][:2][-1])), []).append(failure["msg"].lower())
-    findings = (
-        Finding(
-            code="request-invalid", message=f"`{key}`: {', or '.join(said)}", fix=_SEE, path=key
-        )
-        for key, said in messages.items()
-    )
+async def _answer_invalid(request: Request, error: RequestValidationError) -> Response:
+    """Report FastAPI's validation errors, with one finding for each key of the request."""
+    messages_by_key: dict[str, list[str]] = {}
+    for failure in error.errors()[:_MAX_FAILURES]:
+        # A location reads like ("body", "seed", ...), or just ("body",) for the whole body.
+        source, *keys = failure["loc"]
+        key = shorten(str(keys[0] if keys else source))
+        messages_by_key.setdefault(key, []).append(failure["msg"].lower())
+
+    findings = []
+    for key, messages in messages_by_key.items():
+        message = f"`{key}`: {', or '.join(messages)}"
+        findings.append(Finding(code="request-invalid", message=message, fix=_SCHEMA_FIX, path=key))
     return answer(request, InputError(findings))
 
 
-async def _no_route(request: Request, error: HTTPException) -> Response:
+async def _answer_no_route(request: Request, error: HTTPException) -> Response:
+    """Report an unknown path (404), or a method that the path does not have (405)."""
     path = request.scope["path"]
     detail = f"there is no {request.method} {quote(path)}"
-    response = answer(request, Refusal(error.status_code, "not-found", detail, _SEE))
+    response = answer(request, Refusal(error.status_code, "not-found", detail, _SCHEMA_FIX))
     if error.status_code == 405:
-        # Starlette names the methods of the first route that has the path, not of all.
-        paths = request.app.openapi()["paths"]
-        known = (paths[each] for each in paths if compile_path(each)[0].match(path))
-        response.headers["Allow"] = ", ".join(next(known, ["get"])).upper()
+        response.headers["Allow"] = ", ".join(_allowed_methods(request.app, path)).upper()
     return response
+
+
+def _allowed_methods(app: FastAPI, path: str) -> list[str]:
+    """Return all methods of a path; Starlette names only those of its first route."""
+    for template, operations in app.openapi()["paths"].items():
+        pattern, _, _ = compile_path(template)
+        if pattern.match(path):
+            return list(operations)
+    return ["get"]  # The page, its files and `/healthz` are not in the OpenAPI document.

@@ -22,15 +22,20 @@ def to_stderr(token: str | None) -> Iterator[None]:
 
     class Formatter(logging.Formatter):
         def format(self, entry: logging.LogRecord) -> str:
-            plain = {"event": entry.levelname.lower(), "message": super().format(entry)}
+            # An entry from `record` has its own fields. Any other is a level and a message.
+            default_fields = {"event": entry.levelname.lower(), "message": super().format(entry)}
+            fields = getattr(entry, "fields", default_fields)
+
             line = {"time": datetime.fromtimestamp(entry.created, UTC).isoformat("T", "seconds")}
-            for key, value in getattr(entry, "fields", plain).items():
-                line[key] = value.replace(token, "***") if token and type(value) is str else value
+            for key, value in fields.items():
+                if token and type(value) is str:
+                    value = value.replace(token, "***")
+                line[key] = value
             return json.dumps(line)
 
     handler = logging.StreamHandler()
     handler.setFormatter(Formatter())
-    logging.getLogger("planner").handlers.clear()  # That of `--verbose` writes plain text.
+    logging.getLogger("planner").handlers.clear()  # The handler of `--verbose` writes plain text.
     logging.root.addHandler(handler)
     try:
         yield

@@ -1,4 +1,7 @@
-"""What requests and answers hold, where the command line has no type for it."""
+"""The JSON bodies of requests and responses, where the command line has no type for them.
+
+The docstrings of the classes and their fields are published in the OpenAPI document.
+"""
 
 from typing import Annotated, Any, Literal
 
@@ -16,7 +19,9 @@ from planner.solvers.contract import Proves, StopReason
 Kind = Literal["solve", "study"]
 State = Literal["queued", "running", "stopping", "finished", "failed"]
 Written = str | dict[str, Any]
+"""A document, as its text or as its parsed data."""
 Filled = dict[str, list[str]]
+"""A filled form: the values of each field, by its label."""
 
 EXAMPLE = "problem: rcpsp\nschema_version: 2\nname: one\nactivities: [{name: a, duration: 2}]\n"
 

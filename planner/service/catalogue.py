@@ -2,6 +2,7 @@
 
 import base64
 import re
+from collections.abc import Iterable
 from pathlib import Path
 
 from planner.api import examples as shipped
@@ -10,53 +11,72 @@ from planner.catalog import get, problems
 from planner.formats.format import Format
 from planner.formats.registry import formats
 from planner.service.bodies import Binary, Example, Files, Offered, Problem
-from planner.service.solves import Solved, empty_folder
+from planner.service.solves import Solved
 from planner.service.uploads import importers
+from planner.service.workspace import empty_folder
 
-_COMMANDS = re.compile(r"^#\s+(planner (check|solve) FILE|`planner schema).*\n", re.MULTILINE)
-_REFERENCE = re.compile(r"[\w./-]+\.(?:csv|np[yz]|yaml)\b")
+_COMMAND_COMMENTS = re.compile(
+    r"^#\s+(planner (check|solve) FILE|`planner schema).*\n", re.MULTILINE
+)
+"""The comments of a template that quote commands, which a user of the page does not need."""
+_FILE_NAME = re.compile(r"[\w./-]+\.(?:csv|np[yz]|yaml)\b")
+"""A file name in the text of an instance or a study."""
 
 
 def offered() -> list[Problem]:
     """Return every problem of the catalog."""
-    return [
-        Problem(
-            name=problem.name,
-            title=problem.title,
-            summary=problem.summary,
-            task=problem.task,
-            methods=[
-                Offered(name=one.name, summary=one.summary, proves=one.proves, options=one.options)
-                for one in problem.choices()
-                if one.instead is None
-            ],
-            exports=[
-                _format(one)
-                for one in sorted(formats(), key=lambda one: not one.problems)
-                if one.writes and one.serves(problem.name)
-            ],
-            scenarios=[
-                Offered(name=name, summary=summary)
-                for name, _, summary in problem.scenario_summaries()
-            ],
+    entries = []
+    for problem in problems():
+        methods = [
+            Offered(
+                name=method.name,
+                summary=method.summary,
+                proves=method.proves,
+                options=method.options,
+            )
+            for method in problem.choices()
+            if method.instead is None
+        ]
+        export_formats = [
+            _offered_format(kind)
+            for kind in _specific_first(formats())
+            if kind.writes and kind.serves(problem.name)
+        ]
+        scenarios = [
+            Offered(name=name, summary=summary) for name, _, summary in problem.scenario_summaries()
+        ]
+        entries.append(
+            Problem(
+                name=problem.name,
+                title=problem.title,
+                summary=problem.summary,
+                task=problem.task,
+                methods=methods,
+                exports=export_formats,
+                scenarios=scenarios,
+            )
         )
-        for problem in problems()
-    ]
+    return entries
 
 
 def imports() -> list[Offered]:
     """Return the formats that uploads can be in."""
-    return [_format(kind) for kind in importers()]
+    return [_offered_format(kind) for kind in importers()]
 
 
 def exports(solved: Solved) -> list[Offered]:
     """Return the formats that can hold a result, those of its own problem first."""
     with empty_folder():
-        found = applicable_exports(solved.result())
-    return [_format(kind) for kind in sorted(found, key=lambda kind: not kind.problems)]
+        applicable = applicable_exports(solved.result())
+    return [_offered_format(kind) for kind in _specific_first(applicable)]
 
 
-def _format(kind: Format) -> Offered:
+def _specific_first(kinds: Iterable[Format]) -> list[Format]:
+    """Sort the formats of particular problems before those that serve every problem."""
+    return sorted(kinds, key=lambda kind: not kind.problems)
+
+
+def _offered_format(kind: Format) -> Offered:
     return Offered(
         name=kind.name,
         summary=kind.summary,
@@ -69,25 +89,34 @@ def _format(kind: Format) -> Offered:
 
 def examples(name: str) -> list[Example]:
     """Return the commented template of a problem, its shipped instances, and studies of these."""
-    problem = get(name)
-    found = [Example(file_name="template.yaml", text=_COMMANDS.sub("", problem.template()))]
-    for each in (*shipped.examples(name), *shipped.examples(shipped.STUDIES)):
-        text, is_study = each.path.read_text(encoding="utf-8"), each.group == shipped.STUDIES
-        if not is_study or f"../{name}/" in text:
-            files = _files(each.path, is_study=is_study)
-            found.append(
-                Example(file_name=each.path.name, text=text, files=files, is_study=is_study)
-            )
-    return found
+    template = _COMMAND_COMMENTS.sub("", get(name).template())
+    entries = [Example(file_name="template.yaml", text=template)]
+
+    for example in (*shipped.examples(name), *shipped.examples(shipped.STUDIES)):
+        text = example.path.read_text(encoding="utf-8")
+        is_study = example.group == shipped.STUDIES
+        # The studies of all problems share a folder, and name instances as `../PROBLEM/FILE`.
+        if is_study and f"../{name}/" not in text:
+            continue
+
+        files = _named_files(example.path, is_study=is_study)
+        entries.append(
+            Example(file_name=example.path.name, text=text, files=files, is_study=is_study)
+        )
+    return entries
 
 
-def _files(path: Path, *, is_study: bool = False) -> Files:
-    """Return the files that a shipped file names."""
-    found: Files = {}
-    for name in _REFERENCE.findall(path.read_text(encoding="utf-8")):
-        other = path.parent / name
-        if other.is_file() and other.suffix != ".yaml":
-            found[name] = Binary(base64=base64.b64encode(other.read_bytes()).decode())
-        elif other.is_file() and is_study:
-            found |= {name: other.read_text(encoding="utf-8"), **_files(other)}
-    return found
+def _named_files(path: Path, *, is_study: bool = False) -> Files:
+    """Return the data files that a shipped file names; for a study, its instances too."""
+    files: Files = {}
+    for name in _FILE_NAME.findall(path.read_text(encoding="utf-8")):
+        target = path.parent / name
+        if not target.is_file():
+            continue
+
+        if target.suffix != ".yaml":
+            files[name] = Binary(base64=base64.b64encode(target.read_bytes()).decode())
+        elif is_study:
+            files[name] = target.read_text(encoding="utf-8")
+            files |= _named_files(target)
+    return files

@@ -1,4 +1,8 @@
-"""Calls a function in a warm worker, under a deadline."""
+"""Errands: function calls that the server delegates to a worker process, under a deadline.
+
+A worker that hangs or runs out of memory can be ended without harm to the server. Workers are
+reused, so that a call does not wait for imports. Function, arguments and value must be picklable.
+"""
 
 import importlib
 from collections.abc import Callable, Iterator
@@ -23,15 +27,16 @@ Arguments = TypeVarTuple("Arguments")
 
 
 def errand(budget: Budget, function: Callable[[*Arguments], Value], *given: *Arguments) -> Value:
-    """Return `function(*given)`; raises as `parts_isolated` does, or `InputError` (`too-slow`).
+    """Return `function(*given)`, computed in a worker; an error of the worker is raised here.
 
-    Workers are kept by `budget.workers`: those of one thread answer requests, the others solve.
+    Raises `InputError` (`too-slow`) after `budget.time_limit`. Idle workers are pooled by their
+    thread count, `budget.workers`: single-threaded ones answer requests, and the others solve.
     """
-    found: list[Value] = list(parts_isolated(f"{__name__}:call", (function, given), Run(budget)))
-    if not found:
+    values: list[Value] = list(parts_isolated(f"{__name__}:call", (function, given), Run(budget)))
+    if not values:
         message = f"this takes more than the {budget.time_limit:g} s that the server allows"
         raise refuse("too-slow", message, "Use the command line, which has no such limit.")
-    return found[0]
+    return values[0]
 
 
 def call(order: tuple[Callable[..., Any], tuple[Any, ...]], run: Run) -> Iterator[Any]:
@@ -40,12 +45,13 @@ def call(order: tuple[Callable[..., Any], tuple[Any, ...]], run: Run) -> Iterato
     yield function(*given)
 
 
-# A new worker costs as much as 500 checks, and every client would wait for it.
+# A worker is replaced after a fixed number of calls, and an errand counts as this fraction of one.
+# Starting a worker takes as long as 500 checks of an instance, and every client would wait for it.
 call.wear = 0.02  # type: ignore[attr-defined]
 
 
 def warm_up(*modules: str) -> None:
-    """Import what the first request would wait for."""
+    """Import `modules` and all problems, so that the first request does not wait for them."""
     packages = [package for problem in problems() for package in (problem.models, problem.solvers)]
     for module in (*modules, *packages):
         with suppress(ImportError):

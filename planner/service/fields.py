@@ -1,4 +1,8 @@
-"""The fields of an instance with their values, for a list in which people search."""
+"""Flattens an instance into a searchable list of fields, each with a value in `--set` syntax.
+
+Two trees are walked together, breadth first: `written`, the data of the user's file, and `full`,
+the validated data with every default filled in. A field that only `full` has is shown as a default.
+"""
 
 import itertools
 import math
@@ -20,101 +24,125 @@ from planner.models.base.instance import Instance
 from planner.service.bodies import Setting
 from planner.studies.definition.values import label_of
 
-MOST = 3000
+MAX_FIELDS = 3000
 """Fields that are listed, those nearest to the top first."""
-LONGEST = 16
-"""Entries of a list of plain values that is one field."""
-_ABOUT = {key: {"schema_version", "source", "file", "base"} for key in ("cluster", "model")}
+MAX_INLINE_ENTRIES = 16
+"""Entries up to which a list is edited as one field."""
+MAX_INLINE_CHARACTERS = 120
+"""Length up to which that also holds for a list of records or lists."""
+_METADATA = {key: {"schema_version", "source", "file", "base"} for key in ("cluster", "model")}
+"""Keys that say where a description comes from; their defaults are not listed."""
 
 
 def settings_of(instance: Instance, written: Any) -> list[Setting]:
     """Return the fields that `written`, the data of the file, gives; then those left out."""
+    # `cluster`, `model` and `job` are descriptions that all problems share, with their own schema.
     shared = descriptions_in(written, get(instance.problem))
-    keys = [key for key in type(shared).model_fields if key in shared.model_fields_set - {"models"}]
+    given_keys = shared.model_fields_set - {"models"}
+    shared_keys = [key for key in type(shared).model_fields if key in given_keys]
+
     context = {"normalised": instance.is_normalised}
-    whole = instance.model_dump(mode="json", by_alias=True, context=context)
-    own = [key for key in whole if key not in Instance.model_fields and key not in keys]
-    found = itertools.chain(
-        _walk(type(shared), shared.model_dump(mode="json", exclude=_ABOUT), written, keys),
-        _walk(type(instance), whole, written, own),
+    full = instance.model_dump(mode="json", by_alias=True, context=context)
+    problem_keys = [
+        key for key in full if key not in Instance.model_fields and key not in shared_keys
+    ]
+
+    full_shared = shared.model_dump(mode="json", exclude=_METADATA)
+    settings = itertools.chain(
+        _walk(type(shared), full_shared, written, shared_keys),
+        _walk(type(instance), full, written, problem_keys),
     )
-    return sorted(itertools.islice(found, MOST), key=lambda setting: setting.is_default)
+    return sorted(itertools.islice(settings, MAX_FIELDS), key=lambda setting: setting.is_default)
 
 
 def text_of(value: Any) -> str:
     """Return a plain value as `--set` reads it."""
-    return yaml.safe_dump(
+    # PyYAML ends a bare scalar with `...`, so the value is written as a list's only entry.
+    text = yaml.safe_dump(
         [value], default_flow_style=True, width=math.inf, allow_unicode=True, sort_keys=False
-    ).strip()[1:-1]
+    )
+    return text.strip()[1:-1]
 
 
 def _walk(
-    model: type[BaseModel], whole: dict[str, Any], written: Any, roots: Sequence[str]
+    model: type[BaseModel], full: dict[str, Any], written: Any, roots: Sequence[str]
 ) -> Iterator[Setting]:
-    """Yield the fields under `roots`; `whole` is the data of a `model` with its defaults."""
-    waiting: deque[Path] = deque((key,) for key in roots)
-    while waiting:
-        path = waiting.popleft()
-        is_given, full = exists(written, path), at(whole, path)
-        if not is_given and _is_former(model, path, whole):
+    """Yield the fields under the keys `roots`; `model` is the schema of `full`."""
+    queue: deque[Path] = deque((key,) for key in roots)
+    while queue:
+        path = queue.popleft()
+        is_given = exists(written, path)
+        full_value = at(full, path)
+        if not is_given and _is_deprecated(model, path, full):
             continue
+        value = at(written, path) if is_given else full_value
 
-        value = at(written, path) if is_given else full
+        # Queue the fields inside this one.
         if isinstance(value, dict) and value:
-            keys = value | full if isinstance(full, dict) else value
-            waiting += [(*path, key) for key in itertools.islice(keys, MOST)]
+            keys = value | full_value if isinstance(full_value, dict) else value
+            queue += [(*path, key) for key in itertools.islice(keys, MAX_FIELDS)]
         elif len(path) == 1 and isinstance(value, str) and model is Descriptions:
-            waiting += [(*path, key) for key in full]
-        elif isinstance(value, list) and not _is_plain(value):
-            waiting += [(*path, place) for place in range(min(len(value), MOST) if is_given else 0)]
-        if _is_typed_whole(value) and path[-1] != "name":
-            meaning, choices = _described(model, path, whole)
-            if choices == [value]:  # A `kind` cannot change without the fields beside it.
-                continue
-            yield Setting(
-                path=format_path(path),
-                value=label_of(value) if isinstance(value, float) else text_of(value),
-                entry=_entry(whole, path),
-                is_default=not is_given,
-                meaning=meaning,
-                choices=["true", "false"] if isinstance(value, bool) else choices,
-            )
+            # A name, as in `model: llama-3-8b`, stands for all fields of a catalog entry.
+            queue += [(*path, key) for key in full_value]
+        elif is_given and isinstance(value, list) and not _is_short_flat_list(value):
+            queue += [(*path, index) for index in range(min(len(value), MAX_FIELDS))]
+
+        if not _is_one_field(value) or path[-1] == "name":
+            continue
+        meaning, choices = _meaning_and_choices(model, path, full)
+        if choices == [value]:  # A `kind` cannot change without the fields beside it.
+            continue
+        yield Setting(
+            path=format_path(path),
+            value=label_of(value) if isinstance(value, float) else text_of(value),
+            entry=_entry_name(full, path),
+            is_default=not is_given,
+            meaning=meaning,
+            choices=["true", "false"] if isinstance(value, bool) else choices,
+        )
 
 
-def _is_former(model: type[BaseModel], path: Path, data: Any) -> bool:
+def _is_deprecated(model: type[BaseModel], path: Path, data: Any) -> bool:
     """Return whether the field at `path` only restores the behaviour of an earlier release."""
-    owners = kinds_at(model, path[:-1], data)
-    return path[-1] in field_names(owners) and path[-1] not in offered_names(owners)
+    parents = kinds_at(model, path[:-1], data)
+    return path[-1] in field_names(parents) and path[-1] not in offered_names(parents)
 
 
-def _entry(data: Any, path: Path) -> str:
+def _entry_name(data: Any, path: Path) -> str:
+    """Return the name of the innermost list entry on `path` that is a record, or else ""."""
     for depth in range(len(path), 0, -1):
-        if isinstance(path[depth - 1], int) and isinstance(record := at(data, path[:depth]), dict):
-            # Links and flows have no name; they begin with their two ends.
-            ends = (each for each in list(record.values())[:2] if isinstance(each, str))
+        if not isinstance(path[depth - 1], int):
+            continue
+        record = at(data, path[:depth])
+        if isinstance(record, dict):
+            # Links and flows have no name; their first two fields are their ends.
+            ends = (end for end in list(record.values())[:2] if isinstance(end, str))
             return str(record.get("name") or ", ".join(ends))
     return ""
 
 
-def _is_plain(values: list[Any]) -> bool:
-    return len(values) <= LONGEST and not any(isinstance(each, dict | list) for each in values)
+def _is_short_flat_list(values: list[Any]) -> bool:
+    if len(values) > MAX_INLINE_ENTRIES:
+        return False
+    return not any(isinstance(value, dict | list) for value in values)
 
 
-def _is_typed_whole(value: Any) -> bool:
-    """Return whether a value is one field; a short list of records is, so that it can grow."""
-    if isinstance(value, list):
-        return _is_plain(value) or (len(value) <= LONGEST and len(str(value)) <= 120)
-    return not (isinstance(value, dict) and value)
+def _is_one_field(value: Any) -> bool:
+    """Return whether a value is edited as a whole."""
+    if isinstance(value, dict):
+        return not value
+    if not isinstance(value, list) or _is_short_flat_list(value):
+        return True
+
+    # A short list of records is offered as a whole too, so that the user can add an entry.
+    return len(value) <= MAX_INLINE_ENTRIES and len(str(value)) <= MAX_INLINE_CHARACTERS
 
 
-def _described(model: type[BaseModel], path: Path, data: Any) -> tuple[str, list[str]]:
-    """Return the meaning of a field, and the words that it may be."""
+def _meaning_and_choices(model: type[BaseModel], path: Path, data: Any) -> tuple[str, list[str]]:
+    """Return the description of a field on one line, and the literal values that it may have."""
     meaning = description_at(model, path, data)
-    words = (kind.type for kind in kinds_at(model, path, data))
-    choices = [
-        text_of(choice)
-        for each in words
-        if typing.get_origin(each) is Literal
-        for choice in typing.get_args(each)
-    ]
+    choices: list[str] = []
+    for kind in kinds_at(model, path, data):
+        if typing.get_origin(kind.type) is Literal:
+            choices += map(text_of, typing.get_args(kind.type))
     return " ".join(meaning.split()), list(dict.fromkeys(choices))

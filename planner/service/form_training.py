@@ -1,4 +1,13 @@
-"""The values of the training form as the arguments of `planner train`."""
+"""The values of the training form as the arguments of `planner train`.
+
+`values` holds the filled fields by their `path` in `forms.yaml`. Most paths are names of arguments.
+The others are:
+
+    gpu1, count1, price1   type, count and price of the first GPUs; likewise with 2 and 3
+    most                   for a sizing, which asks how many GPUs to use: the largest count
+    adapter, rank          `lora` or `qlora`, and its rank
+    has_rooms              whether the first GPU type and the others stand in two separate rooms
+"""
 
 from typing import Any
 
@@ -21,34 +30,49 @@ _FIXES = {
     "H100=2.5": "Write a positive number without a currency, as in `2.5`.",
     "under this name": "Give a price for every GPU type, or for none.",
 }
+"""The form's own fix, by a text that identifies the command line's fix."""
 
 
 def form_fix(fix: str) -> str:
     """Return a suggested fix in terms of the form, if it quotes the command line's syntax."""
-    return next((own for syntax, own in _FIXES.items() if syntax in fix), fix)
+    for syntax, replacement in _FIXES.items():
+        if syntax in fix:
+            return replacement
+    return fix
 
 
 def arguments(values: dict[str, Any], files: Files) -> SizingBody:
-    """Return the arguments for values by path; raises `InputError`."""
+    """Return the arguments of `planner train` for a form; raises `InputError`."""
     given = {key: value for key, value in values.items() if key in SizingBody.model_fields}
-    gpus: list[str] = []
-    prices: dict[str, Any] = {}
-    for place in "123":
-        if kind := values.get(f"gpu{place}"):
-            end = f"..{values['most']}" if "most" in values else ""
-            count = values[f"count{place}"]
-            if end and not isinstance(count, int):  # `2x4..8` would vary the GPUs per node.
-                message = "a sizing starts from a number of GPUs"
-                raise refuse("gpus-invalid", message, "Write it as in `8`.", f"count{place}")
-            gpus.append(f"{kind}:{count}{end}")
-            price = values.get(f"price{place}")
-            if price is not None and prices.setdefault(kind, price) != price:
-                raise refuse("one-of", f"{kind} has two prices", "Give one for each GPU type.")
-    price = ",".join(f"{kind}={price}" for kind, price in prices.items())
-    given |= {"gpus": ",".join(gpus), "price": price or None, "files": files}
+    gpus, prices = _gpus_and_prices(values)
+    given |= {"gpus": gpus, "price": prices or None, "files": files}
     if "adapter" in values:
         given[values["adapter"]] = values["rank"]
-    return validate_record(from_data(given), SizingBody)[1]
+
+    _, body = validate_record(from_data(given), SizingBody)
+    return body
+
+
+def _gpus_and_prices(values: dict[str, Any]) -> tuple[str, str]:
+    """Return texts such as `H100:16,A100:8` and `H100=2.5,A100=1`; a sizing has `H100:16..128`."""
+    range_end = f"..{values['most']}" if "most" in values else ""
+    gpus: list[str] = []
+    prices: dict[str, Any] = {}
+    for number in (1, 2, 3):
+        gpu_type = values.get(f"gpu{number}")
+        if not gpu_type:
+            continue
+
+        count = values[f"count{number}"]
+        if range_end and not isinstance(count, int):  # `2x4..8` would vary the GPUs per node.
+            message = "a sizing starts from a number of GPUs"
+            raise refuse("gpus-invalid", message, "Write it as in `8`.", f"count{number}")
+        gpus.append(f"{gpu_type}:{count}{range_end}")
+
+        price = values.get(f"price{number}")
+        if price is not None and prices.setdefault(gpu_type, price) != price:
+            raise refuse("one-of", f"{gpu_type} has two prices", "Give one for each GPU type.")
+    return ",".join(gpus), ",".join(f"{name}={price}" for name, price in prices.items())
 
 
 def training_data(values: dict[str, Any], files: Files) -> tuple[dict[str, Any], tuple[str, ...]]:
@@ -57,11 +81,20 @@ def training_data(values: dict[str, Any], files: Files) -> tuple[dict[str, Any],
     file = posed(body)
     data = from_text(file.instance, file.file_name).data
     if values.get("has_rooms"):
-        price = {"price": read_prices(body.price)} if body.price else {}
-        rooms = zip(example(TRAINING)["cluster"]["pools"], body.gpus.split(",", 1), strict=True)
-        data["cluster"]["pools"] = [
-            pool | price | {"name": f"{room['name']}_{pool['name']}", "nics": room["nics"]}
-            for room, gpus in rooms
-            for pool in cluster_of(read_gpus(gpus))["pools"]
-        ]
+        data["cluster"]["pools"] = _pools_in_two_rooms(body)
     return data, file.notes
+
+
+def _pools_in_two_rooms(body: SizingBody) -> list[dict[str, Any]]:
+    """Return the pools of nodes, with the first GPU type in one room and the others in another."""
+    price = {"price": read_prices(body.price)} if body.price else {}
+
+    # The example instance has one pool in each room, which supplies the room's name and NICs.
+    rooms = example(TRAINING)["cluster"]["pools"]
+    gpus_by_room = body.gpus.split(",", maxsplit=1)
+    pools = []
+    for room, gpus in zip(rooms, gpus_by_room, strict=True):
+        for pool in cluster_of(read_gpus(gpus))["pools"]:
+            name = f"{room['name']}_{pool['name']}"
+            pools.append(pool | price | {"name": name, "nics": room["nics"]})
+    return pools

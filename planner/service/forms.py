@@ -1,4 +1,13 @@
-"""The forms that `forms.yaml` declares, and the cases that a filled form stands for."""
+"""The forms that `forms.yaml` declares, and the cases that a filled form stands for.
+
+Each core problem has a form whose fields, by label, edit the problem's example instance:
+
+    hierarchical_sharding:
+      Model: {path: model, catalog: models}
+      Nodes: {path: cluster.nodes}
+
+A user may give a field several values. Each combination of values is a *case*.
+"""
 
 import functools
 import itertools
@@ -49,43 +58,80 @@ def example(problem: str) -> dict[str, Any]:
 @functools.cache
 def forms() -> dict[str, dict[str, FormField]]:
     """Return the fields of each core problem, by label."""
-    entries = model_catalog()
-    models = {name: {*own, *entries.get(own.get("base", ""), ())} for name, own in entries.items()}
-    catalogs = {
-        "models": sorted(name for name, keys in models.items() if "layers" in keys),
-        "moe_models": sorted(name for name, keys in models.items() if keys >= {"experts", "gated"}),
+    catalogs = _catalogs()
+    declared = yaml.safe_load(resources.files(__package__).joinpath("forms.yaml").read_bytes())
+
+    fields_by_problem = {}
+    for problem, declarations in declared.items():
+        data = example(problem)
+        fields_by_problem[problem] = {
+            label: _field(declaration, data, catalogs)
+            for label, declaration in declarations.items()
+        }
+    return fields_by_problem
+
+
+def _catalogs() -> dict[str, list[str]]:
+    """Return the names that a field offers, for each value of `catalog` in `forms.yaml`."""
+    models = model_catalog()
+    model_keys = {}
+    for name, entry in models.items():
+        inherited_keys = models.get(entry.get("base", ""), ())
+        model_keys[name] = {*entry, *inherited_keys}
+
+    return {
+        "models": sorted(name for name, keys in model_keys.items() if "layers" in keys),
+        "moe_models": sorted(
+            name for name, keys in model_keys.items() if keys >= {"experts", "gated"}
+        ),
         "gpus": list(catalog("gpus")),
         "clusters": [name for name, entry in table("clusters").items() if "pool" in entry],
     }
-    declared = yaml.safe_load(resources.files(__package__).joinpath("forms.yaml").read_bytes())
-    for problem, fields in declared.items():
-        data = example(problem)
-        for label, keys in fields.items():
-            choices, written = keys.pop("choices", {}), at(data, parse_path(keys["path"])[0])
-            keys.setdefault("value", next(iter(choices), "" if written is None else str(written)))
-            names = {name: name for name in catalogs.get(keys.pop("catalog", ""), ())}
-            fields[label] = FormField(**keys, choices=choices | names)
-    return dict(declared)
+
+
+def _field(
+    declaration: dict[str, Any], example_data: dict[str, Any], catalogs: dict[str, list[str]]
+) -> FormField:
+    """Return a field of `forms.yaml` with its initial value and all its choices."""
+    keys = dict(declaration)
+    choices = keys.pop("choices", {})
+    catalog_names = catalogs.get(keys.pop("catalog", ""), ())
+
+    if choices:
+        initial_value = next(iter(choices))
+    else:
+        path, _ = parse_path(keys["path"])
+        example_value = at(example_data, path)
+        initial_value = "" if example_value is None else str(example_value)
+    keys.setdefault("value", initial_value)
+
+    return FormField(**keys, choices=choices | {name: name for name in catalog_names})
 
 
 def cases_of(filled: Filled) -> list[Case]:
     """Return every combination of values, in the order of a study's cases."""
-    return [dict(zip(filled, each, strict=True)) for each in itertools.product(*filled.values())]
+    combinations = itertools.product(*filled.values())
+    return [dict(zip(filled, values, strict=True)) for values in combinations]
 
 
 def form_of_case(filled: Filled, number: int) -> Filled:
-    """Return the form of one case of a study."""
-    chosen = next(itertools.islice(itertools.product(*filled.values()), number, None), ())
+    """Return the form with only the values of case `number`; it is empty if there is none."""
+    combinations = itertools.product(*filled.values())
+    chosen = next(itertools.islice(combinations, number, None), ())
     return {label: [value] for label, value in zip(filled, chosen, strict=False)}
 
 
 def visible(problem: str, case: Mapping[str, str]) -> Case:
     """Return the values of the fields that apply to a case, with defaults for those it lacks."""
-    found: Case = {}
+    shown: Case = {}
     for label, field in forms()[problem].items():
-        if all(key in found and found[key] not in values for key, values in field.unless.items()):
-            found[label] = case.get(label, field.value)
-    return found
+        is_hidden = any(
+            earlier not in shown or shown[earlier] in hiding_values
+            for earlier, hiding_values in field.unless.items()
+        )
+        if not is_hidden:
+            shown[label] = case.get(label, field.value)
+    return shown
 
 
 def edits(problem: str, filled: Filled) -> dict[str, str]:

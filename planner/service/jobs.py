@@ -1,10 +1,16 @@
-"""Jobs and their events in the store. A change and its event are one transaction."""
+"""The jobs of a server, with their requests, results and events, in its SQLite store.
+
+A change of a job and the event that announces it are one transaction. Clients read a job's events
+in order: `state`, `progress`, `cases`, and at last `end`.
+
+The end of a job must survive a full disk. It is therefore *held* in memory, with its result, and
+served from there until the store takes it. Beyond the limits of the settings, the jobs that ended
+first are deleted.
+"""
 
 import json
-import logging
 import math
 import secrets
-import sqlite3
 import threading
 import time
 from collections.abc import Callable, Iterator
@@ -16,6 +22,7 @@ from typing import Any
 from planner.loading.words import quote
 from planner.service import audit, tables
 from planner.service.bodies import Job, Kind, Trouble
+from planner.service.connection import Connection
 from planner.service.settings import Settings
 from planner.service.troubles import Refusal, store_unusable
 from planner.studies.storage.rows import Row
@@ -54,10 +61,10 @@ INPUT_ERRORS = {
     ),
 }
 
-log = logging.getLogger(__name__)
-
-_PROBE_BYTES = 2**18
-"""A store that has failed counts as usable again once it takes this much."""
+_ADDED_KEYS = {"recommend": False, "sizing": None, "form": None}
+"""The defaults of the keys that requests stored by earlier versions lack."""
+_AFTER_ALL_IDS = "z"
+"""Ids are hexadecimal, so this sorts after all of them."""
 
 
 def new_job(**values: Any) -> Job:
@@ -72,13 +79,17 @@ class Jobs:
     def __init__(self, store: Store, settings: Settings) -> None:
         self.lock = threading.Condition()
         """Held around every use of the store; notified when a job changes its state."""
-        self._store, self._db, self._settings = store, store.db, settings
+        self._store = store
+        self._db = store.db
+        self._connection = Connection(store.db, self.lock)
+        self._settings = settings
         self._watchers: dict[Callable[[], object], str] = {}
+        """For each callback of `watched`, the id of its job."""
         self._held: dict[str, tuple[Job, Row | None]] = {}
         """Jobs that have ended, with their results, until the store takes them."""
-        self._error: Trouble | None = None
         self._probed = -math.inf
         """The monotonic time of the last trial write."""
+
         # Every request waits for the lock, so do not wait long for another process.
         self._db.execute("PRAGMA busy_timeout = 1000")
         tables.reconcile(self._db, settings.data)
@@ -92,14 +103,19 @@ class Jobs:
         previous: bytes | None = None,
         row: Row | None = None,
     ) -> Job:
-        """Keep a new job, with its `row` if it has ended; or return the one that has the key."""
+        """Store a new job; or return the job that already has the idempotency key `key`.
+
+        `previous` is a packed result from which a solve starts. `row` is the result of a job that
+        was solved elsewhere, and so does not enter the queue.
+        """
         with self.lock:
             if known := self.known(key, request):
                 return known
             if row is None:
                 self.check_capacity()
-            size = len(request) + len(previous or (row and row.document) or b"")
-            with self._transaction():
+
+            size = len(request) + (len(previous) if previous else _result_bytes(row))
+            with self._connection.transaction():
                 query = "INSERT INTO jobs(id, kind, bytes, key) VALUES (?, ?, ?, ?)"
                 self._db.execute(query, (job.id, job.kind, size, key))
                 self._db.execute(
@@ -108,6 +124,7 @@ class Jobs:
                 self._write(job, "state")
                 if row is not None:
                     self._store.put(replace(row, id=job.id))  # Last, because it commits.
+
             if row is not None:
                 audit.record("end", job.user, job.id, "opened")
             with suppress(Refusal):  # The job is stored; the next one prunes again.
@@ -117,9 +134,8 @@ class Jobs:
     def known(self, key: str | None, request: str) -> Job | None:
         """Return the job that the same request with the same key has made."""
         query = "SELECT record, request FROM jobs JOIN requests USING (id) WHERE key = ?"
-        added = {"recommend": False, "sizing": None, "form": None}  # Older requests lack these.
-        for record, earlier in self._rows(query, key):
-            if added | json.loads(earlier) != added | json.loads(request):
+        for record, earlier in self._connection.rows(query, key):
+            if _ADDED_KEYS | json.loads(earlier) != _ADDED_KEYS | json.loads(request):
                 detail = "the Idempotency-Key was used for another request"
                 raise Refusal(409, "key-reused", detail, "Use a new key for each new request.")
             return Job.model_validate_json(record)
@@ -133,7 +149,7 @@ class Jobs:
 
     def count(self, state: str) -> int:
         """Return how many unfinished jobs are in a state."""
-        found = self._rows("SELECT id FROM jobs WHERE state = ?", state)
+        found = self._connection.rows("SELECT id FROM jobs WHERE state = ?", state)
         return sum(identity not in self._held for (identity,) in found)
 
     def get(self, identity: str, kind: Kind | None = None) -> Job:
@@ -145,20 +161,23 @@ class Jobs:
         fix = "It may have been deleted, or made room for others."
         raise Refusal(404, "not-found", detail, fix)
 
-    def newest(self, kind: Kind, before: str | None, most: int) -> list[Job]:
+    def newest(self, kind: Kind, before: str | None, limit: int) -> list[Job]:
         """Return jobs that are older than the one with the id `before`."""
-        return self._jobs("kind = ? AND id < ? ORDER BY id DESC LIMIT ?", kind, before or "z", most)
+        where = "kind = ? AND id < ? ORDER BY id DESC LIMIT ?"
+        return self._jobs(where, kind, before or _AFTER_ALL_IDS, limit)
 
     def unfinished(self) -> list[Job]:
         """Return the jobs that have not ended, the oldest first."""
         found = self._jobs("state IN ('queued', 'running', 'stopping') ORDER BY id")
-        return [job for job in found if not job.has_ended]
+        return [job for job in found if not job.has_ended]  # The store lags behind held jobs.
 
     def request(self, identity: str) -> str:
         """Return the body that a job was made with."""
         with self.lock:
             self.get(identity)
-            for (request,) in self._rows("SELECT request FROM requests WHERE id = ?", identity):
+            for (request,) in self._connection.rows(
+                "SELECT request FROM requests WHERE id = ?", identity
+            ):
                 return str(request)
         raise _lost("request")
 
@@ -167,8 +186,9 @@ class Jobs:
         query = (
             "SELECT previous, incumbent FROM requests LEFT JOIN incumbents USING (id) WHERE id=?"
         )
-        ((previous, incumbent),) = self._rows(query, identity) or [(None, None)]
-        return previous, incumbent
+        for previous, incumbent in self._connection.rows(query, identity):
+            return previous, incumbent
+        return None, None
 
     def document(self, identity: str) -> bytes:
         """Return the packed result of a solve."""
@@ -176,15 +196,17 @@ class Jobs:
             job = self.get(identity, "solve")
             if not job.has_ended:
                 raise _not_finished(job)
-            _, row = self._held.get(identity, (None, None))
-            with self._store_errors():
-                found = row.document if row else self._store.document(identity)
-            if found is None and job.has_result:
+
+            _, held_row = self._held.get(identity, (None, None))
+            with self._connection.refusing_on_failure():
+                document = held_row.document if held_row else self._store.document(identity)
+            if document is not None:
+                return document
+
+            if job.has_result:
                 raise _lost("result")
-            if found is None:
-                detail = f"the solve has no result: {job.headline}"
-                raise Refusal(409, "no-result", detail, "Solve again.")
-            return found
+            detail = f"the solve has no result: {job.headline}"
+            raise Refusal(409, "no-result", detail, "Solve again.")
 
     def study_file(self, identity: str) -> Path:
         """Return where the cases of a study are stored; the file goes with its job."""
@@ -196,15 +218,14 @@ class Jobs:
             if identity in self._held:
                 self.store_held()
             job = self.get(identity).model_copy(update=values)
-            with self._transaction():
-                self._write(
-                    job, *(key for key in ("progress", "cases", "state") if values.get(key))
-                )
+            events = [key for key in ("progress", "cases", "state") if values.get(key)]
+            with self._connection.transaction():
+                self._write(job, *events)
             return job
 
     def keep_incumbent(self, identity: str, incumbent: bytes) -> None:
         """Store the best plan of a running solve."""
-        with self._transaction():
+        with self._connection.transaction():
             self._db.execute("REPLACE INTO incumbents VALUES (?, ?)", (identity, incumbent))
 
     def end(self, identity: str, row: Row | None = None, **values: Any) -> Job:
@@ -216,7 +237,8 @@ class Jobs:
             values = {"state": "finished", "ended": time.time()} | values
             job = self.get(identity).model_copy(update=values)
             self._held[identity] = (job, row)
-            outcome = job.error.code if job.error else job.status or job.state
+
+            outcome = job.error.code if job.error else (job.status or job.state)
             audit.record("end", job.user, job.id, outcome, stopped_by=job.stopped_by)
             self.lock.notify_all()
             with suppress(Refusal):
@@ -227,9 +249,9 @@ class Jobs:
         """Store the jobs whose end is only in memory."""
         with self.lock:
             for job, row in list(self._held.values()):
-                file = self.study_file(job.id)
-                size = file.stat().st_size if file.exists() else len((row and row.document) or b"")
-                with self._transaction():
+                study_file = self.study_file(job.id)
+                size = study_file.stat().st_size if study_file.exists() else _result_bytes(row)
+                with self._connection.transaction():
                     self._db.execute("DELETE FROM incumbents WHERE id = ?", (job.id,))
                     self._db.execute(
                         "UPDATE jobs SET bytes = bytes + ? WHERE id = ?", (size, job.id)
@@ -239,6 +261,7 @@ class Jobs:
                     self._write(job, "state")
                     if row is not None:
                         self._store.put(row)  # Last, because it commits.
+
                 del self._held[job.id]
                 self._prune(job.id)
 
@@ -250,30 +273,31 @@ class Jobs:
         if self._store.path and not self._store.path.exists():  # SQLite would not notice.
             fix = "Stop the server, restore its folder from a backup, and start it again."
             return store_unusable("its file is gone", fix).trouble
-        with self.lock, suppress(Refusal):
+
+        with self.lock, suppress(Refusal):  # The connection remembers the error.
             if time.monotonic() - self._probed < max_age:
-                return self._error
+                return self._connection.error
             self._probed = time.monotonic()
             self.store_held()
-            for size in (_PROBE_BYTES, 8) if self._error else (8,):
-                probe = secrets.token_bytes(size)  # SQLite may skip a write that changes nothing.
-                with self._transaction():
-                    self._db.execute("REPLACE INTO meta VALUES ('probe', ?)", (probe,))
-            self._error = None
-        return self._error
+            self._connection.try_writing()
+        return self._connection.error
 
     def delete(self, identity: str, user: str | None = None, outcome: str = "deleted") -> None:
         """Remove a job that is not running, with all that belongs to it, and log who did."""
         with self.lock:
-            if (job := self.get(identity)).state in ("running", "stopping"):
+            job = self.get(identity)
+            if job.state in ("running", "stopping"):
                 raise _not_finished(job)
-            with self._transaction():
+
+            with self._connection.transaction():
                 for table in ("jobs", "requests", "incumbents", "events", "results"):
                     self._db.execute(f"DELETE FROM {table} WHERE id = ?", (identity,))
             self._held.pop(identity, None)
             self.lock.notify_all()  # Otherwise a running study would still yield to it.
             audit.record("delete", user, identity, outcome, owner=job.user)
-            # After the commit: a job that could not be deleted keeps its cases.
+
+            # After the commit: a job that could not be deleted keeps its cases. The pattern also
+            # matches the journal and lock files of the study.
             if job.kind == "study":
                 for file in self._settings.data.glob(f"*{self.study_file(identity).name}*"):
                     file.unlink(missing_ok=True)
@@ -282,7 +306,7 @@ class Jobs:
         """Return number, kind and JSON of the next events; `None` where none will ever come."""
         query = "SELECT seq, kind, data FROM events WHERE id = ? AND seq > ? ORDER BY seq LIMIT 500"
         with self.lock:
-            found = self._rows(query, identity, after)
+            found = self._connection.rows(query, identity, after)
             if identity in self._held:  # Its event `end` comes when it is stored.
                 return found
             is_over = not found and all(job.has_ended for job in self._jobs("id = ?", identity))
@@ -299,67 +323,56 @@ class Jobs:
             with self.lock:
                 del self._watchers[wake]
 
-    @contextmanager
-    def _transaction(self) -> Iterator[None]:
-        with self.lock, self._store_errors(), self._db:
-            yield
-
-    @contextmanager
-    def _store_errors(self) -> Iterator[None]:
-        """Turn a failure of the disk or the file into a `Refusal`, and remember it."""
-        try:
-            yield
-        except sqlite3.DatabaseError as error:
-            if type(error) not in (sqlite3.OperationalError, sqlite3.DatabaseError):
-                raise  # The other kinds are errors in our statements.
-            is_locked = getattr(error, "sqlite_errorname", "").startswith("SQLITE_BUSY")
-            fix = "Close the program that writes to the server's `jobs.db`, and try again."
-            refusal = store_unusable(error, fix if is_locked else None)
-            if self._error is None:
-                log.error("%s. %s", refusal, refusal.trouble.fix)
-            self._error = refusal.trouble
-            raise refusal from error
-
-    def _write(self, job: Job, *events: str) -> None:
+    def _write(self, job: Job, *changed_fields: str) -> None:
+        """Store a job and an event for each changed field, within the caller's transaction."""
         record = job.model_dump_json()
-        query = "UPDATE jobs SET state = ?, pinned = ?, record = ? WHERE id = ?"
-        self._db.execute(query, (job.state, job.pinned, record, job.id))
-        for kind in events:
-            data = record if kind == "state" else getattr(job, kind).model_dump_json()
-            name = "end" if kind == "state" and job.has_ended else kind
-            query = (
-                "INSERT INTO events SELECT ?, ifnull(max(seq), 0) + 1, ?, ? FROM events WHERE id=?"
-            )
-            self._db.execute(query, (job.id, name, data, job.id))
+        update = "UPDATE jobs SET state = ?, pinned = ?, record = ? WHERE id = ?"
+        self._db.execute(update, (job.state, job.pinned, record, job.id))
+
+        append = "INSERT INTO events SELECT ?, ifnull(max(seq), 0) + 1, ?, ? FROM events WHERE id=?"
+        for field in changed_fields:
+            if field == "state":
+                event = "end" if job.has_ended else "state"
+                data = record
+            else:
+                event = field
+                data = getattr(job, field).model_dump_json()
+            self._db.execute(append, (job.id, event, data, job.id))
+
         for wake, identity in self._watchers.items():
             if identity == job.id:
                 wake()
-        if "state" in events:
+        if "state" in changed_fields:
             self.lock.notify_all()
 
-    def _prune(self, spared: str) -> None:
+    def _prune(self, spared_id: str) -> None:
         """Remove the oldest jobs that have ended, beyond the limits; pinned ones do not count."""
         ended = "FROM jobs WHERE state IN ('finished', 'failed') AND NOT pinned"
         while True:
-            ((count, size),) = self._rows(f"SELECT count(*), total(bytes) {ended}")
-            is_over = count > self._settings.kept_jobs or size > self._settings.kept_bytes
-            if count < 2 or not is_over:
+            ((count, size),) = self._connection.rows(f"SELECT count(*), total(bytes) {ended}")
+            exceeds_limits = count > self._settings.kept_jobs or size > self._settings.kept_bytes
+            if count < 2 or not exceeds_limits:  # The last job stays, however large it is.
                 return
-            # By their end: a long solve is not to go the moment that it is ready.
+
+            # Age counts from the end, so that a long solve is not removed as soon as it is ready.
             query = (
                 f"SELECT id {ended} AND id != ? ORDER BY json_extract(record, '$.ended') LIMIT 1"
             )
-            self.delete(self._rows(query, spared)[0][0], outcome="retention")
+            (oldest_id,) = self._connection.rows(query, spared_id)[0]
+            self.delete(oldest_id, outcome="retention")
 
     def _jobs(self, where: str, *values: object) -> list[Job]:
+        """Return the jobs whose stored row meets `where`, held ones in their final state."""
         with self.lock:
-            found = self._rows(f"SELECT id, record FROM jobs WHERE {where}", *values)
+            found = self._connection.rows(f"SELECT id, record FROM jobs WHERE {where}", *values)
             held = {job.id: job for job, _ in self._held.values()}
         return [held.get(identity) or Job.model_validate_json(record) for identity, record in found]
 
-    def _rows(self, query: str, *values: object) -> list[Any]:
-        with self.lock, self._store_errors():
-            return self._db.execute(query, values).fetchall()
+
+def _result_bytes(row: Row | None) -> int:
+    if row is None or row.document is None:
+        return 0
+    return len(row.document)
 
 
 def _lost(part: str) -> Refusal:

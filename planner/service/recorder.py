@@ -1,4 +1,8 @@
-"""Stores the progress and the incumbents of a running solve."""
+"""Stores the progress and the incumbent, the best plan so far, of a running solve.
+
+The solve's listener only notes the latest of each. A thread samples them and writes them to the
+store, so that a method that reports often is not held up by the disk.
+"""
 
 import math
 import threading
@@ -19,17 +23,25 @@ from planner.studies.storage.rows import Row
 
 PAUSE = 0.25
 """Seconds between two events on progress."""
-KEEP = 1.0
+INCUMBENT_INTERVAL = 1.0
 """Seconds between two incumbents that are stored."""
 
 _PHASES = {BEGUN: "start", ENDED: "re-check"}
+"""The names that clients see for the phases before and after the method."""
 
 
 class Recorder:
-    """Writes from its own thread, at a pace that does not hold the method up."""
+    """A context manager that gives the listener for the solve in `batch`.
+
+    `earlier` is the result of an earlier, interrupted run; a worse plan does not replace it.
+    `budget` limits the worker that evaluates a plan to learn the unit of the objective.
+    """
 
     def __init__(self, jobs: Jobs, batch: Batch, budget: Budget, earlier: Row | None) -> None:
-        self._jobs, self._batch, self._budget, self._earlier = jobs, batch, budget, earlier
+        self._jobs = jobs
+        self._batch = batch
+        self._budget = budget
+        self._earlier = earlier
         self._id = batch.tasks[0].id
         self._progress: Progress | None = None
         self._answer: Answer | None = None
@@ -39,62 +51,84 @@ class Recorder:
 
     def __enter__(self) -> Listener:
         self._thread.start()
-        return self._hear
+        return self._listen
 
     def __exit__(self, *error: object) -> None:
         self._is_over.set()
         self._thread.join()
 
-    def _hear(self, progress: Progress, answer: Answer | None) -> None:
+    def _listen(self, progress: Progress, answer: Answer | None) -> None:
         self._progress = progress
         if answer and answer.plan is not None and not is_worse(answer.objective, self._earlier):
             self._answer = answer
 
     def _record(self) -> None:
-        reported, kept, due, is_over = None, None, 0.0, False
+        """Store what has changed every `PAUSE`, and the incumbent once more at the end."""
+        stored_progress: tuple[Progress, bodies.Scale | None] | None = None
+        stored_answer: Answer | None = None
+        next_incumbent_time = 0.0
+        is_over = False
         while not is_over:
             is_over = self._is_over.wait(PAUSE)
-            heard, answer = (self._progress, self._scale), self._answer
+            # Other threads replace these, so each is read once.
+            progress, scale, answer = self._progress, self._scale, self._answer
+
             with suppress(Refusal):  # What the store does not take is tried again next time.
-                is_due = is_over or time.monotonic() > due
-                if answer is not None and answer is not kept and is_due:
+                is_due = is_over or time.monotonic() > next_incumbent_time
+                if answer is not None and answer is not stored_answer and is_due:
                     self._jobs.keep_incumbent(self._id, solves.packed(answer))
-                    if kept is None and not is_over:
+                    if stored_answer is None and not is_over:
                         plan = solves.packed(Answer(plan=answer.plan))
                         threading.Thread(target=self._find_scale, args=(plan,), daemon=True).start()
-                    kept, due = answer, time.monotonic() + KEEP
-                if heard[0] is not None and heard != reported and not is_over:
-                    self._jobs.change(self._id, progress=_progress(heard[0], heard[1]))
-                    reported = heard
+                    stored_answer = answer
+                    next_incumbent_time = time.monotonic() + INCUMBENT_INTERVAL
+
+                if progress is not None and (progress, scale) != stored_progress and not is_over:
+                    self._jobs.change(self._id, progress=_progress_body(progress, scale))
+                    stored_progress = (progress, scale)
 
     def _find_scale(self, incumbent: bytes) -> None:
         """Learn name and unit of the objective, which only the evaluation of a plan tells."""
-        if not self._is_over.wait(PAUSE):
+        if not self._is_over.wait(PAUSE):  # A solve that ends at once needs no second worker.
             with suppress(PlannerError, MemoryError):
                 self._scale = scale_of(errand(self._budget, solves.judged, self._batch, incumbent))
 
 
-def is_worse(objective: float | None, old: Row | None) -> bool:
-    """Return whether the plan that an earlier turn has stored is the better one."""
-    if old is None or old.objective is None or objective == old.objective:
+def is_worse(objective: float | None, earlier: Row | None) -> bool:
+    """Return whether an objective, `None` without a plan, is worse than that of an earlier run."""
+    if earlier is None or earlier.objective is None or objective == earlier.objective:
         return False
-    return objective is None or (objective > old.objective) == (old.sense == "min")
+    if objective is None:
+        return True
+
+    is_larger = objective > earlier.objective
+    return is_larger if earlier.sense == "min" else not is_larger
 
 
-def _progress(heard: Progress, scale: bodies.Scale | None) -> bodies.Progress:
-    figures = {"objective": heard.objective, "bound": heard.bound, "gap": heard.gap}
-    known = {name: one for name, one in figures.items() if one is not None and math.isfinite(one)}
-    phase = _PHASES.get(heard.phase, heard.phase)
-    return bodies.Progress(elapsed=heard.elapsed, phase=phase, scale=scale, **known)
+def _progress_body(progress: Progress, scale: bodies.Scale | None) -> bodies.Progress:
+    """Return a method's progress for clients, without the values that JSON cannot hold."""
+    values = {"objective": progress.objective, "bound": progress.bound, "gap": progress.gap}
+    finite = {
+        name: value for name, value in values.items() if value is not None and math.isfinite(value)
+    }
+    phase = _PHASES.get(progress.phase, progress.phase)
+    return bodies.Progress(elapsed=progress.elapsed, phase=phase, scale=scale, **finite)
 
 
 def scale_of(row: Row) -> bodies.Scale | None:
     """Return the label and the unit in which a row's objective is shown."""
     if row.objective_name is None or row.objective is None:
         return None
-    first = Objective(name=row.objective_name, value=row.objective, unit=row.unit, sense=row.sense)
-    unit = shown.objective_unit(row.problem, first)
-    factor, name = 1.0, "" if unit == "1" else str(unit)
-    if (dimension := shown.dimension_of(unit)) is not None:
-        factor, name = natural_unit(first.value or 0.0, dimension)
-    return bodies.Scale(label=shown.label_in(row.problem, first.name), unit=name, factor=factor)
+    objective = Objective(
+        name=row.objective_name, value=row.objective, unit=row.unit, sense=row.sense
+    )
+    unit = shown.objective_unit(row.problem, objective)
+
+    dimension = shown.dimension_of(unit)
+    if dimension is not None:
+        factor, unit_name = natural_unit(objective.value or 0.0, dimension)
+    else:
+        factor = 1.0
+        unit_name = "" if unit == "1" else str(unit)
+    label = shown.label_in(row.problem, objective.name)
+    return bodies.Scale(label=label, unit=unit_name, factor=factor)

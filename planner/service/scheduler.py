@@ -23,6 +23,7 @@ class Ticket:
     kind: str
     queued: float = field(default_factory=time.monotonic)
     began: float = 0.0
+    """When its current turn in a slot began."""
     slot: int | None = None
     """The level of the slot that it runs in; `None` while it waits."""
     level: int = SHORT
@@ -36,15 +37,17 @@ class Ticket:
 
 def assignments(tickets: Sequence[Ticket], regular_slots: int) -> Iterator[tuple[Ticket, int]]:
     """Yield jobs of one kind with the free slots that they get; the caller sets `slot`."""
-    spare = min(1, regular_slots)
-    for slot, count in ((REGULAR, regular_slots), (MEDIUM, spare), (SHORT, spare)):
-        free = count - sum(each.slot == slot for each in tickets)
-        below = [each for each in tickets if each.slot is None or each.slot < slot]
+    spare_slots = min(1, regular_slots)
+    for slot, count in ((REGULAR, regular_slots), (MEDIUM, spare_slots), (SHORT, spare_slots)):
+        free_slots = count - sum(ticket.slot == slot for ticket in tickets)
+        below = [ticket for ticket in tickets if ticket.slot is None or ticket.slot < slot]
         # A stopped job only has its stored plan or cases read, which is short.
-        eligible = [each for each in below if each.level <= slot or each.stop.is_set()]
+        eligible = [ticket for ticket in below if ticket.level <= slot or ticket.stop.is_set()]
+
         # Oldest first, so that no job starves; but the spare slots let a newcomer pass a backlog.
-        eligible.sort(key=lambda each: each.queued, reverse=slot != REGULAR)
-        yield from ((each, slot) for each in eligible[:free])
+        eligible.sort(key=lambda ticket: ticket.queued, reverse=slot != REGULAR)
+        for ticket in eligible[:free_slots]:
+            yield ticket, slot
 
 
 def is_preempted(ticket: Ticket, waiting: Sequence[Ticket]) -> bool:
@@ -52,4 +55,4 @@ def is_preempted(ticket: Ticket, waiting: Sequence[Ticket]) -> bool:
     if ticket.slot == SHORT:  # It is kept free, so that a short job starts at once.
         return ticket.level > SHORT
     is_overdue = ticket.slot == MEDIUM and ticket.level > MEDIUM
-    return is_overdue and any(each.level == MEDIUM for each in waiting)
+    return is_overdue and any(other.level == MEDIUM for other in waiting)

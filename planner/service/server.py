@@ -40,6 +40,15 @@ INPUT_ERRORS = {
 
 LEAST_MEMORY = 500e6
 """Bytes; a worker with all its libraries takes less than half of this."""
+_WORKER_MODULES = (
+    "planner.service.studies",
+    "planner.service.summaries",
+    "planner.service.checks",
+    "planner.service.downloads",
+    "planner.service.result_files",
+    "planner.service.result_view",
+)
+"""What a worker imports before its first request."""
 
 
 class Server(uvicorn.Server):
@@ -57,37 +66,34 @@ class Server(uvicorn.Server):
             timeout_graceful_shutdown=2,
         )
         super().__init__(config)
-        self.service, self._listener = service, listener
+        self.service = service
+        self._listener = listener
+
         host, port = listener.getsockname()[:2]
-        host = socket.gethostname() if host in ("0.0.0.0", "::") else host
-        self.url = f"http://{f'[{host}]' if ':' in host else host}:{port}"
+        if host in ("0.0.0.0", "::"):
+            host = socket.gethostname()
+        if ":" in host:  # An IPv6 address.
+            host = f"[{host}]"
+        self.url = f"http://{host}:{port}"
 
     def keep_warm(self) -> None:
         """Start workers for requests and solves now, and let none end for idling."""
-        warm.IDLE = threading.TIMEOUT_MAX / 2
+        warm.IDLE = threading.TIMEOUT_MAX / 2  # The idle timeout of workers, in effect infinite.
+        threading.Thread(target=self._keep_spare_solver, daemon=True).start()
 
-        def start(budget: Budget, *modules: str) -> None:
-            with suppress(PlannerError, MemoryError):
-                errand(
-                    budget,
-                    warm_up,
-                    "planner.service.studies",
-                    "planner.service.summaries",
-                    *modules,
-                )
-
-        def keep_spare() -> None:
-            while not self.service.runner.is_closing:
-                start(Budget())
-                self.service.runner.needs_spare.wait()
-                time.sleep(0.5)  # A small solve has returned its worker by then.
-                self.service.runner.needs_spare.clear()
-
-        threading.Thread(target=keep_spare, daemon=True).start()
-        # Two for requests: one person's check comes while their pictures are drawn.
-        answering = (self.service.budget, "planner.pictures.picture")
+        # Two for requests: one person's check comes while their plots are drawn.
+        arguments = (self.service.budget, "planner.pictures.picture")
         for _ in range(2):
-            threading.Thread(target=start, args=answering, daemon=True).start()
+            threading.Thread(target=_warm_worker, args=arguments, daemon=True).start()
+
+    def _keep_spare_solver(self) -> None:
+        """Make sure of an idle worker for solves again whenever a job has taken one."""
+        runner = self.service.runner
+        while not runner.is_closing:
+            _warm_worker(Budget())
+            runner.needs_spare.wait()
+            time.sleep(0.5)  # A small solve has returned its worker by then.
+            runner.needs_spare.clear()
 
     def answer(self) -> None:
         """Serve until `should_exit` is set, or a signal comes; that is raised again at the end."""
@@ -100,23 +106,16 @@ class Server(uvicorn.Server):
         super().handle_exit(sig, frame)
 
 
+def _warm_worker(budget: Budget, *modules: str) -> None:
+    """Leave an idle worker with `budget.workers` threads, which has also imported `modules`."""
+    with suppress(PlannerError, MemoryError):
+        errand(budget, warm_up, *_WORKER_MODULES, *modules)
+
+
 @contextmanager
 def opened(settings: Settings) -> Iterator[Server]:
     """Yield a server that holds its folder and its port; raises `InputError`."""
-    if os.name != "posix":
-        raise CapabilityError("the server needs Linux or macOS; on Windows use WSL.")
-    fix = "Write one with `openssl rand -hex 24 > token`, and add `--token-file token`."
-    if settings.token is None and settings.host not in LOOPBACK:
-        raise refuse("token-needed", f"a server on `{settings.host}` needs a token", fix)
-    if settings.token is not None and len(settings.token) < SHORTEST_TOKEN:
-        raise refuse("token-needed", f"the token has fewer than {SHORTEST_TOKEN} characters", fix)
-    if settings.max_memory is not None and sys.platform != "linux":
-        raise CapabilityError("--max-memory needs Linux; start the server without it.")
-    if settings.max_memory is not None and settings.max_memory < LEAST_MEMORY:
-        fix = f"Give at least {LEAST_MEMORY / 1e6:g} MB."
-        raise refuse("budget", "--max-memory is too small to start a solver", fix)
-    if settings.cluster is not None:
-        require_dask()
+    _check_settings(settings)
     settings = replace(settings, data=settings.data.absolute())
     with _store(settings) as store, _listen(settings) as listener:
         resources.memory_limit = settings.max_memory
@@ -126,8 +125,30 @@ def opened(settings: Settings) -> Iterator[Server]:
             resources.memory_limit = None
 
 
+def _check_settings(settings: Settings) -> None:
+    """Refuse settings that are unsafe, or that this machine does not support."""
+    if os.name != "posix":
+        raise CapabilityError("the server needs Linux or macOS; on Windows use WSL.")
+
+    fix = "Write one with `openssl rand -hex 24 > token`, and add `--token-file token`."
+    if settings.token is None and settings.host not in LOOPBACK:
+        raise refuse("token-needed", f"a server on `{settings.host}` needs a token", fix)
+    if settings.token is not None and len(settings.token) < SHORTEST_TOKEN:
+        raise refuse("token-needed", f"the token has fewer than {SHORTEST_TOKEN} characters", fix)
+
+    if settings.max_memory is not None and sys.platform != "linux":
+        raise CapabilityError("--max-memory needs Linux; start the server without it.")
+    if settings.max_memory is not None and settings.max_memory < LEAST_MEMORY:
+        fix = f"Give at least {LEAST_MEMORY / 1e6:g} MB."
+        raise refuse("budget", "--max-memory is too small to start a solver", fix)
+
+    if settings.cluster is not None:
+        require_dask()
+
+
 @contextmanager
 def _store(settings: Settings) -> Iterator[Store]:
+    """Yield the store of jobs, open for writing; errors suggest another folder."""
     store = Store(settings.data / "jobs.db", tables.SCHEMA, tables.CHECKS)
     fix = "Name another folder with --data."
     with ExitStack() as stack:
@@ -150,6 +171,7 @@ def _listen(settings: Settings) -> socket.socket:
         why = str(error.strerror).partition(" (")[0]
         message = f"port {settings.port} of `{settings.host}` cannot be used: {why}"
         raise refuse("port-unusable", message, "Choose another --port or --host.") from None
+
     # asyncio leaves this out for a socket that it did not make; each answer would wait 40 ms.
     listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     return listener

@@ -17,15 +17,18 @@ def share_axes(figure: Figure, other: Figure) -> None:
     Called both ways round, it gives both the same ranges, ticks and units. `other` hands over its
     ticks, so it cannot be rendered afterwards. Axes of names or of another quantity are kept.
     """
-    keys = list(zip(_colour_keys(figure), _colour_keys(other), strict=False))
-    for own, theirs in keys:
-        if _quantity(own.ax.yaxis) == _quantity(theirs.ax.yaxis):
-            _share_colours(figure, own, theirs)
-    for panel, their_panel in zip(figure.axes, other.axes, strict=False):
-        if panel.axison and all(panel is not own.ax for own, _ in keys):
-            if not (_is_excerpt(panel) or _is_excerpt(their_panel)):
-                _share(panel.xaxis, their_panel.xaxis)
-            _share(panel.yaxis, their_panel.yaxis)
+    bar_pairs = list(zip(_colour_bars(figure), _colour_bars(other), strict=False))
+    for bar, other_bar in bar_pairs:
+        if _quantity(bar.ax.yaxis) == _quantity(other_bar.ax.yaxis):
+            _share_colours(figure, bar, other_bar)
+
+    for panel, other_panel in zip(figure.axes, other.axes, strict=False):
+        is_colour_bar = any(panel is bar.ax for bar, _ in bar_pairs)
+        if not panel.axison or is_colour_bar:
+            continue
+        if not (_is_excerpt(panel) or _is_excerpt(other_panel)):
+            _share(panel.xaxis, other_panel.xaxis)
+        _share(panel.yaxis, other_panel.yaxis)
 
 
 def _is_excerpt(panel: Axes) -> bool:
@@ -39,11 +42,13 @@ def _is_excerpt(panel: Axes) -> bool:
 
 
 def _share(axis: Axis, other: Axis) -> None:
+    """Widen `axis` to both ranges, with the scale and ticks of the one that reaches further."""
     is_numeric = all(
         isinstance(each.get_major_locator(), MaxNLocator | LogLocator) for each in (axis, other)
     )
     if not is_numeric or _quantity(axis) != _quantity(other):
         return
+
     ends = (*axis.get_view_interval(), *other.get_view_interval())
     is_log = "log" in (axis.get_scale(), other.get_scale())
     if is_log and min(ends) <= 0:
@@ -51,6 +56,7 @@ def _share(axis: Axis, other: Axis) -> None:
         takes_theirs = axis.get_scale() == "log"
     else:
         takes_theirs = _extent(other) > _extent(axis)
+
     assert axis.axes is not None
     name = "x" if axis is axis.axes.xaxis else "y"
     if takes_theirs:
@@ -61,23 +67,28 @@ def _share(axis: Axis, other: Axis) -> None:
     axis.axes.set(**{f"{name}lim": limits})
 
 
-def _share_colours(figure: Figure, key: Colorbar, other: Colorbar) -> None:
-    old = key.mappable.get_clim()
-    ends = (*old, *other.mappable.get_clim())
-    larger = max(key.ax.yaxis, other.ax.yaxis, key=_extent)
-    # Changing the range redraws the key, which resets its ticks.
-    locator, formatter = larger.get_major_locator(), larger.get_major_formatter()
+def _share_colours(figure: Figure, bar: Colorbar, other: Colorbar) -> None:
+    """Widen a colour bar of `figure`, and all marks with its range, to both ranges."""
+    old_range = bar.mappable.get_clim()
+    ends = (*old_range, *other.mappable.get_clim())
+
+    # Changing the range redraws the bar, which resets its ticks, so these are saved first.
+    larger = max(bar.ax.yaxis, other.ax.yaxis, key=_extent)
+    locator = larger.get_major_locator()
+    formatter = larger.get_major_formatter()
     label = larger.get_label_text()
+
     for panel in figure.axes:
         for marks in (*panel.images, *panel.collections):
-            if panel is not key.ax and marks.get_clim() == old:
+            if panel is not bar.ax and marks.get_clim() == old_range:
                 marks.set_clim(min(ends), max(ends))
-    key.locator = locator
-    key.formatter = formatter
-    key.set_label(label)
+
+    bar.locator = locator
+    bar.formatter = formatter
+    bar.set_label(label)
 
 
-def _colour_keys(figure: Figure) -> list[Colorbar]:
+def _colour_bars(figure: Figure) -> list[Colorbar]:
     marks = (each for panel in figure.axes for each in (*panel.images, *panel.collections))
     return [each.colorbar for each in marks if each.colorbar is not None]
 

@@ -1,4 +1,8 @@
-"""Errands about a study: run it, and look at what is stored of it so far."""
+"""What a worker does for a study: run it, or show the cases that are stored so far.
+
+Each study has an SQLite file of its own, so a request can read it while the study runs. A *sizing*
+is a study that searches for the number of GPUs for a training job; each size tried is a case.
+"""
 
 import os
 import signal
@@ -17,10 +21,12 @@ from planner.models.base.errors import InputError, refuse
 from planner.service.bodies import Cases, Drawing, SolveBody, Table
 from planner.service.fields import text_of
 from planner.service.forms import form_of_case
-from planner.service.intake import Sent, StudyBody, is_file_name, study_document, study_of
+from planner.service.intake import StudyBody, study_document, study_of
+from planner.service.sent_files import Sent, is_file_name
 from planner.service.settings import Settings
-from planner.service.solves import Adopted, drawings, empty_folder
+from planner.service.solves import Adopted, drawings
 from planner.service.troubles import CLUSTER_FIX, is_storage_error
+from planner.service.workspace import empty_folder
 from planner.solvers import resources
 from planner.solvers.contract import Run
 from planner.studies import present
@@ -37,6 +43,10 @@ from planner.studies.storage.rows import pack
 from planner.studies.storage.store import Store
 
 Which = Literal["all", "show", "cases", "failed"]
+"""A table: every metric, what the study asks to show, the main metrics, or the failed cases."""
+
+_COUNTS_INTERVAL = 0.25
+"""Seconds between two reports of a running study's counts."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,16 +58,17 @@ class Studied:
     settings: Settings
     has_ended: bool = False
     sizes: Sequence[str] = ()
-    """Of a sizing: the GPUs of its cases, by default the doublings."""
+    """Of a sizing: the GPUs of its cases, by default counts that double across its range."""
     spent: float = 0.0
-    """Seconds of its `total_time` that earlier turns have used."""
+    """Seconds of its `total_time` that were used before it was last preempted."""
 
     @property
     def body(self) -> StudyBody:
-        """The request."""
+        """The request; for a sizing, with one case for each of `sizes`."""
         body = StudyBody.model_validate_json(self.request)
         if body.sizing is None:
             return body
+
         # Every study starts a new worker, and most need no training modules.
         from planner.service.training import sizing_request
 
@@ -66,13 +77,14 @@ class Studied:
     def results(self) -> StudyRun:
         """Return what is stored so far."""
         study = study_of(self.body, self.settings)
-        study._baseline_workers = 0  # A request has one worker, and this is it.
+        study._baseline_workers = 0  # Baselines run in this process, the request's only worker.
         try:
             return study.results(self.store)
         except InputError as error:
             if not (self.has_ended and is_storage_error(error)):
                 raise
-        # No run will open this store again, so repair it here.
+
+        # No run will open this store again, so repair it here: opening it for writing does that.
         with Store(self.store).writing(f"repair{os.getpid()}"):
             return study.results(self.store)
 
@@ -86,23 +98,29 @@ class Asked:
     columns: str | None
     value: str | None
 
-    def sheet(self, found: StudyRun) -> Sheet:
-        """Return it; raises `InputError` and `CapabilityError`."""
-        table = found.table
+    def sheet(self, study_run: StudyRun) -> Sheet:
+        """Return this table of a study; raises `InputError` and `CapabilityError`."""
+        table = study_run.table
         if self.rows or self.columns:
             return views.pivot(table, self.rows, self.columns, self.value)
-        if self.view in ("show", "cases") or (self.view == "all" and self.value):
-            answer = Answer(table, self.value) if self.value else found.answer
-            return answer.sheet() if self.view == "show" else answer.cases()
-        return everything(table) if self.view == "all" else views.failed(table)
+        if self.view == "failed":
+            return views.failed(table)
+        if self.view == "all" and not self.value:
+            return everything(table)
+
+        # `value` replaces the metric that the study itself asks for.
+        answer = Answer(table, self.value) if self.value else study_run.answer
+        return answer.sheet() if self.view == "show" else answer.cases()
 
 
 def work(studied: Studied, run: Run) -> Iterator[Cases | dict[str, Any]]:
     """Run a study; yield its counts as they change, then the final fields of its job."""
     reported = latest = Cases(total=0)
     resources.memory_limit = studied.settings.max_memory
+
+    # With this signal the server makes way for another study: running cases finish, and no others
+    # begin.
     pause = threading.Event()
-    # The server ends a turn with this signal: running cases finish, and no others begin.
     signal.signal(signal.SIGUSR1, lambda number, frame: pause.set())
 
     def count(tally: Tally) -> None:
@@ -110,7 +128,8 @@ def work(studied: Studied, run: Run) -> Iterator[Cases | dict[str, Any]]:
         latest = Cases(done=tally.done, total=tally.total, failed=tally.failed)
 
     def solve(sizes: Sequence[object] = ()) -> StudyRun:
-        study = study_of(replace(studied, sizes=list(map(str, sizes))).body, studied.settings)
+        body = replace(studied, sizes=list(map(str, sizes))).body
+        study = study_of(body, studied.settings)
         workers = max(1, studied.settings.workers // study.fields.limits.threads)
         try:
             return study.run(
@@ -127,7 +146,7 @@ def work(studied: Studied, run: Run) -> Iterator[Cases | dict[str, Any]]:
             message = f"the connection to the scheduler at `{studied.settings.cluster}` was lost"
             raise refuse("cluster-unusable", message, CLUSTER_FIX) from None
 
-    def finish() -> dict[str, Any]:
+    def run_to_end() -> dict[str, Any]:
         sizes: Sequence[object] = ()
         stopped_by = None
         if sizing := studied.body.sizing:
@@ -135,51 +154,60 @@ def work(studied: Studied, run: Run) -> Iterator[Cases | dict[str, Any]]:
             from planner.studies.sizing import search_sizes
 
             sizes, _, stopped_by = search_sizes(purchase_of(sizing), solve)
-        found = solve(sizes)
-        assert found.tally is not None
-        count(found.tally)
-        ending = {"headline": found.headline, "stopped_by": stopped_by or found.tally.stopped_by}
-        return {**ending, "sizes": tuple(map(str, sizes))}
 
+        study_run = solve(sizes)
+        assert study_run.tally is not None
+        count(study_run.tally)
+        return {
+            "headline": study_run.headline,
+            "stopped_by": stopped_by or study_run.tally.stopped_by,
+            "sizes": tuple(map(str, sizes)),
+        }
+
+    # A callback cannot yield, so the study runs in a thread while this generator polls its counts.
     with ThreadPoolExecutor(1) as thread:
-        running = thread.submit(finish)
-        while wait([running], 0.25).not_done:
+        running = thread.submit(run_to_end)
+        while wait([running], _COUNTS_INTERVAL).not_done:
             if latest != reported:
-                yield (reported := latest)
+                reported = latest
+                yield reported
     if latest != reported:  # A study that fails keeps its count, too.
         yield latest
     yield running.result()
 
 
-def table(studied: Studied, asked: Asked, most: int) -> Table:
-    """Return at most so many rows of a table, as texts."""
-    found = studied.results()
-    sheet = asked.sheet(found).for_people()
-    head, rows, note = sheet.text(most)
+def table(studied: Studied, asked: Asked, max_rows: int) -> Table:
+    """Return the first rows of a table, as texts."""
+    study_run = studied.results()
+    sheet = asked.sheet(study_run).for_people()
+    head, rows, note = sheet.text(max_rows)
     table = Table(
         title=sheet.title,
         head=head,
         rows=rows,
         note=note,
-        warnings=found.warnings,
+        warnings=study_run.warnings,
         facts=list(sheet.facts),
     )
     if asked.view != "show":
         return table
-    question = layout.question(found.answer)
+
+    # The main table also restates the question, and answers it.
+    question = layout.question(study_run.answer)
     more = {
-        "note": " ".join([note, *found.notes]).strip(),
-        "facts": layout.facts(found.table, sheet),
+        "note": " ".join([note, *study_run.notes]).strip(),
+        "facts": layout.facts(study_run.table, sheet),
         "question": question.rows,
         "question_title": question.heading,
-        "conclusion": lead(found.answer),
+        "conclusion": lead(study_run.answer),
     }
     return table.model_copy(update=more)
 
 
 def table_file(studied: Studied, asked: Asked, format: str) -> bytes:
     """Return a table as `planner study export` writes it."""
-    sheet, path = asked.sheet(studied.results()), Path(f"table.{format}")
+    sheet = asked.sheet(studied.results())
+    path = Path(f"table.{format}")
     with empty_folder():
         sheet.write(path)
         return path.read_bytes()
@@ -199,29 +227,42 @@ def report(studied: Studied) -> str:
 
 def case(studied: Studied, number: int) -> Adopted | None:
     """Return a case as a solve, if there is one; raises `CapabilityError` without a result."""
-    found, body = studied.results(), studied.body
-    if number >= len(found):
+    study_run = studied.results()
+    body = studied.body
+    if number >= len(study_run):
         return None
-    own, row, result = found.study.cases[number], found[number].row, found[number].result()
+    definition = study_run.study.cases[number]
+    solved_case = study_run[number]
+    row = solved_case.row
+    result = solved_case.result()
     assert row is not None
+
+    # The request that repeats the case has its instance as the user wrote it, and the changes that
+    # the axes and the study's limits on metrics make to it.
     _, fields = validate_record(study_document(body), Fields)
-    given = fields.instance[own.variant.base]
-    if isinstance(given, str) and is_file_name(given):
-        given = decode(Sent(body.files).content(given))
-    _, changes = found[number]._base.limited(own.variant.changes)
-    again = SolveBody(
-        instance=given if isinstance(given, str) else instance_text(given),
+    written = fields.instance[definition.variant.base]
+    if isinstance(written, str) and is_file_name(written):
+        written = decode(Sent(body.files).content(written))
+    _, changes = solved_case._base.limited(definition.variant.changes)
+
+    needs_files = solved_case._base.sidecars or body.form
+    # The cases of a sizing are not combinations of its form's values.
+    form = form_of_case(body.form, number) if body.form and not body.sizing else None
+    # A study's options cover all its methods; keep those that this one has used.
+    options = {
+        key: value for key, value in fields.options.items() if key in result.provenance.options
+    }
+    request = SolveBody(
+        instance=written if isinstance(written, str) else instance_text(written),
         changes=[f"{format_path(path)}={text_of(value)}" for path, value in changes],
-        files=body.files if found[number]._base.sidecars or body.form else {},
-        form=form_of_case(body.form, number) if body.form and not body.sizing else None,
-        method=own.method,
+        files=body.files if needs_files else {},
+        form=form,
+        method=definition.method,
         time_limit=row.time_limit,
         gap=fields.limits.gap,
         seed=row.seed,
-        options={
-            key: new for key, new in fields.options.items() if key in result.provenance.options
-        },
+        options=options,
     )
     return Adopted(
-        result.instance.name, again, replace(row, document=pack(result)), result.headline
+        result.instance.name, request, replace(row, document=pack(result)), result.headline
     )

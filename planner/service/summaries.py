@@ -1,4 +1,8 @@
-"""What `planner train` adds to a solve: the summary of a plan, and variants of its question."""
+"""What `planner train` adds to a solve: the summary of a plan, and variants of its question.
+
+A `Question` holds the arguments of `planner train` that give an instance. Its `gpus` are empty if
+a text such as `H100:64` cannot describe the nodes.
+"""
 
 from collections.abc import Iterator
 from dataclasses import replace
@@ -24,15 +28,18 @@ from planner.service.training_bodies import Summary, Variant
 def summary(solved: Solved) -> Summary | None:
     """Return the training summary of a result, if it has one."""
     result = solved.result()
-    instance, found, asked = summarised_instance(result), summary_of(result), _question(result)
-    if instance is None or found is None:
+    instance = summarised_instance(result)
+    training = summary_of(result)
+    asked = _question(result)
+    if instance is None or training is None:
         return None
-    can_launch = result.value and not result.violations and not found.launch_refusal
+
+    can_launch = result.value and not result.violations and not training.launch_refusal
     file = get(result.problem).main_exports.get(instance.launch_format)
     return Summary(
-        outline=outline(found),
+        outline=outline(training),
         launch=(instance.launch_format, file) if file and can_launch else None,
-        remedies=[instance_file(each) for each in _remedied(asked, found)] if asked else [],
+        remedies=list(map(instance_file, _remedied(asked, training))) if asked else [],
         arguments=_arguments(asked) if asked and asked.gpus else None,
     )
 
@@ -44,19 +51,25 @@ def variant(solved: Solved, body: Variant) -> Imported:
     if asked is None or not asked.gpus:
         raise CapabilityError("this is no training job on usual nodes. Send `changes` instead.")
     gpus = read_gpus(body.gpus)
-    if result.method == GIVEN:  # A diagnosed file's own layout is pinned.
+
+    # The diagnosis of a user's configuration pins its layout in `search`; a variant is free again.
+    if result.method == GIVEN:
         kept = [(path, value) for path, value in asked.changes if not path.startswith("search.")]
         asked = replace(asked, overrides=kept)
+
     check_precision(gpus, asked.instance().view.training.precision)
-    job = {"global_batch": body.batch, "tokens": body.tokens and read_tokens(body.tokens)}
+    tokens = read_tokens(body.tokens) if body.tokens else body.tokens
+    job = {"global_batch": body.batch, "tokens": tokens}
     price = None if body.price is None else read_prices(body.price)
     return instance_file(replace(asked.on(gpus).with_job(job), price=price))
 
 
-def _remedied(asked: Question, found: TrainingSummary) -> Iterator[Question]:
-    for remedy in found.remedies:
-        if found.enough and not remedy.job:
-            yield enlarged(asked, asked.instance(), found.enough)
+def _remedied(asked: Question, training: TrainingSummary) -> Iterator[Question]:
+    """Yield the question after each change that the summary suggests."""
+    for remedy in training.remedies:
+        # A remedy that changes no field of the job adds GPUs, as many as `enough` says.
+        if training.enough and not remedy.job:
+            yield enlarged(asked, asked.instance(), training.enough)
         else:
             yield asked.with_job(remedy.job)
 
@@ -67,9 +80,14 @@ def _question(result: Result) -> Question | None:
 
 
 def _arguments(asked: Question) -> Variant:
+    """Return the current values of the arguments that `variant` can change."""
     instance = asked.instance()
     job = instance.view.training
-    prices = (f"{x.gpu.name}={x.price:g}" for x in instance.clusters if x.price is not None)
+    prices = (
+        f"{cluster.gpu.name}={cluster.price:g}"
+        for cluster in instance.clusters
+        if cluster.price is not None
+    )
     return Variant(
         gpus=",".join(map(str, asked.gpus)),
         batch=job.global_batch,

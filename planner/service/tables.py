@@ -1,4 +1,8 @@
-"""The service's tables in the store, and how they are made consistent after a repair."""
+"""The service's tables in the store, and how they are made consistent after a repair.
+
+Repairing a damaged SQLite file drops the rows that cannot be read. A job's `record`, its JSON, is
+stored twice: in `jobs`, and in its latest `state` or `end` event. Either copy restores the other.
+"""
 
 import logging
 import sqlite3
@@ -41,6 +45,7 @@ def reconcile(db: sqlite3.Connection, folder: Path) -> None:
             FROM jobs WHERE state IN ('finished', 'failed')
                 AND id NOT IN (SELECT id FROM events WHERE kind = 'end')"""
         )
+
     known = {identity for (identity,) in db.execute("SELECT id FROM jobs")}
     for file in sorted(folder.glob(f"*{STUDY_SUFFIX}")):
         if file.name.removesuffix(STUDY_SUFFIX) not in known:
@@ -56,11 +61,15 @@ def _restore_jobs(db: sqlite3.Connection) -> None:
         with suppress(ValidationError):
             if Job.model_validate_json(record).id == identity:
                 readable.add(identity)
+
+    # With `max`, SQLite takes the other columns from the row that has the maximum.
     query = "SELECT id, data, max(seq) FROM events WHERE kind IN ('state', 'end') GROUP BY id"
     restored = 0
     for identity, record, _seq in db.execute(query).fetchall():
-        if identity in readable or str(identity) not in str(record):  # A garbled event.
+        is_event_garbled = str(identity) not in str(record)
+        if identity in readable or is_event_garbled:
             continue
+
         with suppress(ValidationError):
             job = Job.model_validate_json(record).model_copy(update={"pinned": True})
             restored += db.execute(
@@ -74,5 +83,6 @@ def _restore_jobs(db: sqlite3.Connection) -> None:
                     "record": job.model_dump_json(),
                 },
             ).rowcount
+
     if restored:
         log.warning("Lost jobs that were restored from their events, and pinned: %d.", restored)

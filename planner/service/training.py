@@ -1,4 +1,8 @@
-"""The forms for `planner train`: an instance, a sizing question, or the diagnosis of a file."""
+"""`planner train` for requests: an instance, a sizing, or the diagnosis of a file.
+
+A *sizing* asks how many GPUs a job needs; it is a `Purchase`, and runs as a study with one case per
+size. A *diagnosis* evaluates the layout in a user's training script or configuration.
+"""
 
 import re
 from collections.abc import Iterable, Sequence
@@ -17,7 +21,6 @@ from planner.models.descriptions.hardware import catalog
 from planner.models.descriptions.job import Framework, Kernels, Loss, Optimizer, Precision
 from planner.service.bodies import Imported
 from planner.service.intake import StudyBody, study_document
-from planner.service.solves import logged
 from planner.service.training_bodies import (
     Diagnosed,
     DiagnosisBody,
@@ -26,20 +29,21 @@ from planner.service.training_bodies import (
     TrainingChoices,
 )
 from planner.service.uploads import check_sent, laid_out
+from planner.service.workspace import logged
 
 _ARGUMENTS = {"batch", "sequence", "precision", "framework", "tokens", "lora", "qlora", "optimizer"}
 
 
 def choices() -> TrainingChoices:
     """Return what the fields of the form may be."""
-    options = {"optimizer": Optimizer, "loss": Loss, "kernels": Kernels}
+    option_types = {"optimizer": Optimizer, "loss": Loss, "kernels": Kernels}
+    options = {name: get_args(literal) for name, literal in option_types.items()}
     return TrainingChoices(
         models=sorted(model_catalog()),
         gpus=list(catalog("gpus")),
         frameworks=list(get_args(Framework)),
         precisions=list(get_args(Precision)),
-        options={name: get_args(kind) for name, kind in options.items()}
-        | {"offload": ["optimizer"]},
+        options=options | {"offload": ["optimizer"]},
     )
 
 
@@ -49,6 +53,8 @@ def posed(body: TrainingBody) -> Imported:
     with laid_out(body.files), logged() as records:
         asked = question(_model(body), body.gpus, None, job, _overrides(body), body.price)
         view = asked.instance().view
+
+    # A note warns if the chosen framework cannot build this model.
     refusal = why_unbuildable(view.training.effective_framework, view.transformer, body.sequence)
     return instance_file(asked, [*(record.getMessage() for record in records), refusal])
 
@@ -74,10 +80,16 @@ def purchase_of(body: SizingBody) -> Purchase:
 def sizing_request(
     body: SizingBody, sizes: Sequence[str] = (), stored: StudyBody | None = None
 ) -> StudyBody:
-    """Return the study of some sizes, by default of the doublings; raises `InputError`."""
+    """Return the study that solves a job on each of `sizes`; raises `InputError`.
+
+    A size reads like `H100:64`. By default the counts double across the ranges in `body.gpus`.
+    `stored` is the request with which a running or finished sizing was started.
+    """
     asked = purchase_of(body)
     fields = asked.study([read_gpus(size)[0] for size in sizes] or asked.sizes)
-    if stored is not None:  # Today's defaults would give its cases other identities.
+
+    # Stored cases are found by their instance, which the defaults of this version might change.
+    if stored is not None:
         fields["instance"] = study_document(stored).data["instance"]
     return StudyBody(study=study_text(fields), sizing=body)
 
@@ -86,20 +98,26 @@ def diagnosed(body: DiagnosisBody) -> Diagnosed:
     """Return the diagnosis of an uploaded configuration; raises `InputError`."""
     check_sent(body.file, body.files)
     arguments = body.model_dump(exclude={"file", "files", "mean_sequence"})
-    data = {"job.mean_sequence": body.mean_sequence} if body.mean_sequence else {}
+    overrides = {"job.mean_sequence": body.mean_sequence} if body.mean_sequence else {}
     with laid_out(body.files):
-        found = diagnose(body.file, root=Path.cwd(), overrides=data, **arguments)
+        found = diagnose(body.file, root=Path.cwd(), overrides=overrides, **arguments)
     return Diagnosed(outline=outline(found), result=found.result.model_dump_json(by_alias=True))
 
 
 def _model(body: TrainingBody) -> Path | str:
-    # `question` would take any other text for a path or a repository to download.
-    is_file = body.model in body.files
-    return Path(body.model) if is_file else catalog_entry(model_fields_of, body.model)["name"]
+    """Return the uploaded `config.json` or the catalog's name; any other model is refused."""
+    if body.model in body.files:
+        return Path(body.model)
+
+    # `question` would take an unknown name for a path of the server or a repository to download.
+    name: str = catalog_entry(model_fields_of, body.model)["name"]
+    return name
 
 
 def _overrides(body: TrainingBody) -> dict[str, Any]:
+    """Return the given fields that are set by path, not as arguments of `job_fields`."""
     fields = {f"job.{name}": getattr(body, name) for name in ("loss", "kernels", "offload")}
     if body.model in body.files:  # Else an export takes the upload's folder for the checkpoint.
         fields["model.source"] = "uploaded"
-    return {path: value for path, value in (fields | {"name": body.name}).items() if value}
+    fields["name"] = body.name
+    return {path: value for path, value in fields.items() if value}

@@ -76,21 +76,36 @@ def trouble_of(error: Exception) -> Trouble:
     if is_storage_error(error):
         log.error("%s", error)  # It names paths of the server, which clients are not shown.
         return store_unusable("a file cannot be written or read").trouble
+
     if isinstance(error, InputError):
         first = error.findings[0]
         if is_cluster_error(error):  # The request itself is valid.
             return Refusal(503, first.code, first.message, CLUSTER_FIX).trouble
         return Refusal(422, first.code, first.message, first.fix, error.findings).trouble
     if isinstance(error, CapabilityError | AuditError):
-        detail, _, fix = str(error).partition(". " if ". " in str(error) else "; ")
-        fix = fix and f"{fix[0].upper()}{fix[1:].rstrip('.')}."
-        return Refusal(422, "not-possible", detail.rstrip("."), fix).trouble
-    if isinstance(error, MemoryError) and str(error) == limit_message():
+        detail, fix = _cause_and_fix(str(error))
+        return Refusal(422, "not-possible", detail, fix).trouble
+
+    is_over_memory_limit = isinstance(error, MemoryError) and str(error) == limit_message()
+    if is_over_memory_limit:
         fix = "Send a smaller instance, use the command line, or have the limit raised."
         return Refusal(422, "server-limit", str(error), fix).trouble
-    mark = secrets.token_hex(4)
-    log.error("error %s", mark, exc_info=error)
-    detail = (
-        "the server ran out of memory" if isinstance(error, MemoryError) else "the planner failed"
-    )
-    return Refusal(500, "server-error", detail, f"The server's log has more under {mark}.").trouble
+
+    # The client gets only an id, under which the log has the traceback.
+    log_id = secrets.token_hex(4)
+    log.error("error %s", log_id, exc_info=error)
+    if isinstance(error, MemoryError):
+        detail = "the server ran out of memory"
+    else:
+        detail = "the planner failed"
+    fix = f"The server's log has more under {log_id}."
+    return Refusal(500, "server-error", detail, fix).trouble
+
+
+def _cause_and_fix(message: str) -> tuple[str, str]:
+    """Split "it fails. Do this" or "it fails; do this" into "it fails" and "Do this."."""
+    separator = ". " if ". " in message else "; "
+    cause, _, fix = message.partition(separator)
+    if fix:
+        fix = f"{fix[0].upper()}{fix[1:].rstrip('.')}."
+    return cause.rstrip("."), fix

@@ -18,12 +18,12 @@ from planner.formats.registry import formats, import_file
 from planner.formats.yaml_writer import InstanceData, arrays_file, instance_text, split_arrays
 from planner.loading.output import write_file
 from planner.loading.words import quote, suggest
-from planner.models.base.errors import InputError, refuse
+from planner.models.base.errors import Finding, InputError, refuse
 from planner.models.base.field_errors import fix_of
 from planner.service.bodies import Binary, Files, ImportBody, Imported, UploadBody
-from planner.service.intake import Sent
+from planner.service.sent_files import Sent
 from planner.service.settings import Settings
-from planner.service.solves import check_option, empty_folder, logged
+from planner.service.workspace import check_option, empty_folder, logged
 
 INPUT_ERRORS = {
     "upload-refused": (
@@ -66,17 +66,21 @@ def imported(body: ImportBody, settings: Settings) -> Imported:
         message = f"this server imports no format {quote(body.format)}"
         fix = suggest(body.format, known, "formats")
         raise refuse("file-format-import", message, fix, "format")
+
     check_sent(body.file, body.files)
     for name, value in body.options.items():
         check_option(name, value, "Upload that file too, and give its name without a folder.")
+
     with laid_out(body.files), logged() as records:
         data = import_file(body.format, body.file, body.options)
     notes = [record.getMessage() for record in records]
-    found = _as_files(data, f"{Path(body.file).stem}.yaml", notes)
-    if len(found.model_dump_json()) > settings.body:
+
+    # The client sends the instance back to solve it, so it must fit into a request.
+    instance = _as_files(data, f"{Path(body.file).stem}.yaml", notes)
+    if len(instance.model_dump_json()) > settings.body:
         message = f"the imported instance has more than {settings.body / 1e6:g} MB"
         raise refuse("server-limit", message, "Use `planner import` and `planner solve`.")
-    return found
+    return instance
 
 
 def check_sent(name: str, files: Files) -> None:
@@ -100,11 +104,18 @@ def laid_out(files: Files) -> Iterator[None]:
                     raise refuse(error.type, error.message(), fix_of(error)) from None
                 _refuse_pickle(name, content)
                 write_file(Path(name), content)
+
             try:
                 yield
-            except InputError as error:  # A linked file is found by its absolute path.
-                named = (replace(x, file=x.file and Path(x.file).name) for x in error.findings)
-                raise InputError(named) from None
+            except InputError as error:
+                raise InputError(map(_without_folder, error.findings)) from None
+
+
+def _without_folder(finding: Finding) -> Finding:
+    """Hide the server's folder: an error in a file that another file names has an absolute path."""
+    if not finding.file:
+        return finding
+    return replace(finding, file=Path(finding.file).name)
 
 
 def _check_name(name: str) -> None:
@@ -128,6 +139,7 @@ def _as_files(data: Mapping[str, Any], file_name: str, notes: Sequence[str]) -> 
     plain, arrays = split_arrays(data, arrays_name)
     header = dict.fromkeys((*plain.header, *notes))
     text = instance_text(InstanceData(plain, header=header, comments=plain.comments))
+
     files: Files = {}
     if arrays:
         content = io.BytesIO()

@@ -12,7 +12,7 @@ import planner as pl
 from planner.loading import load_document, validate
 from planner.results.instance import instance_of
 from planner.service.bodies import ResultBody
-from planner.service.solves import opened
+from planner.service.result_files import opened
 
 HERE = Path(__file__).parent
 SURFACES = sorted(HERE.glob("*/surface.json"))

@@ -11,7 +11,7 @@ from planner.cli.main import main
 from planner.models.base.evaluation import PlanWarning
 from planner.results.document import seal
 from planner.service.bodies import ResultBody
-from planner.service.solves import opened
+from planner.service.result_files import opened
 
 FORGED = "buy more hosts"
 

@@ -9,7 +9,7 @@ from serving import CHAIN, FIRST, command, eventually, served
 from study_runs import QUIET_DASK, local_cluster
 
 import planner as pl
-from planner.service import runner
+from planner.service import study_turn
 from planner.studies.running import cluster_tasks
 
 pytestmark = QUIET_DASK
@@ -68,7 +68,7 @@ def test_a_study_survives_a_killed_server_and_solves_no_case_again(tmp_path, gat
 
 @pytest.mark.exhaustive
 def test_a_study_waits_for_a_restarted_scheduler_and_resumes(tmp_path, gate, caplog, monkeypatch):
-    monkeypatch.setattr(runner, "RETRY_STUDY", 0.1)
+    monkeypatch.setattr(study_turn, "RETRY_STUDY", 0.1)
     with local_cluster(1) as dask, served(tmp_path, cluster=dask.scheduler_address) as client:
         study = half_done(client)
         port = dask.scheduler.port
@@ -98,7 +98,7 @@ def test_a_study_that_waits_for_its_scheduler_can_be_stopped(tmp_path, gate, cap
 def test_a_scheduler_that_stays_away_fails_the_study_and_keeps_its_cases(
     tmp_path, gate, monkeypatch
 ):
-    monkeypatch.setattr(runner, "SCHEDULER_WAIT", 0)
+    monkeypatch.setattr(study_turn, "SCHEDULER_WAIT", 0)
     with local_cluster(1) as dask, served(tmp_path, cluster=dask.scheduler_address) as client:
         study = half_done(client)
         dask.close()

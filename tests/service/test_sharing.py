@@ -13,7 +13,7 @@ import yaml
 from serving import CHAIN, FIRST, eventually, hard_project, served
 
 import planner as pl
-from planner.service import runner, studies
+from planner.service import runner, solve_turn, studies
 from planner.service.scheduler import (
     MEDIUM,
     QUANTA,
@@ -138,9 +138,9 @@ def test_a_preempted_solve_keeps_its_plan_and_lets_a_short_one_pass(client, monk
 
 @pytest.mark.exhaustive
 def test_a_preempted_solve_starts_afresh(client, monkeypatch):
-    batches, attend = [], runner.attend
+    batches, attend = [], solve_turn.attend
     monkeypatch.setattr(
-        runner, "attend", lambda batch, *a, **k: batches.append(batch) or attend(batch, *a, **k)
+        solve_turn, "attend", lambda batch, *a, **k: batches.append(batch) or attend(batch, *a, **k)
     )
     first, second = (client.start(**ENDLESS, method="sgs", time_limit=3600) for _ in range(2))
     seen = client.first(second, "objective")

@@ -28,18 +28,32 @@ INPUT_ERRORS = {
 
 PATHS = {"solve": "/v1/solves", "study": "/v1/studies"}
 
+_MAX_ERRANDS = 4
+"""Errands of each queue that run at once; a tuning value."""
+_MAX_STEM = 60
+"""Characters of a job's name in the name of a download."""
+
 
 class Service:
-    """One server. Errands queue in two lanes, so that no check waits behind a picture."""
+    """The state that the routes of one server share.
+
+    Routes delegate their computations to worker processes, as *errands*. Quick and slow errands
+    queue separately, so that no check of an instance waits behind a plot.
+    """
 
     def __init__(self, jobs: Jobs, settings: Settings) -> None:
-        self.jobs, self.settings = jobs, settings
+        self.jobs = jobs
+        self.settings = settings
         self.runner = Runner(jobs, settings)
         self.budget = Budget(time_limit=settings.errand_time, workers=1)
         self.streams = 0
+        """The number of open event streams."""
         self.problems: list[Problem] = []
-        width = min(settings.workers + 1, 4)
-        self._quick, self._slow = anyio.CapacityLimiter(width), anyio.CapacityLimiter(width)
+        """The catalog, cached by its first request."""
+
+        concurrency = min(settings.workers + 1, _MAX_ERRANDS)
+        self._quick = anyio.CapacityLimiter(concurrency)
+        self._slow = anyio.CapacityLimiter(concurrency)
 
     async def quick(self, function: Callable[[*Arguments], Value], *given: *Arguments) -> Value:
         """Return the value of an errand that mostly takes milliseconds."""
@@ -84,12 +98,17 @@ def located(job: Job, response: Response) -> Job:
 
 def download(job: Job, ending: str, content: bytes, media_type: str) -> Response:
     """Return a file whose name is made of plain letters, whatever the job is called."""
-    return Response(content, headers=_named("attachment", job, ending), media_type=media_type)
+    return Response(
+        content, headers=_content_disposition("attachment", job, ending), media_type=media_type
+    )
 
 
 def report_page(job: Job, text: str) -> Response:
     """Return a report, under a policy that allows its styles and no script."""
-    headers = {"Content-Security-Policy": REPORT_POLICY, **_named("inline", job, ".html")}
+    headers = {
+        "Content-Security-Policy": REPORT_POLICY,
+        **_content_disposition("inline", job, ".html"),
+    }
     return HTMLResponse(text, headers=headers)
 
 
@@ -107,7 +126,8 @@ def gives(*media_types: str) -> dict[int | str, dict[str, Any]]:
     return {200: {"content": content}}
 
 
-def _named(how: str, job: Job, ending: str) -> dict[str, str]:
-    bare = re.sub(r"[\u0300-\u036f]", "", unicodedata.normalize("NFKD", job.name))  # No accents.
-    stem = "_".join(re.findall("[A-Za-z0-9]+", bare))[:60] or job.kind
-    return {"Content-Disposition": f'{how}; filename="{stem}{ending}"'}
+def _content_disposition(disposition: str, job: Job, ending: str) -> dict[str, str]:
+    """Return the header that names a file after its job, in ASCII letters and digits."""
+    unaccented = re.sub(r"[\u0300-\u036f]", "", unicodedata.normalize("NFKD", job.name))
+    stem = "_".join(re.findall("[A-Za-z0-9]+", unaccented))[:_MAX_STEM] or job.kind
+    return {"Content-Disposition": f'{disposition}; filename="{stem}{ending}"'}

@@ -11,8 +11,8 @@ from planner.loading.words import quote, suggest
 from planner.results.result import Result
 from planner.results.verification import Verification
 from planner.results.version import VERSION
-from planner.service import bodies, catalogue, intake, solves
-from planner.service.routes import Served
+from planner.service import bodies, catalogue, checks, result_files, solves
+from planner.service.routes import Served, Service
 from planner.service.troubles import Refusal
 
 router = APIRouter(prefix="/v1", tags=["general"])
@@ -32,8 +32,13 @@ def health(service: Served) -> bodies.Health:
         streams=service.streams,
         max_time=settings.max_time,
         max_body=settings.body,
-        error=jobs.store_error() or next(iter(service.runner.study_errors.copy().values()), None),
+        error=jobs.store_error() or _first_study_error(service),
     )
+
+
+def _first_study_error(service: Service) -> bodies.Trouble | None:
+    errors = service.runner.study_errors.copy()  # The threads of studies change the original.
+    return next(iter(errors.values()), None)
 
 
 @router.get("/problems")
@@ -64,7 +69,7 @@ async def schema(service: Served, name: Name) -> dict[str, Any]:
 @router.post("/check")
 async def check(service: Served, body: bodies.SolveBody) -> bodies.Checked:
     """Find all errors of a solve, or of a study in `instance`; the status is 200 either way."""
-    return await service.quick(intake.check, body, service.settings)
+    return await service.quick(checks.check, body, service.settings)
 
 
 @router.post("/evaluate", response_model=Result)
@@ -76,4 +81,4 @@ async def evaluate(service: Served, body: bodies.EvaluateBody) -> Response:
 @router.post("/verify")
 async def verify(service: Served, body: bodies.ResultBody) -> Verification:
     """Verify a result and its proof without a solver."""
-    return await service.slow(solves.verified, body)
+    return await service.slow(result_files.verified, body)

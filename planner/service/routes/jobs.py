@@ -21,10 +21,10 @@ INPUT_ERRORS = {
     ),
 }
 
-LOOK = 0.5
-"""Seconds between two looks at whether the client of a quiet stream is still there."""
-PING = 30
-"""Looks between two comments, which keep a proxy from closing such a stream."""
+POLL_SECONDS = 0.5
+"""Time between two checks whether the client of a quiet stream is still there."""
+POLLS_PER_PING = 30
+"""Quiet polls between two comments, which keep a proxy from closing such a stream."""
 
 
 def router_of(kind: Kind) -> APIRouter:
@@ -51,7 +51,7 @@ def router_of(kind: Kind) -> APIRouter:
 
     @router.get(
         "/{id}/events",
-        dependencies=[Depends(_counted)],
+        dependencies=[Depends(_count_stream)],
         response_class=Response,
         responses=gives("text/event-stream") | {204: {"description": "All events were sent."}},
     )
@@ -85,10 +85,12 @@ def router_of(kind: Kind) -> APIRouter:
     return router
 
 
-async def _counted(service: Served) -> AsyncIterator[None]:
+async def _count_stream(service: Served) -> AsyncIterator[None]:
+    """Count a stream for as long as it is open, or refuse it at the server's limit."""
     if service.streams >= service.settings.streams:
         detail = f"{service.streams} streams are open already"
         raise Refusal(429, "streams-full", detail, "Poll the job instead.")
+
     service.streams += 1
     try:
         yield
@@ -97,20 +99,27 @@ async def _counted(service: Served) -> AsyncIterator[None]:
 
 
 async def _stream(
-    service: Service, request: Request, identity: str, last: int
+    service: Service, request: Request, identity: str, last_sent: int
 ) -> AsyncIterator[bytes]:
-    loop, is_new, looks = asyncio.get_running_loop(), asyncio.Event(), 0
+    """Yield the events of a job after number `last_sent`, until none is left to come."""
+    loop = asyncio.get_running_loop()
+    has_news = asyncio.Event()
+    quiet_polls = 0
     while not service.runner.is_closing and not await request.is_disconnected():
-        is_new.clear()
-        with service.jobs.watched(identity, lambda: loop.call_soon_threadsafe(is_new.set)):
-            found = service.jobs.events(identity, last)
-            if found == []:
+        # Watch before reading, so that an event between the read and the wait is not missed.
+        has_news.clear()
+        with service.jobs.watched(identity, lambda: loop.call_soon_threadsafe(has_news.set)):
+            events = service.jobs.events(identity, last_sent)
+            if events is None:  # The job has ended, and all its events were sent.
+                return
+            if not events:
                 with suppress(TimeoutError):
-                    await asyncio.wait_for(is_new.wait(), LOOK)
-        if found is None:
-            return
-        for last, kind, data in found:
-            yield format_sse_event(data_str=data, event=kind, id=str(last))
-        looks = 0 if found else looks + 1
-        if looks % PING == PING - 1:
+                    await asyncio.wait_for(has_news.wait(), POLL_SECONDS)
+
+        for number, kind, data in events:
+            yield format_sse_event(data_str=data, event=kind, id=str(number))
+            last_sent = number
+
+        quiet_polls = 0 if events else quiet_polls + 1
+        if quiet_polls % POLLS_PER_PING == POLLS_PER_PING - 1:
             yield format_sse_event(comment="ping")

@@ -14,17 +14,34 @@ from planner.loading.limits import VALUES
 from planner.loading.words import quote, shorten
 from planner.models.base.errors import refuse
 from planner.results.result import Result
-from planner.service import bodies, catalogue, forms, intake, solves, summaries, training_bodies
+from planner.service import (
+    bodies,
+    catalogue,
+    checks,
+    downloads,
+    forms,
+    intake,
+    result_files,
+    result_view,
+    solves,
+    summaries,
+    training_bodies,
+)
 from planner.service.bodies import Drawing, Job, Offered, ResultBody, SolveBody, View
+from planner.service.endings import solved_fields
 from planner.service.jobs import new_job
 from planner.service.routes import Key, Served, Service, User, download, gives, located, report_page
-from planner.service.runner import outcome
 from planner.service.troubles import Refusal
 from planner.studies.definition.values import label_of
 
 router = APIRouter(prefix="/v1", tags=["solve"])
 
-_BYTES, _SVG = "application/octet-stream", "image/svg+xml"
+_BYTES = "application/octet-stream"
+_SVG = "image/svg+xml"
+_NOTES_BYTES = 3000
+"""Space for an export's notes in a header; proxies refuse headers above 4 kB."""
+_LISTED_CHANGES = 10
+_CHANGE_CHARACTERS = 120
 
 
 @router.post("/solves", status_code=202)
@@ -32,11 +49,13 @@ async def start(
     service: Served, user: User, body: SolveBody, response: Response, key: Key = ""
 ) -> Job:
     """Check a solve and queue it."""
-    request, own = body.model_dump_json(), f"solve {key}" if key else None
-    if known := service.jobs.known(own, request):
+    request = body.model_dump_json()
+    stored_key = f"solve {key}" if key else None  # Solves and studies have separate keys.
+    if known := service.jobs.known(stored_key, request):
         return located(known, response)
+
     service.check_capacity()
-    checked = await service.quick(intake.check_solve, body, service.settings)
+    checked = await service.quick(checks.check_solve, body, service.settings)
     job = new_job(
         kind="solve",
         problem=checked.problem,
@@ -46,28 +65,30 @@ async def start(
         time_limit=intake.time_limit(body, service.settings),
     )
     previous = None if body.previous is None else _previous(service, body.previous, job.problem)
-    return located(service.jobs.add(job, request, own, previous=previous), response)
+    return located(service.jobs.add(job, request, stored_key, previous=previous), response)
 
 
 @router.post("/results", status_code=201)
 async def open_result(service: Served, user: User, body: ResultBody, response: Response) -> Job:
     """Verify a result file and store it as a finished solve; one that fails is refused."""
-    return located(adopt(service, user, await service.slow(solves.opened, body)), response)
+    return located(adopt(service, user, await service.slow(result_files.opened, body)), response)
 
 
 @router.get("/solves/{id}/result", response_model=Result, responses=gives("application/zip"))
 async def result(service: Served, id: str) -> Response:
     """Give the file that `planner verify` takes; from two million values on, zipped with an npz."""
-    suffix, content = ".json", await run_in_threadpool(zlib.decompress, service.jobs.document(id))
-    if content.count(b",") >= VALUES:  # No JSON file of that size is read.
-        suffix, content = await service.slow(solves.saved, _solved(service, id))
+    suffix = ".json"
+    content = await run_in_threadpool(zlib.decompress, service.jobs.document(id))
+    # The loader refuses a JSON file with more than `VALUES` values; commas estimate their number.
+    if content.count(b",") >= VALUES:
+        suffix, content = await service.slow(downloads.saved, _solved(service, id))
     return download(service.jobs.get(id), f".result{suffix}", content, f"application/{suffix[1:]}")
 
 
 @router.get("/solves/{id}/view")
 async def view(service: Served, id: str) -> View:
     """Give the result in words: explanation, metrics, plan, and the fields of the instance."""
-    return await service.slow(solves.view, _solved(service, id))
+    return await service.slow(result_view.view, _solved(service, id))
 
 
 @router.get("/solves/{id}/summary")
@@ -122,20 +143,24 @@ async def export(
 ) -> Response:
     """Give what `planner export` writes; several files as one `.zip`."""
     ending, content, notes = await service.slow(
-        solves.exported, _solved(service, id), format, option, suffix
+        downloads.exported, _solved(service, id), format, option, suffix
     )
     response = download(service.jobs.get(id), f".{format}{ending}", content, _BYTES)
-    # JSON escapes all but printable ASCII, and proxies refuse headers above 4 kB.
-    sizes = accumulate(len(json.dumps(note)) for note in notes)
-    shown = [note for note, size in zip(notes, sizes, strict=True) if size < 3000]
-    if len(shown) < len(notes):
-        shown.append(f"`planner export` prints {len(notes) - len(shown)} more.")
-    response.headers["Planner-Notes"] = json.dumps(shown)
+    response.headers["Planner-Notes"] = _notes_header(notes)
     return response
 
 
+def _notes_header(notes: list[str]) -> str:
+    """Return the notes that fit into a header as JSON, which escapes all but printable ASCII."""
+    total_sizes = accumulate(len(json.dumps(note)) for note in notes)
+    shown = [note for note, size in zip(notes, total_sizes, strict=True) if size < _NOTES_BYTES]
+    if len(shown) < len(notes):
+        shown.append(f"`planner export` prints {len(notes) - len(shown)} more.")
+    return json.dumps(shown)
+
+
 def adopt(service: Service, user: str | None, found: solves.Adopted, key: str | None = None) -> Job:
-    """Keep a result that was found elsewhere as a finished solve."""
+    """Store an uploaded result, or a case of a study, as a finished solve."""
     job = new_job(
         kind="solve",
         state="finished",
@@ -144,7 +169,7 @@ def adopt(service: Service, user: str | None, found: solves.Adopted, key: str | 
         user=user,
         changes=_changes(found.body, found.row.problem),
         ended=time.time(),
-        **outcome(found.row, found.headline),
+        **solved_fields(found.row, found.headline),
     )
     return service.jobs.add(job, found.body.model_dump_json(), key, row=found.row)
 
@@ -159,15 +184,17 @@ def _changes(body: SolveBody, problem: str) -> list[str]:
     given = forms.edits(problem, body.form) if body.form else body.changes
     if isinstance(given, dict):
         given = [f"{path}={label_of(value)}" for path, value in given.items()]
-    return [shorten(change, 120) for change in given[:10]]
+    return [shorten(change, _CHANGE_CHARACTERS) for change in given[:_LISTED_CHANGES]]
 
 
 def _previous(service: Service, identity: str, problem: str) -> bytes:
+    """Return the packed result that a request names as `previous`, if it can be a warm start."""
     fix = "Give the id of a finished solve of this problem."
     try:
         document = service.jobs.document(identity)
     except Refusal as refusal:
         raise refuse(refusal.trouble.code, str(refusal), fix, "previous") from None
+
     earlier = service.jobs.get(identity)
     if earlier.problem != problem or earlier.status in ("infeasible", "unknown"):
         raise refuse("plan-none", f"that solve has no plan of `{problem}`", fix, "previous")

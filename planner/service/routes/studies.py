@@ -5,7 +5,7 @@ from typing import Annotated, Any, Literal
 from fastapi import APIRouter, Path, Query, Response
 from fastapi.responses import HTMLResponse
 
-from planner.service import intake, studies
+from planner.service import checks, studies
 from planner.service.bodies import Cases, Drawing, Job, Table
 from planner.service.intake import StudyBody
 from planner.service.jobs import new_job
@@ -23,14 +23,16 @@ async def start(
     service: Served, user: User, body: StudyBody, response: Response, key: Key = ""
 ) -> Job:
     """Check a study and queue it."""
-    request, own = body.model_dump_json(), f"study {key}" if key else None
-    if known := service.jobs.known(own, request):
+    request = body.model_dump_json()
+    stored_key = f"study {key}" if key else None  # Solves and studies have separate keys.
+    if known := service.jobs.known(stored_key, request):
         return located(known, response)
+
     service.check_capacity()
-    checked = await service.slow(intake.check_study, body, service.settings)
+    checked = await service.slow(checks.check_study, body, service.settings)
     cases = Cases(total=checked.counts["cases"])
     job = new_job(kind="study", problem=checked.problem, name=checked.name, user=user, cases=cases)
-    return located(service.jobs.add(job, request, own), response)
+    return located(service.jobs.add(job, request, stored_key), response)
 
 
 @router.get(
@@ -84,6 +86,8 @@ async def open_case(
         raise Refusal(
             404, "not-found", f"there is no case {number}", "Use a case number from the table."
         )
+
+    # With this key, opening a case again gives the same job, unless it was solved anew.
     key = f"case {id} {number} {found.row.finished_at}"
     return located(adopt(service, user, found, key), response)
 
@@ -91,5 +95,6 @@ async def open_case(
 def _studied(service: Service, identity: str) -> studies.Studied:
     jobs = service.jobs
     job = jobs.get(identity, "study")
-    request, store = jobs.request(identity), jobs.study_file(identity)
+    request = jobs.request(identity)
+    store = jobs.study_file(identity)
     return studies.Studied(request, store, service.settings, job.has_ended, job.sizes)

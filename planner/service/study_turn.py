@@ -1,0 +1,158 @@
+"""Runs a study in a worker for one turn: until it ends, is stopped or gives way to another.
+
+The worker stores each finished case in the study's own file, so any later attempt goes on from
+there. It sends `Cases` whenever its counts change, and at last the final fields of the job. A study
+whose file cannot be written, or whose Dask scheduler is lost, waits and tries again.
+"""
+
+import logging
+import math
+import signal
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Any, NoReturn
+
+from planner.models.base.errors import PlannerError
+from planner.service.bodies import Cases, Job, Trouble
+from planner.service.endings import Requeue, stopped_fields
+from planner.service.jobs import Jobs
+from planner.service.recorder import PAUSE
+from planner.service.scheduler import Ticket
+from planner.service.settings import Settings
+from planner.service.studies import Studied
+from planner.service.troubles import Refusal, is_cluster_error, is_storage_error, trouble_of
+from planner.solvers.child import Child
+from planner.solvers.contract import Run
+from planner.solvers.isolation import ask, crashed, failed
+from planner.solvers.messages import Failure, Part
+from planner.solvers.resources import limit_message
+from planner.solvers.warm import worker
+from planner.studies.running.local import TO_KEEP
+
+log = logging.getLogger(__name__)
+
+RETRY_STUDY = 5.0
+"""Seconds between two attempts, each of which starts a worker."""
+SCHEDULER_WAIT = 300.0
+"""Seconds for which a study waits for a Dask scheduler that it has lost."""
+
+
+@dataclass(frozen=True, slots=True)
+class StudyTurn:
+    """The server's side of a running study."""
+
+    job: Job
+    ticket: Ticket
+    jobs: Jobs
+    settings: Settings
+    supervise: Callable[[Child], bool]
+    """Returns whether the study should give way, or raises `Requeue` to preempt it at once."""
+    storage_errors: dict[str, Trouble]
+    """By job id, for `/health`. This study has an entry while it cannot store its cases."""
+
+    def run(self) -> dict[str, Any]:
+        """Return the final fields of the job; raises `Requeue` if it has given way."""
+        try:
+            while True:
+                try:
+                    return self._attempt()
+                except (PlannerError, OSError) as error:
+                    if is_storage_error(error):
+                        known = self.storage_errors.get(self.job.id)
+                        self.storage_errors[self.job.id] = known or trouble_of(error)
+                    elif not self._waits_for_scheduler(error):
+                        raise
+
+                if self.ticket.stop.wait(RETRY_STUDY):
+                    return stopped_fields(self.job)
+        finally:
+            self.storage_errors.pop(self.job.id, None)
+
+    def _waits_for_scheduler(self, error: Exception) -> bool:
+        """Return whether an error is the loss of a cluster that may still come back."""
+        # A study makes its store once it has connected. Before that, the address may be wrong.
+        has_connected = self.jobs.study_file(self.job.id).exists()
+        if not (is_cluster_error(error) and has_connected):
+            return False
+
+        ticket = self.ticket
+        if ticket.cluster_lost is None:
+            ticket.cluster_lost = time.monotonic()
+            log.warning(
+                "study %s waits for the scheduler at %s", self.job.id, self.settings.cluster
+            )
+        if ticket.stop.is_set():  # The study then ends as stopped, not as failed.
+            return True
+        return time.monotonic() < ticket.cluster_lost + SCHEDULER_WAIT
+
+    def _attempt(self) -> dict[str, Any]:
+        """Start a worker, and follow its messages until it ends or a stop has timed out."""
+        job, ticket = self.job, self.ticket
+        studied = Studied(
+            self.jobs.request(job.id),
+            self.jobs.study_file(job.id),
+            self.settings,
+            spent=ticket.spent,
+        )
+        ending = stopped_fields(job)  # This stands unless the worker sends its final fields.
+        stop_deadline = math.inf
+        first_counts_time = math.inf
+        is_giving_way = False
+
+        with worker(fresh=True) as child:
+            ask(child, "planner.service.studies:work", studied, Run())
+            while time.monotonic() < stop_deadline:
+                message = child.next_message(PAUSE)
+                if isinstance(message, Part) and isinstance(message.value, Cases):
+                    # The study's `total_time` runs from the first counts, not the worker's start.
+                    first_counts_time = min(first_counts_time, time.monotonic())
+                    ticket.spent = studied.spent + time.monotonic() - first_counts_time
+                    self._record_counts(message.value, previous=ending.get("cases"))
+                    ending["cases"] = message.value
+                elif isinstance(message, Part):
+                    ending |= message.value
+                    break
+                elif message is not None:
+                    _raise_worker_error(child, message)
+
+                # On SIGUSR1 the worker finishes its running cases, and begins no others. Once it
+                # has sent counts, it handles that signal and has begun a case.
+                should_give_way = self.supervise(child)
+                if should_give_way and "cases" in ending and not is_giving_way:
+                    child.send_signal(signal.SIGUSR1)
+                    is_giving_way = True
+
+                if ticket.stop.is_set() and stop_deadline == math.inf:
+                    child.ask_to_stop()
+                    # A worker that is trying to reconnect has no plans to hand in.
+                    grace_seconds = TO_KEEP if ticket.cluster_lost is None else 0.0
+                    stop_deadline = time.monotonic() + grace_seconds
+
+        has_cases_left = is_giving_way and ending["stopped_by"] == "interrupt"
+        if has_cases_left and not ticket.stop.is_set():
+            ticket.queued = time.monotonic()  # It goes to the back of the queue.
+            raise Requeue
+        return ending
+
+    def _record_counts(self, counts: Cases, previous: Cases | None) -> None:
+        """Store new counts, which show that the cluster works; a new case shows the store does."""
+        if previous is not None and counts.done > previous.done:
+            self.storage_errors.pop(self.job.id, None)
+        self.ticket.cluster_lost = None
+
+        with suppress(Refusal):  # The counts are stored with the job's end, too.
+            self.jobs.change(self.job.id, cases=counts)
+
+
+def _raise_worker_error(child: Child, message: object) -> NoReturn:
+    """End a worker that has reported a failure or has exited, and raise the cause."""
+    child.end()
+
+    # Both calls raise the error, unless it is a lack of memory.
+    if isinstance(message, Failure):
+        failed(message, Run())
+    else:
+        crashed(child, Run())
+    raise MemoryError(limit_message() if child.is_over_limit else "")
