@@ -175,9 +175,8 @@ class Jobs:
         """Return the body that a job was made with."""
         with self.lock:
             self.get(identity)
-            for (request,) in self._connection.rows(
-                "SELECT request FROM requests WHERE id = ?", identity
-            ):
+            query = "SELECT request FROM requests WHERE id = ?"
+            for (request,) in self._connection.rows(query, identity):
                 return str(request)
         raise _lost("request")
 
@@ -256,6 +255,7 @@ class Jobs:
                     self._db.execute(
                         "UPDATE jobs SET bytes = bytes + ? WHERE id = ?", (size, job.id)
                     )
+                    # The final objective and bound of a solve are announced before its end.
                     if job.progress is not None and job.progress.phase == "end":
                         self._write(job, "progress")
                     self._write(job, "state")

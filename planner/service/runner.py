@@ -145,7 +145,7 @@ class Runner:
 
     def _dispatch(self) -> None:
         """Give each unfinished job a ticket, and each free slot a job."""
-        self._jobs.store_held()  # Retries the ends of jobs that the store could not take.
+        self._jobs.store_held()  # Retries any end of a job that could not be stored.
         jobs = {job.id: job for job in self._jobs.unfinished()}
         self._tickets = {
             job.id: self._tickets.get(job.id) or Ticket(job.id, job.kind) for job in jobs.values()
@@ -187,7 +187,7 @@ class Runner:
                 )
                 ending = turn.run()
         except Requeue:
-            ending = {}
+            ending = {}  # The job has no final fields yet.
         except Exception as error:
             ending = failure_fields(error)
 
