@@ -86,7 +86,7 @@ def _map(view: View, plan: Plan) -> Picture:
         network.links(axes, positions[ends], link_rate, link_rate, (rate_label, "1"))
 
     # Nodes with more memories are labelled first, and end nodes win ties.
-    priority = used.memories + np.where(view.network.is_end, 0.5, 0.0)
+    priority = np.where(view.network.is_end, 0.5, 0.0) + used.memories
     network.nodes(axes, positions, names, priority, used.memories)
 
     busiest = np.argsort(-link_rate, kind="stable")[:MOST_ROWS]

@@ -140,7 +140,7 @@ def _windows(iteration: Iteration, last_pass_end: float) -> dict[str, tuple[floa
 
 def _work(iteration: Iteration) -> FloatArray:
     """Return the seconds of all passes of each stage, including their collectives."""
-    return iteration.batches * np.array([stage.work for stage in iteration.stages], float)
+    return np.array([iteration.batches * stage.work for stage in iteration.stages], float)
 
 
 def _activities(iteration: Iteration) -> dict[str, FloatArray]:

@@ -139,7 +139,7 @@ def _bars(
 
     # Every bar gets the height of the name with the most lines.
     names = [row["case"] for row in rows]
-    wrapped_names = [textwrap.fill(short(name, most=64), width=28) for name in names]
+    wrapped_names = [textwrap.fill(short(name, max_length=64), width=28) for name in names]
     lines_per_bar = max(name.count("\n") + 1 for name in wrapped_names)
     figure, (axes,) = canvas(rows=len(ties) * lines_per_bar + 1)
     charts.bars(axes, names, lengths, scale, colours=colours)

@@ -64,8 +64,8 @@ def heat_map(metric: PlottedMetric, side_axes: Sequence[str], top_axis: str) -> 
         ", ".join(table.label(axis, entries[0].number) for axis in side_axes)
         for entries in cases_by_row
     ]
-    rows = (short(side_title, most=32), row_names)
-    columns = (short(top_title, most=50), list(column_of))
+    rows = (short(side_title, max_length=32), row_names)
+    columns = (short(top_title, max_length=50), list(column_of))
 
     figure, (axes,) = canvas(max(min(ROW_INCHES * len(row_names), MAX_INCHES), MIN_INCHES))
     _mark_empty_cells(axes, empty_cells, len(row_names), len(column_of))

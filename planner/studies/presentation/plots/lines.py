@@ -55,7 +55,7 @@ def lines(metric: PlottedMetric, x_axis: str, other_axes: Sequence[str]) -> Pict
 
     figure, (axes,) = canvas(width=NARROW)
     means = {name: (curve.x, curve.mean) for name, curve in curves.items()}
-    x_scale = (short(x_series.label, most=50), x_series.unit)
+    x_scale = (short(x_series.label, max_length=50), x_series.unit)
     charts.lines(axes, means, x_scale, metric.scale, log=log_axes)
     if _has_space_for_ticks(np.log(x_values) if "x" in log_axes else x_values):
         axes.set_xticks(x_values)

@@ -75,7 +75,7 @@ class PlottedMetric:
     @property
     def scale(self) -> charts.Scale:
         """The label and the unit for an axis of a plot."""
-        return short(self.series.label, most=40), self.series.unit
+        return short(self.series.label, max_length=40), self.series.unit
 
     def text(self, value: float) -> str:
         """Return a value for a caption or a table; a dash for NaN."""

@@ -108,13 +108,13 @@ def _groups_and_labels(
         count, _, kind = value.partition(" ")
         if other_axes:
             group = table.name_of(choice, other_axes)
-            label = short(value, most=12)
+            label = short(value, max_length=12)
         elif count.isdecimal() and not magnitude(value):
             group = kind
             label = count
         else:
             group = ""
-            label = short(value, most=12)
+            label = short(value, max_length=12)
 
         groups.setdefault(group, []).append(choice)
         # If the axis is the goal, the height of a point already gives its value.
