@@ -8,7 +8,8 @@ from planner.models.base.quantities import SIZE
 from planner.models.base.readable import readable
 from planner.models.checkpoint_resharding.fields import Fields
 from planner.models.checkpoint_resharding.overlaps import Overlaps, count_overlaps
-from planner.models.checkpoint_resharding.validation import check_fields, check_ranges
+from planner.models.checkpoint_resharding.range_validation import check_ranges
+from planner.models.checkpoint_resharding.validation import check_fields
 from planner.models.checkpoint_resharding.view import View, compile_view
 
 

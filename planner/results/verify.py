@@ -9,23 +9,28 @@ the result names that solver, and the report lists it as taken on trust.
 """
 
 import time
-from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 from planner.catalog import get
 from planner.models.base.errors import AuditError, InputError
 from planner.models.base.evaluation import CheckedBound, Evaluation, PlanWarning, Violation
-from planner.models.base.instance import Instance, digest
+from planner.models.base.instance import Instance
+from planner.planner.results.instance_digests import instance_mismatches
+from planner.planner.results.trusted_claims import (
+    relies_on_solver,
+    trusted_claims,
+    unsupported_claims,
+)
 from planner.results import run_warnings
 from planner.results.assessment import Assessment, assess
-from planner.results.claims import compare, mismatch, range_differs
+from planner.results.claims import compare, range_differs
 from planner.results.document import UNREADABLE, document, read, seal
 from planner.results.field_names import names_of
 from planner.results.instance import reload_instance
 from planner.results.judge import tolerance_of
 from planner.results.recompute import recompute
 from planner.results.result import Result
-from planner.results.verification import PERFORMANCE, UNDIGESTED_INPUT, Verification
+from planner.results.verification import Verification
 from planner.solvers.contract import Answer
 
 CLAIMS = {
@@ -120,7 +125,7 @@ def _verify_content(
     violations = list(file_violations)
     try:
         instance = reload_instance(result, data_dir)
-        violations += _instance_mismatches(result, instance)
+        violations += instance_mismatches(result, instance)
         evaluation, checked, assessment = _recompute(result, instance)
     except InputError as error:
         violations += _as_violations(error, "instance")
@@ -135,9 +140,9 @@ def _verify_content(
     warnings_differ = _warnings_differ(result, warnings)
     warnings_differ |= range_differs(result, evaluation, tolerance)
 
-    result = _completed(result, evaluation, checked, assessment)
-    violations += compare(result, evaluation, checked, assessment, tolerance)
-    violations += _unsupported_claims(result, checked)
+    completed = _completed(result, evaluation, checked, assessment)
+    violations += compare(completed, evaluation, checked, assessment, tolerance)
+    violations += unsupported_claims(completed, checked)
 
     return Verification(
         ok=not violations,
@@ -150,9 +155,9 @@ def _verify_content(
         warnings=warnings,
         warnings_differ=warnings_differ,
         planner=result.provenance.planner,
-        taken_on_trust=tuple(_trusted_claims(result, checked)),
-        word_of=result.provenance.solver if _relies_on_solver(result, checked) else None,
-        **_header(result),
+        taken_on_trust=tuple(trusted_claims(completed, checked)),
+        word_of=result.provenance.solver if relies_on_solver(completed, checked) else None,
+        **_header(completed),
     )
 
 
@@ -169,7 +174,10 @@ def _warnings_differ(result: Result, recomputed: tuple[PlanWarning, ...]) -> boo
 def _recompute(
     result: Result, instance: Instance
 ) -> tuple[Evaluation | None, CheckedBound | None, Assessment]:
-    """Return the plan's evaluation, the certificate's check, and the status and bound they give."""
+    """Return the plan's evaluation, the certificate's check, and the status and bound they give.
+
+    The first is `None` without a plan, and the second without a certificate.
+    """
     problem = get(result.problem)
     answer = Answer(plan=result.plan, certificate=result.certificate)
     evaluation, checked = recompute(problem, instance, answer)
@@ -222,86 +230,6 @@ def _completed(
     if checked is not None and checked.infeasible:
         update["why"] = checked.reasons
     return result.model_copy(update=update)
-
-
-def _instance_mismatches(result: Result, instance: Instance) -> Iterator[Violation]:
-    """Yield mismatches in the problem, the name, the version and the digests of the instance."""
-    record = result.instance
-    for field, claimed, key in (
-        ("problem", result.problem, "problem"),
-        ("instance.name", record.name, "name"),
-        ("instance.schema_version", record.schema_version, "schema_version"),
-    ):
-        if claimed != record.data.get(key):
-            yield mismatch("instance", field, claimed, record.data.get(key))
-
-    yield from _sidecar_digests(record.sidecars, instance.sidecar_digests())
-
-    # Hash the stored data and not the reloaded instance, which a later version may serialise in
-    # another form. `written` is the user's input before expansion; older results have no digest
-    # of it.
-    if record.sha256 != digest({"data": record.data, "sidecars": record.sidecars}):
-        where = "the instance is not the one this result was computed for"
-        yield Violation(code="digest-instance", constraint="instance.sha256", where=where)
-    elif record.written_sha256 not in (None, record.with_written_digest().written_sha256):
-        where = "the input as written is not the one this result was computed for"
-        yield Violation(code="digest-instance", constraint="instance.written", where=where)
-
-
-def _sidecar_digests(claimed: Mapping[str, str], actual: Mapping[str, str]) -> Iterator[Violation]:
-    """Yield the data files whose digest has changed; both arguments map file names to digests."""
-    for file in sorted(claimed.keys() | actual.keys()):
-        if claimed.get(file) != actual.get(file):
-            yield Violation(code="digest-sidecar", constraint="instance.sidecars", where=file)
-
-
-def _is_unproved_infeasible(result: Result, checked: CheckedBound | None) -> bool:
-    """Return whether a result says, without a proof, that there is no plan."""
-    return result.status == "infeasible" and (checked is None or not checked.infeasible)
-
-
-def _relies_on_solver(result: Result, checked: CheckedBound | None) -> bool:
-    return result.bound_source == "solver" or _is_unproved_infeasible(result, checked)
-
-
-def _unsupported_claims(result: Result, checked: CheckedBound | None) -> Iterator[Violation]:
-    """Yield the claims that have neither a certificate nor a named solver."""
-    where = "neither a certificate nor a solver stands for it"
-
-    # A tighter solver bound and the name of its solver must be stored together.
-    has_solver_bound = result.solver_bound is not None
-    names_its_solver = bool(result.solver_bound_by)
-    if has_solver_bound != names_its_solver:
-        yield Violation(code="bound-unproved", constraint="solver_bound", where=where)
-
-    if result.provenance.solver:
-        return
-    if result.bound_source == "solver":
-        yield Violation(code="bound-unproved", constraint="bound", where=where)
-    if _is_unproved_infeasible(result, checked):
-        yield Violation(code="infeasible-unproved", constraint="certificate", where=where)
-
-
-def _trusted_claims(result: Result, checked: CheckedBound | None) -> Iterator[str]:
-    """Yield the claims that cannot be recomputed."""
-    solver = result.provenance.solver or "no named solver"
-    if result.bound_source == "solver":
-        yield f"the bound, reported by {solver}"
-    if result.solver_bound is not None:
-        yield f"the tighter bound {result.solver_bound!r}, reported by {result.solver_bound_by}"
-    if _is_unproved_infeasible(result, checked):
-        yield f"infeasibility, reported by {solver}"
-    if result.why and (checked is None or not checked.infeasible):
-        yield "the reasons, which have no proof"
-
-    if result.is_extended:
-        yield "the changes to the model, which are not stored"
-    if result.baselines:
-        yield "the values of the baselines, whose plans are not stored"
-    if result.stored_performance is not None:
-        yield PERFORMANCE
-    if result.instance.written is not None and result.instance.written_sha256 is None:
-        yield UNDIGESTED_INPUT
 
 
 def _header(result: Result) -> dict[str, str]:

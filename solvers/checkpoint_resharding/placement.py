@@ -26,9 +26,9 @@ from planner.models.checkpoint_resharding.overlaps import (
     split_into_pieces,
 )
 from planner.models.checkpoint_resharding.plan import DirectPlan, StridedPlan, TransfersPlan
+from planner.models.checkpoint_resharding.range_validation import MAX_PIECES
 from planner.models.checkpoint_resharding.ranges import Ranges, coalesce
 from planner.models.checkpoint_resharding.strided import Strided
-from planner.models.checkpoint_resharding.validation import MAX_PIECES
 from planner.models.checkpoint_resharding.view import View
 from planner.solvers.contract import Answer, Run
 
