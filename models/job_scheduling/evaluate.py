@@ -14,7 +14,8 @@ from planner.models.base.measures import Measure
 from planner.models.base.quantities import DURATION
 from planner.models.job_scheduling.certificate import makespan
 from planner.models.job_scheduling.instance import SECOND, JobScheduling
-from planner.models.job_scheduling.plan import SPARK_RULES, DispatchPlan, Replay
+from planner.models.job_scheduling.plan import SPARK_RULES, DispatchPlan
+from planner.models.job_scheduling.replay import Replay
 from planner.models.job_scheduling.sequences import Sequencer
 from planner.models.job_scheduling.warnings import warnings
 

@@ -7,7 +7,8 @@ import numpy as np
 
 from planner.models.job_scheduling.evaluate import BY_RANK
 from planner.models.job_scheduling.instance import JobScheduling
-from planner.models.job_scheduling.plan import DispatchPlan, Replay
+from planner.models.job_scheduling.plan import DispatchPlan
+from planner.models.job_scheduling.replay import Replay
 
 SCOPES = (BY_RANK,)
 """The plans over which `optimum` is the best: those with a fixed priority for every job."""

@@ -10,7 +10,8 @@ from planner.models.base.table import Column, Table, pick
 from planner.models.base.timeline import Timeline
 from planner.models.job_scheduling.certificate import completion_alone
 from planner.models.job_scheduling.instance import SECOND, JobScheduling
-from planner.models.job_scheduling.plan import DispatchPlan, Replay
+from planner.models.job_scheduling.plan import DispatchPlan
+from planner.models.job_scheduling.replay import Replay
 
 REASONS = {
     "completion-part": (

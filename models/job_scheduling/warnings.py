@@ -12,7 +12,8 @@ from planner.models.base.evaluation import PlanWarning
 from planner.models.base.quantities import DURATION
 from planner.models.base.readable import readable
 from planner.models.job_scheduling.instance import JobScheduling, View
-from planner.models.job_scheduling.plan import SPARK_RULES, DispatchPlan, Replay
+from planner.models.job_scheduling.plan import SPARK_RULES, DispatchPlan
+from planner.models.job_scheduling.replay import Replay
 
 WARNINGS = {
     "scheduler-assumed": (

@@ -9,7 +9,8 @@ from typing import cast
 from planner.models.base.readable import counted
 from planner.models.job_scheduling.certificate import certify
 from planner.models.job_scheduling.instance import JobScheduling
-from planner.models.job_scheduling.plan import RULES, DispatchPlan, Replay
+from planner.models.job_scheduling.plan import RULES, DispatchPlan
+from planner.models.job_scheduling.replay import Replay
 from planner.models.job_scheduling.table import timeline
 from planner.pictures import charts
 from planner.pictures.gantt import gantt

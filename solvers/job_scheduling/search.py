@@ -13,28 +13,24 @@ times in integer ticks; `view.mean` turns it into seconds per job.
 """
 
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, replace
-from functools import cached_property, partial
-from itertools import pairwise, permutations
-from time import process_time
+from functools import cached_property
+from itertools import permutations
 
 from planner.models.base.quantities import DURATION
 from planner.models.base.readable import counted, readable
 from planner.models.job_scheduling.certificate import certify, check_certificate, too_few
-from planner.models.job_scheduling.instance import SECOND, JobScheduling
-from planner.models.job_scheduling.plan import RULES, SPARK_RULES, DispatchPlan, Replay, Rule, Step
+from planner.models.job_scheduling.instance import JobScheduling
+from planner.models.job_scheduling.plan import RULES, SPARK_RULES, DispatchPlan, Rule, Step
+from planner.models.job_scheduling.replay import Replay
 from planner.models.job_scheduling.sequences import FEW_TASKS, best_sequence
-from planner.solvers.contract import Answer, Run, StopReason
+from planner.solvers.contract import Answer, Run
 from planner.solvers.engines.outcome import is_closed
-from planner.solvers.job_scheduling import EFFORT, MAX_ORDERED_JOBS, verification_seconds
+from planner.solvers.job_scheduling import EFFORT, MAX_ORDERED_JOBS
+from planner.solvers.job_scheduling.reserve import short_task_thresholds, tune_reserve
 
 # Tuning values.
 _HOLD_WIDTHS = (3.0, 1.5, 6.0)
 """Settings of the rule `hold`: narrow jobs suit a long queue, wide ones an empty cluster."""
-_MAX_THRESHOLDS = 4
-"""The most values of `short_task` with which the rule `reserve` is tried."""
-_THRESHOLD_RATIO = 2
-"""The least ratio between two of these values."""
 _TASKS_PER_STAGE = 5
 """Simulating a stage is taken to cost as much as this many tasks."""
 
@@ -60,7 +56,8 @@ class Search:
         self._tries_tuned_rules = len(self._rules) > 1 and instance.scheduler != "spark"
         self._has_later_arrivals = self._view.arrival[0] < self._view.arrival[-1]
 
-        # When sizing, the certificate shows that one executor fewer than the minimum is too few.
+        # `too_few` is the most executors that provably miss the limit. When sizing, `proof` is the
+        # certificate for that number. `checked` holds the bounds that it proves.
         self._is_sizing = instance.objective == "executors"
         if self._is_sizing:
             self._min_executors = too_few(instance, instance.executors) + 1
@@ -130,7 +127,7 @@ class Search:
         if self._instance.tasks > FEW_TASKS or not has_unequal_tasks:
             return ()
 
-        # Only `optimum` comes from that search. The other bounds hold for every order.
+        # Only `proof.optimum` comes from that search. The other bounds hold for every order.
         if self.proof.optimum is None and self._is_closed():
             return ()
         return (
@@ -140,7 +137,7 @@ class Search:
 
     def candidates(self) -> Iterator[DispatchPlan]:
         """Yield the plans of the four steps; a plan may come more than once."""
-        # Gallop up from the lower bound with doubling steps, and then bisect.
+        # Step 1: gallop up from the lower bound with doubling steps, and then bisect.
         failing = self._min_executors - 1
         sufficient = self._instance.executors + 1
         step = 1
@@ -154,7 +151,7 @@ class Search:
                 failing = executors
                 step *= 2
 
-        # Fewer executors can end sooner (Graham 1969), so bisection alone may miss the fewest.
+        # Step 2: fewer executors can end sooner (Graham 1969), so bisection may miss the fewest.
         replay_limit = self._replay_limit()
         for executors in range(failing, self._min_executors - 1, -1):
             if len(self.totals) > replay_limit:
@@ -166,9 +163,11 @@ class Search:
             yield from self._rule_plans(executors)
         yield from self._rule_plans(self.best.executors)
 
-        # Reserved cores serve short jobs that arrive while long tasks are running.
+        # Step 3: reserved cores serve short jobs that arrive while long tasks are running.
         if self._tries_tuned_rules and self._has_later_arrivals:
             yield from self._reserve_plans()
+
+        # Step 4: only a method that may plan a fixed order of jobs also searches all schedules.
         if "order" in self._rules and self._instance.tasks <= FEW_TASKS:
             yield from self._sequence_plans()
 
@@ -191,6 +190,8 @@ class Search:
         """Return the count of replays at which a step that begins now ends, if no clock ends it."""
         if self._run.remaining() is not None:
             return float("inf")
+
+        # `EFFORT` is the number of simulated tasks that one step may spend.
         effort_per_replay = self._instance.tasks + _TASKS_PER_STAGE * len(self._view.stages)
         return len(self.totals) + EFFORT / effort_per_replay
 
@@ -216,7 +217,8 @@ class Search:
         high = self._max_useful_executors()
         while low <= high and not self._is_closed():
             executors = (low + high) // 2
-            for plan in self._tune_reserve(executors):
+            thresholds = self._short_task_thresholds
+            for plan in tune_reserve(self._instance, executors, thresholds, self.totals):
                 if len(self.totals) > replay_limit:
                     self._notes.append("With a time limit, more settings of `reserve` are tried.")
                     return
@@ -228,50 +230,9 @@ class Search:
             else:
                 high = self._max_useful_executors()
 
-    def _tune_reserve(self, executors: int) -> Iterator[DispatchPlan]:
-        """For each threshold of short tasks, search the number of reserved cores."""
-        cores = min(executors * self._instance.cores, self._instance.tasks)
-        for threshold in self._short_task_thresholds:
-            make_plan = partial(
-                DispatchPlan, executors=executors, rule="reserve", short_task=threshold / SECOND
-            )
-            total_by_reserved: dict[int, int] = {}
-
-            # Double the reserved cores until two doublings in a row gain nothing.
-            reserved = best_reserved = 1
-            while reserved < cores and reserved <= 4 * best_reserved:
-                plan = make_plan(reserved=reserved)
-                yield plan
-                total_by_reserved[reserved] = self.totals[plan]
-                best_reserved = min(total_by_reserved, key=total_by_reserved.__getitem__)
-                reserved *= 2
-
-            # Then try both sides of the best number, with halving steps.
-            step = best_reserved // 2
-            while step:
-                for reserved in (best_reserved - step, best_reserved + step):
-                    if 0 < reserved < cores:
-                        plan = make_plan(reserved=reserved)
-                        yield plan
-                        total_by_reserved[reserved] = self.totals[plan]
-                best_reserved = min(total_by_reserved, key=total_by_reserved.__getitem__)
-                step //= 2
-
     @cached_property
     def _short_task_thresholds(self) -> list[int]:
-        """Task times, in ticks, that separate short tasks from long ones at the widest gaps."""
-        times = sorted({time for stage in self._view.stages for time, _ in stage.runs})
-        ratio_to_next = {time: time / longer for time, longer in pairwise(times)}
-
-        thresholds: list[int] = []
-        for time in sorted(ratio_to_next, key=ratio_to_next.__getitem__):
-            is_distinct = all(
-                max(time, other) >= _THRESHOLD_RATIO * min(time, other) for other in thresholds
-            )
-            leaves_long_tasks = _THRESHOLD_RATIO * time <= times[-1]
-            if is_distinct and leaves_long_tasks and len(thresholds) < _MAX_THRESHOLDS:
-                thresholds.append(time)
-        return thresholds
+        return short_task_thresholds(self._instance)
 
     def _sequence_plans(self) -> Iterator[DispatchPlan]:
         """Yield the best of all schedules, on ever fewer executors while it meets the limit."""
@@ -300,77 +261,3 @@ class Search:
             if not meets_limit:
                 return
             executors -= 1
-
-
-@dataclass(frozen=True, slots=True)
-class BestOf:
-    """The method that chooses the best of some rules."""
-
-    rules: tuple[Rule, ...]
-
-    def opening(self, instance: JobScheduling, run: Run) -> Answer | None:
-        """Report the most promising plan without simulating it, as a fallback for a short run.
-
-        Return it as the final answer if the remaining time is needed for verification.
-        """
-        if instance.limits.mean_completion is not None:
-            run.report("opening", answer=Answer())  # An untried plan might miss the limit.
-            return None
-
-        # The ratio of wall time to CPU time shows how much a busy machine slows this process.
-        wall_before, cpu_before = run.elapsed(), process_time()
-        search = Search(instance, run, self.rules)
-        slowdown = max(1.0, (run.elapsed() - wall_before) / max(process_time() - cpu_before, 0.01))
-
-        answer = Answer(plan=search.best, certificate=search.proof)
-        run.report("opening", answer=answer)
-
-        # A search needs time for at least one replay, which takes about as long as verification.
-        if (run.remaining() or 0.0) < 2 * slowdown * verification_seconds(instance):
-            return replace(answer, stopped_by="time", deterministic=False)
-        return None
-
-    def solve(self, instance: JobScheduling, run: Run) -> Answer:
-        """Return the best plan that meets the limit."""
-        search = Search(instance, run, self.rules)
-        if search.checked.infeasible:
-            return Answer(infeasible=True, certificate=search.proof)
-
-        # The first plan is replayed even if the time is up.
-        stopped_by: StopReason | None = None
-        for plan in search.candidates():
-            if plan in search.totals:
-                continue
-            if search.totals:
-                stopped_by = run.stopping()
-                if stopped_by:
-                    break
-            search.replay(plan)
-
-        # The search of all schedules may have strengthened the proof.
-        if search.checked.infeasible:
-            return Answer(
-                infeasible=True, certificate=search.proof, notes=search.task_order_notes()
-            )
-
-        # A single rule is a baseline, whose plan is of interest even if it misses the limit.
-        answer = replace(search.answer(), stopped_by=stopped_by)
-        is_finished_baseline = len(self.rules) == 1 and not stopped_by
-        if search.meets_limit(search.best) or is_finished_baseline:
-            return answer
-
-        note = (
-            "No plan that was tried meets `limits.mean_completion`, though the bound does not "
-            "exclude one. "
-        )
-        note += "Give it more time." if stopped_by else "Raise the limit or `executors`."
-        return replace(answer, plan=None, objective=None, notes=(*answer.notes, note))
-
-
-# The methods, which `METHODS` refers to by name. The last of `RULES` is the most promising.
-best_rule = BestOf(tuple(reversed(RULES)))
-order = BestOf((*best_rule.rules, "order"))
-fifo = BestOf(("fifo",))
-fair = BestOf(("fair",))
-shortest_work = BestOf(("shortest_work",))
-shortest_remaining = BestOf(("shortest_remaining",))

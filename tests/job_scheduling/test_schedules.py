@@ -13,7 +13,8 @@ import planner as pl
 from planner.models.job_scheduling import check_certificate, evaluate, explain
 from planner.models.job_scheduling.certificate import certify, makespan, totals
 from planner.models.job_scheduling.instance import SECOND
-from planner.models.job_scheduling.plan import RULES, DispatchPlan, Replay
+from planner.models.job_scheduling.plan import RULES, DispatchPlan
+from planner.models.job_scheduling.replay import Replay
 from planner.models.job_scheduling.samples import draw, optimum
 from planner.models.job_scheduling.table import table, timeline
 from planner.solvers.contract import Budget, Run

@@ -32,7 +32,8 @@ FORMAT = Format(
 
 def write(result: Any, instance: Any, path: Path, options: Options) -> list[Path]:
     """Write the properties; raises `CapabilityError` without a plan that Spark can follow."""
-    from planner.models.job_scheduling.plan import SPARK_RULES, Replay
+    from planner.models.job_scheduling.plan import SPARK_RULES
+    from planner.models.job_scheduling.replay import Replay
 
     plan = result.plan
     if plan is None or result.value is None or result.violations:
