@@ -18,16 +18,10 @@ from planner.models.base.arrays import FloatArray
 from planner.models.base.evaluation import Evaluation, Metric, Objective, Violation
 from planner.models.base.measures import Measure
 from planner.models.base.quantities import DURATION
-from planner.models.model_placement.instance import (
-    LIMITS,
-    SLACK,
-    STATIC,
-    TIME,
-    ModelPlacement,
-    View,
-)
+from planner.models.model_placement.instance import ModelPlacement
 from planner.models.model_placement.plan import Placement
 from planner.models.model_placement.replay import replay, route_requests
+from planner.models.model_placement.view import LIMITS, SLACK, STATIC, TIME, View
 from planner.models.model_placement.warnings import warnings
 
 VIOLATIONS = {

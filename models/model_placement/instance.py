@@ -1,4 +1,4 @@
-"""The input of model placement, its validation, and its arrays (`View`).
+"""The input of model placement, its validation, and its conversion to arrays.
 
 A *copy* of a model on a node serves a share of the model's requests. A *resident* copy stays in GPU
 memory and takes a slot. An *on-demand* copy is kept in host memory, and each request waits for it
@@ -8,15 +8,13 @@ limits and load bandwidth are of one *kind*.
 
 import functools
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import Annotated, Literal, NamedTuple
 
 import numpy as np
-from numpy.typing import NDArray
 from pydantic import Field
 from pydantic_core import PydanticCustomError
 
-from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.errors import Issue, repeated
 from planner.models.base.instance import Instance
 from planner.models.base.numbers import SHARE
@@ -33,25 +31,12 @@ from planner.models.base.record import Count, Index, Name, Record, Text
 from planner.models.base.rows import OR_FILE, RowError
 from planner.models.base.sidecar import Sidecar
 from planner.models.model_placement.pins import pin_matrix, unknown_names
-from planner.models.model_placement.trace import read_trace
+from planner.models.model_placement.request_rates import read_requests
+from planner.models.model_placement.view import SLACK, View
 
 MAX_NODES = 1_024
 MAX_OPTIONS = 200_000
 """Limit on copies x kinds of node, to which the size of the LP relaxation is proportional."""
-
-# The resources of a node, as columns of arrays. Only resident copies use the two `ON_GPU`.
-RESOURCES = 4
-MEMORY, SLOTS, HOST, TIME = range(RESOURCES)
-ON_GPU = slice(MEMORY, SLOTS + 1)
-LIMITS = ("nodes.memory", "nodes.slots", "nodes.host_memory", "limits.busy")
-"""The input field that limits each resource."""
-
-SLACK = 1 + 1e-9
-"""Factor by which a plan may exceed a limit, as rounding error; bounds allow for it."""
-STATIC = "fixed resident models"
-"""The class of plans for which the bounds hold, in the words shown to the user."""
-MAX_TRACE_SECONDS = 1e11
-"""A later time stamp, after the year 5000, must be in a smaller unit than seconds."""
 
 
 class Model(Record):
@@ -246,45 +231,6 @@ def _pin_issues(instance: ModelPlacement) -> list[Issue]:
     return []
 
 
-@dataclass(frozen=True, slots=True, eq=False)
-class View:
-    """M models on N nodes of K kinds, in bytes and seconds; an absent limit is infinite."""
-
-    models: list[str]
-    nodes: list[str]
-    size: FloatArray
-    """[M]: the memory of each model."""
-    rate: FloatArray
-    """[M]: requests per second."""
-    work: FloatArray
-    """[M]: rate x run time, the number of nodes that the model's requests would keep busy."""
-    replicas: IntArray
-    """[M]: the required resident copies; a model that has any is never loaded on demand."""
-    kind: IntArray
-    """[N]: the kind of each node."""
-    capacity: FloatArray
-    """[N, 4]: memory and slots for resident copies, host memory, and the limit on busy time."""
-    available: FloatArray
-    """[N, 2]: memory and slots, including the spare ones that are kept for on-demand copies."""
-    load_time: FloatArray
-    """[M, K]: the time of one load."""
-    on_demand_waiting: FloatArray
-    """[M, K]: the model's part of the objective if it is served on demand on this kind of node.
-    It is infinite where that is not allowed."""
-    trace: IntArray | None
-    """The model of each request, in the order of time."""
-    pins: NDArray[np.bool_]
-    """[M, N]: where `pin` requires a resident copy."""
-
-    def uses(self, model: IntArray, share: FloatArray, resident: IntArray | int) -> FloatArray:
-        """Return the resources [copies, 4] that copies take; `resident` is 1 or 0."""
-        size = self.size[model]
-        slots = np.broadcast_to(resident, model.shape)
-        memory = size * slots
-        host_memory = size * (1 - slots)
-        return np.column_stack([memory, slots, host_memory, self.work[model] * share])
-
-
 class _NodeKind(NamedTuple):
     """What distinguishes nodes from each other; an absent limit is infinite."""
 
@@ -322,7 +268,7 @@ def compile_view(instance: ModelPlacement) -> View:
     ).T
     trace = None
     if instance.trace is not None:
-        trace, rate = _read_requests(instance.trace, model_names, rate)
+        trace, rate = read_requests(instance.trace, model_names, rate)
 
     # The nodes, and their distinct kinds in sorted order.
     node_names = instance.node_names()
@@ -334,6 +280,7 @@ def compile_view(instance: ModelPlacement) -> View:
         for n in nodes
     ]
 
+    # `pins` is [models, nodes]. The load times and the waiting below are [models, kinds].
     pins = pin_matrix(instance.pin, model_names, node_names)
     replicas = np.array([max(model.replicas, 1 if model.pinned else 0) for model in models])
     replicas = np.maximum(replicas, pins.sum(axis=1))
@@ -345,7 +292,7 @@ def compile_view(instance: ModelPlacement) -> View:
     # A model can be loaded where it fits. One that fits nowhere is streamed, which any node can do.
     is_loadable = size[:, None] <= np.array([kind.memory for kind in kinds]) * SLACK
     is_loadable[~is_loadable.any(axis=1)] = True
-    is_loadable[replicas > 0] = False
+    is_loadable[replicas > 0] = False  # Such a model is resident wherever it is served.
     waiting = rate[:, None] * load_time / (rate.sum() or 1.0)
 
     return View(
@@ -363,34 +310,3 @@ def compile_view(instance: ModelPlacement) -> View:
         trace=trace,
         pins=pins,
     )
-
-
-def _read_requests(
-    trace: Sidecar, model_names: list[str], given_rate: FloatArray
-) -> tuple[IntArray, FloatArray]:
-    """Return the model of each request in time order, and the rates; raises `RowError`.
-
-    A rate that is NaN in `given_rate` is counted in the trace.
-    """
-    rows, time = read_trace(trace)
-    index_of = {name: index for index, name in enumerate(model_names)}
-    requested_names = rows.columns["model"]
-    requested = np.array([index_of.get(name, -1) for name in requested_names])
-
-    if requested.min() < 0:
-        row = int(requested.argmin())
-        fix = "Add it to `models`, or remove its requests."
-        raise rows.error("sidecar-table", row, f"there is no model `{requested_names[row]}`", fix)
-    if time.max() > MAX_TRACE_SECONDS:
-        row = int(time.argmax())
-        fix = "Give the `unit` of the times next to `file`, such as `ms`."
-        raise rows.error("sidecar-table", row, "the time is after the year 5000", fix)
-
-    duration = np.ptp(time)
-    lacks_rate = np.isnan(given_rate)
-    if not duration and lacks_rate.any():
-        raise rows.error("missing-key", None, "the trace spans no time", "Give every `rate`.")
-
-    counted_rate = np.bincount(requested, minlength=len(model_names)) / (duration or 1.0)
-    rate = np.where(lacks_rate, counted_rate, given_rate)
-    return requested[np.argsort(time, kind="stable")], rate

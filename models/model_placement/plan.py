@@ -8,7 +8,8 @@ from planner.models.base.arrays import FloatArray, Floats, IntArray, Integers
 from planner.models.base.artefacts import Plan
 from planner.models.base.quantities import DURATION
 from planner.models.base.table import Column, Table, pick
-from planner.models.model_placement.instance import ModelPlacement, View
+from planner.models.model_placement.instance import ModelPlacement
+from planner.models.model_placement.view import View
 
 
 class Placement(Plan):

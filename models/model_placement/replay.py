@@ -18,8 +18,8 @@ import numpy as np
 from numpy.typing import NDArray
 
 from planner.models.base.arrays import FloatArray, IntArray
-from planner.models.model_placement.instance import ON_GPU, SLACK, View
 from planner.models.model_placement.plan import Placement
+from planner.models.model_placement.view import ON_GPU, SLACK, View
 
 # Without a trace, this many requests are drawn. These are tuning values.
 DRAWS_PER_MODEL = 20

@@ -14,16 +14,10 @@ from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.evaluation import PlanWarning
 from planner.models.base.quantities import DURATION, SIZE
 from planner.models.base.readable import counted, readable
-from planner.models.model_placement.instance import (
-    MEMORY,
-    SLACK,
-    SLOTS,
-    TIME,
-    ModelPlacement,
-    View,
-)
+from planner.models.model_placement.instance import ModelPlacement
 from planner.models.model_placement.plan import Placement
 from planner.models.model_placement.replay import beside_pinned
+from planner.models.model_placement.view import MEMORY, SLACK, SLOTS, TIME, View
 
 WARNINGS = {
     "model-streamed": (

@@ -9,8 +9,9 @@ from typing import cast
 import numpy as np
 
 from planner.models.base.readable import counted
-from planner.models.model_placement.instance import ModelPlacement, View
+from planner.models.model_placement.instance import ModelPlacement
 from planner.models.model_placement.plan import Placement
+from planner.models.model_placement.view import View
 from planner.pictures import charts, grids
 from planner.pictures.picture import MOST_ROWS, Picture, guarded
 from planner.pictures.style import BLUE, GREY, SHARE, canvas, text

@@ -3,7 +3,8 @@
 from itertools import product
 from typing import Any
 
-from planner.models.model_placement.instance import STATIC, ModelPlacement
+from planner.models.model_placement.instance import ModelPlacement
+from planner.models.model_placement.view import STATIC
 from planner.solvers.engines.names import name_variables
 from planner.solvers.engines.pulp_arrays import to_pulp, values_of
 from planner.solvers.formulation import Builder, Formulation, too_large

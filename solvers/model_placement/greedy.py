@@ -12,8 +12,9 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.model_placement.evaluate import exceeded, malformed
-from planner.models.model_placement.instance import HOST, MEMORY, SLOTS, TIME, ModelPlacement, View
+from planner.models.model_placement.instance import ModelPlacement
 from planner.models.model_placement.plan import Placement
+from planner.models.model_placement.view import HOST, MEMORY, SLOTS, TIME, View
 from planner.solvers.contract import Answer, Run
 
 ROUNDING = 1e-12

@@ -29,20 +29,13 @@ from planner.models.model_placement.certificate import (
     EnumerationCertificate,
     Proof,
     check_certificate,
-    fewest_nodes,
-    optimum,
-    shortage,
 )
-from planner.models.model_placement.instance import (
-    HOST,
-    MEMORY,
-    SLOTS,
-    STATIC,
-    TIME,
-    ModelPlacement,
-    View,
-)
+from planner.models.model_placement.enumeration import optimum
+from planner.models.model_placement.instance import ModelPlacement
 from planner.models.model_placement.plan import Placement
+from planner.models.model_placement.relaxation import fewest_nodes
+from planner.models.model_placement.shortage import shortage
+from planner.models.model_placement.view import HOST, MEMORY, SLOTS, STATIC, TIME, View
 from planner.solvers.contract import Answer, Run
 from planner.solvers.engines.highs import solve_linear
 from planner.solvers.engines.linear import Linear, make_linear

@@ -9,8 +9,10 @@ import pytest
 import planner as pl
 from benchmarks.subjects.inference.model_placement import fleet
 from planner.models.model_placement import METRICS, check_certificate, evaluate
-from planner.models.model_placement.certificate import PricesCertificate, optimum, relaxation
+from planner.models.model_placement.certificate import PricesCertificate
+from planner.models.model_placement.enumeration import optimum
 from planner.models.model_placement.plan import Placement
+from planner.models.model_placement.relaxation import relaxation
 from planner.models.model_placement.samples import draw
 from planner.solvers.contract import Run
 from planner.solvers.model_placement import fill, ilp

@@ -21,8 +21,9 @@ from planner.loading.output import write_file
 from planner.models.base.errors import CapabilityError
 from planner.models.base.quantities import DURATION, SIZE
 from planner.models.base.readable import readable
-from planner.models.model_placement.instance import SLACK, Model, Node
+from planner.models.model_placement.instance import Model, Node
 from planner.models.model_placement.replay import route_requests
+from planner.models.model_placement.view import SLACK
 
 NODE = {"node": "the node to export (default: every node in use)"}
 

@@ -27,7 +27,7 @@ from planner.formats.options import Options
 from planner.models.base.errors import CapabilityError
 from planner.models.base.quantities import DURATION, SIZE
 from planner.models.base.readable import readable
-from planner.models.model_placement.instance import SLACK
+from planner.models.model_placement.view import SLACK
 
 FORMAT = Format(
     name="vllm-models",

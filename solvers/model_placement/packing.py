@@ -1,0 +1,264 @@
+"""Vector bin packing of resident copies of models onto nodes, improved by swaps.
+
+A *copy* of a model serves a share of its requests, and takes that share of the model's `view.work`
+in node time. A *resident* copy also takes GPU memory and a slot, the two resources `ON_GPU`. Other
+requests are served *on demand* from host memory, and wait for a load. Identical nodes are of one
+*kind*. `view.replicas` is the number of resident copies that each model requires.
+
+1. `Packing.place` packs the copies that save most waiting per unit of capacity.
+2. `Packing.swap` saves more waiting, and merges unused capacity into usable gaps.
+3. `Packing.plans` routes the remaining requests.
+"""
+
+import numpy as np
+
+from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.model_placement.plan import Placement
+from planner.models.model_placement.view import HOST, MEMORY, ON_GPU, SLOTS, TIME, View
+from planner.solvers.contract import Run
+from planner.solvers.model_placement.greedy import (
+    ROUNDING,
+    complete,
+    pinned_copies,
+)
+
+MARGINAL_COPIES = 10
+"""How many of the best unpacked copies stand for those that might fill a gap. A tuning value."""
+
+# The rows of a packing's arrays: the scarcer of GPU memory and slots, the other one, and time.
+_SCARCE_ROW, _AMPLE_ROW, _TIME_ROW = range(3)
+_BLANK = -1
+"""The model of a blank copy."""
+
+
+def unpinned_copies(
+    view: View, pinned: Placement, max_copy_time: float
+) -> tuple[IntArray, FloatArray]:
+    """Return each model's number of copies besides the `pinned` ones, and their total share.
+
+    `max_copy_time` is the fraction of a node's time that one copy may take.
+    """
+    pinned_count = np.bincount(pinned.model, minlength=len(view.models))
+    pinned_share = np.bincount(pinned.model, weights=pinned.share, minlength=len(view.models))
+    unserved = (1.0 - pinned_share).clip(0)
+
+    # Enough copies for the work and for the required replicas, but at most one per node.
+    count = np.ceil(view.work * unserved / max_copy_time - ROUNDING).astype(int)
+    count = np.maximum(count, view.replicas - pinned_count)
+    min_count = np.where(unserved > ROUNDING, 1, 0)
+    return count.clip(min_count, len(view.nodes) - pinned_count), unserved
+
+
+class Packing:
+    """An assignment of copies to nodes, where they are resident, or else to `outside`.
+
+    `outside` is an extra node of infinite capacity. Every node also holds a *blank* copy that takes
+    nothing, so that moving a copy is a swap with a blank. The copies that the field `pin` requires
+    are not packed, and only reduce the capacity.
+
+    Parameters
+    ----------
+    prices
+        [kinds of node, 4]: the dual value of each resource.
+    resident_time
+        [nodes]: the fraction of each node's time that resident copies may take.
+    max_copy_time
+        The fraction of a node's time that one copy may take.
+
+    Attributes
+    ----------
+    model, node, saving
+        [copies]: the model, the current node, and the waiting that the copy saves if resident.
+    need, free
+        [3, copies] and [3, nodes + 1]: resources, in units of the mean capacity of a node.
+    density
+        The saving of each copy but the blanks, per unit of the memory and slots that it needs.
+    time_price
+        [nodes + 1]: by how much a unit of time costs more than on the cheapest node.
+    """
+
+    def __init__(
+        self, view: View, prices: FloatArray, resident_time: FloatArray, max_copy_time: float
+    ) -> None:
+        self.view = view
+        self.outside = len(view.nodes)
+        self.pinned = pinned_copies(view, max_copy_time)
+
+        # Divide each model's remaining requests equally among its copies.
+        count, unserved = unpinned_copies(view, self.pinned, max_copy_time)
+        self.share_per_copy = unserved / count.clip(1)
+        model = np.repeat(np.arange(len(count)), count)
+        need = view.uses(model, self.share_per_copy[model], resident=1)  # [copies, 4]
+
+        # At the prices, a model on demand costs its waiting, host memory and time. If resident, it
+        # still pays for its time.
+        priced_resources = np.c_[view.size, view.work] @ prices[:, [HOST, TIME]].T
+        self.on_demand_cost = view.on_demand_waiting + priced_resources  # [models, kinds]
+        min_time_price = prices[:, TIME].min()
+        saving_by_model = self.on_demand_cost.min(axis=1) - view.work * min_time_price
+        saving = saving_by_model[model] / count[model]
+
+        # The saving of a copy that must be resident is infinite; use twice that of all others.
+        is_required = np.isinf(saving)
+        saving[is_required] = 2 * saving[~is_required].sum() or 1.0
+
+        # The capacity [nodes, 4] beside the pins, made finite by capping it above the total need.
+        capacity = np.c_[view.capacity[:, :TIME], resident_time] - self.pinned.used(view)
+        capacity = capacity.clip(0, need.sum(axis=0) + 1) * (1 + ROUNDING)
+        unit = capacity.mean(axis=0).clip(ROUNDING)
+        scaled_need = (need / unit).T
+
+        # Memory and slots are as scarce as their total price, or if both are free, as their usage.
+        scarcity = (prices[view.kind] * capacity).sum(axis=0)[ON_GPU]
+        if not scarcity.any():
+            scarcity = need.sum(axis=0)[ON_GPU] / capacity.sum(axis=0)[ON_GPU].clip(ROUNDING)
+        self.density = saving / (scarcity / scarcity.max() @ scaled_need[ON_GPU])
+        fits_no_node = need[:, MEMORY] > capacity[:, MEMORY].max()
+        self.density[fits_no_node] = 0
+
+        # All copies start outside. They are followed by one blank for each node, and for `outside`.
+        blanks = self.outside + 1
+        self.model = np.r_[model, np.full(blanks, _BLANK)]
+        self.node = np.r_[np.full(len(model), self.outside), np.arange(blanks)]
+        self.saving = np.pad(saving, (0, blanks))
+
+        is_memory_scarcer = scarcity[MEMORY] > scarcity[SLOTS]
+        rows = [MEMORY, SLOTS, TIME] if is_memory_scarcer else [SLOTS, MEMORY, TIME]
+        self.need = np.pad(scaled_need[rows], ((0, 0), (0, blanks)))
+        self.free = np.c_[(capacity / unit).T[rows], np.full(len(rows), np.inf)]
+        self.time_price = np.r_[prices[view.kind, TIME] - min_time_price, 0] * unit[TIME]
+
+        # Placeholders until `place` sets them.
+        self.marginal_density = 0.0
+        self.marginal_time_per_unit = 0.0
+
+    def place(self, rng: np.random.Generator, noise: float) -> None:
+        """Pack the densest copies that fit the total capacity of the nodes."""
+        need = self.need
+        free_on_nodes = self.free[:, : self.outside]
+        densest_first = np.argsort(-self.density * rng.lognormal(0, noise, len(self.density)))
+        cumulative_need = need[:, densest_first].cumsum(axis=1).T
+        count = (free_on_nodes.sum(axis=1) >= cumulative_need).all(axis=1).sum()
+        chosen = densest_first[:count]
+
+        # The copies at the cut-off are those that more capacity would admit. They tell `swap` what
+        # a unit of the scarce resource is worth, and how much time it takes to use one.
+        marginal = densest_first[max(0, count - 1) : count + MARGINAL_COPIES]
+        self.marginal_density = self.density[marginal[:2]].min()
+        time_per_unit = need[_TIME_ROW, marginal].sum() / need[_SCARCE_ROW, marginal].sum()
+        self.marginal_time_per_unit = max(time_per_unit, ROUNDING)
+
+        # Required replicas go first, and large copies before small ones.
+        total_need = need[:, chosen].sum(axis=0) * rng.lognormal(0, noise, count)
+        is_optional = self.view.replicas[self.model[chosen]] == 0
+        for copy in chosen[np.lexsort((-total_need, is_optional))]:
+            # No node may hold two copies of a model, whether packed or pinned.
+            model = self.model[copy]
+            fits = (self.free >= need[:, [copy]]).all(axis=0)
+            fits[self.node[self.model == model]] = False
+            fits = fits[: self.outside] & ~self.view.pins[model]
+
+            # The dot-product rule: take the node whose free capacity is most like the need.
+            if fits.any():
+                alignment = need[:, copy] @ free_on_nodes
+                self._move(copy, int(np.where(fits, alignment, -1).argmax()))
+
+    def swap(self, half_value_gap: float, rng: np.random.Generator, run: Run) -> None:
+        """Swap pairs of copies while the waiting saved plus the value of the gaps grows.
+
+        A node's *gap* g is its free amount of the scarce resource, as far as it has the time to use
+        it. The gap is worth marginal_density * g^2 / (g + h), where h is `half_value_gap` mean
+        copies. That is convex, so small gaps merge into one that can take another copy.
+        """
+        need, node, free = self.need, self.node, self.free
+        mean_need = need[_SCARCE_ROW, self.model != _BLANK].mean()
+        h = half_value_gap * mean_need
+
+        # Negligible gains are ignored, so that the search ends. The factor is a tuning value.
+        min_gain = 1e-3 * self.marginal_density * mean_need / (1 + h) + ROUNDING * self.saving.max()
+
+        def gap_value(free_capacity: FloatArray) -> FloatArray:
+            usable_in_time = free_capacity[_TIME_ROW] / self.marginal_time_per_unit
+            gap = np.minimum(free_capacity[_SCARCE_ROW], usable_in_time)
+            gap = np.where(np.isinf(gap), 0, gap)  # `outside` has no gap.
+            return np.asarray(self.marginal_density * gap * gap / (gap + h))
+
+        changed_nodes = set(range(self.outside))
+        while changed_nodes:
+            candidates = np.flatnonzero(np.isin(node, list(changed_nodes)))
+            changed_nodes = set()
+            for copy in rng.permutation(candidates):
+                if run.stopping():
+                    return
+                here = node[copy]
+                if here == self.outside:
+                    continue
+
+                # A swap adds the difference of the needs here, and frees it at the other node.
+                difference = need - need[:, [copy]]  # [3, copies]: one column per possible partner
+                fits = (difference <= free[:, [here]]) & (-difference <= free.take(node, axis=1))
+                partners = np.flatnonzero(fits.all(axis=0) & (node != here))
+                if not len(partners):
+                    continue
+                there = node[partners]
+                added = difference.take(partners, axis=1)
+
+                # Only a swap with `outside` changes which copies are resident.
+                saving_change = self.saving[partners] - self.saving[copy]
+                gain = np.where(there == self.outside, saving_change, 0.0)
+                gain += added[_TIME_ROW] * (self.time_price[there] - self.time_price[here])
+                value_before = gap_value(free)
+                value_here = gap_value(free[:, [here]] - added)
+                value_there = gap_value(free.take(there, axis=1) + added)
+                gain += value_here + value_there
+                gain -= value_before[here] + value_before[there]
+
+                # Make the best swap that leaves no node with two copies of a model.
+                best = gain.argmax()
+                while gain[best] > min_gain:
+                    if self._may_go(copy, there[best]) and self._may_go(partners[best], here):
+                        self._move(copy, there[best])
+                        self._move(partners[best], here)
+                        changed_nodes |= {here, there[best]} - {self.outside}
+                        break
+                    gain[best] = 0
+                    best = gain.argmax()
+
+    def _may_go(self, copy: int, node: int) -> bool:
+        """Return whether the node has no copy of this copy's model yet, pinned or packed."""
+        model = self.model[copy]
+        if model == _BLANK or node == self.outside:
+            return True
+        return not self.view.pins[model, node] and model not in self.model[self.node == node]
+
+    def _move(self, copy: int, node: int) -> None:
+        """Move a copy to a node; a blank stays where it is, so that every node keeps its own."""
+        if self.model[copy] != _BLANK:
+            self.free[:, self.node[copy]] += self.need[:, copy]
+            self.free[:, node] -= self.need[:, copy]
+            self.node[copy] = node
+
+    def plans(self) -> list[Placement]:
+        """Return two plans with these resident copies, which route the other requests greedily."""
+        view = self.view
+        is_packed = (self.model != _BLANK) & (self.node != self.outside)
+        model = np.r_[self.pinned.model, self.model[is_packed]]
+        node = np.r_[self.pinned.node, self.node[is_packed]]
+        share = np.r_[self.pinned.share, self.share_per_copy[self.model[is_packed]]]
+        residents = Placement(model=model, node=node, resident=np.ones_like(model), share=share)
+
+        # For scarce node time: first the models that could wait most per unit of work.
+        waiting_per_work = view.on_demand_waiting.max(axis=1) / view.work.clip(ROUNDING)
+        costliest_first = np.argsort(-waiting_per_work, kind="stable")
+
+        # For scarce host memory: first the largest models.
+        largest_first = np.argsort(-view.size, kind="stable")
+        all_hosts_limited = bool(np.isfinite(view.capacity[:, HOST]).all())
+
+        # `complete` routes the models in the given order, at the given costs [models, kinds].
+        return [
+            complete(view, residents, costliest_first, view.on_demand_waiting),
+            complete(
+                view, residents, largest_first, self.on_demand_cost, by_host=all_hosts_limited
+            ),
+        ]
