@@ -10,7 +10,8 @@ from planner.models.base.readable import counted
 from planner.models.descriptions.transformer import Transformer
 from planner.models.operator_sharding.frameworks import MEGATRON, supports_instance
 from planner.models.operator_sharding.input.fields import Fields
-from planner.models.operator_sharding.tables.costs import Costs, build_costs
+from planner.models.operator_sharding.tables.builder import build_costs
+from planner.models.operator_sharding.tables.costs import Costs
 from planner.models.operator_sharding.validation import find_issues
 from planner.models.operator_sharding.view import View
 

@@ -12,7 +12,7 @@ from planner.models.operator_sharding import layouts
 from planner.models.operator_sharding.frameworks import RULES, supports_instance
 from planner.models.operator_sharding.graph import Node, Tensor
 from planner.models.operator_sharding.input.fields import Fields, Model
-from planner.models.operator_sharding.input.shapes import GraphError
+from planner.models.operator_sharding.input.graph_errors import GraphError
 from planner.models.operator_sharding.view import View
 
 INPUT_ERRORS = {

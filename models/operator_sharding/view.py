@@ -17,13 +17,13 @@ from planner.models.base.errors import Issue
 from planner.models.operator_sharding import frameworks, layouts
 from planner.models.operator_sharding.graph import Node, Tensor
 from planner.models.operator_sharding.input.fields import Fields
-from planner.models.operator_sharding.input.named import role_of, written_out
-from planner.models.operator_sharding.input.shapes import (
+from planner.models.operator_sharding.input.graph_errors import (
     GraphError,
-    build_graph,
     graph_error,
     unknown_name,
 )
+from planner.models.operator_sharding.input.named import role_of, written_out
+from planner.models.operator_sharding.input.shapes import build_graph
 from planner.models.operator_sharding.layouts import OUTPUT, B, Layout, P
 
 MEMORY_TOLERANCE = 1 + 1e-12

@@ -26,6 +26,7 @@ def _letters(value: object) -> object:
         if all(isinstance(letter, str) and len(letter) == 1 for letter in value):
             value = "".join(value)
 
+    # Spaces and commas are dropped, so `t, h` becomes `th`.
     word = "" if value is None else re.sub(r"[\s,]", "", str(value))
     if not re.fullmatch("[a-z]{0,6}", word) or len(set(word)) < len(word):
         message = f"`{word[:60]}` is not a list of up to six distinct lowercase letters"
