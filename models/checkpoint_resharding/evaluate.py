@@ -14,11 +14,7 @@ from planner.models.base.measures import Measure
 from planner.models.base.quantities import DURATION, SIZE
 from planner.models.checkpoint_resharding.fields import Rates
 from planner.models.checkpoint_resharding.instance import CheckpointResharding
-from planner.models.checkpoint_resharding.plan import (
-    DirectPlan,
-    ReshardingPlan,
-    StoragePlan,
-)
+from planner.models.checkpoint_resharding.plan import DirectPlan, ReshardingPlan, StoragePlan
 from planner.models.checkpoint_resharding.ports import PortLoads, port_loads
 from planner.models.checkpoint_resharding.view import View
 from planner.models.checkpoint_resharding.violations import (

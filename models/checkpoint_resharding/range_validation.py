@@ -16,11 +16,7 @@ import numpy as np
 
 from planner.models.base.errors import Issue
 from planner.models.base.sidecar import no_number
-from planner.models.checkpoint_resharding.fields import (
-    COLUMNS,
-    RangesLayout,
-    State,
-)
+from planner.models.checkpoint_resharding.fields import COLUMNS, RangesLayout, State
 from planner.models.checkpoint_resharding.overlaps import (
     count_owned_pieces,
     count_pairs,

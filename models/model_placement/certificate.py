@@ -26,9 +26,7 @@ from planner.models.model_placement.instance import ModelPlacement
 from planner.models.model_placement.plan import Placement
 from planner.models.model_placement.relaxation import fewest_nodes, relaxation
 from planner.models.model_placement.shortage import shortage
-from planner.models.model_placement.view import (
-    STATIC,
-)
+from planner.models.model_placement.view import STATIC
 
 REASONS = {
     "models-without-room": ("The nodes cannot hold or serve the models.", "30 GB pinned in 20 GB"),

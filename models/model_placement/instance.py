@@ -18,14 +18,7 @@ from pydantic_core import PydanticCustomError
 from planner.models.base.errors import Issue, repeated
 from planner.models.base.instance import Instance
 from planner.models.base.numbers import SHARE
-from planner.models.base.quantities import (
-    FREQUENCY,
-    AnySize,
-    Duration,
-    Quantity,
-    Rate,
-    Size,
-)
+from planner.models.base.quantities import FREQUENCY, AnySize, Duration, Quantity, Rate, Size
 from planner.models.base.readable import counted
 from planner.models.base.record import Count, Index, Name, Record, Text
 from planner.models.base.rows import OR_FILE, RowError

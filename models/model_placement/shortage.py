@@ -21,15 +21,7 @@ from planner.models.model_placement.relaxation import (
     pinned_use,
     relaxation,
 )
-from planner.models.model_placement.view import (
-    HOST,
-    LIMITS,
-    MEMORY,
-    SLACK,
-    SLOTS,
-    TIME,
-    View,
-)
+from planner.models.model_placement.view import HOST, LIMITS, MEMORY, SLACK, SLOTS, TIME, View
 
 
 def shortage(view: View) -> Reason:

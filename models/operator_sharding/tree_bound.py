@@ -23,11 +23,7 @@ from planner.models.operator_sharding.certificate import (
 from planner.models.operator_sharding.instance import OperatorSharding
 from planner.models.operator_sharding.tables.bucket_elimination import minimum_sum
 from planner.models.operator_sharding.tables.costs import Costs
-from planner.models.operator_sharding.tables.factors import (
-    MAX_STORED_ENTRIES,
-    Factors,
-    Region,
-)
+from planner.models.operator_sharding.tables.factors import MAX_STORED_ENTRIES, Factors, Region
 
 
 class ShapeError(ValueError):

@@ -15,21 +15,17 @@ from planner.catalog import get
 from planner.models.base.errors import AuditError, InputError
 from planner.models.base.evaluation import CheckedBound, Evaluation, PlanWarning, Violation
 from planner.models.base.instance import Instance
-from planner.planner.results.instance_digests import instance_mismatches
-from planner.planner.results.trusted_claims import (
-    relies_on_solver,
-    trusted_claims,
-    unsupported_claims,
-)
 from planner.results import run_warnings
 from planner.results.assessment import Assessment, assess
 from planner.results.claims import compare, range_differs
 from planner.results.document import UNREADABLE, document, read, seal
 from planner.results.field_names import names_of
 from planner.results.instance import reload_instance
+from planner.results.instance_digests import instance_mismatches
 from planner.results.judge import tolerance_of
 from planner.results.recompute import recompute
 from planner.results.result import Result
+from planner.results.trusted_claims import relies_on_solver, trusted_claims, unsupported_claims
 from planner.results.verification import Verification
 from planner.solvers.contract import Answer
 

@@ -30,12 +30,7 @@ from planner.models.model_placement.view import HOST, RESOURCES, TIME, View
 from planner.solvers.contract import Answer, Run
 from planner.solvers.engines.outcome import is_closed
 from planner.solvers.engines.prices import Relaxation, best_prices
-from planner.solvers.model_placement.greedy import (
-    INFEASIBLE,
-    by_popularity,
-    pinned_copies,
-    score,
-)
+from planner.solvers.model_placement.greedy import INFEASIBLE, by_popularity, pinned_copies, score
 from planner.solvers.model_placement.packing import Packing, unpinned_copies
 
 # All of these are tuning values. Successive rounds cycle through the first two.

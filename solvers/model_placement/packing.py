@@ -16,11 +16,7 @@ from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.model_placement.plan import Placement
 from planner.models.model_placement.view import HOST, MEMORY, ON_GPU, SLOTS, TIME, View
 from planner.solvers.contract import Run
-from planner.solvers.model_placement.greedy import (
-    ROUNDING,
-    complete,
-    pinned_copies,
-)
+from planner.solvers.model_placement.greedy import ROUNDING, complete, pinned_copies
 
 MARGINAL_COPIES = 10
 """How many of the best unpacked copies stand for those that might fill a gap. A tuning value."""

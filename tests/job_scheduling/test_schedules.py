@@ -18,7 +18,7 @@ from planner.models.job_scheduling.replay import Replay
 from planner.models.job_scheduling.samples import draw, optimum
 from planner.models.job_scheduling.table import table, timeline
 from planner.solvers.contract import Budget, Run
-from planner.solvers.job_scheduling import search
+from planner.solvers.job_scheduling import methods
 
 TWO = Path(__file__).parents[2] / "instances/job_scheduling/two_jobs.yaml"
 
@@ -270,7 +270,7 @@ def test_without_time_to_search_there_is_a_plan_and_a_bound(method, rule):
 
 def test_no_untried_plan_is_offered_for_a_target():
     run = Run(Budget(time_limit=0))
-    assert search.fifo.opening(two(limits={"mean_completion": "5 s"}), run) is None
+    assert methods.fifo.opening(two(limits={"mean_completion": "5 s"}), run) is None
     # Time for the re-check is kept back only where there is an incumbent.
     assert run.incumbent.plan is None
 

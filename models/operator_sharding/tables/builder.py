@@ -20,11 +20,7 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.operator_sharding import layouts
-from planner.models.operator_sharding.graph import (
-    Form,
-    Node,
-    Tensor,
-)
+from planner.models.operator_sharding.graph import Form, Node, Tensor
 from planner.models.operator_sharding.layouts import OUTPUT, Layout
 from planner.models.operator_sharding.tables.costs import Costs, End, Memo, Term, Variable, scaled
 from planner.models.operator_sharding.tables.distances import distances

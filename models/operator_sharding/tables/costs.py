@@ -24,10 +24,7 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.operator_sharding import layouts
-from planner.models.operator_sharding.graph import (
-    Node,
-    Tensor,
-)
+from planner.models.operator_sharding.graph import Node, Tensor
 from planner.models.operator_sharding.layouts import Layout
 from planner.models.operator_sharding.plan import OperatorChoice, ParameterChoice, SignaturePlan
 
