@@ -13,11 +13,12 @@ import planner as pl
 from planner.models.job_scheduling import check_certificate, evaluate, explain
 from planner.models.job_scheduling.certificate import certify, makespan, totals
 from planner.models.job_scheduling.instance import SECOND
-from planner.models.job_scheduling.plan import RULES, DispatchPlan, Replay
+from planner.models.job_scheduling.plan import RULES, DispatchPlan
+from planner.models.job_scheduling.replay import Replay
 from planner.models.job_scheduling.samples import draw, optimum
 from planner.models.job_scheduling.table import table, timeline
 from planner.solvers.contract import Budget, Run
-from planner.solvers.job_scheduling import search
+from planner.solvers.job_scheduling import methods
 
 TWO = Path(__file__).parents[2] / "instances/job_scheduling/two_jobs.yaml"
 
@@ -269,7 +270,7 @@ def test_without_time_to_search_there_is_a_plan_and_a_bound(method, rule):
 
 def test_no_untried_plan_is_offered_for_a_target():
     run = Run(Budget(time_limit=0))
-    assert search.fifo.opening(two(limits={"mean_completion": "5 s"}), run) is None
+    assert methods.fifo.opening(two(limits={"mean_completion": "5 s"}), run) is None
     # Time for the re-check is kept back only where there is an incumbent.
     assert run.incumbent.plan is None
 
