@@ -22,9 +22,9 @@ from planner.models.checkpoint_resharding.plan import (
     StridedPlan,
     TransfersPlan,
 )
+from planner.models.checkpoint_resharding.range_validation import MAX_PIECES
 from planner.models.checkpoint_resharding.ranges import Ranges, uncovered
 from planner.models.checkpoint_resharding.strided import Strided, rows_at
-from planner.models.checkpoint_resharding.validation import MAX_PIECES
 from planner.models.checkpoint_resharding.view import View
 
 VIOLATIONS = {
