@@ -14,7 +14,7 @@ from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import IO, Any
 
-from planner.loading.data_files.tables import as_text_cell
+from planner.loading.data_files.cells import as_text_cell
 from planner.loading.output import write_file
 
 

@@ -9,7 +9,7 @@ import numpy as np
 
 from planner.formats.format import Format
 from planner.formats.options import Options
-from planner.loading.data_files.tables import as_text_cell
+from planner.loading.data_files.cells import as_text_cell
 from planner.loading.output import write_file
 
 if TYPE_CHECKING:

@@ -8,7 +8,7 @@ from repeats import ALL, repeated
 
 import planner as pl
 from planner.formats import formats
-from planner.loading.data_files.tables import from_text_cell
+from planner.loading.data_files.cells import from_text_cell
 
 A, B, C, D = "=HYPERLINK(1)", "@SUM(1)", "+1+cmd", "-2+3"
 HOPS = ({"a": A, "b": B}, {"a": B, "b": C})

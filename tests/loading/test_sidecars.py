@@ -309,7 +309,7 @@ def test_large_file_is_not_read(
 
 def test_wide_text_column(refusal: Callable[..., str], monkeypatch: pytest.MonkeyPatch) -> None:
     """One long cell cannot blow up a long column of text."""
-    monkeypatch.setattr("planner.loading.data_files.csv_table.ARRAY_BYTES", 10_000)
+    monkeypatch.setattr("planner.loading.data_files.column_arrays.ARRAY_BYTES", 10_000)
     raw = b"a\n" + b"x" * 900 + b"\n" + b"y\n" * 100
     assert refusal(raw, "a.csv") == "sidecar-too-large"
 

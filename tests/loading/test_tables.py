@@ -9,17 +9,11 @@ from typing import Any
 import pytest
 
 from planner.loading import load_instance
+from planner.loading.data_files.cells import as_text_cell, from_text_cell
 from planner.loading.data_files.columns import Columns
-from planner.loading.data_files.tables import (
-    FIRST_END,
-    SECOND_END,
-    Row,
-    TableError,
-    as_text_cell,
-    from_text_cell,
-    read_rows,
-    read_table,
-)
+from planner.loading.data_files.edge_columns import FIRST_END, SECOND_END
+from planner.loading.data_files.rows import read_rows
+from planner.loading.data_files.tables import Row, TableError, read_table
 from planner.loading.documents.text import decode
 
 KNOWN = {"a": FIRST_END, "b": SECOND_END, "cost": ("weight",)}

@@ -16,7 +16,7 @@ from launch_plans import job, pipeline
 from tiny_models import SEQUENCE, TINY_MODELS, model_type
 
 import planner as pl
-from planner.formats.frameworks.torchtitan.model import FLAVORS
+from planner.formats.frameworks.torchtitan.flavors import FLAVORS
 from planner.models.descriptions.hf_config import model_types, read_hf_config
 from planner.models.descriptions.transformer import Transformer
 

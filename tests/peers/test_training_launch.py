@@ -27,7 +27,7 @@ from megatron_command import megatron_command
 
 import planner as pl
 from planner.formats.frameworks.launch.ranks import Launch
-from planner.formats.frameworks.torchtitan.model import FLAVORS
+from planner.formats.frameworks.torchtitan.flavors import FLAVORS
 from planner.models.descriptions.transformer import Transformer
 from planner.models.heterogeneous_training.plan import chunk_layers
 from planner.results.instance import reload_instance

@@ -21,7 +21,8 @@ from planner.formats.expert_placement.recorded import named_model, only_kind
 from planner.formats.options import Options
 from planner.loading.data_files.columns import Columns
 from planner.loading.data_files.decimal_signs import ambiguous_points, write_points
-from planner.loading.data_files.tables import Row, TableError, find_separator, read_rows, trimmed
+from planner.loading.data_files.rows import find_separator, read_rows, trimmed
+from planner.loading.data_files.tables import Row, TableError
 from planner.loading.limits import CELL
 from planner.loading.words import fold
 from planner.models.base.sidecar import SidecarContent

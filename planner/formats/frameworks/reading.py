@@ -8,34 +8,30 @@
 """
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import replace
-from itertools import groupby
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from planner.formats.frameworks.configuration import Configuration, Node, Remark, Supplied
+from planner.formats.frameworks.configuration import Configuration, Remark, Supplied
 from planner.formats.frameworks.huggingface import config as hf_config
-from planner.formats.frameworks.huggingface import read as trainer
-from planner.formats.frameworks.huggingface import signature as trainer_signature
-from planner.formats.frameworks.huggingface.command import COMMANDS
 from planner.formats.frameworks.huggingface.model import with_checkpoint
 from planner.formats.frameworks.huggingface.settings import KEYS
-from planner.formats.frameworks.megatron import read as megatron
-from planner.formats.frameworks.shell.script import NO_COMMAND
-from planner.formats.sample import Sample
-from planner.formats.source import Source
+from planner.formats.frameworks.rank_pools import (
+    pipeline_stages,
+    pool_of_each_rank,
+    spread_pools,
+)
+from planner.formats.frameworks.reader_choice import read_file
 from planner.loading.shared.sources import catalog_entry
 from planner.loading.words import quote
 from planner.models.base.errors import Finding, InputError, refuse
-from planner.models.costs.layout import Layout
 from planner.models.descriptions import names
 from planner.models.descriptions.catalog import model_catalog, model_fields_of
 from planner.models.descriptions.transformer import Transformer
-from planner.models.heterogeneous_training.input.pipeline_plan import Host, PipelinePlan, Stage
+from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 from planner.models.heterogeneous_training.plan import chunk_layers
 
-MOST_STAGES = 512
 _LONGEST_NAME = 300
 """Characters at the end of a checkpoint's name that are searched for a known model."""
 _NAME_MODEL = "Run `planner train MODEL --from FILE` with a name of the catalog or a config.json."
@@ -51,7 +47,7 @@ class Placed(NamedTuple):
 
 def read_configuration(path: Path, supplied: Supplied) -> tuple[Configuration, Transformer]:
     """Return what a file says, completed by the user's values; raises `InputError`."""
-    configuration = _read(path, supplied)
+    configuration = read_file(path, supplied)
     _refuse_unsupported(configuration, path)
 
     job = _completed_job(configuration, supplied)
@@ -123,37 +119,6 @@ def for_gpus(found: Configuration, path: Path, supplied: Supplied, gpus: int) ->
     return found
 
 
-def _read(path: Path, supplied: Supplied) -> Configuration:
-    """Read a file with the reader that its content and its suffix suggest."""
-    sample = Sample(path)
-
-    # Look for Megatron-LM's option, or a row of its log. Axolotl has an option of the same name.
-    if sample.has(r"--micro-batch-size|_batch_size\s+\.{3}") and not sample.has("axolotl"):
-        return megatron.read(path, supplied)
-
-    if trainer_signature.is_script(sample) and sample.suffix != ".py":
-        return trainer.read(path, supplied, is_script=True)
-    looks_like_yaml = sample.suffix in (".yaml", ".yml") or trainer_signature.signature(sample)
-    if looks_like_yaml and sample.suffix not in (".py", ".sh"):
-        return trainer.read(path, supplied, is_script=False)
-
-    # Some other kinds of job are recognised only so that the error can name them.
-    for refusal in COMMANDS["refusals"]:
-        if sample.has(refusal["text"]):
-            Source(path).stop("import-unsupported", f"this is {refusal['job']}", refusal["fix"])
-    if sample.suffix == ".py":
-        fix = "Give the command that starts it, or its settings as YAML."
-        Source(path).stop("import-unsupported", "Python code is not read", fix)
-
-    # Variables and included files may hide the arguments of a script, so try both readers.
-    try:
-        return megatron.read(path, supplied)
-    except InputError as error:
-        if not error.findings[0].message.startswith(NO_COMMAND):
-            raise
-    return trainer.read(path, supplied, is_script=True)
-
-
 def _parent_model(checkpoint: str) -> str | None:
     """Return the model of the catalog from which a checkpoint derives, to judge by its name.
 
@@ -179,7 +144,7 @@ def find_model(model: Transformer | str | Path, folder: Path, supplied: Supplied
         # A name such as `Qwen/Qwen3-8B` also says which checkpoint an export should load.
         return with_checkpoint(shape, model) if "/" in str(model) else shape
 
-    may_download = supplied.root is None
+    may_download = supplied.root is None  # A `root` confines the reading to that folder.
     if local_file or (may_download and hf_config.REPOSITORY.fullmatch(str(model))):
         shape = hf_config.read_checkpoint(local_file or model)
         return shape.model_copy(update={"name": shape.name or hf_config.name_of(Path(model))})
@@ -220,18 +185,19 @@ def completed_gpus(configuration: Configuration, gpus: str | None) -> str | None
 def place(configuration: Configuration, model: Transformer, pools: Mapping[str, int]) -> Placed:
     """Return the job and the plan of a file on pools of so many GPUs; raises `InputError`."""
     layout = configuration.layout
-    rank_pools = _rank_pools(configuration, pools)
+    rank_pools = pool_of_each_rank(configuration, pools)
     gpus = len(rank_pools)
 
-    # The data-parallel degree is what remains after the degrees that the file fixes.
+    # The data-parallel degree is what remains after the tensor, context and pipeline degrees.
     replica_gpus = layout.tensor * layout.context * layout.pipeline
     data, spare_gpus = divmod(gpus, replica_gpus)
     if spare_gpus or not data:
         message = f"TP x CP x PP is {replica_gpus}, and there are {gpus} GPUs"
         raise refuse("gpus-invalid", message, "Give a multiple of that product.", "gpus")
 
+    # These are the layers of each pipeline chunk. A file without a pipeline may give none.
     chunks = list(configuration.chunks or [model.layers])
-    stages = _stages(layout, chunks, rank_pools, data)
+    stages = pipeline_stages(layout, chunks, rank_pools, data)
 
     # Under hybrid sharding, a file may give the number of shard groups instead of their size.
     shard_group = layout.shard_group
@@ -242,7 +208,7 @@ def place(configuration: Configuration, model: Transformer, pools: Mapping[str, 
         stages=stages,
         data=data,
         shard_group=shard_group,
-        spread=_spread_pools(configuration.nodes, stages),
+        spread=spread_pools(configuration.nodes, stages),
         micro_batch=layout.micro_batch,
         interleave=layout.interleave,
         context=layout.context,
@@ -264,71 +230,3 @@ def place(configuration: Configuration, model: Transformer, pools: Mapping[str, 
     # The file's own global batch, if it has one, replaces that of the layout.
     job = {"global_batch": replace(layout, data=data).global_batch, **configuration.job}
     return Placed(job, plan, remarks)
-
-
-def _stages(
-    layout: Layout, chunks: Sequence[int], rank_pools: Sequence[str], data: int
-) -> tuple[Stage, ...]:
-    """Return the stages of a pipeline with `data` replicas; `chunks` are numbers of layers."""
-    # With interleaving, chunk c runs on stage c mod PP.
-    stage_layers = [sum(chunks[stage :: layout.pipeline]) for stage in range(layout.pipeline)]
-    if 0 in stage_layers or len(stage_layers) > MOST_STAGES:
-        message = f"a plan has at most {MOST_STAGES} stages, and a layer in each"
-        raise refuse("import-unsupported", message, "Divide the layers differently.")
-
-    # Ranks are ordered by stage and then by replica. One replica of a stage has TP x CP ranks, and
-    # counts as being in the pool of the first of them.
-    replica_pools = rank_pools[:: layout.tensor * layout.context]
-    return tuple(
-        Stage(
-            hosts=_hosts(replica_pools[stage * data : (stage + 1) * data]),
-            layers=layers,
-            tensor=layout.tensor,
-            recompute=layout.recompute,
-        )
-        for stage, layers in enumerate(stage_layers)
-    )
-
-
-def _rank_pools(configuration: Configuration, pools: Mapping[str, int]) -> list[str]:
-    """Return the pool of each rank that the job uses."""
-    # A script that this project exported names the pool of each node, and may renumber the ranks.
-    exported = [node.pool for node in configuration.nodes for _ in range(node.gpus)]
-    for node in configuration.nodes:
-        for rank in node.ranks:
-            exported[rank] = node.pool
-    fits_pools = all(exported.count(pool) <= pools.get(pool, 0) for pool in set(exported))
-    if exported and fits_pools:
-        return exported
-
-    # Otherwise, the ranks fill the pools in order.
-    rank_pools = [pool for pool, gpus in pools.items() for _ in range(gpus)]
-
-    # A script's GPU count is often a default that the launcher replaces, so all GPUs are used. The
-    # file's count holds if its run was measured, or if its layout or batch cannot use all GPUs.
-    layout = configuration.layout
-    data, spare_gpus = divmod(len(rank_pools), layout.stage_gpus * layout.pipeline)
-    batch = configuration.job.get("global_batch", 0)
-    if configuration.step_time or spare_gpus or batch % (data * layout.micro_batch):
-        return rank_pools[: configuration.gpus]
-    return rank_pools
-
-
-def _spread_pools(nodes: Sequence[Node], stages: Sequence[Stage]) -> tuple[str, ...]:
-    """Return the pools of the stages whose ranks an exported script spreads over the nodes."""
-    # Only a pool that holds a whole stage is considered.
-    stage_pools = {stage.hosts[0].cluster for stage in stages if len(stage.hosts) == 1}
-    spread = []
-    for pool, pool_nodes in groupby(nodes, lambda node: node.pool):
-        # If stages take consecutive GPUs instead, the ranks of a pool ascend from node to node.
-        ranks = [rank for node in pool_nodes for rank in node.ranks]
-        if pool in stage_pools and ranks != sorted(ranks):
-            spread.append(pool)
-    return tuple(spread)
-
-
-def _hosts(replica_pools: Sequence[str]) -> tuple[Host, ...]:
-    """Return one `Host` for each run of a stage's replicas that are in the same pool."""
-    return tuple(
-        Host(cluster=pool, replicas=len(list(run))) for pool, run in groupby(replica_pools)
-    )

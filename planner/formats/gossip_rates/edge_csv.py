@@ -29,7 +29,8 @@ from planner.formats.sample import Match, Sample
 from planner.formats.source import Source
 from planner.formats.yaml_writer import InstanceData
 from planner.loading.data_files.decimal_signs import write_points
-from planner.loading.data_files.tables import FIRST_END, SECOND_END, Table, TableError
+from planner.loading.data_files.edge_columns import FIRST_END, SECOND_END
+from planner.loading.data_files.tables import Table, TableError
 from planner.loading.words import choices
 from planner.models.base.lookalikes import lookalike_notes
 

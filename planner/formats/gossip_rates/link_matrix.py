@@ -21,7 +21,7 @@ from planner.formats.sample import Match, Sample
 from planner.formats.source import Source
 from planner.formats.yaml_writer import InstanceData
 from planner.loading.data_files.decimal_signs import Row, TableError, write_points
-from planner.loading.data_files.tables import find_separator, read_rows, trimmed
+from planner.loading.data_files.rows import find_separator, read_rows, trimmed
 from planner.loading.words import in_lines, quote
 
 FORMAT = Format(

@@ -17,7 +17,8 @@ from planner.formats.frameworks.launch.ranks import (
 from planner.formats.frameworks.launch.script import launch_script
 from planner.formats.frameworks.megatron.architecture import BALANCING_COEFFICIENT
 from planner.formats.frameworks.megatron.entry import Command
-from planner.formats.frameworks.megatron.job import VERSION, MegatronJob, expert_capacity
+from planner.formats.frameworks.megatron.job import VERSION, MegatronJob
+from planner.formats.frameworks.megatron.layer_execution import expert_capacity
 from planner.formats.frameworks.megatron.layout import arguments
 from planner.formats.frameworks.megatron.model import has_sinks, has_window, model_notes, program
 from planner.formats.options import Options

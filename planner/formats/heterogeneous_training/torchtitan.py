@@ -13,7 +13,8 @@ from planner.formats.frameworks.launch.ranks import OPTIONS, PROBLEMS, Launch, s
 from planner.formats.frameworks.launch.transports import group_patch
 from planner.formats.frameworks.torchtitan.layout import TorchTitanJob
 from planner.formats.frameworks.torchtitan.model import model_notes
-from planner.formats.frameworks.torchtitan.recipe import VERSION, recipe, recipe_obstacles
+from planner.formats.frameworks.torchtitan.recipe import VERSION, recipe
+from planner.formats.frameworks.torchtitan.recipe_obstacles import recipe_obstacles
 from planner.formats.options import Options
 from planner.models.base.errors import CapabilityError
 

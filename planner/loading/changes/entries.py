@@ -12,7 +12,7 @@ import contextlib
 from collections.abc import Iterable, Iterator
 from typing import Any
 
-from planner.loading.data_files.tables import same_end
+from planner.loading.data_files.edge_columns import same_end
 from planner.loading.documents.paths import Path, Selector, format_path
 from planner.loading.documents.tree import at, inside
 from planner.loading.words import quote, show, suggest

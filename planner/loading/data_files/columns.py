@@ -5,7 +5,7 @@ from typing import Any
 
 from numpy.typing import NDArray
 
-from planner.loading.data_files.tables import same_end
+from planner.loading.data_files.edge_columns import same_end
 from planner.loading.words import same_word
 
 

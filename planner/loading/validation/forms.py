@@ -14,7 +14,7 @@ from typing import Any, Literal, NamedTuple, get_args, get_origin
 from pydantic import BaseModel
 from pydantic_core import PydanticCustomError
 
-from planner.loading.data_files.tables import same_end
+from planner.loading.data_files.edge_columns import same_end
 from planner.loading.validation.schema import ANY_KEY, Kind, field_names, fitting
 from planner.loading.words import LINKS, RATES, nearest, quote, same_word, synonym
 from planner.models.base.errors import PicklableError

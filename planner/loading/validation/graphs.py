@@ -17,7 +17,7 @@ from typing import Any
 
 import numpy as np
 
-from planner.loading.data_files.tables import same_end
+from planner.loading.data_files.edge_columns import same_end
 from planner.loading.validation.forms import Form, Reading, ShapeError
 from planner.loading.validation.tables import is_table, read_nodes, read_table
 from planner.loading.words import LINKS, quote, same_word

@@ -17,7 +17,7 @@ from tiny_models import TINY_MODELS
 
 import planner as pl
 from planner.formats.frameworks.buildable import why_unbuildable
-from planner.formats.frameworks.megatron.architecture import unbuildable_settings
+from planner.formats.frameworks.megatron.unbuildable import unbuildable_settings
 from planner.models.descriptions.transformer import Transformer
 
 SHAPE = {"layers": 2, "hidden": 64, "heads": 4, "vocabulary": 128, "gated": True}

@@ -10,7 +10,8 @@ from collections.abc import Collection
 
 from planner.formats.options import Options
 from planner.formats.source import Source
-from planner.loading.data_files.tables import FIRST_END, SECOND_END, Table
+from planner.loading.data_files.edge_columns import FIRST_END, SECOND_END
+from planner.loading.data_files.tables import Table
 from planner.loading.words import fold
 from planner.models.base.quantities import LINK_RATE
 

@@ -14,40 +14,32 @@ be unknown. It then contains a *mark* (`MARK`), which may name the shell variabl
 
 import math
 import re
-import tomllib
 from collections.abc import Collection
-from pathlib import Path
 from typing import NoReturn
 
 from planner.formats.frameworks import logs
 from planner.formats.frameworks.configuration import Supplied, Written
+from planner.formats.frameworks.megatron.command import ScriptReader, refuse_other_job
+from planner.formats.frameworks.megatron.flags import (
+    FLAGS,
+    HARMLESS,
+    canonical_name,
+    dashed,
+)
 from planner.formats.frameworks.named_values import NamedValues
-from planner.formats.frameworks.shell.interpreter import Shell
-from planner.formats.frameworks.shell.script import NO_COMMAND, TRACE, follow_script
-from planner.formats.frameworks.shell.values import MARK, merged
+from planner.formats.frameworks.shell.script import TRACE
+from planner.formats.frameworks.shell.values import MARK
 from planner.formats.source import Source, whole
 from planner.loading.words import choices, quote
 
-FLAGS = tomllib.loads(Path(__file__).with_name("flags.toml").read_text(encoding="utf-8"))
-"""Tables about Megatron-LM's arguments, such as their defaults and their aliases in forks."""
-HARMLESS = re.compile("|".join(FLAGS["harmless"]))
-"""Arguments that need no warning, since they do not affect the predicted time and memory."""
-
 _MAX_INTEGER = 10**7
-_TRAINING = re.compile(r"--(micro.batch.size|num.layers|tensor.model.parallel.size)\b")
-"""Options by which the training command is recognised."""
-_OTHER_PROGRAM = re.compile(
-    r"(\b|_)(bert|t5|ict|retro|vision|a?vlm?|llava|multimodal|mimo|rl|dpo|grpo|generat[a-z]+"
-    r"|analyze|inference|eval[a-z]*|server|convert[a-z]*|hf2[a-z]+|tasks/main)(\b|_)"
-)
-"""Programs that take the same options, but do another job than supervised training of an LLM."""
 _ROW = re.compile(r"\b([a-z]\w*)\s+\.{3,}\s+(.*?)(?=\s[a-z]\w*\s+\.{3,}\s|[\x1b\r]|$)")
 """`name ... value` in a log. The value ends at the next row, a colour code or the line's end."""
 _LEADING_VALUE = re.compile(
     r"True|False|None|[\d.]+(?:e-\d+)?(?=[A-Za-z\[/].*\s)"
     r"|[\w.]+?(?=\s*(?:NCCL |INFO|WARNING|[IWE]\d{4} |\[|\d{4}-\d\d-\d\d))"
 )
-"""The value of a row, where another process may have written directly behind it."""
+"""The value of a row where another process wrote directly behind it: `4096` in `4096NCCL INFO`."""
 
 
 class Arguments(NamedValues):
@@ -71,13 +63,18 @@ class Arguments(NamedValues):
         self._script_names: set[str] = set()
         """The words of a script that may be shell variables."""
 
+        # A row such as `hidden_size ..... 4096` shows that the file is a log of Megatron-LM.
         if re.search(r"_(batch|hidden)_size\s+\.{3}", source.text):
             self._read_table()
         elif logs.TORCHTITAN_STEP.search(source.text):
             fix = "Plan the job with `--framework torchtitan`, then `planner measured RESULT LOG`."
             source.stop("import-unsupported", "TorchTitan's log does not describe its job", fix)
         else:
-            self._read_script(supplied)
+            script = ScriptReader(source, self._run_text, self)
+            script.read(supplied)
+            self.variables = script.variables
+            self._script_names = script.variable_names
+            self.gpus, self.gpus_per_node = script.gpus, script.gpus_per_node
 
         for name, value in supplied.values.items():
             self._define(name, value)
@@ -106,6 +103,7 @@ class Arguments(NamedValues):
         to_define = []
         for argument in relevant:
             for variable in MARK.findall(self.written[argument].value):
+                # A mark that names no variable can only be resolved by giving the argument itself.
                 to_define.append(variable or dashed(argument))
 
         options = " ".join(f"--define {missing}=VALUE" for missing in dict.fromkeys(to_define))
@@ -157,8 +155,8 @@ class Arguments(NamedValues):
         return super().definition(dashed(name), value)
 
     def is_available(self, name: str) -> bool:
-        """Return whether the user's version has an argument, as far as the file dates it."""
-        name = _canonical(name)
+        """Return whether the user's version has an argument, to judge by the file."""
+        name = canonical_name(name)
         if self.has_table:
             return name.removeprefix("no_") in self.logged_names  # `--no-x` is logged as `x`.
 
@@ -174,6 +172,7 @@ class Arguments(NamedValues):
 
     def peak_memory(self) -> float | None:
         """Return the most bytes that a logged rank has allocated."""
+        # As in `memory (MB) | allocated: 900.5 | max allocated: 1200.5`.
         peaks_mib = re.findall(r"memory \(MB\).{,80}max allocated: (\d{1,9})", self._run_text)
         return max((float(peak) * 2**20 for peak in peaks_mib), default=None)
 
@@ -205,7 +204,7 @@ class Arguments(NamedValues):
             message = f"`--define` names {quote(name)}, which the file does not use"
             self.source.stop("import-unresolved", message, "Name a variable or an argument.")
 
-        name = _canonical(name)
+        name = canonical_name(name)
         self.defined.add(name)
         place = self.written.pop(name, Written(""))
         if value.lower() == "true":
@@ -231,21 +230,16 @@ class Arguments(NamedValues):
         if size := re.search(r"padded vocab \(size: (\d+)\)", self._run_text):
             self.written["vocab_size"] = Written(size[1])
         if other := re.search(r"building (BERT|T5|VIT|a multimodal) model", self._run_text):
-            self._refuse(f"the log builds {other[1]} model", None)
+            refuse_other_job(self.source, f"the log builds {other[1]} model", None)
 
     def _read_row(self, logged_name: str, logged_value: str, line: int) -> None:
         """Store a row of the table as a script would give it, unless it is off or the default."""
         if logged_name in self.logged_names:
             return  # Every rank may have printed the table.
-        name = _canonical(logged_name)
+        name = canonical_name(logged_name)
         self.logged_names |= {name, logged_name}
 
-        # Values are logged as Python objects, such as `torch.bfloat16` or `['moe', 'mlp']`.
-        value = re.sub(r"^(torch|AttnBackend)\.", "", logged_value.strip())
-        if leading := _LEADING_VALUE.match(value):
-            value = leading[0]
-        elif value.startswith("['"):
-            value = " ".join(re.findall(r"'(.*?)'", value))
+        value = _logged_value(logged_value)
 
         # Some switches are logged inverted: `--disable-bias-linear` as `add_bias_linear ... False`.
         if value == "False" and f"not {name}" in FLAGS["aliases"]:
@@ -255,129 +249,13 @@ class Arguments(NamedValues):
         if value not in ("None", "False", "[]", FLAGS["defaults"].get(name)):
             self.written[name] = Written("" if value == "True" else value, line)
 
-    def _refuse(self, message: str, line: int | None) -> NoReturn:
-        fix = "Only the supervised training of decoder-only language models can be planned."
-        self.source.stop("import-unsupported", message, fix, line=line)
 
-    def _read_script(self, supplied: Supplied) -> None:
-        shell = follow_script(self.source, supplied, self)
-        # A variable is read after `$`, or without one in a formula such as `$((NODES * GPUS))`.
-        read_names = re.findall(r"(?:\$\{?|[(*/+] ?)(\w+)", self.source.text)
-        self._script_names = {*read_names, *shell.places}
-        self._read_command(self._training_command(shell), shell)
-
-    def _training_command(self, shell: Shell) -> Written:
-        """Return the training command; what differs between several of them is unknown."""
-        # A "command" that begins with an option is a fragment after a missing backslash.
-        candidates = []
-        complete = []
-        for command, conditions in shell.commands:
-            if _TRAINING.search(command.value):
-                candidates.append((command, conditions))
-                if not command.value.lstrip().startswith("--"):
-                    complete.append((command, conditions))
-        if not candidates:
-            fix = "Give the script that starts the training, the command itself, or its log."
-            self.source.stop("import-syntax", self.explained(NO_COMMAND), fix)
-        (training, _), *alternatives = complete or candidates
-
-        for name, value in shell.environments[training].items():
-            if name.isupper() and name in shell.places:
-                self.variables[name] = shell.places[name]._replace(value=MARK.sub("?", value))
-
-        for command, _ in shell.commands:
-            if command.value.startswith("--") and command != training:
-                message = f"the command ends before {command.value.split()[0]}: a \\ is missing"
-                self.remark("unresolved", message, command)
-
-        text = training.value
-        for alternative, conditions in alternatives:
-            text = merged(text, alternative.value, conditions)
-        return training._replace(value=text)
-
-    def _read_command(self, command: Written, shell: Shell) -> None:
-        """Read a command of the form `launcher ... program.py --option value ...`."""
-        # A command that was kept in a string still has comments, quotes and final redirections.
-        text = re.sub(r"""(?<!\S)#.*|["'\\]""", "", command.value)
-        words = re.split(r"(?s)\s(?:[\d&]?>|\|\s+tee\b|&\s*$)(?!.*--)", text)[0].split()
-        for name, value in re.findall(r"\b([A-Z_]+)=(\w+)", text):  # As in `mpirun -x NAME=1`.
-            self.variables[name] = command._replace(value=value)
-
-        program_arguments = words
-        program_index = _program_index(words)
-        if program_index is not None:
-            program = words[program_index]
-            folder_and_file = "/".join(program.split("/")[-2:])
-            if _OTHER_PROGRAM.search(folder_and_file):
-                self._refuse(f"the script runs {quote(Path(program).name)}", command.line)
-            program_arguments = words[program_index + 1 :]
-        for option in re.split(r" (?=--)", " " + " ".join(program_arguments)):
-            self._read_option(option, command, shell)
-
-        def launcher_count(option: str, slurm_variable: str) -> int | None:
-            given = re.search(rf"--(?:{option})[= ](\S+)", " ".join(words))
-            return whole(given[1] if given else shell.variables[slurm_variable])
-
-        self.gpus_per_node = launcher_count("nproc.per.node", "SLURM_GPUS_ON_NODE")
-        nodes = launcher_count("nnodes", "SLURM_NNODES")
-        if nodes is None and re.search("--nproc.per.node", text) and "--nnodes" not in text:
-            nodes = 1  # The default of torchrun.
-        # The total is unknown (`None`) if a factor is.
-        self.gpus = nodes and self.gpus_per_node and nodes * self.gpus_per_node
-
-    def _read_option(self, option: str, command: Written, shell: Shell) -> None:
-        """Store an option such as `--flag word ...` or `--flag=word`."""
-        marked_flag, *words = re.sub(r"^(--[\w-]+)=", r"\1 ", option).split(" ")
-        flag = MARK.sub("", marked_flag)
-        name = _canonical(flag)
-
-        # A mark on the flag means that the option may be absent, which makes its value unknown.
-        values = [mark[0] for mark in MARK.finditer(marked_flag)]
-
-        # An unknown word is either a value of this option, or a variable with further options.
-        takes_value = re.search(FLAGS["with_value"], name)
-        takes_many_values = name.endswith("data_path")
-        for at, word in enumerate(filter(None, words)):
-            mark = MARK.fullmatch(word)
-            if not mark or (takes_value and at == 0) or takes_many_values:
-                values.append(word)
-            elif not self._is_set_only_in_skipped_code(mark[1], shell):
-                text = f"${mark[1] or '(...)'} may hold further arguments"
-                self.remark("unresolved", text, command)
-        if not flag:
-            return
-
-        underscored_flag = flag.replace("-", "_")
-        place = shell.places.get(underscored_flag, command)
-        self.written[name] = place._replace(value=" ".join(values))
-
-        # In forks, these options turn on grouped-query attention without a separate switch.
-        if underscored_flag.endswith(("key_value_heads", "heads_kv")):
-            self.written["group_query_attention"] = place
-
-    def _is_set_only_in_skipped_code(self, variable: str, shell: Shell) -> bool:
-        """Return whether the script has assignments to a variable, none of which is reached."""
-        if not variable or variable in shell.places:
-            return False
-        return bool(re.search(rf"\b{variable}\+?=", self._run_text))
-
-
-def _program_index(words: list[str]) -> int | None:
-    """Return the index of the last Python file or `-m` module before Megatron-LM's options."""
-    options = (at for at, word in enumerate(words) if _TRAINING.search(word))
-    first_option = next(options, len(words))  # The options may all have been in a comment.
-    for at in reversed(range(first_option)):
-        if ".py" in words[at] or words[at - 1] == "-m":
-            return at
-    return None
-
-
-def dashed(name: str) -> str:
-    """Return the name of an argument as it is written after `--`."""
-    return name.replace("_", "-")
-
-
-def _canonical(flag: str) -> str:
-    """Return the name under which an option or a row is stored, with aliases resolved."""
-    name = flag.lstrip("-").replace("-", "_").lower()
-    return str(FLAGS["aliases"].get(name, name))
+def _logged_value(text: str) -> str:
+    """Return the value of a row in the words that a script would use."""
+    # Values are logged as Python objects, such as `torch.bfloat16` or `['moe', 'mlp']`.
+    value = re.sub(r"^(torch|AttnBackend)\.", "", text.strip())
+    if leading := _LEADING_VALUE.match(value):
+        value = leading[0]
+    elif value.startswith("['"):
+        value = " ".join(re.findall(r"'(.*?)'", value))
+    return value

@@ -6,7 +6,8 @@
 setting whose value is false, `None` or empty is not written. The aim is a run that matches the
 predicted time and memory, so `obstacles` lists what the prediction assumes but no argument can set.
 
-A layout's `recipe` holds its choice of precision, kernels and overlap.
+A layout's `recipe` holds its choice of precision, kernels and overlap. An `Obstacle` has a phrase,
+and may have changes to the input, such as `training.precision=bf16`, that remove it.
 """
 
 from collections.abc import Iterator, Sequence
@@ -14,20 +15,24 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
 from planner.formats.frameworks.megatron.entry import PARALLEL_RESIDUAL
+from planner.formats.frameworks.megatron.layer_execution import (
+    context_settings,
+    cuda_graph_settings,
+    expert_settings,
+    kernel_settings,
+)
 from planner.formats.frameworks.megatron.layout import megatron_settings
 from planner.formats.frameworks.megatron.model import (
     chunk_settings,
-    has_sinks,
-    has_window,
     model_obstacles,
     model_settings,
 )
 from planner.formats.frameworks.obstacles import USUAL_BYTES, Obstacle, other_bytes
-from planner.models.descriptions.job import EXPERT_LOADS
 
 if TYPE_CHECKING:
     from planner.models.costs.layout import Layout, Recompute, Sharding
     from planner.models.descriptions.transformer import Transformer
+
 
 VERSION = "Megatron-LM 0.21"
 
@@ -51,13 +56,7 @@ def ignores_tensor_overlap(model: "Transformer") -> bool:
     Transformer Engine has no buffers for the projections of latent attention. At the first of them,
     `TELinear` clears the setting in the configuration that all layers share.
     """
-    return bool(model.key_value_rank)
-
-
-def expert_capacity(layout: "Layout") -> float:
-    """Return a rank's buffer for routed tokens under full CUDA graphs, over the mean load."""
-    default_load = EXPERT_LOADS[0]
-    return layout.recipe.expert_load or default_load
+    return bool(model.key_value_rank)  # Only latent attention has this rank.
 
 
 @dataclass(frozen=True)
@@ -91,13 +90,15 @@ class MegatronJob:
         settings["recompute_modules"] = self._recomputed_modules
 
         if model and self.sequence:
-            settings |= self._context(model, self.sequence) | self._experts(model)
-            settings |= self._kernels() | self._cuda_graphs(model)
+            settings |= context_settings(layout, model, self.sequence)
+            settings |= expert_settings(layout, model)
+            settings |= kernel_settings(layout)
+            settings |= cuda_graph_settings(layout, model, self._recomputed_modules)
             settings |= model_settings(model, self.sequence, layout.tensor)
         return {name: value for name, value in settings.items() if value}
 
     def _basic_layout(self) -> "Layout":
-        """Return the layout for `megatron_settings`, which knows neither FSDP nor modules."""
+        """Return the layout for `megatron_settings`, without FSDP and lists of modules."""
         layout = self.layout
         recompute: Recompute = "none"
         if layout.recompute == "full":
@@ -170,6 +171,7 @@ class MegatronJob:
             what = "full CUDA graphs of experts without HybridEP"
             yield Obstacle(what, ("training.cuda_graphs=partial",))
 
+        # Only a hybrid model has `blocks`. Prediction layers are those of multi-token prediction.
         recomputes_predictions = layout.recompute == "full" and (model.prediction_layers or 0) > 1
         if layout.overlaps_experts and (model.blocks or recomputes_predictions):
             what = "`overlap_experts` with `blocks`, or with several recomputed prediction layers"
@@ -253,89 +255,3 @@ class MegatronJob:
             # The whole model need not fit a GPU before it is sharded.
             "init_model_with_meta_device": True,
         }
-
-    def _context(self, model: "Transformer", sequence: int) -> dict[str, object]:
-        if self.layout.context == 1:
-            return {}
-        return {
-            "context_parallel_size": self.layout.context,
-            "cp_comm_type": _context_communication(model, sequence),
-        }
-
-    def _experts(self, model: "Transformer") -> dict[str, object]:
-        layout, recipe = self.layout, self.layout.recipe
-        if not model.moe_layers:
-            return {}
-
-        # DeepEP and HybridEP are back ends of the `flex` dispatcher. DeepEP rejects a group of one
-        # GPU, which has nothing to exchange.
-        uses_deepep = recipe.dispatcher == "deepep" and layout.expert_gpus > 1
-        is_flex = uses_deepep or recipe.dispatcher == "hybridep"
-        return {
-            "expert_model_parallel_size": layout.expert,
-            "expert_tensor_parallel_size": layout.expert_tensor,  # The default is `tensor`.
-            "moe_token_dispatcher_type": "flex" if is_flex else "alltoall",
-            "moe_flex_dispatcher_backend": recipe.dispatcher if is_flex else None,
-            "overlap_moe_expert_parallel_comm": bool(layout.overlaps_experts),
-            "moe_grouped_gemm": True,
-            "moe_permute_fusion": True,
-            "moe_router_dtype": "fp32",
-        }
-
-    def _kernels(self) -> dict[str, object]:
-        is_flash = self.layout.recipe.flash_attention
-        uses_engine_loss = self.layout.recipe.native_loss is False  # `None` means native.
-        return {
-            "attention_backend": None if is_flash else "unfused",
-            # The mask grows with the square of the sequence, and fused attention does not read it.
-            "no_create_attention_mask_in_dataloader": is_flash,
-            "cross_entropy_loss_fusion": True,
-            "cross_entropy_fusion_impl": "te" if uses_engine_loss else None,
-        }
-
-    def _cuda_graphs(self, model: "Transformer") -> dict[str, object]:
-        layout = self.layout
-        if layout.recipe.cuda_graphs == "none":
-            return {}
-
-        if layout.recipe.cuda_graphs == "full":
-            settings: dict[str, object] = {
-                "cuda_graph_impl": "full_iteration",
-                "no_check_for_nan_in_loss_and_grad": True,  # The check waits for the GPU.
-            }
-            if model.moe_layers:
-                # A graph has static shapes, so the routed tokens need buffers of a fixed size.
-                settings["use_transformer_engine_op_fuser"] = True
-                settings["moe_expert_rank_capacity_factor"] = expert_capacity(layout)
-                settings["moe_paged_stash"] = True
-            return settings
-
-        # Partial graphs capture single modules. The routed experts stay outside.
-        modules = ["attn"]
-        if model.mamba_layers:
-            modules.append("mamba")
-        if not model.moe_layers:
-            modules.append("mlp")
-        elif "moe" not in self._recomputed_modules:
-            modules += ["moe_router", "moe_preprocess"]
-        return {"cuda_graph_impl": "transformer_engine", "cuda_graph_modules": modules}
-
-
-def _context_communication(model: "Transformer", sequence: int) -> str | list[str]:
-    """Return how context-parallel ranks communicate: one method for all layers, or one for each."""
-    if has_sinks(model):
-        return "a2a"  # Attention sinks need the ranks to exchange heads.
-
-    # The ring of Transformer Engine (`p2p`) has neither sparse attention nor windows, so such
-    # layers gather all keys and values instead.
-    if model.index_heads:
-        return "all_gather"
-    if not has_window(model, sequence):
-        return "p2p"
-    window_layers = set(model.window_layers)
-    methods = ["all_gather" if layer in window_layers else "p2p" for layer in range(model.layers)]
-
-    # The list has no entries for multi-token prediction layers, so with those all layers gather.
-    if "p2p" not in methods or model.prediction_layers:
-        return "all_gather"
-    return methods

@@ -18,8 +18,8 @@ from planner.formats.frameworks.megatron.architecture import (
     BALANCING_COEFFICIENT,
     LATENT_EPSILON,
     architecture_settings,
-    unbuildable_settings,
 )
+from planner.formats.frameworks.megatron.unbuildable import unbuildable_settings
 from planner.formats.frameworks.obstacles import OTHER_MODEL, Obstacle
 from planner.formats.frameworks.torchtitan import model as torchtitan_model
 

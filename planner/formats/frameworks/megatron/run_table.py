@@ -8,7 +8,7 @@ import csv
 import io
 
 from planner.formats.frameworks.configuration import Setup
-from planner.formats.frameworks.megatron.arguments import FLAGS
+from planner.formats.frameworks.megatron.flags import FLAGS
 from planner.models.heterogeneous_training.input.machines import Cluster
 
 _FEATURES = {"experts", "latent_attention", "window", "head_size", "prediction_layers"}

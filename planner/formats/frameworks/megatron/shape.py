@@ -15,7 +15,8 @@ from typing import Any
 from pydantic import ValidationError
 
 from planner.formats.frameworks.configuration import Written
-from planner.formats.frameworks.megatron.arguments import FLAGS, Arguments
+from planner.formats.frameworks.megatron.arguments import Arguments
+from planner.formats.frameworks.megatron.flags import FLAGS
 from planner.formats.frameworks.shell.values import MARK
 from planner.models.descriptions import names
 from planner.models.descriptions.catalog import model_catalog

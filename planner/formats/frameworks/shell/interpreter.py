@@ -10,6 +10,7 @@ The `Status` of a command is true, false or, if it is unknown, a string of such 
 
 A branch with a known condition is decided. Otherwise both arms are followed, and the variables in
 which they differ become unknown. So do those of a statement that may assign and is not understood.
+`variables.forget` makes variables unknown, and the key `EXPORTED + name` records an export.
 """
 
 import fnmatch
@@ -24,25 +25,22 @@ from typing import NamedTuple
 
 from planner.formats.frameworks.configuration import Supplied, Written
 from planner.formats.frameworks.shell import syntax
-from planner.formats.frameworks.shell.syntax import Block, ShellError, Word
+from planner.formats.frameworks.shell.assignments import ASSIGNMENT, Assignments, initial_variables
+from planner.formats.frameworks.shell.syntax import Block
 from planner.formats.frameworks.shell.values import (
-    ARRAY,
     EXPORTED,
     FOLDER,
     MARK,
     NAME,
     Status,
-    Variables,
     merged,
     unknown,
 )
+from planner.formats.frameworks.shell.words import ShellError, Word
 from planner.formats.source import Source
 
 MOST_STEPS = 20_000
 """Limit on the statements that are followed, so that nested loops end soon. A tuning value."""
-
-_ASSIGNMENT = re.compile(r"([A-Za-z_]\w*)(\[.*?\])?(\+?)=(.*)", re.DOTALL)
-"""`name[index]+=value`, where the index and the plus are optional."""
 _CALCULATION = re.compile(r"(?:let |\(\() *(\w+) *(?:([-+*/]?)=(?!=)(.*?)|\+\+|--) *(?:\)\))?")
 """`let N=2*2` or `((N += 3))`: the variable, the operator before `=`, and the operand."""
 _DECLARATIONS = ("export", "local", "declare", "readonly", "typeset")
@@ -62,15 +60,15 @@ _EVALUATING = re.compile(r"(eval|alias|builtin|let|source|unset|command(?! -v)) 
 _REPOSITIONING = re.compile(r"shift\b|set (?:[-+]\w*o \w+ ?|[-+]\w+ ?)*+.")
 """Commands that change the positional parameters: `shift`, and `set` with more than options."""
 _WRITING = re.compile(r"(sed|yq) .*-i|(tee|cp|mv) ")
-"""Commands that write the file in their last argument."""
+"""Commands that write the file in their last argument, such as `sed -i s/a/b/ job.yaml`."""
 _WITHOUT_EFFECT = re.compile(
     r"eval \W*(\$\(|`)[^)]*(conda|mamba|pyenv|module|spack|brew|ssh-agent)|\[ -n \$\S+ \]$"
 )
-"""The set-up of software, and a test that always succeeds for lack of quotes."""
+"""Set-up such as `eval "$(conda ...)"`, and `[ -n $X ]`, which always succeeds without quotes."""
 _HAS_SETTINGS = re.compile(r"--|\.(ya?ml|json)\b| train ")
 """Commands that are collected: those with a long option, a configuration file or `train`."""
 _TRAINS = re.compile(r"\.py | (sft|train|rlhf|dpo) ")
-"""Commands that seem to start a training run."""
+"""Commands that seem to start a training run, such as `python train.py --lr 1` or `trl sft ...`."""
 
 
 class _Jump(NamedTuple):
@@ -97,13 +95,14 @@ class Shell:
     def __init__(self, path: Path, supplied: Supplied, environment: Mapping[str, str]) -> None:
         self.path = path
         self.supplied = supplied
-        self.variables = _initial_variables(supplied.values, environment)
+        self.variables = initial_variables(supplied.values, environment)
+        self._assignments = Assignments(self.variables)
 
         self.commands: list[tuple[Written, str]] = []
         """Each expanded command, with the marks of the unknown conditions under which it runs."""
         self.environments: dict[Written, dict[str, str]] = {}
         """The variables at each of the commands."""
-        self.places: dict[str, Written] = {}
+        self.places = self._assignments.places
         """Where each option and variable was last written, with `_` for `-` in its name."""
         self.command_places: dict[Written, dict[str, Written]] = {}
         """A copy of `places` at each of the commands."""
@@ -114,19 +113,13 @@ class Shell:
         self.outputs: set[str] = set()
         """The names of the files that the script writes: what they hold now does not count."""
 
-        self._with_attributes: set[str] = set()
-        """Variables with attributes, such as read-only, that change what an assignment does."""
         self._functions: dict[str, Block] = {}
-        self._file: str | None = None
-        """The included file that is being followed; `None` in the script itself."""
         self._conditions = ""
         """The marks of the unknown conditions of all enclosing branches."""
         self._is_reachable = True
         """False after a jump or an exit, until another path joins."""
         self._jumps: dict[str, list[_Jump]] = {}
         """The jumps that have not landed yet, by their keyword."""
-        self._shadowed: list[dict[str, str]] = [{}]
-        """For the script and then each active function call, the values that its locals hide."""
         self._steps = 0
 
     def follow(self, text: str) -> None:
@@ -237,20 +230,21 @@ class Shell:
     def _command(self, words: list[Word]) -> Status:
         """Follow a simple command, `NAME=value ... program arguments`; each part may be absent."""
         if words and words[0].text in _DECLARATIONS:
-            self._declare(words[0].text, words[1:])
+            self._assignments.declare(words[0].text, words[1:])
             return True
 
         # As in Bash, the command is expanded before the assignments in front of it take effect.
-        assignments = list(takewhile(lambda word: _ASSIGNMENT.fullmatch(word.text), words))
+        assignments = list(takewhile(lambda word: ASSIGNMENT.fullmatch(word.text), words))
         command_words = [word for word in words[len(assignments) :] if word.text != "\n"]
-        expanded = [self._expand(word) for word in command_words]
+        expanded = [self._assignments.expand(word) for word in command_words]
         assigned_names = [word.text.split("=")[0] for word in assignments]
         values_before = {name: self.variables[name] for name in assigned_names}
         for word in assignments:
-            self._assign(word)
+            self._assignments.assign(word)
 
         # Assignments alone succeed, unless a command substitution in them fails.
         if not expanded:
+            # `$(command)` and backticks run a command, whereas `$((` begins a formula.
             runs_command = any(re.search(r"\$\((?!\()|`", word.text) for word in assignments)
             return unknown() if runs_command else True
         if _WITHOUT_EFFECT.match(" ".join(word.text for word in command_words)):
@@ -278,47 +272,6 @@ class Shell:
                 # only outside quotes, so everything else is escaped.
                 pattern = self.variables.expand(word.text, is_pattern=True)
                 expanded[at] = pattern if program == "[[" else glob.escape(expanded[at])
-
-    def _declare(self, keyword: str, words: list[Word]) -> None:
-        """Follow `export`, `local`, `declare`, `readonly` or `typeset` with these arguments."""
-        options = "".join(word.text for word in words if word.text.startswith("-"))
-        is_in_function = len(self._shadowed) > 1
-        is_global = keyword in ("export", "readonly") or "g" in options
-
-        earlier_names: set[str] = set()
-        for word in words:
-            name = word.text.partition("=")[0]
-            if is_in_function and not is_global and name not in self._shadowed[-1]:
-                self._shadowed[-1][name] = self.variables[name]
-                if name == word.text:  # `local NAME` without a value starts empty.
-                    self.variables[name] = ""
-
-            if earlier_names.intersection(re.findall(r"\$\{?(\w+)", word.text)):
-                # In `export A=1 B=$A`, Bash gives B the old value of A, which is already lost here.
-                self.variables.forget([name])
-            elif _ASSIGNMENT.fullmatch(word.text):
-                self._assign(word)
-            elif not name.isidentifier():  # As in `export $(cat job.env)`.
-                self._forget_assigned([self._expand(word)])
-            earlier_names.add(name)
-
-            # `-x` exports, and `export -n` undoes that. Elsewhere, `-n` declares a reference.
-            if keyword == "export" or "x" in options:
-                self.variables[EXPORTED + name] = "" if "n" in options else "yes"
-            if "n" in options and keyword != "export":
-                raise ShellError("a variable refers to another", word.line)
-
-            # The options stand for read-only, integer, lower case and upper case.
-            if keyword == "readonly" or set(options) & set("rilu"):
-                self._with_attributes.add(name)
-
-    def _forget_assigned(self, arguments: list[str]) -> None:
-        """Make unknown the variables that arguments name; all, if a name is itself unknown."""
-        without_values_and_options = re.sub(r"=\S*|(?<!\S)-\w+", "", " ".join(arguments))
-        if MARK.search(without_values_and_options):
-            self.variables.forget()
-        else:
-            self.variables.forget(NAME.findall(without_values_and_options))
 
     def _invoke(self, expanded: list[str], line: int) -> Status:
         """Follow an expanded command. Its status is unknown, except for a few built-in commands."""
@@ -349,7 +302,9 @@ class Shell:
             self._call(self._functions[name], arguments)
         elif assigning := _ASSIGNING.match(text):
             # `read`, `getopts` and `mapfile` may also assign these variables of their own.
-            self._forget_assigned([assigning[1] or assigning[2], "REPLY OPTARG MAPFILE"])
+            self._assignments.forget_assigned(
+                [assigning[1] or assigning[2], "REPLY OPTARG MAPFILE"]
+            )
         elif _REPOSITIONING.match(text):
             if name == "set" or self.variables["@"]:  # Without arguments, `shift` changes nothing.
                 self.variables.forget(_POSITIONAL_PARAMETERS)
@@ -383,7 +338,7 @@ class Shell:
             self.variables.values |= dict.fromkeys(arguments, "")
             self.variables.removed.update(arguments)
         elif name == "unset":
-            self._forget_assigned(arguments)
+            self._assignments.forget_assigned(arguments)
         else:
             self._program(name, arguments, line)
 
@@ -399,8 +354,8 @@ class Shell:
             with self._subshell():
                 self.follow("\n" * (line - 1) + script)
             self.places |= earlier_places
-        elif name == "eval" and re.fullmatch(r"eval \w+=[^\s;&|]*", text):
-            self._assign(Word(arguments[0], line))
+        elif name == "eval" and re.fullmatch(r"eval \w+=[^\s;&|]*", text):  # As in `eval N=4`.
+            self._assignments.assign(Word(arguments[0], line))
         elif _HAS_SETTINGS.search(text):
             if name == "eval":
                 assigned_names = re.findall(r"(?<![\w-])(\w+)\+?=", text)
@@ -413,7 +368,7 @@ class Shell:
         """Add a command to the results, with the current variables and places."""
         # `eval` and remote shells expand their arguments once more.
         text = re.sub(r"\$\w+|\$\{[^{}]*\}", lambda match: self.variables.expand(match[0]), text)
-        command = Written(text, line, self._file)
+        command = Written(text, line, self._assignments.file)
         self.commands.append((command, self._conditions))
         self.command_places[command] = dict(self.places)
         self.environments[command] = {**self.variables.values, **self.variables.fixed}
@@ -433,46 +388,6 @@ class Shell:
         pattern = MARK.sub("*", name)
         return bool(pattern.strip("*") and fnmatch.filter(self._functions, pattern))
 
-    def _assign(self, word: Word) -> None:
-        """Follow `name=value`, `name+=value` or `name=(elements)`."""
-        match = _ASSIGNMENT.fullmatch(word.text)
-        if not match:
-            return
-        name, index, appends, text = match.groups()
-
-        is_array = text.startswith("(") and text.endswith(")")
-        if is_array:
-            elements = syntax.words_of(text[1:-1], word.line)
-            value = " ".join(self._expand(element) for element in elements if element.text != "\n")
-            if appends:
-                value = " " + value
-        else:
-            value = self._expand(Word(text, word.line))
-
-        # Single elements of an array are not tracked, nor is the effect of attributes.
-        if index or name in self._with_attributes:
-            self.variables[name] = unknown()
-        elif appends:
-            self.variables[name] = self.variables.values.get(name, "") + value
-        else:
-            self.variables[name] = value
-
-        if is_array:
-            self.variables[ARRAY + name] = "yes"
-        elif ARRAY + name in self.variables.values and not appends:
-            self.variables[ARRAY + name] = ""
-        self.places[name] = Written(value, word.line, self._file)
-
-    def _expand(self, word: Word) -> str:
-        """Return the value of a word, and record the line of each `--option` in it."""
-        for line, text in enumerate(word.text.split("\n"), word.line):
-            for option in re.findall(r"--[\w-]+", text):
-                self.places[option.replace("-", "_")] = Written("", line, self._file)
-
-        if word.text == "(":  # On its own this is an operator, with nothing to expand.
-            return word.text
-        return self.variables.expand(word.text)
-
     def _call(self, body: Block, arguments: list[str]) -> None:
         """Follow a function with its own positional parameters, and then drop its locals."""
         parameters = dict.fromkeys("123456789", "") | dict.fromkeys("@*", " ".join(arguments))
@@ -480,10 +395,9 @@ class Shell:
             parameters[str(number)] = argument
         parameters["#"] = str(len(arguments))
 
-        self._shadowed.append({name: self.variables[name] for name in parameters})
-        self.variables.values |= parameters
+        self._assignments.enter_function(parameters)
         self._catch_jump("return", lambda: self._block(body))
-        self.variables.values |= self._shadowed.pop()
+        self._assignments.leave_function()
 
     def _include(self, name: str, line: int) -> None:
         """Follow a sourced file. For `$ROOT/job.env` with an unknown root, `job.env` is sought."""
@@ -496,30 +410,20 @@ class Shell:
             self.variables.forget()
             mark = MARK.fullmatch(name)
             if mark and mark[1]:
-                self.unknown_includes.append(Written(mark[1], line, self._file))
+                self.unknown_includes.append(Written(mark[1], line, self._assignments.file))
             return
 
         path = self.supplied.locate(Path(known_suffix), self.path)
         if not path:
-            self.missing_includes.append(Written(MARK.sub(r"$\1", name), line, self._file))
+            self.missing_includes.append(
+                Written(MARK.sub(r"$\1", name), line, self._assignments.file)
+            )
             return
 
-        outer_file = self._file
-        self._file = known_suffix
+        outer_file = self._assignments.file
+        self._assignments.file = known_suffix
         self.follow(Source(path).text)
-        self._file = outer_file
-
-
-def _initial_variables(definitions: Mapping[str, str], environment: Mapping[str, str]) -> Variables:
-    """Return the variables at the start of a script, given the user's definitions."""
-    arguments = {name: definitions[name] for name in sorted(definitions) if name.isdecimal()}
-    fixed = {name: value for name, value in definitions.items() if name not in arguments}
-
-    values = dict.fromkeys("@*", " ".join(arguments.values()))
-    values["#"] = str(len(arguments))
-    values |= dict.fromkeys(("HOME", "PWD", "USER", "HOSTNAME", "RANDOM"), unknown())
-    values |= {EXPORTED + name: "yes" for name in fixed}
-    return Variables({**values, **arguments, **environment}, fixed)
+        self._assignments.file = outer_file
 
 
 def _inline_script(arguments: list[str]) -> str | None:

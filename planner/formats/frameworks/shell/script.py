@@ -14,7 +14,7 @@ import re
 from planner.formats.frameworks.configuration import Supplied
 from planner.formats.frameworks.named_values import NamedValues
 from planner.formats.frameworks.shell.interpreter import Shell
-from planner.formats.frameworks.shell.syntax import ShellError
+from planner.formats.frameworks.shell.words import ShellError
 from planner.formats.source import Source
 
 NO_COMMAND = "no command has arguments of Megatron-LM or Trainer"

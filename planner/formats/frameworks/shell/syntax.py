@@ -10,34 +10,14 @@ of commands, branches, loops, functions and subshells. All other control flow is
 of these five. Words keep their quotes and `$` substitutions, since nothing is expanded here.
 """
 
-import re
 from collections import deque
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from itertools import pairwise
 from typing import NamedTuple
 
-PLACEHOLDER = re.compile(r"<[A-Za-z][\w /.,-]*(?<=\S)>")
-"""As in `DATA=<path to data>`, which published scripts leave to their users."""
+from planner.formats.frameworks.shell.words import REDIRECTION, ShellError, Word, words_of
 
-_BLANK = re.compile(r"(?:[^\S\n]|\\\n|#.*)*")
-"""Spaces, line continuations and comments. A line break is an operator instead."""
-_HERE_DOCUMENT = re.compile(r"""<<-?[ \t]*['"\\]?(\w+)['"]?""")
-_REDIRECTION = re.compile(r"[\d&]?[<>]{1,3}&?")
-_OPERATOR = re.compile(rf"{_REDIRECTION.pattern}|;;?&|;;|&&|\|[|&]|\(\s*\)|\((?!\()|[\n;&|)]")
-_CLOSERS = {"$(": ")", "${": "}", "$[": "]", '"': '"', "`": "`", "'": "'", "(": ")"}
-"""The character that closes each kind of quotation or substitution."""
 _COMMAND_ENDS = ("", "\n", ";", "&", "|", "|&", ";;", ";&", ";;&", "&&", "||", ")")
-
-
-class ShellError(Exception):
-    """A script cannot be followed. The arguments are the cause, and its line or `None`."""
-
-
-class Word(NamedTuple):
-    """A word before expansion, or an operator."""
-
-    text: str
-    line: int = 0
 
 
 class Command(NamedTuple):
@@ -78,77 +58,6 @@ class Subshell(NamedTuple):
 
 
 Block = list[Command | Branch | Loop | Function | Subshell]
-
-
-def end_of(text: str, start: int, *, is_quoted: bool = False) -> int:
-    """Return the index after the character, quotation or substitution that begins at `start`.
-
-    `is_quoted` says that `start` is within double quotes, where `'` and `(` open nothing.
-    """
-    opener = text[start : start + 2] if text[start] == "$" else text[start]
-    if opener == "\\":
-        return start + 2  # The backslash and the character that it escapes.
-    if opener not in _CLOSERS or (is_quoted and opener in "'("):
-        return start + 1
-
-    at = start + len(opener)
-    while at < len(text):
-        if text[at] == _CLOSERS[opener]:
-            return at + 1
-        if opener == "(" and text[at] == "#" and text[at - 1] in " \t\n(":
-            # A comment among the elements of an array may contain unmatched quotes, so skip it.
-            at = max(text.find("\n", at), at + 1)
-        elif opener in "'`":
-            at += 1  # Nothing is nested within these quotes.
-        else:
-            at = end_of(text, at, is_quoted=opener == '"')
-    raise ShellError(f"{opener} is never closed", text.count("\n", 0, start) + 1)
-
-
-def words_of(text: str, line: int = 1) -> Iterator[Word]:
-    """Yield the words and operators of a text that begins on `line`.
-
-    Comments and here-documents (`<<EOF` and the lines up to `EOF`) are skipped.
-    """
-    at = 0
-    word_start = 0
-    document_end = None  # The pattern that ends a here-document announced on the current line.
-    while blank := _BLANK.match(text, at):
-        at = blank.end()
-        if at >= len(text):
-            return
-        line += text.count("\n", word_start, at)
-        word_start = at
-
-        if document := _HERE_DOCUMENT.match(text, at):
-            document_end = re.compile(rf"^[ \t]*{document[1]}\b|\Z", re.MULTILINE)
-            at = document.end()
-            continue
-
-        # The `<` that opens a placeholder is not a redirection.
-        operator = None if PLACEHOLDER.match(text, at) else _OPERATOR.match(text, at)
-        at = operator.end() if operator else _end_of_word(text, at)
-        yield Word(text[word_start:at], line)
-
-        # The body of a here-document begins after the next line break.
-        if document_end and text[word_start] == "\n":
-            if last_line := document_end.search(text, at):
-                at = last_line.end()
-                document_end = None
-
-
-def _end_of_word(text: str, at: int) -> int:
-    """Return the index after the word that begins at `at`."""
-    while at < len(text):
-        # `name()` defines a function, whereas `name=()` assigns an empty array.
-        is_definition = text.startswith("()", at) and text[at - 1] != "="
-        if placeholder := PLACEHOLDER.match(text, at):
-            at = placeholder.end()
-        elif text[at].isspace() or text[at] in ";&|)<>" or is_definition:
-            break
-        else:
-            at = end_of(text, at)
-    return at
 
 
 def _command(*words: str) -> Block:
@@ -214,7 +123,7 @@ class Parser:
         first = self._statement()
 
         # The redirection of a group or loop, as in `done > log`, becomes a command without words.
-        if _REDIRECTION.fullmatch(self._next):
+        if REDIRECTION.fullmatch(self._next):
             first += self._simple()
 
         if self._accept("|", "|&"):
@@ -260,7 +169,7 @@ class Parser:
         texts = [word.text for word in words]
         if "(" in texts:
             self._block_through(")")
-            substitution_start = texts.index("(") - 1
+            substitution_start = texts.index("(") - 1  # The `<` is a word of its own.
             words[substitution_start:] = [Word("/dev/stdin")]
 
         outputs = [file for sign, file in pairwise(words) if sign.text in (">", ">>")]
@@ -293,7 +202,7 @@ class Parser:
         condition = _command("true") if "*" in patterns else _command("[[", *comparisons, "]]")
 
         body = self.block(";;", ";&", ";;&", "esac")
-        if "&" in self._next:
+        if "&" in self._next:  # The clause ends in `;&` or `;;&`.
             raise ShellError("a `case` falls through", self.words[0].line)
         return [Branch(condition, body, self._case(subject))]
 
@@ -326,7 +235,7 @@ def _without_redirections(words: list[Word]) -> list[Word]:
     """Return the words except for redirection operators and the target that follows each."""
     dropped = set()
     for at, word in enumerate(words):
-        if _REDIRECTION.fullmatch(word.text):
+        if REDIRECTION.fullmatch(word.text):
             dropped.add(at)
             dropped.add(at + 1)
     return [word for at, word in enumerate(words) if at not in dropped]

@@ -18,7 +18,7 @@ import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from fnmatch import fnmatchcase
 
-from planner.formats.frameworks.shell.syntax import PLACEHOLDER, ShellError, end_of, words_of
+from planner.formats.frameworks.shell.words import PLACEHOLDER, ShellError, end_of, words_of
 
 Status = bool | str
 """Whether a command succeeds, or the marks on which that depends."""

@@ -11,7 +11,7 @@ from narrow_search import NARROW
 from repeats import repeated
 
 import planner as pl
-from planner.formats.frameworks.megatron.read import _exported_nodes
+from planner.formats.frameworks.megatron.exported_nodes import exported_nodes
 from planner.models.heterogeneous_training import evaluate
 from planner.models.heterogeneous_training.costs.degrees import Degrees
 from planner.models.heterogeneous_training.costs.spreading import spread_gpus
@@ -386,8 +386,8 @@ def test_a_rank_table_that_was_edited_into_nonsense_is_ignored(tmp_path):
         pl.evaluate(SLOW, pipeline("aaabbb", "ab")), "megatron", tmp_path / "a.sh"
     )
     text = script.read_text()
-    assert _exported_nodes(text)[0].ranks == (0, 3, 6, 8, 11, 15, 16, 19)
-    assert _exported_nodes(text.replace("[0, 3, ", "[999, 3, "))[0].ranks == ()
+    assert exported_nodes(text)[0].ranks == (0, 3, 6, 8, 11, 15, 16, 19)
+    assert exported_nodes(text.replace("[0, 3, ", "[999, 3, "))[0].ranks == ()
 
 
 def test_an_export_for_one_fabric_first_names_the_second_fabric(tmp_path):

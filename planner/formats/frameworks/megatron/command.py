@@ -1,0 +1,170 @@
+"""Finds the Megatron-LM command in a shell script, and reads its options and its GPU count.
+
+    torchrun --nproc-per-node 8 pretrain_gpt.py --micro-batch-size 2 --sequence-parallel
+
+This gives 8 GPUs and `{"micro_batch_size": "2", "sequence_parallel": ""}`.
+
+The script is interpreted by a `Shell` but never run, so a value may be unknown. It then contains a
+*mark* (`MARK`), whose group 1 names the shell variable that it needs, if there is one.
+`shell.commands` pairs each command with the marks of the unknown conditions under which it runs.
+`shell.places` has the line at which each option or variable was last written.
+"""
+
+import re
+from pathlib import Path
+from typing import NoReturn
+
+from planner.formats.frameworks.configuration import Supplied, Written
+from planner.formats.frameworks.megatron.flags import FLAGS, canonical_name
+from planner.formats.frameworks.named_values import NamedValues
+from planner.formats.frameworks.shell.interpreter import Shell
+from planner.formats.frameworks.shell.script import NO_COMMAND, follow_script
+from planner.formats.frameworks.shell.values import MARK, merged
+from planner.formats.source import Source, whole
+from planner.loading.words import quote
+
+_TRAINING = re.compile(r"--(micro.batch.size|num.layers|tensor.model.parallel.size)\b")
+"""Options by which the training command is recognised, such as `--num-layers`."""
+_OTHER_PROGRAM = re.compile(
+    r"(\b|_)(bert|t5|ict|retro|vision|a?vlm?|llava|multimodal|mimo|rl|dpo|grpo|generat[a-z]+"
+    r"|analyze|inference|eval[a-z]*|server|convert[a-z]*|hf2[a-z]+|tasks/main)(\b|_)"
+)
+"""Programs with the same options that do not train an LLM by supervision: `pretrain_bert.py`."""
+
+
+class ScriptReader:
+    """Stores the options of a script's training command, and remarks on them, in `arguments`."""
+
+    def __init__(self, source: Source, code: str, arguments: NamedValues) -> None:
+        self.source = source
+        self.arguments = arguments
+        self.variables: dict[str, Written] = {}
+        """The upper-case variables that the script sets for the training command."""
+        self.variable_names: set[str] = set()
+        """The words of the script that may be shell variables."""
+        self.gpus: int | None = None
+        self.gpus_per_node: int | None = None
+        self._code = code
+        """The script without its comment lines."""
+
+    def read(self, supplied: Supplied) -> None:
+        """Follow the script, and store what its training command says; raises `InputError`."""
+        shell = follow_script(self.source, supplied, self.arguments)
+        # A variable is read after `$`, or without one in a formula such as `$((NODES * GPUS))`.
+        read_names = re.findall(r"(?:\$\{?|[(*/+] ?)(\w+)", self.source.text)
+        self.variable_names = {*read_names, *shell.places}
+        self._read_command(self._training_command(shell), shell)
+
+    def _training_command(self, shell: Shell) -> Written:
+        """Return the training command; what differs between several of them is unknown."""
+        # A "command" that begins with an option is a fragment after a missing backslash.
+        candidates = []
+        complete = []
+        for command, conditions in shell.commands:
+            if _TRAINING.search(command.value):
+                candidates.append((command, conditions))
+                if not command.value.lstrip().startswith("--"):
+                    complete.append((command, conditions))
+        if not candidates:
+            fix = "Give the script that starts the training, the command itself, or its log."
+            self.source.stop("import-syntax", self.arguments.explained(NO_COMMAND), fix)
+        (training, _), *alternatives = complete or candidates
+
+        for name, value in shell.environments[training].items():
+            if name.isupper() and name in shell.places:
+                self.variables[name] = shell.places[name]._replace(value=MARK.sub("?", value))
+
+        for command, _ in shell.commands:
+            if command.value.startswith("--") and command != training:
+                message = f"the command ends before {command.value.split()[0]}: a \\ is missing"
+                self.arguments.remark("unresolved", message, command)
+
+        text = training.value
+        for alternative, conditions in alternatives:
+            text = merged(text, alternative.value, conditions)
+        return training._replace(value=text)
+
+    def _read_command(self, command: Written, shell: Shell) -> None:
+        """Read a command of the form `launcher ... program.py --option value ...`."""
+        # A command that was kept in a string still has comments, quotes and final redirections.
+        text = re.sub(r"""(?<!\S)#.*|["'\\]""", "", command.value)
+        # The words end before a `> log`, `| tee log` or final `&` that no further option follows.
+        words = re.split(r"(?s)\s(?:[\d&]?>|\|\s+tee\b|&\s*$)(?!.*--)", text)[0].split()
+        for name, value in re.findall(r"\b([A-Z_]+)=(\w+)", text):  # As in `mpirun -x NAME=1`.
+            self.variables[name] = command._replace(value=value)
+
+        program_arguments = words
+        program_index = _program_index(words)
+        if program_index is not None:
+            program = words[program_index]
+            folder_and_file = "/".join(program.split("/")[-2:])
+            if _OTHER_PROGRAM.search(folder_and_file):
+                refuse_other_job(
+                    self.source, f"the script runs {quote(Path(program).name)}", command.line
+                )
+            program_arguments = words[program_index + 1 :]
+        for option in re.split(r" (?=--)", " " + " ".join(program_arguments)):
+            self._read_option(option, command, shell)
+
+        def launcher_count(option: str, slurm_variable: str) -> int | None:
+            given = re.search(rf"--(?:{option})[= ](\S+)", " ".join(words))
+            return whole(given[1] if given else shell.variables[slurm_variable])
+
+        self.gpus_per_node = launcher_count("nproc.per.node", "SLURM_GPUS_ON_NODE")
+        nodes = launcher_count("nnodes", "SLURM_NNODES")
+        if nodes is None and re.search("--nproc.per.node", text) and "--nnodes" not in text:
+            nodes = 1  # The default of torchrun.
+        # The total is unknown (`None`) if a factor is.
+        self.gpus = nodes and self.gpus_per_node and nodes * self.gpus_per_node
+
+    def _read_option(self, option: str, command: Written, shell: Shell) -> None:
+        """Store an option such as `--flag word ...` or `--flag=word`."""
+        marked_flag, *words = re.sub(r"^(--[\w-]+)=", r"\1 ", option).split(" ")
+        flag = MARK.sub("", marked_flag)
+        name = canonical_name(flag)
+
+        # A mark on the flag means that the option may be absent, which makes its value unknown.
+        values = [mark[0] for mark in MARK.finditer(marked_flag)]
+
+        # An unknown word is either a value of this option, or a variable with further options.
+        takes_value = re.search(FLAGS["with_value"], name)
+        takes_many_values = name.endswith("data_path")
+        for at, word in enumerate(filter(None, words)):
+            mark = MARK.fullmatch(word)
+            if not mark or (takes_value and at == 0) or takes_many_values:
+                values.append(word)
+            elif not self._is_set_only_in_skipped_code(mark[1], shell):
+                text = f"${mark[1] or '(...)'} may hold further arguments"
+                self.arguments.remark("unresolved", text, command)
+        if not flag:
+            return
+
+        underscored_flag = flag.replace("-", "_")
+        place = shell.places.get(underscored_flag, command)
+        self.arguments.written[name] = place._replace(value=" ".join(values))
+
+        # In forks, these options turn on grouped-query attention without a separate switch.
+        if underscored_flag.endswith(("key_value_heads", "heads_kv")):
+            self.arguments.written["group_query_attention"] = place
+
+    def _is_set_only_in_skipped_code(self, variable: str, shell: Shell) -> bool:
+        """Return whether the script has assignments to a variable, none of which is reached."""
+        if not variable or variable in shell.places:
+            return False
+        return bool(re.search(rf"\b{variable}\+?=", self._code))
+
+
+def refuse_other_job(source: Source, message: str, line: int | None) -> NoReturn:
+    """Raise `InputError` for a file that runs something else than the training of an LLM."""
+    fix = "Only the supervised training of decoder-only language models can be planned."
+    source.stop("import-unsupported", message, fix, line=line)
+
+
+def _program_index(words: list[str]) -> int | None:
+    """Return the index of the last Python file or `-m` module before Megatron-LM's options."""
+    options = (at for at, word in enumerate(words) if _TRAINING.search(word))
+    first_option = next(options, len(words))  # The options may all have been in a comment.
+    for at in reversed(range(first_option)):
+        if ".py" in words[at] or words[at - 1] == "-m":
+            return at
+    return None

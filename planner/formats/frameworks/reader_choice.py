@@ -1,0 +1,49 @@
+"""Chooses the reader for a training configuration by the file's content and suffix.
+
+There are two readers: `megatron` for Megatron-LM's scripts and logs, and `trainer` for the scripts
+and YAML files of Hugging Face's Trainer and the programs built on it. A `Sample` holds the start of
+the file, and `sample.has` searches it for a regular expression.
+"""
+
+from pathlib import Path
+
+from planner.formats.frameworks.configuration import Configuration, Supplied
+from planner.formats.frameworks.huggingface import read as trainer
+from planner.formats.frameworks.huggingface import signature as trainer_signature
+from planner.formats.frameworks.huggingface.command import COMMANDS
+from planner.formats.frameworks.megatron import read as megatron
+from planner.formats.frameworks.shell.script import NO_COMMAND
+from planner.formats.sample import Sample
+from planner.formats.source import Source
+from planner.models.base.errors import InputError
+
+
+def read_file(path: Path, supplied: Supplied) -> Configuration:
+    """Read a file with the reader that its content and its suffix suggest."""
+    sample = Sample(path)
+
+    # Look for Megatron-LM's option, or a row of its log. Axolotl has an option of the same name.
+    if sample.has(r"--micro-batch-size|_batch_size\s+\.{3}") and not sample.has("axolotl"):
+        return megatron.read(path, supplied)
+
+    if trainer_signature.is_script(sample) and sample.suffix != ".py":
+        return trainer.read(path, supplied, is_script=True)
+    looks_like_yaml = sample.suffix in (".yaml", ".yml") or trainer_signature.signature(sample)
+    if looks_like_yaml and sample.suffix not in (".py", ".sh"):
+        return trainer.read(path, supplied, is_script=False)
+
+    # Some other kinds of job are recognised only so that the error can name them.
+    for refusal in COMMANDS["refusals"]:
+        if sample.has(refusal["text"]):
+            Source(path).stop("import-unsupported", f"this is {refusal['job']}", refusal["fix"])
+    if sample.suffix == ".py":
+        fix = "Give the command that starts it, or its settings as YAML."
+        Source(path).stop("import-unsupported", "Python code is not read", fix)
+
+    # Variables and included files may hide the arguments of a script, so try both readers.
+    try:
+        return megatron.read(path, supplied)
+    except InputError as error:
+        if not error.findings[0].message.startswith(NO_COMMAND):
+            raise
+    return trainer.read(path, supplied, is_script=True)

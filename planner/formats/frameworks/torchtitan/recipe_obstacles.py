@@ -1,0 +1,95 @@
+"""What a plan may assume that a recipe of TorchTitan 0.4 cannot express.
+
+A *recipe* is the Python module that configures a job. The attribute `layout.recipe` is something
+else: the plan's choice of precision, kernels and overlap. Each `Obstacle` has a phrase, and the
+changes to the input that remove it, such as `training.precision=bf16`.
+"""
+
+from collections.abc import Iterator
+from typing import TYPE_CHECKING
+
+from planner.formats.frameworks.obstacles import Obstacle
+from planner.formats.frameworks.torchtitan.layout import TorchTitanJob
+from planner.formats.frameworks.torchtitan.model import model_obstacles
+
+if TYPE_CHECKING:
+    from planner.models.costs.layout import Layout
+    from planner.models.descriptions.transformer import Transformer
+
+_ALIGNMENT = {"mxfp8": 32, "nvfp4": 128}
+"""The number that must divide the widths of a matrix for it to be quantised."""
+
+
+def recipe_obstacles(job: TorchTitanJob, model: "Transformer", sequence: int) -> Iterator[Obstacle]:
+    """Yield what the prediction rests on and the recipe cannot set."""
+    layout = job.layout
+    yield from job.obstacles()
+    yield from model_obstacles(model, sequence)
+    yield from _shard_obstacles(layout, model)
+    yield from _precision_obstacles(layout, model)
+    if layout.recipe.cuda_graphs == "full" and layout.expert > 1:
+        what = "CUDA graphs with expert parallelism, unless tokens may be dropped"
+        yield Obstacle(what, ("training.cuda_graphs=none",))
+
+
+def _shard_obstacles(layout: "Layout", model: "Transformer") -> Iterator[Obstacle]:
+    """Yield an obstacle for the first weight that FSDP cannot divide into equal shards."""
+    from planner.models.heterogeneous_training.input.framework_rules.torchtitan import (
+        even_shard_rules,
+    )
+
+    broken_rule = next((rule for rule in even_shard_rules(model, layout) if rule.is_broken), None)
+    if broken_rule is None:
+        return
+
+    # A new solve for TorchTitan keeps the shards even, unless one of two switches has been turned
+    # off. A switch that is unset (`None`) is on in a new solve.
+    changes = ["training.framework=torchtitan"]
+    if layout.recipe.as_exported is False:
+        changes.append("training.as_exported=true")
+    if layout.recipe.even_shards is False:
+        changes.append("training.even_shards=true")
+    yield Obstacle(f"uneven shards ({broken_rule.text})", tuple(changes))
+
+
+def _precision_obstacles(layout: "Layout", model: "Transformer") -> Iterator[Obstacle]:
+    """Yield what prevents quantised training."""
+    precision = layout.recipe.precision
+    if precision == "bf16":
+        return
+
+    if precision == "fp8":
+        yield Obstacle("`fp8` (it has only `mxfp8` and `nvfp4`)", ("training.precision=bf16",))
+    elif layout.expert > 1 and layout.recipe.dispatcher == "deepep":
+        yield Obstacle("quantised experts with DeepEP", ("training.dispatcher=hybridep",))
+
+    multiple = _ALIGNMENT.get(precision, 1)
+    if any(width % multiple for width in _attention_widths(layout, model)):
+        what = f"`{precision}` on attention with widths that are no multiples of {multiple}"
+        yield Obstacle(what, ("training.precision=bf16",))
+    if layout.overlaps_tensor:
+        yield Obstacle("`overlap_tensor` of quantised layers", ("training.overlap_tensor=false",))
+
+
+def _attention_widths(layout: "Layout", model: "Transformer") -> list[int]:
+    """Return the widths that the converters of `mxfp8` and `nvfp4` check, as one GPU has them.
+
+    A matrix that the model lacks has the width 0, which passes the check.
+    """
+    local_heads = model.heads // layout.tensor
+    head_size = model.effective_head_size
+    output_width = local_heads * model.effective_value_size
+    delta_net_gate_width = (model.linear_value_heads or 0) // layout.tensor
+    widths = [model.hidden, output_width, delta_net_gate_width]
+
+    if model.key_value_rank:
+        # Latent attention projects down to two latents, and up again to the heads.
+        rope_size = model.rope_size or 0
+        widths += [model.query_rank or 0, model.key_value_rank, model.key_value_rank + rope_size]
+        widths.append(local_heads * (head_size + rope_size))
+    elif layout.recipe.precision == "mxfp8":
+        widths.append(head_size)
+    else:
+        local_key_and_value_heads = 2 * model.effective_key_value_heads // layout.tensor
+        widths.append(local_key_and_value_heads * head_size)
+    return widths
