@@ -17,11 +17,7 @@ from planner.formats.frameworks.configuration import Configuration, Remark, Supp
 from planner.formats.frameworks.huggingface import config as hf_config
 from planner.formats.frameworks.huggingface.model import with_checkpoint
 from planner.formats.frameworks.huggingface.settings import KEYS
-from planner.formats.frameworks.rank_pools import (
-    pipeline_stages,
-    pool_of_each_rank,
-    spread_pools,
-)
+from planner.formats.frameworks.rank_pools import pipeline_stages, pool_of_each_rank, spread_pools
 from planner.formats.frameworks.reader_choice import read_file
 from planner.loading.shared.sources import catalog_entry
 from planner.loading.words import quote

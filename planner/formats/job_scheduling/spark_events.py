@@ -11,12 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from planner.formats.format import Format
-from planner.formats.job_scheduling.spark_files import (
-    GZIP,
-    LZ4,
-    ZSTD,
-    log_error,
-)
+from planner.formats.job_scheduling.spark_files import GZIP, LZ4, ZSTD, log_error
 from planner.formats.job_scheduling.spark_log import Job, Log, Span, read_log
 from planner.formats.options import Options
 from planner.formats.sample import HEAD_BYTES, Match, Sample

@@ -16,11 +16,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from planner.formats.job_scheduling.spark_files import (
-    decompressed_lines,
-    log_error,
-    log_files,
-)
+from planner.formats.job_scheduling.spark_files import decompressed_lines, log_error, log_files
 from planner.formats.pasted import uncomment
 from planner.loading.documents.json_reader import unique_keys
 

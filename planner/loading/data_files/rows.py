@@ -11,9 +11,7 @@ from collections.abc import Collection, Iterable, Mapping
 
 from planner.loading.data_files.cells import NUMBER, NUMBER_START, from_text_cell
 from planner.loading.data_files.decimal_signs import Row, TableError
-from planner.loading.data_files.headings import (
-    names_all,
-)
+from planner.loading.data_files.headings import names_all
 
 SEPARATORS = (",", ";", "\t")
 SAMPLE_LINES = 200

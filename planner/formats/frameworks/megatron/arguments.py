@@ -20,12 +20,7 @@ from typing import NoReturn
 from planner.formats.frameworks import logs
 from planner.formats.frameworks.configuration import Supplied, Written
 from planner.formats.frameworks.megatron.command import ScriptReader, refuse_other_job
-from planner.formats.frameworks.megatron.flags import (
-    FLAGS,
-    HARMLESS,
-    canonical_name,
-    dashed,
-)
+from planner.formats.frameworks.megatron.flags import FLAGS, HARMLESS, canonical_name, dashed
 from planner.formats.frameworks.named_values import NamedValues
 from planner.formats.frameworks.shell.script import TRACE
 from planner.formats.frameworks.shell.values import MARK

@@ -2,9 +2,7 @@
 
 import re
 
-from planner.formats.frameworks.configuration import (
-    Node,
-)
+from planner.formats.frameworks.configuration import Node
 
 # Two passages of the launch scripts that this project exports.
 _EXPORTED_NODES = re.compile(r"\(([\d|]+)\)\s+pool=(\S+) gpus=(\d{1,4}) kind=(\S+)")

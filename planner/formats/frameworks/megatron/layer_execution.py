@@ -10,10 +10,7 @@ choice of kernels. `sequence` is the number of tokens in a sample.
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from planner.formats.frameworks.megatron.model import (
-    has_sinks,
-    has_window,
-)
+from planner.formats.frameworks.megatron.model import has_sinks, has_window
 from planner.models.descriptions.job import EXPERT_LOADS
 
 if TYPE_CHECKING:

@@ -16,11 +16,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from planner.formats.frameworks.configuration import (
-    UNKNOWN,
-    Configuration,
-    Supplied,
-)
+from planner.formats.frameworks.configuration import UNKNOWN, Configuration, Supplied
 from planner.formats.frameworks.logs import Log
 from planner.formats.frameworks.megatron.arguments import Arguments
 from planner.formats.frameworks.megatron.exported_nodes import exported_nodes

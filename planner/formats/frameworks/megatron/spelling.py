@@ -11,15 +11,11 @@ TP and CP are the tensor-parallel and context-parallel degrees.
 
 from collections.abc import Sequence
 
-from planner.formats.frameworks.configuration import (
-    Setup,
-)
+from planner.formats.frameworks.configuration import Setup
 from planner.formats.frameworks.megatron.arguments import Arguments
 from planner.formats.frameworks.megatron.flags import FLAGS, as_flag
 from planner.formats.frameworks.megatron.job import MegatronJob
-from planner.formats.frameworks.megatron.job_fields import (
-    lacks_transformer_engine,
-)
+from planner.formats.frameworks.megatron.job_fields import lacks_transformer_engine
 from planner.formats.frameworks.megatron.layout import value_words
 from planner.formats.source import whole
 from planner.models.costs.layout import Layout

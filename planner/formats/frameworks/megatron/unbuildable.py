@@ -11,9 +11,7 @@ position embeddings if it has `positions`. A hybrid model lists its layers in `b
 from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING
 
-from planner.formats.frameworks.megatron.architecture import (
-    has_group_limit,
-)
+from planner.formats.frameworks.megatron.architecture import has_group_limit
 
 if TYPE_CHECKING:
     from planner.models.descriptions.settings import ModelSettings, RopeScaling

@@ -13,14 +13,7 @@ import re
 from collections.abc import Mapping
 
 from planner.formats.frameworks.configuration import Written
-from planner.formats.frameworks.shell.values import (
-    ARRAY,
-    EXPORTED,
-    MARK,
-    NAME,
-    Variables,
-    unknown,
-)
+from planner.formats.frameworks.shell.values import ARRAY, EXPORTED, MARK, NAME, Variables, unknown
 from planner.formats.frameworks.shell.words import ShellError, Word, words_of
 
 ASSIGNMENT = re.compile(r"([A-Za-z_]\w*)(\[.*?\])?(\+?)=(.*)", re.DOTALL)

@@ -41,6 +41,7 @@ from planner.formats.source import Source
 
 MOST_STEPS = 20_000
 """Limit on the statements that are followed, so that nested loops end soon. A tuning value."""
+
 _CALCULATION = re.compile(r"(?:let |\(\() *(\w+) *(?:([-+*/]?)=(?!=)(.*?)|\+\+|--) *(?:\)\))?")
 """`let N=2*2` or `((N += 3))`: the variable, the operator before `=`, and the operand."""
 _DECLARATIONS = ("export", "local", "declare", "readonly", "typeset")

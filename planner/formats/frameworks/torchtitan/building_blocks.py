@@ -12,16 +12,9 @@ A `Source` is a piece of Python text, with the imports that it needs as `module:
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
-from planner.formats.frameworks.torchtitan.attention import (
-    COMMON,
-    Source,
-    attention_source,
-)
+from planner.formats.frameworks.torchtitan.attention import COMMON, Source, attention_source
 from planner.formats.frameworks.torchtitan.checkpoint_adapter import checkpoint_adapter
-from planner.formats.frameworks.torchtitan.family import (
-    family_of,
-    settings_of,
-)
+from planner.formats.frameworks.torchtitan.family import family_of, settings_of
 from planner.formats.frameworks.torchtitan.feed_forward import feed_forward_source
 
 if TYPE_CHECKING:

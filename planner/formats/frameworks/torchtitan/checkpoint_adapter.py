@@ -8,14 +8,8 @@ A `Source` is a piece of Python text, with the imports that it needs as `module:
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
-from planner.formats.frameworks.torchtitan.attention import (
-    Source,
-)
-from planner.formats.frameworks.torchtitan.family import (
-    QWEN,
-    family_of,
-    settings_of,
-)
+from planner.formats.frameworks.torchtitan.attention import Source
+from planner.formats.frameworks.torchtitan.family import QWEN, family_of, settings_of
 
 if TYPE_CHECKING:
     from planner.models.descriptions.transformer import Transformer

@@ -11,10 +11,7 @@ A `Source` is a piece of Python text, with the imports that it needs as `module:
 
 from typing import TYPE_CHECKING
 
-from planner.formats.frameworks.torchtitan.attention import (
-    COMMON,
-    Source,
-)
+from planner.formats.frameworks.torchtitan.attention import COMMON, Source
 from planner.formats.frameworks.torchtitan.family import (
     BALANCING_COEFFICIENT,
     GPT_OSS,

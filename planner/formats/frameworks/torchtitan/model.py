@@ -19,10 +19,7 @@ from planner.formats.frameworks.megatron.unbuildable import (
     unbuildable_settings as unbuildable_in_megatron,
 )
 from planner.formats.frameworks.obstacles import OTHER_MODEL, Obstacle
-from planner.formats.frameworks.torchtitan.attention import (
-    Source,
-    has_complex_rope,
-)
+from planner.formats.frameworks.torchtitan.attention import Source, has_complex_rope
 from planner.formats.frameworks.torchtitan.building_blocks import model_from_blocks
 from planner.formats.frameworks.torchtitan.family import (
     BALANCING_COEFFICIENT,
