@@ -7,19 +7,17 @@ A text of the type `Aside` is a detail that cannot change the decision. The *sho
 such texts, and `explain` shows them.
 """
 
-import shlex
 import textwrap
-from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from html import escape
-from pathlib import Path
 
-from planner.api.sharding_alternatives import FasterLayout, Fix, faster_layout, fixes_of
-from planner.formats.applicable import MainExport, main_export
-from planner.models.base.errors import PlannerError
+from planner.api.next_steps import next_calls
+from planner.api.plan_section import plan_section
+from planner.api.sharding_alternatives.fix import FasterLayout, Fix
+from planner.api.sharding_alternatives.search import faster_layout, fixes_of
+from planner.formats.applicable import main_export
 from planner.models.base.readable import Aside
-from planner.models.base.table import Table
 from planner.results import html, shown
 from planner.results.caveats import caveat_rows, decisive_warnings
 from planner.results.comparison import MAX_BASELINES, comparison_table, practices_of
@@ -28,16 +26,8 @@ from planner.results.instance import known_instance, question_rows
 from planner.results.messages import is_outdated
 from planner.results.outline import Outline, Row, Section, asides, under, without_asides
 from planner.results.performance import declares_figures, headline_parts
-from planner.results.plan_table import cells, plan_table
 from planner.results.proof import proof_rows
 from planner.results.result import Result
-
-SHORT_PLAN = 8
-"""Rows up to which a plan is listed, even if its problem can summarise it."""
-LONG_PLAN = 32
-"""Rows above which a plan is never listed."""
-MOST_COUNTED = 10_000
-"""Rows up to which the values of a plan's columns are counted."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -76,7 +66,7 @@ def answer_of(result: Result, *, is_short: bool = False, is_new: bool = False) -
     # A stored plan is outdated if it no longer passes verification, and is then not described.
     warnings = decisive_warnings(result)
     is_current = not is_outdated(warnings)
-    plan = _plan_section(result) if is_current else Section("Plan")
+    plan = plan_section(result) if is_current else Section("Plan")
     question, metrics = _question_and_metrics(result)
 
     answer = Answer(
@@ -86,6 +76,7 @@ def answer_of(result: Result, *, is_short: bool = False, is_new: bool = False) -
         plan=plan,
         metrics=metrics if is_current else [],
         question=question,
+        # `_memo.seconds` is the time that the comparison with the baselines took.
         proof=proof_rows(result, comparing=result._memo.seconds if is_new else 0.0),
         notes=_notes(result),
         fixes=() if is_new else fixes_of(result),
@@ -106,6 +97,7 @@ def answer_text(result: Result) -> str:
 
     reasons = (f"{reason.where}: {reason.message}" for reason in further_reasons(result))
     fixes = (f"{fix.label}: {fix.usage}" for fix in answer.fixes)
+    # `under` makes one row of each text, with the label beside the first.
     rows = [*under("why", reasons), *under("fits", fixes), *closing_rows(answer)]
     sections.append(Section("", rows=rows))
 
@@ -139,40 +131,10 @@ def left_out(result: Result) -> list[Row]:
     return asides(closing_rows(replace(answer, proof=())))
 
 
-def next_commands(
-    export: MainExport | None, file: Path, data: Path | None = None, *, explains: bool = False
-) -> list[str]:
-    """Return the shell commands that a user may run next on the result in `file`.
-
-    They are the plan's `export` with the other exports that it needs, then `explain` if
-    `explains`, and always `report` last. `data` is the folder of the instance's data files.
-    """
-    # A name that starts with a dash would be read as an option.
-    source = [f"./{file}" if str(file).startswith("-") else str(file)]
-    if data:
-        source += ["--data", str(data)]
-
-    commands = []
-    if export:
-        options = []
-        if export.is_example:
-            options += ["--option", "example=true"]
-        for name, value in export.options.items():
-            options += ["--option", f"{name}={value}"]
-        commands.append(["export", export.format, *source, "-o", export.file, *options])
-        for format_name, output in export.companions.items():
-            commands.append(["export", format_name, *source, "-o", output])
-
-    if explains:
-        commands.append(["explain", *source])
-    commands.append(["report", *source])
-    return [shlex.join(["planner", *words]) for words in commands]
-
-
 def answer_html(result: Result) -> str:
     """Return the answer for a notebook, where the next steps are Python calls."""
     answer = answer_of(result, is_short=True)
-    calls = _next_calls(main_export(result))
+    calls = next_calls(main_export(result))
 
     parts = [html.lead(answer.headline, answer.warnings, answer.comparison)]
     if answer.faster:
@@ -184,23 +146,6 @@ def answer_html(result: Result) -> str:
     parts.append(html.facts(closing_rows(answer)))
     parts.append(f"<pre>{escape(calls)}</pre>")
     return "".join(parts)
-
-
-def _next_calls(export: MainExport | None) -> str:
-    """Return the Python calls that export the plan and write the report, one per line."""
-    calls = []
-    if export:
-        options = ""
-        if export.options:
-            options = f", options={dict(export.options)}"
-        elif export.is_example:
-            options = ', options={"example": True}'
-        calls.append(f'pl.export(result, "{export.format}", "{export.file}"{options})')
-        for format_name, output in export.companions.items():
-            calls.append(f'pl.export(result, "{format_name}", "{output}")')
-
-    calls.append("pl.report(result)")
-    return "\n".join(calls)
 
 
 def metric_rows(result: Result, *, every: bool = False) -> list[Row]:
@@ -299,49 +244,3 @@ def _training_rows(result: Result) -> tuple[list[Row], list[Row]] | None:
     if iteration is not None and result.value is not None:
         metrics = [*words.setting_rows(iteration), *metrics]
     return question, metrics
-
-
-def _plan_section(result: Result) -> Section:
-    """Return the table of a short plan, or a summary of a long one."""
-    try:
-        table = plan_table(result)
-    except PlannerError:  # There is no plan, or its data files are missing.
-        return Section("Plan")
-
-    description = headline_parts(result)
-    export_hint = f"The export `table` lists {len(table):,} {table.entity}."
-    if len(table) > SHORT_PLAN and description and description.overview:
-        return Section("Plan", rows=[*description.overview, ("whole plan", Aside(export_hint))])
-    if len(table) > LONG_PLAN:
-        return Section("Plan", rows=[*_column_summaries(table), ("whole plan", export_hint)])
-    if not len(table):
-        return Section("Plan")
-
-    headings, rows, _ = cells(table)
-    note = f"{table.unlisted}." if table.unlisted else ""
-    return Section("Plan", headings, rows, note=note)
-
-
-def _column_summaries(table: Table) -> Iterator[Row]:
-    """Yield for each column the range of its numbers, or the counts of its commonest texts."""
-    if len(table) > MOST_COUNTED:
-        return
-
-    headings, rows, numeric_columns = cells(table)
-    columns = [column for column in table.columns if column.is_shown]
-    for index, texts in enumerate(zip(*rows, strict=True)):
-        counts = Counter(text for text in texts if text != shown.NOTHING)
-        filled_cells = counts.total()
-
-        if index in numeric_columns and counts:
-            # Missing numbers are NaN, which sorts last.
-            ascending = columns[index].values.argsort()[:filled_cells]
-            lowest = texts[ascending[0]]
-            highest = texts[ascending[-1]]
-            yield headings[index], lowest if lowest == highest else f"{lowest} to {highest}"
-        elif len(counts) < filled_cells:  # Counts are of interest only if some text repeats.
-            entries = [f"{text} ({count:,})" for text, count in counts.most_common(shown.LISTED)]
-            omitted = len(counts) - len(entries)
-            if omitted:
-                entries.append(f"{omitted:,} more")
-            yield headings[index], "; ".join(entries)

@@ -52,7 +52,9 @@ def followers(methods: Sequence[Method], first: Method, instance: Instance) -> l
     return [
         method
         for method in methods
-        # Asking whether a method refuses may take a second, so only candidates are asked.
+        # `follows` is a method's test of whether `auto` should continue with it, or `None` if it
+        # never should. `refuses` returns a reason or `None`; it may take a second, and is asked
+        # only of candidates.
         if method.follows is not None
         and method.name != first.name
         and method.refuses(instance) is None
@@ -114,7 +116,8 @@ class Stages:
         self._is_default_effort = is_automatic and budget.time_limit is None and not has_user_cutoff
 
         self._overall = Run(budget, listener=request.progress, elapsed=time.perf_counter() - start)
-        """The clock and the progress trace of all stages together."""
+        """The clock and the progress trace of all stages together. Its `remaining()` seconds are
+        `None` without a time limit."""
         self._stages: list[Stage] = []
         self._notes: list[str] = []
         self._failures: list[str] = []
@@ -171,6 +174,7 @@ class Stages:
         self, method: Method, *, shares_time: bool, new_seed: int | None = None
     ) -> None:
         """Run a method from the best plan so far, and note what it gained."""
+        # `feasible` is the verified evaluation of a stage's plan; `None` without a feasible plan.
         before = self._best()
         warm_start = None
         if before.feasible is not None:
@@ -201,6 +205,7 @@ class Stages:
         if after.beats(before):
             return _better_plan(before, after)
 
+        # The weakness of a bound is a sort key, which is smaller for a better bound.
         old_weakness = weakness(before.assessment(self._request.tolerance), self._sign)
         new_weakness = weakness(after.assessment(self._request.tolerance), self._sign)
         return "a better bound" if new_weakness < old_weakness else "nothing better"
@@ -268,6 +273,7 @@ class Stages:
                 reserved = min(self._stages[-1].verify_seconds, VERIFICATION_SHARE * remaining)
             return replace(budget, time_limit=budget.time_limit - reserved)
 
+        # Without a limit or a cutoff from the user, `auto` sets its own cutoff for each stage.
         if self._is_default_effort:
             cutoff = self._overall.elapsed() + (FURTHER if self._stages else CUTOFF)
             if budget.cutoff:

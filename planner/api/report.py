@@ -11,8 +11,9 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from planner.api.answer import Answer, answer_of, metric_rows, next_commands
+from planner.api.answer import Answer, answer_of, metric_rows
 from planner.api.explain import explain
+from planner.api.next_steps import next_commands
 from planner.catalog import get
 from planner.formats.applicable import main_export
 from planner.formats.yaml_writer import instance_text

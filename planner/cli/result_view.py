@@ -12,7 +12,8 @@ from typing import TYPE_CHECKING
 
 import click
 
-from planner.api.answer import answer_of, closing_rows, metric_rows, next_commands
+from planner.api.answer import answer_of, closing_rows, metric_rows
+from planner.api.next_steps import next_commands
 from planner.cli import show
 from planner.formats.applicable import MainExport
 from planner.results import shown
@@ -22,7 +23,7 @@ from planner.results.messages import bottleneck_text, violations_of
 from planner.results.outline import Row, Section
 
 if TYPE_CHECKING:
-    from planner.api.sharding_alternatives import Fix
+    from planner.api.sharding_alternatives.fix import Fix
     from planner.models.base.evaluation import Reason, Violation
     from planner.results.result import Result
 

@@ -201,7 +201,7 @@ def run(
 def _advise(result: "Result", display: "Display") -> None:
     """Search for alternatives to a saved result, and print them; Ctrl-C ends this at once."""
     try:
-        from planner.api.sharding_alternatives import faster_layout, fixes_of
+        from planner.api.sharding_alternatives.search import faster_layout, fixes_of
         from planner.cli import result_view
 
         display.resume("advice", result)

@@ -8,7 +8,7 @@ import pytest
 from click.testing import CliRunner
 
 import planner as pl
-from planner.api.sharding_alternatives import faster_layout, fixes_of
+from planner.api.sharding_alternatives.search import faster_layout, fixes_of
 from planner.cli.main import main
 from planner.solvers.heterogeneous_training.search.layouts import method
 
@@ -122,7 +122,7 @@ def test_ctrl_c_in_a_trial_solve_is_not_taken_for_a_change_that_does_not_fit(mon
     result = pl.solve(SLOW | {"model": "llama-3-70b"})
     interrupted = result.model_copy(update={"stopped_by": "interrupt"})
     monkeypatch.setattr(
-        "planner.api.sharding_alternatives.solve_loaded", lambda *arguments: interrupted
+        "planner.api.sharding_alternatives.changes.solve_loaded", lambda *arguments: interrupted
     )
     with pytest.raises(KeyboardInterrupt):
         fixes_of(result)

@@ -8,7 +8,8 @@ from click.testing import CliRunner
 
 import planner as pl
 from planner.api.answer import answer_of
-from planner.api.sharding_alternatives import _larger_sizes, fixes_of
+from planner.api.sharding_alternatives.search import fixes_of
+from planner.api.sharding_alternatives.sizes import larger_sizes
 from planner.cli.main import main
 
 NICS = [{"fabric": "eth", "profile": "RoCE-100"}]
@@ -90,7 +91,7 @@ def test_every_printed_fix_succeeds(name, tmp_path, monkeypatch):
 @pytest.mark.parametrize(("batch", "nodes"), [(8, []), (48, [2, 3, 6])])
 def test_a_larger_cluster_needs_a_sample_for_each_gpu(batch, nodes):
     instance = pl.load(JOB, overrides={"job.global_batch": batch})
-    assert [count for count, _ in _larger_sizes(instance)] == nodes
+    assert [count for count, _ in larger_sizes(instance)] == nodes
 
 
 def test_every_view_shows_the_fixes():

@@ -10,7 +10,7 @@ import pytest
 from click.testing import CliRunner
 
 import planner as pl
-from planner.api.answer import next_commands
+from planner.api.next_steps import next_commands
 from planner.cli.main import main
 from planner.formats.applicable import main_export
 from planner.solvers.gossip_rates.search.rounds.greedy_pairs import disagreement, greedy_slots

@@ -1,0 +1,68 @@
+"""Selects and runs the contenders of a comparison.
+
+A *contender* is a method, or a *scheme* such as tuned ECMP, which is a method with its own options
+and with changes to the instance. `Contender.name` is what the user types, and `Contender.method` is
+the name of the method that runs.
+"""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from typing import Any
+
+from planner.api.request import AUTO, Request, check_backend, choose_method, find_method
+from planner.api.schemes import scheme_of, with_scheme
+from planner.api.solve import solve_loaded
+from planner.api.sources import problem_of
+from planner.catalog import Problem
+from planner.models.base.errors import refuse
+from planner.models.base.instance import Instance
+from planner.results.result import Result
+from planner.solvers.contract import Contender
+
+
+def select_contenders(
+    problem: Problem, instance: Instance, names: Sequence[str] | None
+) -> list[Contender]:
+    """Return the named contenders without repeats; by default, those that support the instance."""
+    if names is None:
+        # A method with `instead` is an alias of another.
+        supporting = [
+            method.name
+            for method in problem.solver.methods
+            if method.instead is None and method.refuses(instance) is None
+        ]
+        # A problem may have a function that picks its own rows, such as schemes.
+        select_rows = problem.solver.compared
+        names = list(select_rows(instance, supporting)) if select_rows else supporting
+    return [scheme_of(problem, name) for name in dict.fromkeys(names)]
+
+
+def check_options(
+    problem: Problem, contenders: Sequence[Contender], options: Mapping[str, Any]
+) -> None:
+    """Refuse unknown methods and options now, and not after other methods have run for long."""
+    names = [contender.method for contender in contenders]
+    methods = [find_method(problem, name) for name in names if name != AUTO]
+    if AUTO in names:  # `auto` may pick any of the problem's own methods.
+        methods += problem.solver.methods
+
+    known = sorted({name for method in methods for name in method.options})
+    for name in options:
+        if name not in known:
+            message = f"none of the methods has an option `{name}`"
+            fix = f"Their options: {', '.join(f'`{option}`' for option in known) or 'none'}."
+            raise refuse("option-unknown", message, fix, path=name)
+
+    for method in methods:
+        check_backend(method, options)
+
+
+def solve_contender(contender: Contender, instance: Instance, asked: Request) -> Result:
+    """Run one contender, with only the options that its method accepts."""
+    instance, method_name, asked = with_scheme(instance, contender.name, asked)
+    if asked.budget.time_limit is None:  # A contender may have a default limit of its own.
+        asked = replace(asked, budget=replace(asked.budget, time_limit=contender.time_limit))
+
+    method, _ = choose_method(problem_of(instance), instance, method_name)
+    options = {key: value for key, value in asked.options.items() if key in method.options}
+    return solve_loaded(instance, method_name, replace(asked, options=options))

@@ -1,0 +1,57 @@
+"""The steps that follow an answer, as shell commands or as Python calls.
+
+A `MainExport` is the export that suits a plan best: its `format`, a suggested `file`, and its
+`options`. Its `companions` are further exports that it needs, as a file name for each format.
+"""
+
+import shlex
+from pathlib import Path
+
+from planner.formats.applicable import MainExport
+
+
+def next_commands(
+    export: MainExport | None, file: Path, data: Path | None = None, *, explains: bool = False
+) -> list[str]:
+    """Return the shell commands that a user may run next on the result in `file`.
+
+    They are the plan's `export` with the other exports that it needs, then `explain` if
+    `explains`, and always `report` last. `data` is the folder of the instance's data files.
+    """
+    # A name that starts with a dash would be read as an option.
+    source = [f"./{file}" if str(file).startswith("-") else str(file)]
+    if data:
+        source += ["--data", str(data)]
+
+    commands = []
+    if export:
+        options = []
+        if export.is_example:
+            options += ["--option", "example=true"]
+        for name, value in export.options.items():
+            options += ["--option", f"{name}={value}"]
+        commands.append(["export", export.format, *source, "-o", export.file, *options])
+        for format_name, output in export.companions.items():
+            commands.append(["export", format_name, *source, "-o", output])
+
+    if explains:
+        commands.append(["explain", *source])
+    commands.append(["report", *source])
+    return [shlex.join(["planner", *words]) for words in commands]
+
+
+def next_calls(export: MainExport | None) -> str:
+    """Return the Python calls that export the plan and write the report, one per line."""
+    calls = []
+    if export:
+        options = ""
+        if export.options:
+            options = f", options={dict(export.options)}"
+        elif export.is_example:
+            options = ', options={"example": True}'
+        calls.append(f'pl.export(result, "{export.format}", "{export.file}"{options})')
+        for format_name, output in export.companions.items():
+            calls.append(f'pl.export(result, "{format_name}", "{output}")')
+
+    calls.append("pl.report(result)")
+    return "\n".join(calls)
