@@ -13,7 +13,8 @@ import click
 from planner.cli import files, show
 from planner.cli.failures import Exit
 from planner.cli.result_view import warnings
-from planner.cli.verbs.study import document, show_sheet, study_progress
+from planner.cli.study_progress import study_progress
+from planner.cli.study_view import document, show_sheet
 from planner.results.messages import UNVALIDATED
 from planner.solvers.contract import Budget
 from planner.studies.presentation import training

@@ -26,6 +26,7 @@ from planner.cli.options import (
     set_option,
 )
 from planner.cli.outcome import exit_code
+from planner.cli.suggestions import suggest_next_steps
 from planner.cli.values import named_values
 from planner.models.base.errors import InputError
 
@@ -75,6 +76,7 @@ class EarlyPlan:
             with suppress(InputError):  # The final save reports it, after showing the answer.
                 self.written = result.save(self._path)
 
+        # `resume` shows the progress display again, with the name of the step that now runs.
         if not self._as_json:
             self._display.resume("baselines", result)
             self.printed = make_text()
@@ -263,79 +265,9 @@ def _save_and_print(
         finally:
             _report_saved(compared, written)
             if written and not as_json:
-                _suggest_next_steps(solved, written[0])
-
-
-def _suggest_next_steps(solved: Solved, file: Path) -> None:
-    """Write to stderr what the user can do next with the result saved in `file`."""
-    result = solved.result
-    if result.has_plan:
-        _suggest_uses_of_plan(solved, file)
-    elif result.status == "unknown":
-        methods = show.command("methods", result.problem, "--all")
-        remedy = "another method"
-        if result.stopped_by is not None:
-            remedy = f"a longer --time-limit, or {remedy}"
-        show.note(f"next: {remedy}; {methods} lists them")
-
-
-def _suggest_uses_of_plan(solved: Solved, file: Path) -> None:
-    """Write the commands that try, export, explain and report a saved plan."""
-    from planner.cli.result_view import next_steps
-    from planner.formats.applicable import main_export
-    from planner.results.performance import declares_figures
-
-    result = solved.result
-
-    # Later commands look for the instance's data files next to the result, unless given `--data`.
-    data_folder = None
-    if result.instance.sidecars and solved.folder.resolve() != file.parent.resolve():
-        data_folder = solved.folder
-
-    # Trial runs need a launch file; `table` is the fallback for a plan that has none.
-    export = main_export(result) if solved.offers_export else None
-    if export and export.format != "table" and result.problem == "heterogeneous_training":
-        _suggest_trials(result, file)
-    next_steps(export, file, data_folder, explains=declares_figures(result.problem))
-
-    # A job on a single GPU can also be run as fine-tuning with TRL.
-    if solved.offers_export and result.metrics.get("gpus") == 1:
-        if command := trainer_command(result, file, "-o", "sft.yaml"):
-            click.echo(f"next, to fine-tune with TRL: {command}", err=True)
-
-
-def trainer_command(result: "Result", file: Path, *options: object) -> str | None:
-    """Return a shell command that plans the job again for Hugging Face Trainer and exports `trl`.
-
-    `file` holds the result, and `options` go to `export`. Returns `None` if the result has no
-    training summary, or if its job already uses Trainer.
-    """
-    from planner.api.training.summary.key_metrics import summarised_instance
-
-    instance = summarised_instance(result)
-    if instance is None or instance.view.training.uses_trainer:
-        return None
-
-    target = file.with_suffix(".trl.json")
-    solve = show.command("solve", file, "--set", "training.framework=transformers", "-o", target)
-    return f"{solve} && {show.command('export', 'trl', target, *options)}"
-
-
-def _suggest_trials(result: "Result", file: Path) -> None:
-    """Suggest `planner trials`, unless the plan has been measured already."""
-    from planner.api.training.summary.key_metrics import summarised_instance
-
-    instance = summarised_instance(result)
-    if not instance or any(run.plan == result.plan for run in instance.measurements):
-        return
-
-    # If the result lies in a folder of trials, further trials go there too. Those of a what-if
-    # result (`planner measured --set`) are for a changed job, and get a subfolder.
-    output_arguments: list[object] = []
-    if (file.parent / "trial-1.json").exists():
-        folder = file.parent / "what-if" if file.name.startswith("what-if.") else file.parent
-        output_arguments = ["-o", folder]
-    click.echo(f"next: {show.command('trials', file, *output_arguments)}", err=True)
+                suggest_next_steps(
+                    solved.result, written[0], solved.folder, offers_export=solved.offers_export
+                )
 
 
 def _report_saved(result: "Result", written: list[Path]) -> None:

@@ -91,7 +91,7 @@ def command(
 def _suggest_trainer(format: str, result: Path, *options: object) -> None:
     """After `trl` has refused a job of another framework, say how to plan it for Trainer."""
     from planner.api.sources import result_of
-    from planner.cli.solving import trainer_command
+    from planner.cli.suggestions import trainer_command
 
     if format != "trl":
         return
