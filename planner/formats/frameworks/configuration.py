@@ -43,7 +43,7 @@ _BY_IMPORTANCE = (
     "batch.size",
     "accumulation_steps|overlap-grad|plugins",
 )
-"""Patterns of the settings whose changes are listed first."""
+"""Patterns of the settings whose changes are listed first, such as `lora_r` for the first line."""
 _RESULT_FIELDS = (
     "adapter",
     "frozen_precision",
@@ -54,7 +54,8 @@ _RESULT_FIELDS = (
 )
 """The fields of a job that change the trained model, and not only time or memory."""
 _RESULT_SETTINGS = re.compile("_len|dtype|adapter|^optim|[48]bit|accumulation_steps")
-"""Matches those `Configuration.required` settings that change the trained model."""
+"""Matches those `Configuration.required` settings that change the trained model, such as
+`max_length` or `load_in_4bit`."""
 
 
 class Remark(Record):
@@ -277,8 +278,8 @@ class Configuration:
         required = [name for name in self.required if name in after]
         candidates = dict.fromkeys([*differing, *related, *required, *self.harmful])
 
-        # An edit changes the trained model if it would be different, had the plan kept the fields
-        # of the job that decide that model.
+        # `neutral` has the wanted layout, but trains the same model as the file. Where it differs
+        # from `after`, the edit is therefore one that changes the trained model.
         neutral = self.spell(_with_same_training(wanted, current))
         changing_training = {name for name in differing if neutral.get(name) != after.get(name)}
         if wanted.layout.recipe.master_weights and not current.layout.recipe.master_weights:
@@ -301,6 +302,7 @@ class Configuration:
     def _change(self, name: str, new: str | None, *, changes_training: bool) -> Change:
         """Return the change of a setting to `new`, at the place where it stands or belongs."""
         prefix = name.split(".")[0]
+        # A missing setting has no value or line, and belongs in the file of its prefix, if any.
         old, line, file = self.written.get(name, (None, None, self.files.get(prefix)))
         name_without_prefix = name.split(".", 1)[-1]
         return Change(

@@ -6,12 +6,12 @@ from typing import TYPE_CHECKING
 
 from planner.formats.format import Format, Target
 from planner.formats.frameworks.launch import features
+from planner.formats.frameworks.launch.nccl import nccl_variables
 from planner.formats.frameworks.launch.ranks import (
     GID_OPTION,
     OPTIONS,
     PROBLEMS,
     Launch,
-    nccl_variables,
     save,
 )
 from planner.formats.frameworks.megatron.forks import HOLMES

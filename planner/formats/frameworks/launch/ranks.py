@@ -5,11 +5,13 @@ its framework has, which refuses any other plan, and then writes its file from `
 
 "Cluster" and "pool" both mean a set of equal nodes. An instance describes its model either by its
 shape, or by *profiles*, which are measured times and sizes of its layers.
+
+`view.costs.prices_layouts` is true for cost model 2, which prices the layout of a given framework.
+It is false for profiles and for cost model 1, whose stored results must stay exportable.
 """
 
 import logging
-from collections.abc import Iterable, Iterator, Mapping
-from contextlib import suppress
+from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from itertools import groupby
 from pathlib import Path
@@ -17,6 +19,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from planner.formats.frameworks.launch.features import Feature, FeatureName, features_of
 from planner.formats.frameworks.launch.names import check_word, host_name, with_hosts
+from planner.formats.frameworks.launch.stored_model import complete_transformer
 from planner.formats.frameworks.megatron.layout import megatron_settings
 from planner.formats.frameworks.megatron.model import model_notes
 from planner.formats.frameworks.obstacles import USUAL_BYTES, Obstacle, described, other_bytes
@@ -28,8 +31,6 @@ if TYPE_CHECKING:
     from planner.models.base.instance import Instance
     from planner.models.costs.layout import Layout
     from planner.models.descriptions.job import Framework
-    from planner.models.descriptions.transformer import Transformer
-    from planner.models.heterogeneous_training.input.fields import Model
     from planner.models.heterogeneous_training.input.machines import Nic
     from planner.results.result import Result
 
@@ -118,7 +119,9 @@ class Launch:
         self.plan = result.plan
         self.view = instance.view
         self.written_model = (result.instance.written or result.instance.data).get("model")
-        self.model = _transformer(instance.model, self.written_model) if instance.model else None
+        self.model = (
+            complete_transformer(instance.model, self.written_model) if instance.model else None
+        )
         self.sequence = instance.model.sequence if instance.model else None
 
         # Solving again brings today's wider defaults for two kinds of stored results: those of cost
@@ -172,7 +175,7 @@ class Launch:
             return
 
         # An obstacle that is not fatal changes only time or memory. It refuses a plan of cost model
-        # 2 (`prices_layouts`), but stored results of profiles or cost model 1 must stay exportable.
+        # 2, and is only a warning for any other.
         is_fatal = any(obstacle.is_fatal for obstacle in blocking)
         if not is_fatal and not self.view.costs.prices_layouts:
             log.warning(
@@ -232,6 +235,7 @@ class Launch:
 
     def layers(self, options: Options) -> list[int]:
         """Return the transformer layers of each chunk, in the order of the model."""
+        # Each span is the range of layers of one pipeline chunk.
         counts = [end - start for start, end in self.costs.spans]
 
         # If the profiled layers differ, the first and the last may be the embedding and the loss.
@@ -277,6 +281,9 @@ class Launch:
                     fix = f"give each its own name in `{field}` or the option `hosts`"
                     raise self.refusal(f"two nodes called `{host}`", fix)
 
+                # `number` counts the stage's GPUs, with the tensor rank changing fastest. With 2
+                # tensor and 2 context ranks, GPU 6 is replica 1, context rank 1 and tensor rank 0.
+                # The experts divide the same GPUs in their own way.
                 yield Rank(
                     cluster=cluster.name,
                     host=host,
@@ -361,50 +368,6 @@ class Launch:
         )
         # The predicted times are those of 16-bit products, however wide the weights are kept.
         return settings | {"bf16": True}
-
-
-def _transformer(model: "Model", written: object) -> "Transformer":
-    """Return the model with its biases, learned positions and settings.
-
-    No cost depends on these, so a stored result may lack them. They are then taken from the entry
-    of the catalog that the user named in `written`, the original field `model`.
-    """
-    transformer = model.transformer()
-    fields = written if isinstance(written, Mapping) else {"architecture": written}
-    update: dict[str, object] = {
-        "biases": fields.get("biases") is True,
-        "positions": model.positions,
-    }
-    with suppress(ValueError):  # It is not named after a model of the catalog.
-        entry = transformer.named(str(fields.get("architecture") or fields.get("base")))
-        update = {"biases": entry.biases, "positions": model.positions or entry.positions}
-        if model.settings is None and "settings" not in fields:
-            update["settings"] = entry.settings
-    return transformer.model_copy(update=update)
-
-
-def nccl_variables(nic: "Nic | None", options: Options) -> dict[str, str]:
-    """Return the environment variables with which NCCL picks these NICs."""
-    variables = {}
-    gid_index = options.whole("gid_index", 0, least=0, most=255)
-    if "gid_index" in options and nic and nic.protocol == "roce":
-        variables["NCCL_IB_GID_INDEX"] = str(gid_index)
-
-    # NICs without an `nccl_network` are driven by a plugin, which finds its own devices.
-    if not (nic and nic.devices and nic.nccl_network):
-        return variables
-
-    if nic.protocol != "tcp" and len(nic.devices) < nic.count:
-        raise CapabilityError(
-            f"The plan uses {nic.count} NICs on fabric `{nic.fabric}`, but NCCL would be "
-            f"limited to {len(nic.devices)}. List all in `devices`, or none, and solve again."
-        )
-    for device in nic.devices:
-        check_word(device, f"`devices` of the NIC on fabric `{nic.fabric}`")
-
-    name = "NCCL_SOCKET_IFNAME" if nic.protocol == "tcp" else "NCCL_IB_HCA"
-    variables[name] = "=" + ",".join(nic.devices)  # The `=` asks for exact names, not prefixes.
-    return variables
 
 
 def save(path: Path, text: str, **beside: str) -> list[Path]:

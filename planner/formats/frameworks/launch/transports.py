@@ -13,7 +13,8 @@ Both are templates for `str.format`, so literal braces are doubled.
 
 from itertools import groupby
 
-from planner.formats.frameworks.launch.ranks import Launch, nccl_variables
+from planner.formats.frameworks.launch.nccl import nccl_variables
+from planner.formats.frameworks.launch.ranks import Launch
 from planner.formats.options import Options
 from planner.models.heterogeneous_training.simulation.transports import SOCKET
 

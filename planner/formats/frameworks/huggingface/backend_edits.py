@@ -1,0 +1,136 @@
+"""The edits that change the sharding of a Trainer configuration, or its back end.
+
+The *back end* is DDP, FSDP or DeepSpeed. `file_layout` is the layout that the file has, and
+`layout` is the wanted one. Of its `data` data-parallel GPUs, each group of `shards` divides the
+state; with several such groups, this is HSDP.
+
+A *role*, such as `offload`, stands for a setting whose name differs between programs.
+`settings.name(role)` is the name in this file, and `settings.table` has the program's own edits.
+"""
+
+import json
+from typing import Any
+
+from planner.formats.frameworks.huggingface.deepspeed import BUCKETS, STAGE_3
+from planner.formats.frameworks.huggingface.edits import Edits, backend_of, set_all
+from planner.formats.frameworks.huggingface.layout import (
+    deepspeed_settings,
+    fsdp_settings,
+)
+from planner.formats.frameworks.huggingface.settings import KEYS, Settings
+from planner.models.costs.layout import Layout
+
+
+def backend_edits(settings: Settings, file_layout: Layout, layout: Layout) -> Edits:
+    """Edit DeepSpeed's or FSDP2's settings where they stand; otherwise replace them."""
+    old = file_layout
+    if layout.data == 1 and layout.framework == old.framework == "transformers":
+        return {}  # On one GPU, Trainer ignores FSDP.
+
+    shard_group = layout.shards if layout.shards < layout.data else None
+    if backend_of(layout) != backend_of(old) or shard_group != old.shard_group:
+        return _new_backend(settings, layout)
+
+    # Axolotl drops its master weights by moving from FSDP1 to FSDP2.
+    drops_masters = old.recipe.master_weights and not layout.recipe.master_weights
+    if drops_masters and settings.program == "Axolotl":
+        return _new_backend(settings, layout)
+
+    if backend_of(old) == "deepspeed":
+        return _edited_deepspeed(settings, file_layout, layout)
+    return _edited_fsdp(settings, file_layout, layout)
+
+
+def _edited_deepspeed(settings: Settings, file_layout: Layout, layout: Layout) -> Edits:
+    before = _deepspeed(file_layout)
+    after = _deepspeed(layout)
+    if before == after:
+        return {}
+    if not settings.names("deepspeed"):
+        # DeepSpeed is set up by Accelerate's own keys, which cannot express all its settings.
+        return _new_backend(settings, layout)
+
+    # Switch offloading off, unless the new settings switch it on again.
+    edits = (
+        set_all(settings, "offload", "none") | set_all(settings, "offload_weights", "none") | after
+    )
+    if layout.sharding != file_layout.sharding:
+        return edits
+
+    # Within a ZeRO stage, the file keeps its own values for all that the plan does not change.
+    return {name: value for name, value in edits.items() if (name, value) not in before.items()}
+
+
+def _edited_fsdp(settings: Settings, file_layout: Layout, layout: Layout) -> Edits:
+    """Change what FSDP shards. A file that stays with DDP gets no edits."""
+    if layout.recipe.offload_weights != file_layout.recipe.offload_weights:
+        return _new_backend(settings, layout)
+    if layout.sharding == file_layout.sharding:
+        return {}
+    if settings.matching(".*reshard_after_forward=(true|false)"):
+        return {settings.name("resharding"): layout.sharding == "parameters"}
+    return _new_backend(settings, layout)
+
+
+def _new_backend(settings: Settings, layout: Layout) -> Edits:
+    """Remove all settings of the file's back end, and write those of the layout's."""
+    edits = _without_backend(settings)
+    if backend_of(layout) == "deepspeed":
+        edits |= _deepspeed(layout)
+        edits |= {f"deepspeed.{name}": "auto" for name in KEYS["automatic"]}
+    elif backend_of(layout) == "fsdp":
+        edits |= _new_fsdp(settings, layout)
+    return edits
+
+
+def _without_backend(settings: Settings) -> Edits:
+    fsdp_switches = settings.table("edits")["fsdp"]
+    hsdp_sizes = settings.table("mesh")
+    removed = [*settings.active("fsdp deepspeed"), "fsdp_config", *fsdp_switches, *hsdp_sizes]
+    edits: Edits = dict.fromkeys(removed)
+
+    # Accelerate's file may select a back end too. A stock file, which comes with the program,
+    # has no lines to edit, so another is named instead.
+    if settings.text("backend") in ("FSDP", "DEEPSPEED"):
+        is_stock_file = settings.written[settings.name("backend")].line is None
+        if is_stock_file:
+            edits[settings.name("launcher")] = "multi_gpu"
+        else:
+            edits[settings.name("backend")] = "MULTI_GPU"
+            edits |= set_all(settings, "launcher_sharding", None)
+    return edits
+
+
+def _new_fsdp(settings: Settings, layout: Layout) -> Edits:
+    config = {"fsdp_version": 2, **fsdp_settings(layout)}
+    if layout.recipe.sharded_loading:
+        config["cpu_ram_efficient_loading"] = True
+    if layout.recipe.offload_weights:
+        key = "offload_params" if settings.program == "Axolotl" else "cpu_offload"
+        config[key] = True
+    edits: Edits = {**settings.table("edits")["fsdp"], "fsdp_config": json.dumps(config)}
+
+    # HSDP also needs the size and the number of its shard groups.
+    if layout.shards < layout.data:
+        copies = layout.data // layout.shards
+        for name, template in settings.table("mesh").items():
+            edits[name] = template.format(shards=layout.shards, copies=copies)
+    return edits
+
+
+def _deepspeed(layout: Layout) -> Edits:
+    """Return the exported settings, without DeepSpeed's defaults and what Trainer fills in."""
+    # These are the endings of the names to leave out.
+    implied = (*BUCKETS, *STAGE_3, *KEYS["automatic"])
+    exported = _dotted("deepspeed", deepspeed_settings(layout, "bf16"))
+    return {name: value for name, value in exported.items() if not name.endswith(implied)}
+
+
+def _dotted(name: str, value: Any) -> Edits:
+    """Flatten nested mappings: for the name `a`, {"b": 1} gives {"a.b": 1}."""
+    if not isinstance(value, dict):
+        return {name: value}
+    edits: Edits = {}
+    for key, nested in value.items():
+        edits |= _dotted(f"{name}.{key}", nested)
+    return edits

@@ -1,0 +1,21 @@
+"""What all edits of a Trainer configuration share: their type, and two helpers."""
+
+from typing import Any
+
+from planner.formats.frameworks.huggingface.settings import Settings
+from planner.models.costs.layout import Layout
+
+Edits = dict[str, Any]
+"""New values by the names of settings; `None` removes one."""
+
+
+def set_all(settings: Settings, role: str, value: object) -> Edits:
+    """Give a value to each setting of a role that is switched on; `None` removes them."""
+    return dict.fromkeys(settings.names(role), value)
+
+
+def backend_of(layout: Layout) -> str:
+    """Return what runs a layout's data parallelism: `ddp`, `fsdp` or `deepspeed`."""
+    if layout.framework == "deepspeed":
+        return "deepspeed"
+    return "ddp" if layout.sharding == "none" else "fsdp"

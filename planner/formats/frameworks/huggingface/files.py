@@ -1,0 +1,188 @@
+"""Finds the YAML and JSON files of a Trainer configuration, and adds their settings.
+
+Settings go to `settings.written` as text under dotted names. Those of a *linked* file, which a
+setting such as `deepspeed: zero3.json` names, get a prefix: `deepspeed.zero_optimization.stage`.
+If a linked file is missing, its name may still tell what it holds.
+
+A *role*, such as `launcher`, stands for a setting whose name differs between programs. A *preset*
+is a program's shorthand for several settings, such as `deepspeed: zero3`. In a value from a script,
+a `MARK` stands for a part that only a run would tell. Only a script has a `settings.command`.
+"""
+
+import re
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any, NoReturn
+
+import yaml
+
+from planner.formats.frameworks.configuration import Written
+from planner.formats.frameworks.huggingface.settings import KEYS, MAPPING, Settings, as_text
+from planner.formats.frameworks.huggingface.unknown_values import stop_unknown
+from planner.formats.frameworks.shell.values import MARK
+from planner.formats.source import Source
+from planner.loading.documents.document import Document, from_text
+from planner.loading.words import printable
+from planner.models.base.errors import InputError
+
+_ACCEPTED = ("duplicate-key", "yaml-merge", "key-not-text")
+"""The errors of our YAML reader for things that the programs' reader accepts."""
+_STAGE = re.compile(r"(?i)(?:zero|stage|(?<![a-z])(?:z|ds))[-_]?([0-3])(?!\d)")
+_OFFLOAD = re.compile(r"(?i)(?<!no)(?<![nw]o[-_])(?<!out[-_])offload")
+"""The ZeRO stage and offloading in a file name, such as `ds_z3_offload` or `zero2_no_offload`."""
+
+# Limits on the work for an oversized file.
+_MOST_FOLDERS = 12
+"""The number of suffixes of an absolute path that are tried."""
+_MOST_SETTINGS = 5000
+
+
+def link_file(settings: Settings, role: str, prefix: str) -> None:
+    """Add the file that the setting of a role names."""
+    names = settings.names(role)
+    if not names:
+        return
+    name = names[0]
+    is_preset = f"{name}={settings.value(name)}" in settings.table("presets")
+    if is_preset or settings.value(name) == MAPPING:  # The settings are already there.
+        return
+
+    if path := locate_file(settings, name):
+        load_file(settings, path, prefix)
+    else:
+        _replace_missing_file(settings, role, name, prefix)
+
+
+def locate_file(settings: Settings, name: str) -> Path | None:
+    """Return the file that a setting names, or `None` if it is not at hand."""
+    # Drop the folders up to the last unknown one: `${ROOT}/conf/a.json` gives `conf/a.json`.
+    text = settings.value(name).replace("\\", "/")
+    target = Path(re.sub(rf".*(}}|{MARK.pattern})/", "", text))
+
+    is_generated = settings.command and target.name in settings.command.shell.outputs
+    if is_generated and name not in settings.supplied.values:
+        fix = f"Give the file as the script leaves it, with `--define {name}=PATH`."
+        settings.stop(name, "names a file that the script writes", fix)
+
+    candidates = [settings.command.folder / target] if settings.command else []
+    candidates.append(target)
+
+    # An absolute path is often that of this checkout on another machine. So also try it without
+    # its leading folders, down to the file's own folder.
+    if target.root:
+        for start in range(1, min(len(target.parts) - 1, _MOST_FOLDERS)):
+            candidates.append(Path(*target.parts[start:]))
+
+    for candidate in candidates:
+        if path := settings.supplied.locate(candidate, settings.path):
+            return path
+    return None
+
+
+def stop_missing(settings: Settings, name: str) -> NoReturn:
+    """Raise `InputError` for a setting that names a missing file."""
+    if MARK.search(Path(settings.value(name)).name):
+        stop_unknown(settings, [name])
+    fix = f"Put it beside this file, or give `--define {name}=PATH`."
+    settings.stop(name, "names a file that is missing", fix, "import-missing")
+
+
+def load_file(settings: Settings, path: Path, prefix: str) -> None:
+    """Add the settings of a YAML or JSON file, with a prefix before their names."""
+    text = Source(path).text
+    document = from_text(text, str(path))
+    if errors := [finding for finding in document.findings if finding.code not in _ACCEPTED]:
+        raise InputError(errors)
+
+    # For the accepted findings, read the file as the programs do. Of a repeated key, for
+    # example, our reader keeps the first value, and theirs the last.
+    try:
+        data = yaml.safe_load(text) if document.findings else document.data
+    except (yaml.YAMLError, ValueError):
+        raise InputError(document.findings) from None
+    has_merge = any(finding.code == "yaml-merge" for finding in document.findings)
+    if has_merge and isinstance(data, dict):
+        data = _without_merged_mappings(data)
+    add_mapping(settings, document, data, prefix)
+
+    # A repeated key stands at its repetition, since that is the value that counts.
+    for finding in document.findings:
+        name = prefix + finding.path
+        if name in settings.written:
+            settings.written[name] = settings.written[name]._replace(line=finding.line)
+
+
+def add_mapping(
+    settings: Settings, document: Document, data: Any, prefix: str, keys: tuple[str, ...] = ()
+) -> None:
+    """Add a mapping and those within it. `keys` is its path in `document`, which has the lines.
+
+    A document without a file is a preset or the JSON in an argument.
+    """
+    if not isinstance(data, Mapping) or len(settings.written) + len(data) > _MOST_SETTINGS:
+        message = f"this is no mapping of at most {_MOST_SETTINGS:,} settings"
+        raise document.error("import-syntax", keys, message, "Check that it is the right file.")
+
+    # Without a prefix, the file is the one that the command names, or `None` for the user's own.
+    file = document.file if prefix else settings.config_file
+    settings.files[prefix.rstrip(".")] = file
+    for key, value in data.items():
+        path = (*keys, str(key))
+        name = prefix + ".".join(path)
+        text = settings.supplied.values.get(name, as_text(value))
+
+        # An argument overrides a file's setting, with all that is nested in it. A document
+        # without a file only fills gaps.
+        is_argument = settings.command and name in settings.command.written
+        if is_argument and document.file:
+            continue
+        fills_gap = not is_argument and name not in settings.written
+        if document.file or fills_gap:
+            place = document.place(path)
+            settings.written[name] = Written(text, place.line if place else None, file)
+
+        if text == MAPPING:
+            add_mapping(settings, document, value, prefix, path)
+
+
+def _replace_missing_file(settings: Settings, role: str, name: str, prefix: str) -> None:
+    """Infer the settings of a missing file from its name, or raise `InputError`."""
+    target = Path(settings.value(name).replace("\\", "/"))
+    file = printable(str(target))
+
+    if stock := _stock_file(settings, role, target.stem):
+        add_mapping(settings, Document(data=stock, file=file), stock, prefix)
+        settings.remark("assumed", "read as the stock file of this name", name)
+    elif role == "deepspeed" and _STAGE.search(target.stem):
+        stage = _STAGE.findall(target.stem)[0]
+        device = "cpu" if _OFFLOAD.search(target.stem) else "none"
+        zero: dict[str, Any] = {"stage": stage, "offload_optimizer": {"device": device}}
+        if stage == "3":
+            zero["offload_param"] = {"device": device}
+        data = {"zero_optimization": zero}
+        add_mapping(settings, Document(data=data, file=file), data, prefix)
+        text = f"missing, and read by its name as ZeRO-{stage} (offload: {device})"
+        settings.remark("unresolved", text, name, affects=("memory",))
+    elif role == "fsdp_file":
+        text = "missing; it may switch on checkpointing or offloading"
+        settings.remark("unresolved", text, name, affects=("memory", "time"))
+    else:
+        stop_missing(settings, name)
+
+
+def _stock_file(settings: Settings, role: str, stem: str) -> dict[str, Any] | None:
+    """Return the settings of the file of this name that comes with a program, if one does."""
+    # The listed DeepSpeed files are those of these two programs.
+    if role == "deepspeed" and settings.program not in ("Axolotl", "LLaMA-Factory"):
+        return None
+    files: dict[str, dict[str, Any]] = KEYS["stock"].get(role, {})
+    return next((data for pattern, data in files.items() if re.fullmatch(pattern, stem)), None)
+
+
+def _without_merged_mappings(data: dict[Any, Any]) -> dict[Any, Any]:
+    """Drop each mapping whose keys are all at the top level too, where `<<: *anchor` put them."""
+    return {
+        key: value
+        for key, value in data.items()
+        if not (isinstance(value, dict) and value.keys() <= data.keys())
+    }

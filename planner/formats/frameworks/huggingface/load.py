@@ -1,0 +1,142 @@
+"""Loads the settings of a Trainer configuration or script, and recognises their program.
+
+The program is TRL, Axolotl, LLaMA-Factory, ms-swift, or "Trainer" for a user's own. It decides the
+*roles*, which map our word for a setting, such as `launcher`, to the program's names for it.
+
+`settings.written` holds each setting as text, with its line and file. `settings.matching` finds
+settings by regular expressions for `name` or `name=value`, and `settings.active` omits those that
+are switched off. `KEYS` and `COMMANDS` hold tables of such expressions. In a value from a script, a
+`MARK` stands for a part that only a run of the script would tell.
+"""
+
+from pathlib import Path
+
+from planner.formats.frameworks.configuration import Supplied
+from planner.formats.frameworks.huggingface.command import (
+    COMMANDS,
+    CONFIG,
+    Command,
+    training_command,
+)
+from planner.formats.frameworks.huggingface.defaults import add_defaults
+from planner.formats.frameworks.huggingface.files import (
+    add_mapping,
+    link_file,
+    load_file,
+    locate_file,
+    stop_missing,
+)
+from planner.formats.frameworks.huggingface.settings import KEYS, MAPPING, Settings
+from planner.formats.frameworks.huggingface.unknown_values import settle_unknown
+from planner.formats.frameworks.shell.values import MARK
+from planner.formats.source import Source
+from planner.loading.documents.document import Document, from_text
+from planner.models.base.errors import InputError
+
+_PYTHON = {"True": "true", "False": "false", "None": "null"}
+"""Python's literals on a command line, as YAML writes them."""
+
+
+def load_settings(path: Path, supplied: Supplied, *, is_script: bool = False) -> Settings:
+    """Return the settings of a file or script, with their defaults; raises `InputError`."""
+    settings = Settings(path, supplied)
+    settings.command = training_command(Source(path), supplied, settings) if is_script else None
+    if settings.command:
+        _load_command(settings, settings.command)
+    else:
+        load_file(settings, path, "")
+
+    # Recognise the programs by their typical keys. This precedes the inferred `stage`, since
+    # that key is typical of LLaMA-Factory.
+    programs = KEYS["programs"].items()
+    recognised = [name for name, program in programs if settings.matching(program["marks"])]
+    _infer_stage(settings)
+    _refuse_other_jobs(settings)
+    settings.program = _choose_program(settings, recognised)
+    settings.source_of_defaults = settings.program
+    settings.roles = KEYS["roles"] | settings.table("roles")
+
+    # With the roles known, add what the file only refers to or leaves out.
+    _expand_presets(settings)
+    settle_unknown(settings)
+    link_file(settings, "launcher", "accelerate.")
+    link_file(settings, "deepspeed", "deepspeed.")
+    link_file(settings, "fsdp_file", "fsdp_config.")
+    add_defaults(settings)
+    return settings
+
+
+def _load_command(settings: Settings, command: Command) -> None:
+    """Add the arguments of a command, and then the file that it names."""
+    # `--define` may give a variable or a positional parameter of the script instead of a
+    # setting. Settings have names in lower case.
+    for name in settings.supplied.values.keys() - command.written.keys():
+        if name in command.shell.variables.used or name.isdecimal():
+            del settings.written[name]
+        elif not name.islower():
+            settings.stop(name, "is not used by the script", "Name a variable or a setting.")
+
+    for name, argument in command.written.items():
+        text = settings.supplied.values.get(name, argument.value)
+        settings.written[name] = argument._replace(value=_PYTHON.get(text, text))
+
+        is_inline_json = text.startswith("{") and not MARK.search(text)
+        if is_inline_json:
+            try:
+                data = from_text(text, "argument.yaml").data
+            except InputError:
+                settings.stop(name, "is no valid JSON", code="import-syntax")
+            settings.written[name] = argument._replace(value=MAPPING)
+            add_mapping(settings, Document(data=data), data, "", (name,))
+
+    settings.written["script"] = command.place._replace(value=MARK.sub("", command.entry))
+    if settings.active(CONFIG):
+        settings.config_file = str(locate_file(settings, CONFIG) or stop_missing(settings, CONFIG))
+        load_file(settings, Path(settings.config_file), "")
+
+
+def _infer_stage(settings: Settings) -> None:
+    """Take the stage of training from a name such as `dpo.py`, unless a setting gives it."""
+    if settings.command is None:
+        return
+    stage = settings.command.stage()
+    if stage and not settings.matching("stage rl rlhf_type"):
+        settings.written["stage"] = settings.command.place._replace(value=stage)
+
+
+def _refuse_other_jobs(settings: Settings) -> None:
+    """Raise `InputError` for a kind of job that cannot be planned, such as PPO."""
+    for refusal in COMMANDS["refusals"]:
+        for name in settings.active(refusal["settings"]):
+            what = f"shows {refusal['job']}"
+            settings.stop(name, what, refusal["fix"], "import-unsupported")
+
+
+def _choose_program(settings: Settings, recognised: list[str]) -> str:
+    """Return the program: the user's choice, the command's, or the first `recognised` one."""
+    programs = KEYS["programs"]
+    if "program" in settings.supplied.values:
+        if settings.value("program") not in programs:
+            settings.stop("program", "is unknown", f"Write one of {', '.join(programs)}.")
+        return settings.value("program")
+
+    # A command may show a family, such as TRL. Its keys then tell the version, if they can.
+    if settings.command:
+        rules = COMMANDS["programs"].items()
+        families = (program for patterns, program in rules if settings.matching(patterns))
+        family: str = next(families, "")
+        if family:
+            return next((name for name in recognised if name.startswith(family)), family)
+
+    if not recognised:
+        message = "this is no configuration of TRL, Axolotl, LLaMA-Factory or ms-swift"
+        fix = "Give the file with `model_name_or_path` or `base_model`."
+        Source(settings.path).stop("import-syntax", message, fix)
+    return recognised[0]
+
+
+def _expand_presets(settings: Settings) -> None:
+    """Add the settings behind a shorthand of the program, such as `deepspeed: zero3`."""
+    for name, setting in list(settings.written.items()):
+        if preset := settings.table("presets").get(f"{name}={setting.value}"):
+            add_mapping(settings, Document(data=preset), preset, "")

@@ -1,0 +1,138 @@
+"""Reads what a Trainer configuration shards and offloads, and whether it has master weights.
+
+A job runs under DDP, FSDP or DeepSpeed. Its `Sharding` is `none`, or `optimizer`, `gradients` or
+`parameters` for ZeRO-1 to ZeRO-3. *Master weights* are 32-bit weights that the optimizer updates.
+
+Settings are looked up by their *role*, such as `stage`, since their names differ between programs:
+`text` is a role's value or `None`, and `names` lists its settings that are not switched off. The
+argument `job` holds the fields of `Job` that have been read so far.
+"""
+
+import re
+from typing import Any
+
+from planner.formats.frameworks.configuration import (
+    NO_LAUNCHER,
+)
+from planner.formats.frameworks.huggingface.settings import Settings
+from planner.models.costs.layout import ZERO_STAGES, Layout, Sharding
+
+# FSDP's strategies, by name or by number. Any other shards the parameters (ZeRO-3).
+_UNSHARDED = re.compile("no_shard|^3$")
+_HYBRID = re.compile("hybrid|^[45]$")
+_SHARDS_GRADIENTS = re.compile("false|grad_op|zero2|^[25]$")
+"""`false` is the value of `reshard_after_forward`."""
+FSDP1_ADAPTER_MEMORY = 1.7
+"""The largest measured over predicted memory of adapters in published runs with FSDP1."""
+
+
+def deepspeed_fields(settings: Settings) -> dict[str, Any]:
+    """Return the fields of `Job` that DeepSpeed decides; none if the job does not use it."""
+    if not settings.names("deepspeed") and settings.text("backend") != "DEEPSPEED":
+        return {}
+
+    overlaps_by_default = settings.text("overlap") is None and settings.text("stage") == "3"
+    fields: dict[str, Any] = {
+        "framework": "deepspeed",
+        "offload": "optimizer" if settings.names("offload") else "none",
+        "overlap_gradients": overlaps_by_default or settings.is_on("overlap"),
+    }
+    if settings.is_on("wide_gradients"):
+        fields["gradient_bytes"] = 4
+    return fields
+
+
+def read_sharding(settings: Settings, job: dict[str, Any]) -> Sharding:
+    """Return what is sharded. Under FSDP1, this may also set `sharded_loading` in `job`."""
+    if job["framework"] == "deepspeed":
+        return _deepspeed_sharding(settings)
+    if settings.supplied.has_one_gpu:  # Trainer then ignores FSDP.
+        return "none"
+    if settings.is_on("fsdp"):
+        return _fsdp_sharding(settings, job)
+
+    if not (settings.names("launcher") or settings.knows_launcher):
+        settings.remark("assumed", NO_LAUNCHER)
+    return "none"
+
+
+def _deepspeed_sharding(settings: Settings) -> Sharding:
+    if settings.text("stage") is None and not settings.names("deepspeed"):
+        text = "without a stage or a DeepSpeed file, Accelerate uses ZeRO-2"
+        settings.remark("assumed", text, settings.written[settings.name("backend")])
+        return "gradients"
+    return ZERO_STAGES[settings.count("stage", least=0, most=3) or 0]
+
+
+def _fsdp_sharding(settings: Settings, job: dict[str, Any]) -> Sharding:
+    strategy = (settings.text("resharding") or "").lower()
+    if _UNSHARDED.search(strategy):
+        return "none"
+    if _HYBRID.search(strategy):
+        text = "priced as sharded over all nodes"
+        settings.remark("unpriced", text, settings.name("resharding"), affects=("memory", "time"))
+
+    # The plain switch `fsdp: true` selects FSDP2 without naming a version.
+    is_fsdp2 = settings.text("fsdp_version") == "2" or settings.value("fsdp") == "true"
+    if not is_fsdp2:
+        text = "FSDP1 is priced as FSDP2"
+        if job.get("frozen_precision") == "nf4" and settings.names("host_loading"):
+            job["sharded_loading"] = True
+            text += ", loaded by transformers 4; in 5.27, each GPU first holds all 4-bit weights"
+        # A factor is the multiple of the predicted metric that a run may need.
+        factors = {"peak_memory": FSDP1_ADAPTER_MEMORY} if "adapter" in job else {}
+        settings.remark("unpriced", text, None, affects=("memory",), **factors)
+
+    return "gradients" if _SHARDS_GRADIENTS.search(strategy) else "parameters"
+
+
+def offloaded_weights(
+    settings: Settings, job: dict[str, Any], sharding: Sharding
+) -> dict[str, Any]:
+    """Return the fields of `Job` that keep the weights on the host."""
+    if job["framework"] == "deepspeed":
+        # DeepSpeed ignores the setting below ZeRO-3.
+        if sharding == "parameters" and settings.names("offload_weights"):
+            return {"offload_weights": True}
+    elif sharding != "none" and settings.names("fsdp_offload"):
+        # FSDP offloads the optimizer together with the weights.
+        return {"offload_weights": True, "offload": "optimizer"}
+    return {}
+
+
+def has_master_weights(settings: Settings, job: dict[str, Any], sharding: Sharding) -> bool:
+    """Return whether the optimizer updates 32-bit weights."""
+    if job["framework"] == "deepspeed":
+        return not settings.is_on("half_state")
+
+    loads_16_bits = settings.is_on("half_weights")
+    is_mixed_precision = settings.is_on("autocast")
+    if not (loads_16_bits or is_mixed_precision):
+        text = "training in 32 bits cannot be planned; set `bf16: true`"
+        settings.remark("unsupported", settings.explained(text))
+    if "adapter" in job or not loads_16_bits:
+        return True
+
+    # Accelerate converts sharded weights to 32 bits, but Axolotl has its own set-up of FSDP2.
+    keeps_16_bits = settings.program == "Axolotl" and settings.text("fsdp_version") == "2"
+    return sharding != "none" and is_mixed_precision and not keeps_16_bits
+
+
+def would_lose_master_weights(settings: Settings, job: dict[str, Any], layout: Layout) -> bool:
+    """Return whether another sharding would drop the file's 32-bit master weights.
+
+    Without DeepSpeed, Axolotl has them only under FSDP1, and our edits write FSDP2.
+    """
+    has_masters = job["master_weights"] and "adapter" not in job
+    return settings.program == "Axolotl" and has_masters and layout.framework != "deepspeed"
+
+
+def would_gain_master_weights(settings: Settings, job: dict[str, Any]) -> bool:
+    """Return whether FSDP would add 32-bit master weights, as it does under mixed precision.
+
+    It adds none in Axolotl's own set-up of FSDP2, nor on one GPU, where Trainer ignores it.
+    """
+    has_masters_if_sharded = has_master_weights(settings, job, "parameters")
+    if settings.program == "Axolotl" or settings.supplied.has_one_gpu:
+        return False
+    return has_masters_if_sharded and not job["master_weights"]

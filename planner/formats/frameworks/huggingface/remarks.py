@@ -1,0 +1,138 @@
+"""Remarks on a Trainer configuration: what is assumed, what is not priced, and what is refused.
+
+`settings.remark(kind, text, name)` records a remark about the setting `name`; `affects` says which
+predictions it puts in doubt. A *role*, such as `lora`, stands for a setting whose name differs
+between programs: `is_on`, `text`, `name` and `names` take a role. `settings.active` takes regular
+expressions for `name` or `name=value`, and returns the matching settings that are not switched off.
+`KEYS` holds the tables of such expressions in `trainer_keys.toml`.
+"""
+
+from typing import Any, get_args
+
+from planner.formats.frameworks.configuration import (
+    UNKNOWN,
+    Quantity,
+    Remark,
+)
+from planner.formats.frameworks.huggingface.settings import KEYS, MAPPING, Settings
+from planner.models.costs.layout import Sharding
+from planner.models.descriptions.job import Job
+
+_OFFLOADING = ("deepspeed", "offload", "fsdp_offload")
+"""The roles of the settings that can put the optimizer on the host."""
+
+
+def remark_on_keys(settings: Settings) -> None:
+    """Name the settings that are unsupported, unpriced or unknown, and the defaults that matter."""
+    for feature, patterns in KEYS["unsupported"].items():
+        if names := settings.active(patterns):
+            settings.remark("unsupported", f"{feature} cannot be planned", names[0])
+    _remark_on_unpriced(settings)
+    _remark_on_unknown(settings)
+    if settings.active(r"liger_\w+=true") and not settings.active("plugins=.*Liger.*"):
+        settings.remark("assumed", "Liger's kernels run, which needs `LigerPlugin` in `plugins`")
+    _remark_on_defaults(settings)
+
+
+def _remark_on_unpriced(settings: Settings) -> None:
+    # Without LoRA, a copy of the initial model is exactly the reference that DPO is priced with.
+    is_initial_model = settings.value("ref_model") == settings.text("model")
+    is_reference_priced = is_initial_model and not settings.is_on("lora")
+
+    for effect, patterns in KEYS["unpriced"].items():
+        for name in settings.active(patterns):
+            if name == "ref_model" and is_reference_priced:
+                continue
+            affects = tuple(
+                quantity
+                for quantity in get_args(Quantity)
+                if name in settings.active(KEYS["affects"][quantity])
+            )
+            settings.remark("unpriced", effect, name, affects=affects)
+
+
+def _remark_on_unknown(settings: Settings) -> None:
+    """Name the settings in none of our tables; refuse one that may be a known setting renamed."""
+    listed = settings.roles | KEYS["unsupported"] | KEYS["unpriced"]
+    known = set(settings.matching(" ".join([KEYS["harmless"], *listed.values()])))
+    with_values = [name for name in settings.active(".*") if settings.value(name) != MAPPING]
+    unknown = [name for name in with_values if name not in known]
+    for name in unknown:
+        settings.remark("unpriced", UNKNOWN, name)
+
+    lookalikes = {settings.name(role): pattern for role, pattern in KEYS["lookalikes"].items()}
+    settings.refuse_lookalikes(unknown, lookalikes)
+
+
+def _remark_on_defaults(settings: Settings) -> None:
+    names = settings.defaults.keys() - settings.names("nested_quantisation")
+    if settings.supplied.sequence:
+        names.discard(settings.name("sequence"))
+    if not settings.is_on("lora"):
+        names -= {settings.name(role) for role in ("rank", "targets", "dropout")}
+
+    if names:
+        defaults = ", ".join(map(settings.shown, sorted(names)))
+        settings.remark("assumed", f"the defaults of {settings.source_of_defaults}: {defaults}")
+
+
+def remark_on_wide_tensors(settings: Settings, job: Job) -> None:
+    """Name the 32-bit tensors that are priced in 16 bits, with their factor of 2 in memory."""
+    wide_settings: list[str] = []
+    if job.moment_bytes == 2:
+        wide_settings += settings.active(r"optim\w*=.*32bit")
+    if job.adapter and "dtype" in settings.roles and not settings.is_on("half_weights"):
+        wide_settings.append(settings.name("dtype"))
+
+    for name in wide_settings:
+        factors = {}
+        if name.startswith("optim"):
+            tensors = "moments"
+            factors["memory_optimizer"] = 2.0
+        else:
+            tensors = "frozen weights"
+            if job.frozen_precision == "bf16":  # Quantised weights do not double.
+                factors["memory_weights"] = 2.0
+        text = f"its 32-bit {tensors} are priced in 16 bits, so the unchanged file needs more"
+        settings.remark("unpriced", text, name, affects=("memory",), **factors)
+
+
+def refuse_narrow_state_on_host(settings: Settings, job: Job) -> None:
+    """Raise `InputError` if the optimizer is offloaded, but is not AdamW with a 32-bit state."""
+    conflicting = []
+    if job.optimizer != "adamw":
+        conflicting.append(settings.name("optimizer"))
+    if not job.adapter:
+        conflicting += settings.names("half_state")
+    if not conflicting or job.offload == "none":
+        return
+
+    # The remark only serves to print the offloading setting with its file and line.
+    cause = next(name for role in _OFFLOADING for name in settings.names(role))
+    _, line, file = settings.written[cause]
+    place = Remark(kind="unsupported", text=settings.shown(cause), file=file, line=line)
+    what = f"cannot be planned on the host, where {place} puts the optimizer"
+    fix = "Use `adamw_torch` with a 32-bit state, or switch that offloading off."
+    settings.stop(conflicting[0], what, fix, "import-unsupported")
+
+
+def remark_on_program(settings: Settings, job: dict[str, Any], sharding: Sharding) -> None:
+    """Name what a command line leaves to the code that it starts."""
+    if settings.program == "Trainer":
+        text = "your program passes its arguments to Trainer; for TRL's, add `--define program=TRL`"
+        settings.remark("assumed", text)
+
+        # The type of the loaded weights matters if they are trained as they are: under DDP without
+        # master weights, or without mixed precision.
+        is_ddp = job["framework"] == "transformers" and sharding == "none"
+        dtype_matters = (is_ddp and not job["master_weights"]) or not settings.is_on("autocast")
+        if dtype_matters and "torch_dtype" in settings.defaults:
+            text = "your program may load 32-bit weights; state it with `--define torch_dtype=TYPE`"
+            settings.remark("assumed", text, affects=("memory",))
+        if "adapter" in job and not settings.text("targets"):
+            text = "your program chooses the adapter's modules; give `--define target_modules=A,B`"
+            settings.remark("assumed", text, affects=("memory",))
+
+    if settings.command and settings.command.is_one_process and not settings.supplied.has_one_gpu:
+        text = "the command starts one process, but is priced with one for each GPU"
+        settings.remark("unpriced", text, settings.command.place, affects=("memory", "time"))
