@@ -1,0 +1,174 @@
+"""Conversion of a networkx graph into a list of links, or of nodes with precedences.
+
+The graph, called `network` here, arrives in networkx's node-link layout:
+
+    {"directed": false, "nodes": [{"id": "A"}, {"id": "B"}],
+     "edges": [{"source": "A", "target": "B", "rate": "100 Gbit/s"}]}
+
+`entry` is the `Form` of one entry of the list. `entry.fields` are its fields, and `entry.ends` are
+the two that name the ends of a link, if it is one. The keys of `reading.unused` tell the user which
+attributes are left out. Readers raise `ShapeError`.
+"""
+
+import graphlib
+from collections import Counter
+from typing import Any
+
+from planner.loading.validation.forms import Form, Reading, ShapeError
+from planner.loading.words import LINKS, quote
+
+ENDS = ("source", "target")
+"""The keys of an edge's two ends in the node-link layout."""
+_NEIGHBOUR_FIELDS = ("successors", "after", "inputs")
+"""Fields in which a node of a precedence graph lists its successors, lists its predecessors, or
+maps each predecessor to the size of the data that it sends."""
+
+
+def is_node_link(data: Any) -> bool:
+    """Return whether a value has networkx's node-link layout."""
+    if not isinstance(data, dict) or not isinstance(data.get("directed"), bool):
+        return False
+    known = {"directed", "multigraph", "graph", "nodes", *LINKS}
+    return (
+        data.keys() <= known
+        and isinstance(data.get("graph", {}), dict)
+        and _all_have(data.get("nodes"), ("id",))
+        and _all_have(_edges(data), ENDS)
+    )
+
+
+def _all_have(rows: Any, keys: tuple[str, ...]) -> bool:
+    return isinstance(rows, list) and all(
+        isinstance(row, dict) and all(isinstance(row.get(key), str | int) for key in keys)
+        for row in rows
+    )
+
+
+def _edges(graph: dict[str, Any]) -> Any:
+    return graph.get("edges", graph.get("links"))
+
+
+def read_list(network: dict[str, Any], entry: Form, reading: Reading) -> list[dict[str, Any]]:
+    """Return a networkx graph as the list whose entries have the form `entry`.
+
+    Entries with two ends are the graph's edges. Otherwise the graph is a precedence graph, and the
+    entries are its nodes, each with a field that names its neighbours.
+    """
+    if entry.ends:
+        return read_links(network, entry, reading)
+
+    field = next((name for name in _NEIGHBOUR_FIELDS if name in entry.fields), None)
+    # `inputs` holds neighbours only if it is a mapping, whose keys are then their names.
+    if field is None or (field == "inputs" and not entry.at(field).takes_any_key):
+        raise ShapeError(
+            "this field does not accept a graph", "Give a list of mappings or a DataFrame."
+        )
+    if not network["directed"]:
+        raise ShapeError("precedences need a direction", "Give a `networkx.DiGraph`.")
+    return _precedence_nodes(network, field, entry, reading)
+
+
+def read_links(network: dict[str, Any], entry: Form, reading: Reading) -> list[dict[str, Any]]:
+    """Return the edges of a networkx graph as records of the form `entry`."""
+    # Our records call their ends `a` and `b` only if they have no direction.
+    is_two_way = entry.ends == ("a", "b")
+    if network["directed"] and is_two_way:
+        fix = "Give an undirected graph, for example `graph.to_undirected()`."
+        raise ShapeError("the graph is directed, but these links are bidirectional", fix)
+    if not network["directed"] and not is_two_way:
+        fix = "Give a `networkx.DiGraph`; `graph.to_directed()` has both directions."
+        raise ShapeError("the graph is undirected, but these entries have a direction", fix)
+
+    edges = _edges(network)
+    rows = field_attributes(edges, entry, reading, "edge attribute", ENDS)
+    first, second = entry.ends
+    return [
+        {**row, first: edge["source"], second: edge["target"]}
+        for row, edge in zip(rows, edges, strict=True)
+    ]
+
+
+def field_attributes(
+    rows: list[dict[str, Any]], form: Form, reading: Reading, what: str, skipped: tuple[str, ...]
+) -> list[dict[str, Any]]:
+    """Return the attributes of each node or edge that are fields of `form`.
+
+    The others, apart from the keys in `skipped`, are recorded as unused under the name `what`.
+    """
+    keys = dict.fromkeys(key for row in rows for key in row if key not in skipped)
+    used = reading.used_keys(keys, form, what)
+    return [{key: value for key, value in row.items() if key in used} for row in rows]
+
+
+def _precedence_nodes(
+    network: dict[str, Any], field: str, entry: Form, reading: Reading
+) -> list[dict[str, Any]]:
+    """Return a record per node of a directed graph, with its neighbours in `field`."""
+    rows = field_attributes(network["nodes"], entry, reading, "node attribute", ("id",))
+    names = [str(node["id"]) for node in network["nodes"]]
+    if len(set(names)) < len(names):
+        [(repeated, _)] = Counter(names).most_common(1)
+        fix = "Rename one with `networkx.relabel_nodes`."
+        raise ShapeError(f"two nodes of the graph have the name {quote(repeated)}", fix)
+
+    # The graph's structure supplies the name and the neighbours, whatever the attributes say.
+    # A record that has no field `name` is named by its field `layer`.
+    name_field = "name" if "name" in entry.fields else "layer"
+    for attribute in (name_field, field):
+        if any(attribute in row for row in rows):
+            reading.unused[f"node attribute `{attribute}`"] = None
+
+    predecessors, successors = _neighbours(network, names, field == "inputs", reading)
+    records = {}
+    for name, row in zip(names, rows, strict=True):
+        neighbours_by_field = {
+            "successors": successors[name],
+            "after": list(predecessors[name]),
+            "inputs": predecessors[name],
+        }
+        records[name] = {**row, name_field: name, field: neighbours_by_field[field]}
+
+    # Records that name their predecessors are listed after them.
+    order = names if field == "successors" else _predecessors_first(predecessors)
+    return [records[name] for name in order if name in records]
+
+
+def _neighbours(
+    network: dict[str, Any], names: list[str], uses_sizes: bool, reading: Reading
+) -> tuple[dict[str, dict[str, Any]], dict[str, list[str]]]:
+    """Return each node's predecessors, each with its edge's `size`, and the node's successors.
+
+    `uses_sizes` says that the records store these sizes, so that parallel edges are an error.
+    """
+    predecessors: dict[str, dict[str, Any]] = {name: {} for name in names}
+    successors: dict[str, list[str]] = {name: [] for name in names}
+    used_attributes = {*ENDS, "size"} if uses_sizes else set(ENDS)
+
+    for edge in _edges(network):
+        source, target = (str(edge[end]) for end in ENDS)
+        if uses_sizes and source in predecessors.get(target, ()):
+            message = f"two edges lead from {quote(source)} to {quote(target)}"
+            raise ShapeError(message, "Give one edge with the sum of their sizes.")
+
+        predecessors.setdefault(target, {})[source] = edge.get("size")
+        successors.setdefault(source, []).append(target)
+        for unused in sorted(edge.keys() - used_attributes, key=str):
+            reading.unused[f"edge attribute `{unused}`"] = None
+    return predecessors, successors
+
+
+def _predecessors_first(predecessors: dict[str, dict[str, Any]]) -> list[str]:
+    """Return the nodes in their own order if that is topological, and else in one that is."""
+    position = {name: index for index, name in enumerate(predecessors)}
+    is_topological = all(
+        earlier not in position or position[earlier] < position[name]
+        for name in predecessors
+        for earlier in predecessors[name]
+    )
+    if is_topological:
+        return list(predecessors)
+
+    try:
+        return list(graphlib.TopologicalSorter(predecessors).static_order())
+    except graphlib.CycleError:
+        return list(predecessors)  # The problem's own check names the cycle.

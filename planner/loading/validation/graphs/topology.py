@@ -1,0 +1,160 @@
+"""Conversion of the usual ways to write a topology into the fields that a problem has for it.
+
+Links may be called `links` or `edges` (the names in `LINKS`), or `arcs` if they are directed. They
+may be mappings, pairs, a table, an adjacency matrix, or a networkx graph, called `network` here.
+A *table* is a DataFrame as a mapping with the keys `index`, `columns` and `data`.
+
+A `Form` tells what a field's type allows: `form.fields` are its keys, `form.at(key)` is the form of
+one of them, and `form.entry` that of a list's entries. `form.ends` are the two fields that name the
+ends of a link, and `form.field_for(key)` is the field that a key means, or `None`. The keys of
+`reading.unused` tell the user what is left out. Readers raise `ShapeError`.
+"""
+
+from typing import Any
+
+import numpy as np
+
+from planner.loading.validation.forms import Form, Reading, ShapeError
+from planner.loading.validation.graphs.node_link import is_node_link, read_links
+from planner.loading.validation.graphs.nodes import (
+    implied_nodes,
+    network_nodes,
+    node_fields,
+    with_node_values,
+)
+from planner.loading.validation.tables.readers import is_table, read_table
+from planner.loading.words import LINKS, quote, same_word
+from planner.models.base.record import node_name
+
+
+def read_pair(pair: list[Any], form: Form) -> Any:
+    """Return `[a, b]` or `[a, b, {...}]` as a mapping; any other list unchanged."""
+    has_attributes = len(pair) == 3 and isinstance(pair[2], dict)
+    if len(pair) != 2 and not has_attributes:
+        return pair
+
+    attributes = pair[2] if has_attributes else {}
+    ends = dict(zip(form.ends, pair[:2], strict=True))
+    return read_capability(attributes | ends, form)
+
+
+def read_capability(link: dict[str, Any], form: Form) -> dict[str, Any]:
+    """Return a quantum link with its `fidelity` and `rate` moved into the list `capabilities`.
+
+    Any other link is returned unchanged.
+    """
+    # `form.capability` is the form of one capability, and has no fields for other links.
+    capability = {key: link[key] for key in link if form.capability.field_for(key)}
+    if not capability:
+        return link
+    if link.get("capabilities"):
+        message = f"the link has both `capabilities` and {quote(next(iter(capability)))}"
+        raise ShapeError(message, "Keep one of them, or change `capabilities[0]`.")
+
+    other_fields = {key: link[key] for key in link if key not in capability}
+    return other_fields | {"capabilities": [capability]}
+
+
+def read_adjacency(data: Any, reading: Reading) -> Any:
+    """Return a square matrix of numbers, or such a table, as a graph; other data unchanged."""
+    rows = data["data"] if is_table(data) else data
+    is_square = all(isinstance(row, list) and len(row) == len(rows) for row in rows)
+    if not rows or not is_square:
+        return data
+    if not all(isinstance(cell, int | float) for row in rows for cell in row):
+        return data
+
+    matrix = np.array(rows)
+    names = [str(number) for number in range(len(rows))]
+    if is_table(data):
+        # The labels name the nodes. The columns are put into the order of the rows.
+        names = list(map(node_name, data["index"]))
+        columns = list(map(node_name, data["columns"]))
+        if sorted(names) != sorted(columns):
+            raise ShapeError("rows and columns name different nodes", "Give both the same labels.")
+        matrix = matrix[:, [columns.index(name) for name in names]]
+
+    is_edge = matrix != 0
+    if (is_edge != is_edge.T).any():
+        raise ShapeError("the adjacency matrix is not symmetric", "Give each edge in both halves.")
+    has_weights = (matrix[is_edge] != 1).any()
+    if has_weights:
+        reading.unused["the values of the adjacency matrix (any but 0 is an edge)"] = None
+
+    # Each edge appears once above the diagonal.
+    edges = [[names[a], names[b]] for a, b in np.argwhere(np.triu(is_edge, 1))]
+    return {"nodes": names, "edges": edges}
+
+
+def read_topology(data: dict[str, Any], form: Form, reading: Reading) -> dict[str, Any]:
+    """Return a topology that is a graph with the `kind`, `nodes` and links that `form` has.
+
+    Topologies of another kind, such as a leaf-spine fabric, are returned unchanged.
+    """
+    if is_node_link(data):
+        data = _as_topology(data, form, reading)
+
+    # `same_word` returns the matching word regardless of case and punctuation, or `None`.
+    link_keys = [key for key in data if same_word(key, (*LINKS, "arcs", "edge_table"))]
+    if "kind" in data:
+        is_graph = same_word(str(data["kind"]), ["graph"]) is not None
+    else:
+        is_graph = bool(link_keys)
+    if not is_graph:
+        return data
+
+    graph = _with_link_lists({"kind": "graph", **data}, link_keys, form, reading)
+
+    if "nodes" not in graph:
+        ends_of_links = implied_nodes(graph)
+        if ends_of_links:
+            graph["nodes"] = ends_of_links
+    if "nodes" in graph:
+        graph |= node_fields(graph, form, reading)
+    if isinstance(graph.get("nodes"), list):
+        graph = with_node_values(graph, form)
+        # The reader of a demand matrix matches its rows and columns to these names.
+        reading.nodes = [str(node) for node in graph["nodes"] if isinstance(node, str | int)]
+
+    # The caller tests by identity whether anything has changed.
+    return data if graph == data else graph
+
+
+def _as_topology(network: dict[str, Any], form: Form, reading: Reading) -> dict[str, Any]:
+    """Return a topology with a networkx graph as its links, and that graph's own attributes."""
+    links_field = next(name for name in LINKS if name in form.fields)
+    attributes = {key: value for key, value in network.get("graph", {}).items() if key != "name"}
+    used = reading.used_keys(attributes, form, "graph attribute")
+    return {**{key: attributes[key] for key in used}, links_field: network}
+
+
+def _with_link_lists(
+    graph: dict[str, Any], link_keys: list[str], form: Form, reading: Reading
+) -> dict[str, Any]:
+    """Return the topology with each networkx graph or table under `link_keys` as a list."""
+    graph = dict(graph)
+    for key in link_keys:
+        field = form.field_for(key)
+        if field is None or not form.at(field.name).entry.ends:
+            continue  # The problem has no list of links under this key.
+
+        if is_node_link(graph[key]):
+            network = graph.pop(key)
+            graph = _with_network(graph, network, field.name, form, reading)
+        elif is_table(graph[key]):
+            graph[key] = read_table(graph[key], form.at(field.name), reading)
+    return graph
+
+
+def _with_network(
+    graph: dict[str, Any], network: dict[str, Any], field: str, form: Form, reading: Reading
+) -> dict[str, Any]:
+    """Return a topology with the links of a networkx graph, and its nodes if none are given."""
+    target = "arcs" if network["directed"] and "arcs" in form.fields else field
+    if target in graph:
+        raise ShapeError(f"`{target}` is given twice", "Keep the graph or the list.")
+
+    graph = {**graph, target: read_links(network, form.at(target).entry, reading)}
+    if network["nodes"]:  # If the user passed only `graph.edges`, there are no nodes.
+        graph.setdefault("nodes", network_nodes(network, form, reading))
+    return graph

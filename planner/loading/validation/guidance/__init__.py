@@ -1,0 +1,1 @@
+"""Error recovery after a failed validation: corrected keys, and samples from the template."""
