@@ -45,6 +45,6 @@ def checked(source: "InstanceSource", overrides: Overrides) -> "Instance | Clust
         ):
             raise
 
-    from planner.loading.shared.sources import read_any_description
+    from planner.loading.shared.description_files import read_any_description
 
     return read_any_description(source, overrides)

@@ -11,7 +11,8 @@ from typing import TYPE_CHECKING, Any, Self
 
 from planner.loading import load_document, load_instance
 from planner.loading.documents.document import from_data
-from planner.loading.shared.sources import catalog_entry, read_cluster_file, read_description
+from planner.loading.shared.description_files import read_cluster_file, read_description
+from planner.loading.shared.sources import catalog_entry
 from planner.loading.validation.records import log, validate_record
 from planner.models.base.instance import Instance
 from planner.models.base.record import Record

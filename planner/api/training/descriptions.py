@@ -13,7 +13,8 @@ from typing import Any, cast
 
 from planner.formats.frameworks.huggingface import config as hf_config
 from planner.loading import load_document, load_instance
-from planner.loading.shared.sources import catalog_entry, named_cluster, read_cluster_file
+from planner.loading.shared.description_files import read_cluster_file
+from planner.loading.shared.sources import catalog_entry, named_cluster
 from planner.loading.words import quote
 from planner.models.base.errors import Finding, InputError
 from planner.models.base.sidecar import is_document

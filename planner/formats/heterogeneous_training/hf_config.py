@@ -107,7 +107,7 @@ def _defaults(options: Options, *names: str) -> str:
 
 def _cluster(model: "Transformer", options: Options) -> dict[str, Any]:
     """Return the field `cluster`; a file is copied into it, so that the instance stands alone."""
-    from planner.loading.shared.sources import read_cluster_file
+    from planner.loading.shared.description_files import read_cluster_file
     from planner.models.descriptions.cluster import Cluster, cluster_fields_of
 
     name = options.text("cluster", CLUSTER)

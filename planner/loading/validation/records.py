@@ -14,9 +14,9 @@ from planner.loading.documents.document import Document
 from planner.loading.documents.tree import put, remove
 from planner.loading.limits import FINDINGS
 from planner.loading.validation import pydantic_errors
+from planner.loading.validation.pydantic_wording import word
 from planner.loading.validation.schema import implied_kind
 from planner.loading.validation.spelling import respelled, spelling_note
-from planner.loading.validation.wording import word
 from planner.models.base.errors import Finding, InputError
 from planner.models.base.sidecar import SidecarReader
 

@@ -44,7 +44,7 @@ def name_of(source: Path) -> str:
 
 def read_model(source: Path) -> "tuple[Transformer, list[str], int | None]":
     """Return the shape, the notes on the file, and the longest sequence that the model takes."""
-    from planner.loading.shared.sources import read_description
+    from planner.loading.shared.description_files import read_description
     from planner.models.descriptions.hf_config import is_hf_config, longest_sequence, unread_keys
     from planner.models.descriptions.transformer import Transformer
 

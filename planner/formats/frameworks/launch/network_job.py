@@ -20,8 +20,9 @@ from planner.formats.options import Options
 from planner.formats.yaml_writer import InstanceData
 from planner.loading import load_document
 from planner.loading.data_files.sidecars import FolderReader
+from planner.loading.shared.description_files import read_description
 from planner.loading.shared.fabrics import with_cluster_rows
-from planner.loading.shared.sources import ClusterSource, named_cluster, read_description
+from planner.loading.shared.sources import ClusterSource, named_cluster
 from planner.models.base.errors import CapabilityError
 from planner.models.base.quantities import DURATION, SIZE
 from planner.models.base.readable import counted, readable
