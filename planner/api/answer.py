@@ -22,7 +22,8 @@ from planner.models.base.readable import Aside
 from planner.models.base.table import Table
 from planner.results import html, shown
 from planner.results.caveats import caveat_rows, decisive_warnings
-from planner.results.comparison import MAX_BASELINES, comparison_table, practices_of
+from planner.results.comparison import comparison_table
+from planner.results.comparison_values import MAX_BASELINES, practices_of
 from planner.results.headline import further_reasons
 from planner.results.instance import known_instance, question_rows
 from planner.results.messages import is_outdated

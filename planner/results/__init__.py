@@ -4,7 +4,8 @@ Read in this order:
 
 1. Data: `records` has the stored fields, and `result` the public class with its views.
 2. Building: `recompute` evaluates the plan and checks the certificate, `assessment` derives status,
-   bound and gap from that, and `judge` assembles the result with its `run_warnings`.
+   bound and gap from that, `audit` refuses false claims, and `judge` assembles the result with its
+   `run_warnings`.
 3. Files: `document` (JSON), `array_store` (`.npz`) and `instance` (the embedded instance).
 4. Verification: `verify` recomputes a stored result, `claims` compares the two, and `verification`
    is the report.

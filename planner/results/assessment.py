@@ -5,7 +5,8 @@ and the *solver bound* is only a solver's report. `assess` decides which of them
 `judge` stores the outcome in a result, and `verify` derives it again to compare.
 
 A bound may be valid only for a class of plans, such as those with one path per flow. The name of
-that class is the bound's *scope*; `None` means all plans.
+that class is the bound's *scope*; `None` means all plans. `evaluation.scope` names the class of the
+evaluated plan. `COMBINATORIAL` and `CONTINUOUS` are a tight and a looser tolerance for rounding.
 """
 
 import math
@@ -111,7 +112,7 @@ def assess(
     primary = evaluation.objective
     is_feasible = not evaluation.violations
     value = primary.value if is_feasible else None
-    proof = _if_valid(checked)
+    proof = _if_valid(checked)  # Its `bounds` are keyed by the name of the objective.
     proven_bound = None if proof is None else proof.bounds.get(primary.name)
 
     # A feasible plan that beats the solver bound shows that the solver was wrong.

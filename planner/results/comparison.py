@@ -10,49 +10,26 @@ may differ from the objective. The row `best possible` is the bound, converted t
 it cannot be converted, a sentence below the table gives it. A `Practice` is a baseline with its
 values, and `headline_parts` gives the problem's own wording for notes and sentences.
 
-`comparison_of` returns the numbers, and `comparison_table` formats them.
+`comparison_of` supplies the numbers. Its `best` is the bound in each figure, or `None`.
 """
 
-import math
-from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
+from collections.abc import Iterator
 from typing import NamedTuple
 
 from planner.models.base.evaluation import Sense
-from planner.models.base.performance import SKIPPED, Figure, Performance, Practice
+from planner.models.base.performance import SKIPPED, Performance
 from planner.models.base.rounding import CONTINUOUS
 from planner.results import shown
-from planner.results.gain import FACTOR_FROM
+from planner.results.bound_words import bound_sentence, distance_words, solver_sentence, validity
+from planner.results.comparison_values import Comparison, Values, comparison_of
 from planner.results.messages import text_as_written
 from planner.results.outline import Section
-from planner.results.performance import declared_figures, headline_parts, performance_of
+from planner.results.performance import headline_parts, performance_of
 from planner.results.records import ResultRecord
-from planner.results.wording import NO_BOUND, reported_by, scope_words
-from planner.solvers.headline import Figures, Headline
+from planner.solvers.headline import Headline
 
 PLAN = "this plan"
 BEST = "best possible"
-MAX_BASELINES = 2
-"""Baselines that the table lists; `explain` gives the others."""
-
-Values = tuple[float | None, ...]
-"""One value for each figure of a table; `None` where it is unknown."""
-
-
-@dataclass(frozen=True, slots=True)
-class Comparison:
-    """The numbers of an answer's table."""
-
-    figures: tuple[Figure, ...]
-    """One or two, with the values of the plan."""
-    best: Values | None
-    """The bound in these figures; `None` if there is none, or it does not bound the first."""
-    baselines: tuple[tuple[Practice, Values], ...]
-    """Each baseline with its values in these figures, the best first."""
-    headings: Mapping[str, str]
-    """Column headings by figure name, where the problem gives other words than the label."""
-    is_figure_bound: bool
-    """Whether `best` is the problem's separate bound on the figures, and not the result's bound."""
 
 
 class _Line(NamedTuple):
@@ -68,38 +45,6 @@ class _Column(NamedTuple):
 
     heading: str
     cells: list[str]
-
-
-def comparison_of(result: ResultRecord) -> Comparison | None:
-    """Return the numbers of the table; `None` without a feasible plan."""
-    performance = performance_of(result)
-    if performance is None:
-        return None
-
-    declared = declared_figures(result)
-    second_figures = [figure for figure in performance.others if figure.name == declared.second]
-    figures = (performance.figure, *second_figures)
-
-    baselines = []
-    for practice in practices_of(performance, headline_parts(result))[:MAX_BASELINES]:
-        second_values = [practice.others.get(figure.name) for figure in second_figures]
-        baselines.append((practice, (practice.value, *second_values)))
-
-    converted = _converted_bound(result, declared, figures)
-    best = converted or _figure_bounds(result, declared, figures)
-    is_figure_bound = converted is None and best is not None
-    return Comparison(figures, best, tuple(baselines), declared.headings, is_figure_bound)
-
-
-def practices_of(performance: Performance, parts: Headline | None = None) -> list[Practice]:
-    """Return the feasible baselines: the best, the one that the headline names, and the rest."""
-    if performance.baseline is None:
-        return []
-
-    # The sort is stable and puts `False` first, so only the named baseline moves to the front.
-    named = parts.against if parts else None
-    others = sorted(performance.other_baselines, key=lambda other: other.description != named)
-    return [performance.baseline, *others]
 
 
 def comparison_table(result: ResultRecord) -> Section:
@@ -135,46 +80,6 @@ def comparison_table(result: ResultRecord) -> Section:
 
     note = " ".join(_sentences(result, comparison))
     return Section("", head=("", *headings, ""), rows=rows, note=note)
-
-
-def _converted_bound(
-    result: ResultRecord, declared: Figures, figures: tuple[Figure, ...]
-) -> Values | None:
-    """Convert the bound on the objective to each figure; `None` if that fails for the first."""
-    bound = result.bound
-    objective = result.objective
-    if bound is None or objective is None:
-        return None
-
-    values: list[float | None] = []
-    for figure, convert in zip(figures, (declared.convert, declared.convert_second), strict=False):
-        if figure.name == objective.name:
-            values.append(bound)
-        elif convert is not None and bound > 0:  # A conversion may divide by the bound.
-            values.append(convert(bound))
-        else:
-            values.append(None)
-    return None if values[0] is None else tuple(values)
-
-
-def _figure_bounds(
-    result: ResultRecord, declared: Figures, figures: tuple[Figure, ...]
-) -> Values | None:
-    """Return the problem's own bound on each figure, if it has one on the first."""
-    # These bounds are seldom reached, so they would make an optimal plan seem to have a gap.
-    if declared.figure_bound is None or result.is_optimal:
-        return None
-
-    values: list[float | None] = []
-    for figure in figures:
-        bound = declared.figure_bound(figure.name)
-        if bound is not None and figure.value is not None:
-            # The plan's figure may be a sampled estimate, which can beat a bound on its expected
-            # value. The table must not show a bound that is worse than the plan.
-            weaker = min if figure.sense == "min" else max
-            bound = weaker(bound, figure.value)
-        values.append(bound)
-    return None if values[0] is None else tuple(values)
 
 
 def _baseline_lines(comparison: Comparison) -> Iterator[_Line]:
@@ -238,17 +143,17 @@ def _bound_note(result: ResultRecord, comparison: Comparison) -> str:
     assert figure.value is not None
     assert best is not None
 
-    if comparison.is_figure_bound:
+    if comparison.is_figure_bound:  # The problem bounds this figure apart from the objective.
         note = "perhaps no plan reaches it"
     else:
         is_beaten = any(
             _beats(practice.value, best, figure.sense) for practice, _ in comparison.baselines
         )
-        note = _validity(result, is_beaten=is_beaten)
+        note = validity(result, is_beaten=is_beaten)
 
     if result.is_optimal:
         return note
-    distance = _at_most(best, figure.value)
+    distance = distance_words(best, figure.value)
     return f"at most {distance} better; {note}" if distance else note
 
 
@@ -258,36 +163,12 @@ def _beats(value: float, bound: float, sense: Sense) -> bool:
     return advantage > CONTINUOUS * abs(bound)
 
 
-def _validity(result: ResultRecord, *, is_beaten: bool = False) -> str:
-    """Return whether the bound is verified, and for which plans it holds.
-
-    `is_beaten` says that a baseline in the table is better than the bound.
-    """
-    parts = headline_parts(result)
-    source = "verified" if result.bound_verified else reported_by(result.provenance.solver)
-
-    restrictions = []
-    if result.bound_scope is not None:
-        if parts and parts.scope_note:
-            restrictions.append(parts.scope_note)
-        else:
-            restrictions.append(f"for {scope_words(result.bound_scope)}")
-    if parts and parts.bound_note:
-        restrictions.append(parts.bound_note)
-
-    # A baseline need not keep the instance's restrictions, and so can beat its bound. The note must
-    # then name some restriction, or the table would seem to contradict itself.
-    if is_beaten and not restrictions:
-        restrictions.append("for the plans that the instance allows")
-    return ", ".join([source, *restrictions])
-
-
 def _sentences(result: ResultRecord, comparison: Comparison) -> Iterator[str]:
     """Yield the sentences below the table: first on the bound, then on the baselines."""
     if comparison.best is None:
-        yield _bound_sentence(result)
+        yield bound_sentence(result)
     if result.solver_bound is not None and not result.is_optimal:
-        yield _solver_sentence(result)
+        yield solver_sentence(result)
 
     parts = headline_parts(result)
     performance = performance_of(result)
@@ -314,73 +195,10 @@ def _baseline_sentences(
         if performance.infeasible_baseline:
             yield _as_sentence(text_as_written(result, performance.infeasible_baseline))
 
-    if performance.skipped:
+    if performance.skipped:  # This is the reason why baselines were not run.
         yield _as_sentence(SKIPPED[performance.skipped])
     if parts.remark:
         yield parts.remark
-
-
-def _bound_sentence(result: ResultRecord) -> str:
-    """Return how much any plan can improve the objective, which is not a figure of the table."""
-    objective = result.objective
-    assert objective is not None
-    assert objective.value is not None
-    if result.bound is None:
-        return NO_BOUND
-
-    parts = headline_parts(result)
-    verb = "lower" if objective.sense == "min" else "raise"
-    improvement = f"{verb} the {shown.label_in(result.problem, objective.name)}"
-    if parts and parts.improvement:
-        improvement = parts.improvement
-    if result.is_optimal:
-        return f"No plan can {improvement} ({_validity(result)})."
-
-    if min(result.bound, objective.value) <= 0:
-        return "The bound is too weak to tell how much better a plan could be."
-
-    # The problem's phrase may name a function of the objective, rather than the objective itself.
-    to_named_quantity = parts.improvement_scale if parts else float
-    ratio = to_named_quantity(result.bound) / to_named_quantity(objective.value)
-    percent = _rounded_up(100 * abs(ratio - 1))
-    return f"No plan can {improvement} by more than {percent} % ({_validity(result)})."
-
-
-def _solver_sentence(result: ResultRecord) -> str:
-    """Return what a solver claims beyond the verified bound."""
-    assert result.solver_bound is not None
-    assert result.value is not None
-
-    if math.isclose(result.solver_bound, result.value, rel_tol=CONTINUOUS):
-        claim = "that the plan is optimal"
-    elif distance := _at_most(result.solver_bound, result.value):
-        claim = f"that a plan can be at most {distance} better"
-    else:
-        claim = "a tighter bound"
-    return f"{result.solver_bound_by or 'The solver'} reports {claim}, which is not verified."
-
-
-def _at_most(bound: float, value: float) -> str:
-    """Return how far a bound is from a value, as `12 %` or `2.4x`; nothing if either is zero."""
-    low, high = sorted((bound, value))
-    if low <= 0:
-        return ""
-    if high / low >= FACTOR_FROM:
-        return f"{_rounded_up(high / low)}x"
-    return f"{_rounded_up(100 * (high / low - 1))} %"
-
-
-def _rounded_up(number: float) -> str:
-    """Round a number up to two significant digits and at least 0.1, so that 12.3 gives `13`.
-
-    Rounding down would claim more than the bound proves.
-    """
-    number = max(number, 0.1)
-    last_digit_value = 10.0 ** (math.floor(math.log10(number)) - 1)
-
-    # A bound has a tiny safety margin for rounding errors, which must not turn 25 into 26.
-    digits = math.ceil(number / last_digit_value * (1 - CONTINUOUS))
-    return shown.number(last_digit_value * digits, digits=2)
 
 
 def _as_sentence(clause: str) -> str:

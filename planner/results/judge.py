@@ -18,11 +18,10 @@ from typing import Any
 
 import numpy as np
 
-from planner.catalog import Problem, get
+from planner.catalog import get
 from planner.loading.changes.written import for_result
 from planner.loading.data_files.sidecars import KnownReader
 from planner.loading.documents.objects import keep_nodes
-from planner.models.base.errors import AuditError
 from planner.models.base.evaluation import (
     CheckedBound,
     Evaluation,
@@ -30,11 +29,10 @@ from planner.models.base.evaluation import (
     Objective,
     PlanWarning,
     Reason,
-    Violation,
 )
 from planner.models.base.instance import Instance
-from planner.models.base.rounding import COMBINATORIAL, CONTINUOUS
-from planner.results.assessment import Assessment, assess, matches
+from planner.results.assessment import Assessment, assess
+from planner.results.audit import audit, is_unproved_infeasible
 from planner.results.recompute import Findings, check_answer
 from planner.results.records import Baseline, InstanceRecord, Point, Provenance, Timing
 from planner.results.result import Result
@@ -63,9 +61,6 @@ _UNFINISHED = {
     "crash": "because the check failed",
 }
 """The phrase for an unfinished verification, by stop reason."""
-
-_MAX_NAMED_VIOLATIONS = 5
-"""The violations that the message of an `AuditError` lists before it only counts the rest."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -116,7 +111,15 @@ def judge(
         solver_scope=answer.solver_scope,
         claims_infeasible=claims_infeasible,
     )
-    _audit(problem, answer, evaluation, checked, assessment, about)
+    audit(
+        problem,
+        answer,
+        evaluation,
+        checked,
+        assessment,
+        method=about.method,
+        may_break_limits=about.may_break_limits,
+    )
     if not is_check_complete:
         assessment = replace(assessment, verified=False)
 
@@ -128,6 +131,9 @@ def judge(
     why: tuple[Reason, ...] = ()
     if is_check_complete or assessment.status == "infeasible":
         why = reasons(checked, answer)
+
+    # A run that ends by itself, or on reaching the gap, does not depend on the clock.
+    is_deterministic = answer.deterministic and answer.stopped_by in (None, "gap")
 
     result = Result(
         problem=instance.problem,
@@ -146,7 +152,7 @@ def judge(
         checked_bound=assessment.checked_bound,
         gap=assessment.gap,
         verified=assessment.verified,
-        deterministic=answer.deterministic and answer.stopped_by in (None, "gap"),
+        deterministic=is_deterministic,
         metrics={**about.metrics, **evaluation.metrics} if evaluation is not None else {},
         violations=evaluation.violations if evaluation is not None else (),
         warnings=_warnings(instance, answer, evaluation),
@@ -166,11 +172,6 @@ def judge(
 
     log.info("%s", result.summary)
     return result.sealed()
-
-
-def tolerance_of(problem: Problem) -> float:
-    """Return the relative tolerance for comparing a claimed value with the recomputed one."""
-    return COMBINATORIAL if problem.combinatorial else CONTINUOUS
 
 
 def instance_record(instance: Instance) -> InstanceRecord:
@@ -310,58 +311,11 @@ def _solver_bound_by(answer: Answer, assessment: Assessment) -> str | None:
     """Return the solver that reported a tighter bound, with its scope if that is narrower."""
     if assessment.solver_bound is None:
         return None
+    # A scope is the class of plans for which a bound holds; `None` means all plans.
     is_narrower = answer.solver_scope != assessment.bound_scope
     return source_words(answer.solver or "a solver", answer.solver_scope if is_narrower else None)
 
 
 def _relies_on_solver(assessment: Assessment) -> bool:
     """Return whether the bound or the infeasibility is only solver-reported."""
-    return assessment.bound_source == "solver" or _is_unproved_infeasible(assessment)
-
-
-def _is_unproved_infeasible(assessment: Assessment) -> bool:
-    return assessment.status == "infeasible" and not assessment.verified
-
-
-def _audit(
-    problem: Problem,
-    answer: Answer,
-    evaluation: Evaluation | None,
-    checked: CheckedBound | None,
-    assessment: Assessment,
-    about: Circumstances,
-) -> None:
-    """Raise `AuditError` for anything in the answer that does not hold."""
-    if checked is not None and checked.violations:
-        raise _defect(about.method, "gave a certificate that does not hold", checked.violations)
-    if assessment.conflicts:
-        raise _defect(about.method, "gave a plan and a proof that contradict", assessment.conflicts)
-    if _is_unproved_infeasible(assessment) and not answer.solver:
-        where = "neither a certificate nor a solver stands for it"
-        wrong = Violation(code="infeasible-unproved", constraint="certificate", where=where)
-        raise _defect(about.method, "says that there is no plan", (wrong,))
-
-    if evaluation is None:
-        return
-    if evaluation.violations:
-        if about.may_break_limits:
-            return
-        raise _defect(about.method, "gave a plan that violates constraints", evaluation.violations)
-
-    value = evaluation.objective.value
-    if answer.objective is not None and not matches(answer.objective, value, tolerance_of(problem)):
-        claim = f"{evaluation.objective.name}: {answer.objective!r} claimed, {value!r} recomputed"
-        wrong = Violation(code="objective-mismatch", constraint="objective", where=claim)
-        raise _defect(about.method, "claimed a wrong objective", (wrong,))
-
-
-def _defect(method: str, what: str, violations: tuple[Violation, ...]) -> AuditError:
-    """Return the error for a method's false claim; `what` continues the words `the method`."""
-    named = violations[:_MAX_NAMED_VIOLATIONS]
-    details = "; ".join(f"[{violation.code}] {violation.where}" for violation in named)
-    if len(violations) > len(named):
-        details += f" and {len(violations) - len(named)} more"
-    return AuditError(
-        f"the method `{method}` {what}: {details}. This is a defect of the method; "
-        "nothing of its answer was kept."
-    )
+    return assessment.bound_source == "solver" or is_unproved_infeasible(assessment)

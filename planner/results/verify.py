@@ -18,11 +18,11 @@ from planner.models.base.evaluation import CheckedBound, Evaluation, PlanWarning
 from planner.models.base.instance import Instance, digest
 from planner.results import run_warnings
 from planner.results.assessment import Assessment, assess
+from planner.results.audit import tolerance_of
 from planner.results.claims import compare, mismatch, range_differs
 from planner.results.document import UNREADABLE, document, read, seal
 from planner.results.field_names import names_of
 from planner.results.instance import reload_instance
-from planner.results.judge import tolerance_of
 from planner.results.recompute import recompute
 from planner.results.result import Result
 from planner.results.verification import PERFORMANCE, UNDIGESTED_INPUT, Verification

@@ -10,7 +10,8 @@ import seeded_questions as questions
 
 import planner as pl
 from planner.api.answer import answer_of
-from planner.results.comparison import BEST, PLAN, comparison_of, practices_of
+from planner.results.comparison import BEST, PLAN
+from planner.results.comparison_values import comparison_of, practices_of
 from planner.solvers import isolation
 from planner.solvers.entanglement_scheduling.search.timetable import patience
 

@@ -7,21 +7,17 @@ file, an override, another document or a row of a CSV file.
 """
 
 import functools
-import re
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from pathlib import Path as FilePath
 from typing import Any
 
 from planner.loading.documents import files
-from planner.loading.documents.json_reader import read_json
+from planner.loading.documents.parsers import parse
 from planner.loading.documents.paths import Path, format_path, parse_path
 from planner.loading.documents.places import Place, Reading, Spot
-from planner.loading.documents.text import tidy
-from planner.loading.documents.toml_reader import read_toml
 from planner.loading.documents.tree import at, put, remove
 from planner.loading.documents.values import check_values, plain
-from planner.loading.documents.yaml_reader import read_yaml
 from planner.loading.limits import DOCUMENT_BYTES, FINDINGS, TOML_BYTES
 from planner.loading.words import printable, shorten
 from planner.models.base.derivation import Derivation, RowFile
@@ -44,17 +40,6 @@ INPUT_ERRORS = {
         "Fix the errors above first.",
     ),
 }
-
-_FORMATS = {
-    ".yaml": read_yaml,
-    ".yml": read_yaml,
-    ".json": read_json,
-    ".toml": read_toml,
-}
-_SYNTACTIC_SPACES = re.compile(r"^[ \u00a0]+|(?<=[-:,=\[{])[ \u00a0]+", re.MULTILINE)
-"""Ordinary and non-breaking spaces in the indentation or after punctuation."""
-_LOOKS_LIKE_TOML = re.compile(r"\s*(?:#[^\n]*\n\s*)*(?:\[\[?[\w.\" -]+\]|[\w.\"-]+\s*=)")
-"""After any comments, the text begins with `[table]` or `key =`."""
 
 
 @dataclass(frozen=True, eq=False, kw_only=True)
@@ -126,6 +111,7 @@ class Document:
             if _starts_with(path, new):
                 path = (*old, *path[len(new) :])
 
+        # A `Spot` has the `place` of a value and that of its `key`, which a list's entry lacks.
         spot, steps_found = self._root.find(path)
         if spot.key is None:
             return spot.place
@@ -172,7 +158,7 @@ class Document:
     def _csv_row_of(self, path: Path) -> tuple[str, int] | None:
         """Return the CSV file and the line that hold a value, unless it was overridden."""
         for rows in self.row_files:
-            depth = len(rows.path)
+            depth = len(rows.path)  # `rows.path` leads to the list, and the next step is a row.
             is_inside_list = _starts_with(path, rows.path) and len(path) > depth
             if not is_inside_list:
                 continue
@@ -288,16 +274,8 @@ def load_document(path: str | FilePath) -> Document:
 def from_text(text: str, file: str) -> Document:
     """Return what `load_document` would for a file of that name and text, with Unix line ends."""
     name = printable(file)
-    reader = _FORMATS.get(FilePath(file).suffix.lower())
-    text = tidy(text)
-    if "\u00a0" in text:  # Text from a web page has non-breaking spaces, which parsers reject.
-        text = _SYNTACTIC_SPACES.sub(lambda spaces: " " * len(spaces[0]), text)
-
-    reading = None
     try:
-        if text.strip():
-            read = reader or _guess_reader(text)
-            reading = read(text)
+        reading = parse(text, file)
     except InputError as error:
         raise InputError(_in_file(error.findings, name)) from None
     if reading is None or reading.data is None:
@@ -336,12 +314,6 @@ def _check(document: Document) -> tuple[Finding, ...]:
         document.finding(issue.code, issue.loc, issue.message, issue.fix)
         for issue in check_values(document.data)
     )
-
-
-def _guess_reader(text: str) -> Callable[[str], Reading]:
-    if text.lstrip()[:1] == "{":
-        return read_json
-    return read_toml if _LOOKS_LIKE_TOML.match(text) else read_yaml
 
 
 def _starts_with(path: Path, prefix: Path) -> bool:

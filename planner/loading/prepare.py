@@ -1,0 +1,153 @@
+"""Preparation of a document for validation: migration to the current schema, and overrides.
+
+A `Document` is plain data with the line of every value. An override, or *change*, is a pair of a
+path and a new value. A `label`, such as `--set`, replaces the file name in the errors that changes
+cause. `sidecars` reads the data files that the document names; with `None`, none is read.
+
+A *shared description* is a `cluster`, `model` or `job` in the form that several problems accept.
+Validation later expands it into the problem's *own fields*, such as `topology`.
+"""
+
+from collections.abc import Sequence
+
+from planner.catalog import Problem
+from planner.loading.changes.files import with_other_files
+from planner.loading.changes.links import with_nodes_of_links
+from planner.loading.changes.overrides import Override, apply_overrides
+from planner.loading.documents.document import Document
+from planner.loading.documents.tree import exists
+from planner.loading.shared.keys import sets_description, shared_paths, with_workload_as_job
+from planner.loading.validation.notes import without_notes
+from planner.loading.validation.spelling import respelled, respelled_head
+from planner.loading.validation.validate import (
+    has_new_measurements,
+    validate_document,
+    with_files_read,
+)
+from planner.loading.validation.versions import (
+    migrate,
+    problem_of,
+)
+from planner.loading.words import same_word
+from planner.models.base.errors import InputError
+from planner.models.base.instance import Instance, Origin
+from planner.models.base.sidecar import SidecarReader
+
+_HEAD = ("problem", "schema_version")
+"""The keys that determine the schema of all others."""
+
+
+def prepared(
+    document: Document,
+    changes: Sequence[Override],
+    sidecars: SidecarReader | None,
+    label: str,
+    source: str | None = None,
+) -> tuple[Document, Problem]:
+    """Return the document in the current schema and with the changes applied, and its problem.
+
+    `source` is the name of the document's file, if it has one.
+    """
+    # The problem and its version come first, because they decide what the other paths mean.
+    head_changes = [(path, value) for path, value in changes if len(path) == 1 and path[0] in _HEAD]
+    field_changes = [change for change in changes if change not in head_changes]
+    document = respelled_head(document)
+    if isinstance(document.data, dict):
+        document = apply_overrides(document, head_changes, Instance, label)
+    problem = problem_of(document)
+
+    # These two steps may move fields, and the overrides follow them.
+    document = migrate(document, problem, source)
+    document = with_workload_as_job(document, problem)
+    field_changes = [(document.path_after_moves(path), value) for path, value in field_changes]
+
+    # Measured runs were made on the setup as it is written, so record that before it changes.
+    takes_measurements = bool(problem.anchor)
+    replaces_measurements = any(path == ("measurements",) for path, _ in field_changes)
+    changes_setup = bool(field_changes) and not replaces_measurements
+    if takes_measurements and changes_setup and document.data.get("measurements"):
+        document = _with_measured_setup(document, problem, sidecars)
+
+    # Turn CSV files and tables of models into lists, so that overrides can select their entries.
+    document, field_changes = with_other_files(document, field_changes, label)
+    if sidecars is not None:
+        document = with_files_read(document, problem, sidecars)
+    takes_descriptions = problem.expand is not None
+    if takes_descriptions and isinstance(document.data.get("models"), dict):
+        from planner.loading.shared.model_rows import with_model_rows
+
+        document = with_model_rows(document, problem)
+
+    if not field_changes:
+        return document, problem
+    if shared_paths(document.data, problem) or sets_description(field_changes, problem):
+        from planner.loading.shared.overrides import apply_shared_overrides
+
+        document = apply_shared_overrides(document, field_changes, problem, sidecars, label)
+    else:
+        document = _with_own_fields_changed(document, field_changes, problem, sidecars, label)
+    return _without_contradicted_choices(document, problem, field_changes), problem
+
+
+def _with_measured_setup(
+    document: Document, problem: Problem, sidecars: SidecarReader | None
+) -> Document:
+    """Add `measured_on` to each of the `measurements`, which validating the document computes."""
+    try:
+        with without_notes():
+            instance = validate_document(document, problem, sidecars, Origin())
+    except InputError:
+        if has_new_measurements(document):
+            raise
+        # Every run has its `measured_on` already, and the overrides may make the document valid.
+        return document
+    return document.changed({**document.data, "measurements": instance.data()["measurements"]})
+
+
+def _with_own_fields_changed(
+    document: Document,
+    changes: Sequence[Override],
+    problem: Problem,
+    sidecars: SidecarReader | None,
+    label: str,
+) -> Document:
+    """Apply overrides to a document without shared descriptions."""
+    model = problem.model.instance
+    file_lists_nodes = document.file is not None and exists(document.data, ("topology", "nodes"))
+
+    before = respelled(document, model)
+    after = apply_overrides(before, changes, model, label)
+    if sidecars is not None:  # An override may have named a file of links.
+        after = with_files_read(after, problem, sidecars)
+
+    # Nodes that a file lists explicitly stay. Otherwise they follow the changed links.
+    if file_lists_nodes:
+        return after
+    return with_nodes_of_links(before, after, model)
+
+
+def _without_contradicted_choices(
+    document: Document, problem: Problem, changes: Sequence[Override]
+) -> Document:
+    """Remove a choice of the file that an override of another field contradicts.
+
+    In some pairs of fields, the first restricts the second: each `algorithm` allows only some
+    values of `objective`. If exactly one of the two is overridden, the other gives way.
+    """
+    overridden_keys = {path[0] for path, _ in changes}
+    # `allowed_with` maps each value of the first field to the values that the second may have.
+    # `same_word` returns the entry that matches regardless of spelling, or `None`.
+    for first_key, second_key, allowed_with in problem.model.instance._compatible:
+        unchanged_keys = {first_key, second_key} - overridden_keys
+        data = dict(document.data)
+        first_value = same_word(str(data.get(first_key)), allowed_with)
+        second_value = str(data.get(second_key) or "")
+        if len(unchanged_keys) != 1 or not first_value or not second_value:
+            continue
+
+        if not same_word(second_value, allowed_with[first_value]):
+            key = unchanged_keys.pop()
+            ignored_value = data.pop(key)
+            note = f"Ignored `{key}: {ignored_value}`, which contradicts the override."
+            document = document.changed(data, notes=(note,))
+    return document

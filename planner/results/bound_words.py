@@ -1,0 +1,103 @@
+"""The wording of a bound: how much better a plan could be, and how far the bound can be trusted.
+
+A result's `bound` is either verified, or only reported by a solver. Its `bound_scope` is the class
+of plans for which it holds, or `None` for all plans. Its `solver_bound` is a tighter, unverified
+bound, if there is one. `headline_parts` returns the problem's own phrases, or `None`; where a
+phrase is empty, a general one is used.
+"""
+
+import math
+
+from planner.models.base.rounding import CONTINUOUS
+from planner.results import shown
+from planner.results.gain import FACTOR_FROM
+from planner.results.performance import headline_parts
+from planner.results.records import ResultRecord
+from planner.results.wording import NO_BOUND, reported_by, scope_words
+
+
+def validity(result: ResultRecord, *, is_beaten: bool = False) -> str:
+    """Return whether the bound is verified, and for which plans it holds.
+
+    `is_beaten` says that a baseline in the table is better than the bound.
+    """
+    parts = headline_parts(result)
+    source = "verified" if result.bound_verified else reported_by(result.provenance.solver)
+
+    restrictions = []
+    if result.bound_scope is not None:
+        if parts and parts.scope_note:
+            restrictions.append(parts.scope_note)
+        else:
+            restrictions.append(f"for {scope_words(result.bound_scope)}")
+    if parts and parts.bound_note:
+        restrictions.append(parts.bound_note)
+
+    # A baseline need not keep the instance's restrictions, and so can beat its bound. The note must
+    # then name some restriction, or the table would seem to contradict itself.
+    if is_beaten and not restrictions:
+        restrictions.append("for the plans that the instance allows")
+    return ", ".join([source, *restrictions])
+
+
+def bound_sentence(result: ResultRecord) -> str:
+    """Return how much any plan can improve the objective, which is not a figure of the table."""
+    objective = result.objective
+    assert objective is not None
+    assert objective.value is not None
+    if result.bound is None:
+        return NO_BOUND
+
+    parts = headline_parts(result)
+    verb = "lower" if objective.sense == "min" else "raise"
+    improvement = f"{verb} the {shown.label_in(result.problem, objective.name)}"
+    if parts and parts.improvement:
+        improvement = parts.improvement
+    if result.is_optimal:
+        return f"No plan can {improvement} ({validity(result)})."
+
+    if min(result.bound, objective.value) <= 0:
+        return "The bound is too weak to tell how much better a plan could be."
+
+    # The problem's phrase may name a function of the objective, rather than the objective itself.
+    to_named_quantity = parts.improvement_scale if parts else float
+    ratio = to_named_quantity(result.bound) / to_named_quantity(objective.value)
+    percent = _rounded_up(100 * abs(ratio - 1))
+    return f"No plan can {improvement} by more than {percent} % ({validity(result)})."
+
+
+def solver_sentence(result: ResultRecord) -> str:
+    """Return what a solver claims beyond the verified bound."""
+    assert result.solver_bound is not None
+    assert result.value is not None
+
+    if math.isclose(result.solver_bound, result.value, rel_tol=CONTINUOUS):
+        claim = "that the plan is optimal"
+    elif distance := distance_words(result.solver_bound, result.value):
+        claim = f"that a plan can be at most {distance} better"
+    else:
+        claim = "a tighter bound"
+    return f"{result.solver_bound_by or 'The solver'} reports {claim}, which is not verified."
+
+
+def distance_words(bound: float, value: float) -> str:
+    """Return how far a bound is from a value, as `12 %` or `2.4x`; nothing if either is zero."""
+    low, high = sorted((bound, value))
+    if low <= 0:
+        return ""
+    if high / low >= FACTOR_FROM:  # From this ratio on, a factor replaces the percentage.
+        return f"{_rounded_up(high / low)}x"
+    return f"{_rounded_up(100 * (high / low - 1))} %"
+
+
+def _rounded_up(number: float) -> str:
+    """Round a number up to two significant digits and at least 0.1, so that 12.3 gives `13`.
+
+    Rounding down would claim more than the bound proves.
+    """
+    number = max(number, 0.1)
+    last_digit_value = 10.0 ** (math.floor(math.log10(number)) - 1)
+
+    # A bound has a tiny safety margin for rounding errors, which must not turn 25 into 26.
+    digits = math.ceil(number / last_digit_value * (1 - CONTINUOUS))
+    return shown.number(last_digit_value * digits, digits=2)

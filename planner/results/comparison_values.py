@@ -1,0 +1,110 @@
+"""The numbers with which an answer compares its plan with the bound and with baselines.
+
+A *figure* is a metric that practitioners compare, such as tokens per second, and may differ from
+the objective. A `Performance` has the plan's first `figure`, its `others`, and the baselines. Each
+baseline is a `Practice`, with its `value` in the first figure and its `others` by name.
+
+A problem declares its figures in `Figures`, called `declared` here. It may name a `second` figure
+to show, and give functions that convert a value of the objective to the first and to the second.
+"""
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+
+from planner.models.base.performance import Figure, Performance, Practice
+from planner.results.performance import declared_figures, headline_parts, performance_of
+from planner.results.records import ResultRecord
+from planner.solvers.headline import Figures, Headline
+
+MAX_BASELINES = 2
+"""Baselines that the table lists; `explain` gives the others."""
+Values = tuple[float | None, ...]
+"""One value for each figure of a table; `None` where it is unknown."""
+
+
+@dataclass(frozen=True, slots=True)
+class Comparison:
+    """The numbers of an answer's table."""
+
+    figures: tuple[Figure, ...]
+    """One or two, with the values of the plan."""
+    best: Values | None
+    """The bound in these figures; `None` if there is none, or it does not bound the first."""
+    baselines: tuple[tuple[Practice, Values], ...]
+    """Each baseline with its values in these figures, the best first."""
+    headings: Mapping[str, str]
+    """Column headings by figure name, where the problem gives other words than the label."""
+    is_figure_bound: bool
+    """Whether `best` is the problem's separate bound on the figures, and not the result's bound."""
+
+
+def comparison_of(result: ResultRecord) -> Comparison | None:
+    """Return the numbers of the table; `None` without a feasible plan."""
+    performance = performance_of(result)
+    if performance is None:
+        return None
+
+    declared = declared_figures(result)
+    second_figures = [figure for figure in performance.others if figure.name == declared.second]
+    figures = (performance.figure, *second_figures)
+
+    baselines = []
+    for practice in practices_of(performance, headline_parts(result))[:MAX_BASELINES]:
+        second_values = [practice.others.get(figure.name) for figure in second_figures]
+        baselines.append((practice, (practice.value, *second_values)))
+
+    converted = _converted_bound(result, declared, figures)
+    best = converted or _figure_bounds(result, declared, figures)
+    is_figure_bound = converted is None and best is not None
+    return Comparison(figures, best, tuple(baselines), declared.headings, is_figure_bound)
+
+
+def practices_of(performance: Performance, parts: Headline | None = None) -> list[Practice]:
+    """Return the feasible baselines: the best, the one that the headline names, and the rest."""
+    if performance.baseline is None:
+        return []
+
+    # The sort is stable and puts `False` first, so only the named baseline moves to the front.
+    named = parts.against if parts else None
+    others = sorted(performance.other_baselines, key=lambda other: other.description != named)
+    return [performance.baseline, *others]
+
+
+def _converted_bound(
+    result: ResultRecord, declared: Figures, figures: tuple[Figure, ...]
+) -> Values | None:
+    """Convert the bound on the objective to each figure; `None` if that fails for the first."""
+    bound = result.bound
+    objective = result.objective
+    if bound is None or objective is None:
+        return None
+
+    values: list[float | None] = []
+    for figure, convert in zip(figures, (declared.convert, declared.convert_second), strict=False):
+        if figure.name == objective.name:
+            values.append(bound)
+        elif convert is not None and bound > 0:  # A conversion may divide by the bound.
+            values.append(convert(bound))
+        else:
+            values.append(None)
+    return None if values[0] is None else tuple(values)
+
+
+def _figure_bounds(
+    result: ResultRecord, declared: Figures, figures: tuple[Figure, ...]
+) -> Values | None:
+    """Return the problem's own bound on each figure, if it has one on the first."""
+    # These bounds are seldom reached, so they would make an optimal plan seem to have a gap.
+    if declared.figure_bound is None or result.is_optimal:
+        return None
+
+    values: list[float | None] = []
+    for figure in figures:
+        bound = declared.figure_bound(figure.name)
+        if bound is not None and figure.value is not None:
+            # The plan's figure may be a sampled estimate, which can beat a bound on its expected
+            # value. The table must not show a bound that is worse than the plan.
+            weaker = min if figure.sense == "min" else max
+            bound = weaker(bound, figure.value)
+        values.append(bound)
+    return None if values[0] is None else tuple(values)
