@@ -29,7 +29,7 @@ def with_nodes_of_links(before: Document, after: Document, model: type[BaseModel
     if not overrides_links or "nodes" in overridden_fields or not isinstance(nodes, list):
         return after
 
-    from planner.loading.validation.graphs.nodes import implied_nodes
+    from planner.loading.validation.graph_nodes import implied_nodes
 
     new_topology = inside(respelled(after, model).data, "topology") or {}
     old_topology = inside(before.data, "topology") or {}

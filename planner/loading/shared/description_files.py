@@ -7,7 +7,7 @@ instance that names it, where further fields override the file's:
 
 A `Document` is plain data with the line of each value, and `record` is the class to validate it as.
 A cluster may name further files, which `sidecars` reads. `with_cluster_rows` replaces the names of
-CSV files by their rows, and `with_tables_in` puts a folder before the names of the other files.
+CSV files by their rows, and `with_tables_in` puts a folder before the names of forwarding tables.
 """
 
 import dataclasses

@@ -24,8 +24,8 @@ from planner.catalog.problem import Problem, resolve
 from planner.loading.changes.overrides import Override
 from planner.loading.documents.document import Document
 from planner.loading.documents.paths import Path, parse_path
-from planner.loading.validation.graphs.node_link import is_node_link
-from planner.loading.validation.tables.readers import is_table
+from planner.loading.validation.graphs import is_node_link
+from planner.loading.validation.tables import is_table
 from planner.loading.words import quote, suggest
 from planner.models.base.errors import InputError
 from planner.models.base.instance import Instance

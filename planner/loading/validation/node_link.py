@@ -15,57 +15,15 @@ from collections import Counter
 from typing import Any
 
 from planner.loading.validation.forms import Form, Reading, ShapeError
-from planner.loading.words import LINKS, quote
+from planner.loading.words import quote
 
 ENDS = ("source", "target")
 """The keys of an edge's two ends in the node-link layout."""
-_NEIGHBOUR_FIELDS = ("successors", "after", "inputs")
-"""Fields in which a node of a precedence graph lists its successors, lists its predecessors, or
-maps each predecessor to the size of the data that it sends."""
 
 
-def is_node_link(data: Any) -> bool:
-    """Return whether a value has networkx's node-link layout."""
-    if not isinstance(data, dict) or not isinstance(data.get("directed"), bool):
-        return False
-    known = {"directed", "multigraph", "graph", "nodes", *LINKS}
-    return (
-        data.keys() <= known
-        and isinstance(data.get("graph", {}), dict)
-        and _all_have(data.get("nodes"), ("id",))
-        and _all_have(_edges(data), ENDS)
-    )
-
-
-def _all_have(rows: Any, keys: tuple[str, ...]) -> bool:
-    return isinstance(rows, list) and all(
-        isinstance(row, dict) and all(isinstance(row.get(key), str | int) for key in keys)
-        for row in rows
-    )
-
-
-def _edges(graph: dict[str, Any]) -> Any:
+def edges_of(graph: dict[str, Any]) -> Any:
+    """Return the edges of a networkx graph, which are under `edges` or `links`."""
     return graph.get("edges", graph.get("links"))
-
-
-def read_list(network: dict[str, Any], entry: Form, reading: Reading) -> list[dict[str, Any]]:
-    """Return a networkx graph as the list whose entries have the form `entry`.
-
-    Entries with two ends are the graph's edges. Otherwise the graph is a precedence graph, and the
-    entries are its nodes, each with a field that names its neighbours.
-    """
-    if entry.ends:
-        return read_links(network, entry, reading)
-
-    field = next((name for name in _NEIGHBOUR_FIELDS if name in entry.fields), None)
-    # `inputs` holds neighbours only if it is a mapping, whose keys are then their names.
-    if field is None or (field == "inputs" and not entry.at(field).takes_any_key):
-        raise ShapeError(
-            "this field does not accept a graph", "Give a list of mappings or a DataFrame."
-        )
-    if not network["directed"]:
-        raise ShapeError("precedences need a direction", "Give a `networkx.DiGraph`.")
-    return _precedence_nodes(network, field, entry, reading)
 
 
 def read_links(network: dict[str, Any], entry: Form, reading: Reading) -> list[dict[str, Any]]:
@@ -79,7 +37,7 @@ def read_links(network: dict[str, Any], entry: Form, reading: Reading) -> list[d
         fix = "Give a `networkx.DiGraph`; `graph.to_directed()` has both directions."
         raise ShapeError("the graph is undirected, but these entries have a direction", fix)
 
-    edges = _edges(network)
+    edges = edges_of(network)
     rows = field_attributes(edges, entry, reading, "edge attribute", ENDS)
     first, second = entry.ends
     return [
@@ -100,10 +58,14 @@ def field_attributes(
     return [{key: value for key, value in row.items() if key in used} for row in rows]
 
 
-def _precedence_nodes(
+def precedence_nodes(
     network: dict[str, Any], field: str, entry: Form, reading: Reading
 ) -> list[dict[str, Any]]:
-    """Return a record per node of a directed graph, with its neighbours in `field`."""
+    """Return a record per node of a directed graph, with its neighbours in `field`.
+
+    That field is `successors`, `after` (a list of predecessors), or `inputs` (a mapping from each
+    predecessor to the size of the data that it sends).
+    """
     rows = field_attributes(network["nodes"], entry, reading, "node attribute", ("id",))
     names = [str(node["id"]) for node in network["nodes"]]
     if len(set(names)) < len(names):
@@ -144,7 +106,7 @@ def _neighbours(
     successors: dict[str, list[str]] = {name: [] for name in names}
     used_attributes = {*ENDS, "size"} if uses_sizes else set(ENDS)
 
-    for edge in _edges(network):
+    for edge in edges_of(network):
         source, target = (str(edge[end]) for end in ENDS)
         if uses_sizes and source in predecessors.get(target, ()):
             message = f"two edges lead from {quote(source)} to {quote(target)}"

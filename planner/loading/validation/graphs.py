@@ -15,16 +15,60 @@ from typing import Any
 import numpy as np
 
 from planner.loading.validation.forms import Form, Reading, ShapeError
-from planner.loading.validation.graphs.node_link import is_node_link, read_links
-from planner.loading.validation.graphs.nodes import (
+from planner.loading.validation.graph_nodes import (
     implied_nodes,
     network_nodes,
     node_fields,
     with_node_values,
 )
-from planner.loading.validation.tables.readers import is_table, read_table
+from planner.loading.validation.node_link import ENDS, edges_of, precedence_nodes, read_links
+from planner.loading.validation.tables import is_table, read_table
 from planner.loading.words import LINKS, quote, same_word
 from planner.models.base.record import node_name
+
+_NEIGHBOUR_FIELDS = ("successors", "after", "inputs")
+"""Fields in which a node of a precedence graph lists its successors, lists its predecessors, or
+maps each predecessor to the size of the data that it sends."""
+
+
+def is_node_link(data: Any) -> bool:
+    """Return whether a value has networkx's node-link layout."""
+    if not isinstance(data, dict) or not isinstance(data.get("directed"), bool):
+        return False
+    known = {"directed", "multigraph", "graph", "nodes", *LINKS}
+    return (
+        data.keys() <= known
+        and isinstance(data.get("graph", {}), dict)
+        and _all_have(data.get("nodes"), ("id",))
+        and _all_have(edges_of(data), ENDS)
+    )
+
+
+def _all_have(rows: Any, keys: tuple[str, ...]) -> bool:
+    return isinstance(rows, list) and all(
+        isinstance(row, dict) and all(isinstance(row.get(key), str | int) for key in keys)
+        for row in rows
+    )
+
+
+def read_list(network: dict[str, Any], entry: Form, reading: Reading) -> list[dict[str, Any]]:
+    """Return a networkx graph as the list whose entries have the form `entry`.
+
+    Entries with two ends are the graph's edges. Otherwise the graph is a precedence graph, and the
+    entries are its nodes, each with a field that names its neighbours.
+    """
+    if entry.ends:
+        return read_links(network, entry, reading)
+
+    field = next((name for name in _NEIGHBOUR_FIELDS if name in entry.fields), None)
+    # `inputs` holds neighbours only if it is a mapping, whose keys are then their names.
+    if field is None or (field == "inputs" and not entry.at(field).takes_any_key):
+        raise ShapeError(
+            "this field does not accept a graph", "Give a list of mappings or a DataFrame."
+        )
+    if not network["directed"]:
+        raise ShapeError("precedences need a direction", "Give a `networkx.DiGraph`.")
+    return precedence_nodes(network, field, entry, reading)
 
 
 def read_pair(pair: list[Any], form: Form) -> Any:

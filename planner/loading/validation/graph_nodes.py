@@ -12,9 +12,9 @@ from typing import Any
 
 from planner.loading.data_files.tables import same_end
 from planner.loading.validation.forms import Form, Reading, ShapeError
-from planner.loading.validation.graphs.node_link import ENDS, field_attributes
-from planner.loading.validation.tables.readers import is_table
-from planner.loading.validation.tables.records import read_nodes
+from planner.loading.validation.node_link import ENDS, field_attributes
+from planner.loading.validation.table_records import read_nodes
+from planner.loading.validation.tables import is_table
 from planner.loading.words import LINKS, same_word
 from planner.models.base.record import is_coordinates, node_name
 

@@ -1,1 +1,0 @@
-"""Readers of graphs: a topology with its links, its nodes, and the layout of networkx."""
