@@ -32,7 +32,10 @@ maps each predecessor to the size of the data that it sends."""
 
 
 def is_node_link(data: Any) -> bool:
-    """Return whether a value has networkx's node-link layout."""
+    """Return whether a value has networkx's node-link layout, as this one does.
+
+    {"directed": false, "nodes": [{"id": 1}, {"id": 2}], "edges": [{"source": 1, "target": 2}]}
+    """
     if not isinstance(data, dict) or not isinstance(data.get("directed"), bool):
         return False
     known = {"directed", "multigraph", "graph", "nodes", *LINKS}
