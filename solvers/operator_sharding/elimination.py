@@ -10,61 +10,30 @@ result. The elimination order is chosen to make such repetitions common. Many la
 little more than one, and can still be sharded differently.
 """
 
-import heapq
 import math
 import weakref
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from typing import Any, NamedTuple
+from collections.abc import Callable, Mapping
 
 import numpy as np
 
-from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.base.arrays import FloatArray
 from planner.models.operator_sharding.graph import Node
 from planner.models.operator_sharding.instance import OperatorSharding
 from planner.models.operator_sharding.layouts import Layout, is_in_order
 from planner.models.operator_sharding.tables.costs import Costs, Memo
 from planner.models.operator_sharding.tables.factors import (
-    MAX_JOINED_ENTRIES,
-    MAX_STORED_ENTRIES,
     Factors,
     Region,
-    Scope,
 )
 from planner.models.operator_sharding.view import View
+from planner.solvers.operator_sharding.elimination_order import EliminationOrder
+from planner.solvers.operator_sharding.joins import best_value, minimise
+from planner.solvers.operator_sharding.min_marginals import losses_up_to
 
-TIE = 1 + 1e-13
-"""Costs within this factor of the best count as equal, and the earliest value wins."""
 OUT_OF_ORDER_PENALTY = 1 + 1e-11
 """Breaks ties in favour of mesh dimensions that split from left to right, as DTensor's do."""
-MAX_WORK = 2e10
-"""The most entries in all joins of one elimination. A tuning value."""
-MAX_TOTAL_ENTRIES = 400_000_000
-"""The most entries in all tables that one elimination keeps. A tuning value."""
-_CHUNK_ENTRIES = 60_000
-"""A join is computed in chunks of about this size, which fit in the processor's cache."""
 _UNLIMITED = 1e300
 """More seconds than any plan takes, but less than the infinite cost of an impossible plan."""
-
-
-class Bucket(NamedTuple):
-    """One step: tables are joined, and a variable is minimised out."""
-
-    variable: int
-    rest: Scope
-    """The other variables of the join, which are the scope of the result."""
-    tables: tuple[int, ...]
-    """Indices into the list of all tables: first the factors, then the result of each step."""
-    axes: tuple[Scope, ...]
-    """For each table, the position of each of its axes in (variable, *rest)."""
-
-
-class _NearOptimal(NamedTuple):
-    """The entries of a table that belong to a plan close to the optimum."""
-
-    entries: IntArray
-    """Indices into the flattened table."""
-    losses: FloatArray
-    """For each entry, the seconds by which the best plan that uses it exceeds the optimum."""
 
 
 class Elimination:
@@ -75,81 +44,18 @@ class Elimination:
         self.factors = Factors(costs)
         self._tie_breakers = Memo()
 
-        self.scopes = list(self.factors.scopes)
-        """The scope of each factor, followed by the scope of each step's result."""
-        self.buckets: list[Bucket] = []
-        self.work = 0
+        steps = EliminationOrder(self.factors)
+        self.buckets = steps.buckets
+        """The steps, in order."""
+        self.work = steps.work
         """The number of entries in all distinct joins."""
-
-        factors_fit = max(map(self.factors.entries, self.scopes)) <= MAX_STORED_ENTRIES
-        self.is_narrow = factors_fit and self._plan_steps()
+        self.is_narrow = steps.is_narrow
         """Whether all tables stay within the size limits. If not, nothing may be run."""
 
     @property
     def order(self) -> list[int]:
         """The variables in the order of their elimination."""
         return [bucket.variable for bucket in self.buckets]
-
-    def _plan_steps(self) -> bool:
-        """Fill `buckets` greedily, smallest join first, and return whether the limits are met."""
-        entries = self.factors.entries
-        scopes = self.scopes
-
-        # For each variable: the tables that contain it, and all variables of those tables.
-        tables_of: list[set[int]] = [set() for _ in self.factors.sizes]
-        join_of: list[set[int]] = [set() for _ in self.factors.sizes]
-        for table, scope in enumerate(scopes):
-            for variable in scope:
-                tables_of[variable].add(table)
-                join_of[variable].update(scope)
-
-        # Tables with equal contents have the same class, and are computed and stored only once.
-        class_of_key: dict[object, int] = {}
-        classes = [
-            class_of_key.setdefault(table_key, len(class_of_key))
-            for table_key in self.factors.table_keys
-        ]
-        scope_of_class = dict(zip(classes, scopes, strict=True))
-        stored_entries = sum(map(entries, scope_of_class.values()))
-
-        # A variable is queued again whenever its join changes. Its version tells outdated entries
-        # apart, and gives ties to the variable whose join has changed least often.
-        versions = [0] * len(join_of)
-        queue = sorted(
-            (entries(join), 0, variable) for variable, join in enumerate(join_of) if join
-        )
-        for join_size, version, variable in _pop_in_rounds(queue):
-            if version != versions[variable]:
-                continue
-
-            # Sort the tables, so that the same step of another layer gets the same key.
-            rest = tuple(sorted(join_of[variable] - {variable}))
-            position = (variable, *rest).index
-            inputs = sorted(
-                (tuple(map(position, scopes[table])), classes[table], table)
-                for table in tables_of[variable]
-            )
-            axes, input_classes, tables = zip(*inputs, strict=True)
-            key = (axes, input_classes)
-
-            if key not in class_of_key:
-                self.work += join_size
-                stored_entries += entries(rest)
-            if join_size > MAX_JOINED_ENTRIES or entries(rest) > MAX_STORED_ENTRIES:
-                return False
-
-            # The result replaces the joined tables.
-            result = len(scopes)
-            scopes.append(rest)
-            classes.append(class_of_key.setdefault(key, len(class_of_key)))
-            self.buckets.append(Bucket(variable, rest, tables, axes))
-            for other in rest:
-                tables_of[other] = tables_of[other].difference(tables) | {result}
-                join_of[other] = join_of[other].union(rest) - {variable}
-                versions[other] += 1
-                heapq.heappush(queue, (entries(join_of[other]), versions[other], other))
-
-        return self.work <= MAX_WORK and stored_entries <= MAX_TOTAL_ENTRIES
 
     def solve(
         self,
@@ -185,7 +91,7 @@ class Elimination:
             rest_values = [values[other] for other in rest]
             joined = [tables[index] for index in indices]
             key = (axes, *rest_values, *map(id, joined))
-            values[variable] = memo.once(key, _best_value, joined, axes, rest_values)
+            values[variable] = memo.once(key, best_value, joined, axes, rest_values)
 
         # Drop the auxiliary variables that `Factors` has added.
         return values[: len(self.costs.variables)]
@@ -221,46 +127,12 @@ class Elimination:
         losses: dict[int, FloatArray] = {}
         while pending and threshold < _UNLIMITED:
             threshold = 3 * threshold if threshold < optimum else _UNLIMITED
-            losses |= self._losses_up_to(tables, pending, threshold)
+            losses |= losses_up_to(self.factors, self.buckets, tables, pending, threshold)
             pending = {
                 variable
                 for variable in pending
                 if np.isinf(losses[variable][wanted[variable]]).all()
             }
-        return losses
-
-    def _losses_up_to(
-        self, tables: list[FloatArray], variables: set[int], threshold: float
-    ) -> dict[int, FloatArray]:
-        """Trace near-optimal entries back from the last steps to the variables' own tables."""
-        # Find the steps that depend on these tables, which have the same indices as the variables.
-        relevant_tables = set(variables)
-        relevant_steps = []
-        for result, bucket in enumerate(self.buckets, start=len(self.factors.scopes)):
-            if not relevant_tables.isdisjoint(bucket.tables):
-                relevant_tables.add(result)
-                relevant_steps.append((result, bucket))
-
-        # A result that no later step uses is a scalar, and its only entry has no loss.
-        scalar = _NearOptimal(np.zeros(1, np.int64), np.zeros(1))
-        near_optimal: dict[int, _NearOptimal] = {}
-        memo = Memo()
-        for result, bucket in reversed(relevant_steps):
-            of_result = near_optimal.pop(result, scalar)
-            joined = [tables[index] for index in bucket.tables]
-            slots = tuple(
-                slot for slot, index in enumerate(bucket.tables) if index in relevant_tables
-            )
-            contents = (of_result.entries.tobytes(), of_result.losses.tobytes())
-            key = (bucket.axes, slots, *map(id, joined), *contents)
-            traced = memo.once(key, _trace_back, joined, bucket.axes, slots, of_result, threshold)
-            for slot, of_input in zip(slots, traced, strict=True):
-                near_optimal[bucket.tables[slot]] = of_input
-
-        # Only the variables' own tables are left.
-        losses = {variable: np.full(self.factors.sizes[variable], np.inf) for variable in variables}
-        for variable, of_variable in near_optimal.items():
-            losses[variable][of_variable.entries] = of_variable.losses
         return losses
 
     def _forward(self, tables: list[FloatArray], tick: Callable[[], None]) -> None:
@@ -269,7 +141,7 @@ class Elimination:
         for bucket in self.buckets:
             joined = [tables[index] for index in bucket.tables]
             key = (bucket.axes, *map(id, joined))
-            tables.append(memo.once(key, _minimise, joined, bucket.axes, tick))
+            tables.append(memo.once(key, minimise, joined, bucket.axes, tick))
 
 
 def _optimum(tables: list[FloatArray]) -> float:
@@ -277,119 +149,8 @@ def _optimum(tables: list[FloatArray]) -> float:
     return math.fsum(float(table) for table in tables if not table.ndim)
 
 
-def _pop_in_rounds(queue: list[tuple[int, int, int]]) -> Iterator[tuple[int, int, int]]:
-    """Empty a heap that grows meanwhile, taking all joins of the smallest size at once.
-
-    A step often makes its neighbour's join smaller. Without rounds, elimination would therefore
-    advance from one end of the graph through the layers, and no two steps would be alike.
-    """
-    while queue:
-        smallest_size = queue[0][0]
-        batch = []
-        while queue and queue[0][0] == smallest_size:
-            batch.append(heapq.heappop(queue))
-        yield from batch
-
-
 def _order_penalties(domain: tuple[Layout, ...]) -> FloatArray:
     return np.array([1.0 if is_in_order(layout) else OUT_OF_ORDER_PENALTY for layout in domain])
-
-
-def _aligned(tables: list[FloatArray], axes: tuple[Scope, ...]) -> list[FloatArray]:
-    """Return the tables with the axes of their join; a missing axis gets the length 1."""
-    axis_count = 1 + max(max(table_axes, default=0) for table_axes in axes)
-    aligned = []
-    for table, table_axes in zip(tables, axes, strict=True):
-        lengths = dict(zip(table_axes, table.shape, strict=True))
-        in_join_order = table.transpose(sorted(range(table.ndim), key=table_axes.__getitem__))
-        aligned.append(in_join_order.reshape([lengths.get(axis, 1) for axis in range(axis_count)]))
-    return aligned
-
-
-def _merged(tables: list[FloatArray]) -> list[FloatArray]:
-    """Return fewer tables with the same sum: each is added to the smallest that has its axes."""
-    pending = sorted(tables, key=lambda table: table.size)
-    merged = []
-    while pending:
-        table = pending.pop(0)
-        for index, larger in enumerate(pending):
-            if all(a <= b for a, b in zip(table.shape, larger.shape, strict=True)):
-                pending[index] = larger + table
-                break
-        else:
-            merged.append(np.ascontiguousarray(table))
-    return merged
-
-
-def _minimise(
-    tables: list[FloatArray], axes: tuple[Scope, ...], tick: Callable[[], None]
-) -> FloatArray:
-    """Return the minimum of a join over its first axis, without storing the whole join."""
-    summands = _merged(_aligned(tables, axes))
-    value_count, *result_shape = map(max, zip(*(table.shape for table in summands), strict=True))
-    first, *others = summands
-
-    minimum = np.full(result_shape, np.inf)
-    chunk_size = max(1, _CHUNK_ENTRIES // math.prod(result_shape))
-    for start in range(0, value_count, chunk_size):
-        tick()
-        chunk = slice(start, start + chunk_size)
-        total = sum((table[chunk] for table in others), first[chunk])
-        np.minimum(minimum, total[0] if chunk_size == 1 else total.min(axis=0), out=minimum)
-    return minimum
-
-
-def _join_at(tables: list[FloatArray], axes: tuple[Scope, ...], index: Sequence[Any]) -> FloatArray:
-    """Return the sum of the tables at `index`, which has a numpy index per axis of the join."""
-    first, *others = (
-        table[tuple(index[axis] for axis in table_axes)]
-        for table, table_axes in zip(tables, axes, strict=True)
-    )
-    total: FloatArray = sum(others, first)
-    return total
-
-
-def _best_value(tables: list[FloatArray], axes: tuple[Scope, ...], rest_values: list[int]) -> int:
-    """Return the first cheapest value of a step's variable, given the values of the others."""
-    costs = _join_at(tables, axes, [slice(None), *rest_values])
-    return int((costs <= costs.min() * TIE).argmax())
-
-
-def _trace_back(
-    tables: list[FloatArray],
-    axes: tuple[Scope, ...],
-    slots: tuple[int, ...],
-    of_result: _NearOptimal,
-    threshold: float,
-) -> list[_NearOptimal]:
-    """Return the near-optimal entries of `tables[slot]` for each slot, from those of the result.
-
-    An entry of the join has the loss of its result entry, plus its excess over that minimum. An
-    entry of an input table has the smallest loss of the join's entries that use it.
-    """
-    join_shape = np.broadcast_shapes(*(table.shape for table in _aligned(tables, axes)))
-    value_count = join_shape[0]
-    input_losses = [np.full(tables[slot].shape, np.inf) for slot in slots]
-
-    chunk_size = max(1, _CHUNK_ENTRIES // value_count)
-    for start in range(0, len(of_result.entries), chunk_size):
-        chunk = slice(start, start + chunk_size)
-        rest_index = np.unravel_index(of_result.entries[chunk], join_shape)[1:]
-
-        # Both arrays have the shape [value of the eliminated variable, result entry].
-        costs = _join_at(tables, axes, [np.arange(value_count)[:, None], *rest_index])
-        losses = costs - costs.min(axis=0) + of_result.losses[chunk]
-
-        values, entries = np.nonzero(losses <= threshold)
-        join_index = [values, *(coordinates[entries] for coordinates in rest_index)]
-        for slot, table in zip(slots, input_losses, strict=True):
-            table_index = tuple(join_index[axis] for axis in axes[slot])
-            np.minimum.at(table, table_index, losses[values, entries])
-
-    return [
-        _NearOptimal(np.flatnonzero(table <= threshold), table[table <= threshold])
-        for table in input_losses
-    ]
 
 
 _PLANNED: weakref.WeakKeyDictionary[View, Elimination] = weakref.WeakKeyDictionary()

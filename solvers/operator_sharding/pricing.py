@@ -22,15 +22,13 @@ import contextlib
 import heapq
 import itertools
 import math
-from collections.abc import Iterator
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 from typing import NamedTuple
 
 import numpy as np
 
 from planner.models.base.errors import StoppedError
 from planner.models.operator_sharding.certificate import (
-    Case,
     EliminationCertificate,
     Leaf,
     NoPlanCertificate,
@@ -43,6 +41,7 @@ from planner.models.operator_sharding.tables.factors import Region
 from planner.solvers.contract import Answer, Budget, Run, StopReason
 from planner.solvers.operator_sharding import baselines, branching
 from planner.solvers.operator_sharding.elimination import Elimination, elimination_of
+from planner.solvers.operator_sharding.least_memory import NoFit, minimise_memory
 from planner.solvers.operator_sharding.mixing import (
     Mix,
     WeightedPlan,
@@ -50,6 +49,7 @@ from planner.solvers.operator_sharding.mixing import (
     mix_within_memory,
     mix_within_quotas,
 )
+from planner.solvers.operator_sharding.search_tree import TreeNode
 from planner.solvers.operator_sharding.splicing import fill, rounded, splice
 
 # Work is counted in estimated seconds, not by the clock, so every machine returns the same plan.
@@ -59,6 +59,7 @@ WORK_WITH_GOOD_GAP = 1.0
 """The search ends after this much work if it is within `GOOD_GAP` and no gap was requested."""
 WORK_WITHOUT_TIME_LIMIT = 25.0
 MASTER_LP_WORK = 5e-3
+"""The work of one linear program that finds the fastest mix within quotas."""
 
 EXACT_GAP = 1e-12
 """A relative gap that is only rounding error."""
@@ -101,32 +102,9 @@ def solve(instance: OperatorSharding, run: Run) -> Answer:
     return search.answer()
 
 
-@dataclass(eq=False)
-class _TreeNode:
-    """A node of the branch-and-bound tree."""
-
-    region: Region
-    bound: float
-    leaf: Leaf
-    """The multipliers that prove `bound`."""
-    points: list[Point]
-    """The known plans of the region, which are the columns of its mix."""
-    split: Split | None = None
-    children: list["_TreeNode"] = field(default_factory=list)
-
-    def proof(self, bound: float) -> Iterator[Case]:
-        """Yield the smallest subtree that proves `bound`, in preorder."""
-        stack = [self]
-        while stack:
-            node = stack.pop()
-            if node.split is None or not node.children or node.bound >= bound:
-                yield node.leaf
-            else:
-                yield node.split
-                stack += reversed(node.children)
-
-
 class _Search:
+    """The tree and the best plan that fits. A `Point` is a plan with its time and memory."""
+
     def __init__(self, instance: OperatorSharding, run: Run) -> None:
         self.instance = instance
         self.run = run
@@ -138,10 +116,11 @@ class _Search:
         self.max_readers = relaxation.max_readers
         self.costs = self.elimination.costs
 
-        self.root = _TreeNode(Region(), bound=0.0, leaf=Leaf(price=0.0), points=[])
+        self.root = TreeNode(Region(), bound=0.0, leaf=Leaf(price=0.0), points=[])
         self.leaves = {self.root}
         self.best: Point | None = None
         self.work = 0.0
+        """The estimated seconds spent so far."""
         self.stopped_by: StopReason | None = None
 
     def find_initial_plans(self) -> NoPlanCertificate | None:
@@ -152,13 +131,15 @@ class _Search:
 
         fastest = self._eliminate(self.root, price=0.0)
         if fastest is None:
-            return self._infeasibility_proof(caps=[], smallest=None)
+            return NoFit(caps=[], smallest=None).certificate(
+                self.elimination.order, self.max_readers
+            )
         self.root.bound = fastest.seconds
 
         if self.best is None:
-            proof = self._minimise_memory()
-            if proof is not None:
-                return proof
+            no_fit = minimise_memory(self._least_resident, self.costs.working_sizes, self.capacity)
+            if no_fit is not None:
+                return no_fit.certificate(self.elimination.order, self.max_readers)
 
         for name in baselines.NAMES:
             if self._is_within(fastest.seconds, EXACT_GAP):
@@ -168,44 +149,10 @@ class _Search:
                 self._offer(baselines.layout(name, self.instance))
         return None
 
-    def _minimise_memory(self) -> NoPlanCertificate | None:
-        """Look for any plan that fits, and return a proof if there is none.
-
-        Elimination minimises only the resident bytes, so it is repeated with ever lower caps on
-        the working set.
-        """
-        working_sizes = self.costs.working_sizes
-        caps: list[float] = []
-        cap = math.inf
-        smallest: Point | None = None
-        while True:
-            # The copy shares the root's list of plans.
-            point = self._eliminate(replace(self.root, region=Region(cap=cap)), price=None)
-            if point is None:
-                break
-            if point.memory <= self.capacity:
-                return None
-            if smallest is None or point.memory < smallest.memory:
-                smallest = point
-
-            # A lower cap cannot reduce the resident bytes, so only these sizes may save memory.
-            promising = working_sizes[working_sizes + point.resident < smallest.memory]
-            if not len(promising):
-                break
-            cap = float(promising[-1])
-            caps.append(cap)
-        return self._infeasibility_proof(caps, smallest)
-
-    def _infeasibility_proof(self, caps: list[float], smallest: Point | None) -> NoPlanCertificate:
-        """Return the tree that splits at each of the descending caps, and has no feasible leaf."""
-        splits = [WorkingSplit(cap=cap) for cap in caps]
-        leaves = [Leaf(price=None)] * (len(caps) + 1)
-        return NoPlanCertificate(
-            order=np.array(self.elimination.order, np.int64),
-            readers=self.max_readers,
-            cases=(*splits, *leaves),
-            smallest=None if smallest is None else np.array(smallest.values),
-        )
+    def _least_resident(self, cap: float) -> Point | None:
+        """Find and record the plan with the fewest resident bytes and no working set over `cap`."""
+        # The copy shares the root's list of plans.
+        return self._eliminate(replace(self.root, region=Region(cap=cap)), price=None)
 
     def branch_and_bound(self) -> None:
         """Work on the node with the lowest bound until the gap is closed or the work is spent."""
@@ -226,10 +173,7 @@ class _Search:
                 continue
 
             self.leaves.remove(node)
-            for region in node.region.halves(node.split, self.costs):
-                points = [point for point in node.points if _is_allowed(point, region)]
-                child = _TreeNode(region, node.bound, node.leaf, points)
-                node.children.append(child)
+            for child in node.branch(self.costs):
                 self.leaves.add(child)
                 heapq.heappush(queue, (child.bound, next(tie_breaker), child))
 
@@ -245,15 +189,17 @@ class _Search:
             return True
 
         # The root is always bounded, whatever that costs.
-        if self.root.split is None:
+        is_root_bounded = self.root.split is not None
+        if not is_root_bounded:
             return False
         has_default_gap = budget.gap == Budget().gap
         if has_default_gap and self._is_within(bound, GOOD_GAP):
             return self.work > WORK_WITH_GOOD_GAP
         return budget.time_limit is None and self.work > WORK_WITHOUT_TIME_LIMIT
 
-    def _bound_node(self, node: _TreeNode) -> Split | None:
+    def _bound_node(self, node: TreeNode) -> Split | None:
         """Raise a node's bound by column generation, and return a split if it needs one."""
+        # No plan of the region has a smaller working set.
         min_working = node.region.min_working(self.costs)
         resident_limit = self.capacity - min_working
 
@@ -271,9 +217,9 @@ class _Search:
         self._round_mix(node, mix)
         return self._choose_split(node, mix, min_working)
 
-    def _choose_split(self, node: _TreeNode, mix: Mix, min_working: float) -> Split | None:
+    def _choose_split(self, node: TreeNode, mix: Mix, min_working: float) -> Split | None:
         """Return a split on the working set if that is promising, or else one on variables."""
-        # Quotas need a known plan, whose time is the cutoff of their master LP.
+        # Quotas need a known plan, whose time is the cutoff when their mix is computed.
         variable_split = branching.split(self.costs, mix, allow_quotas=self.best is not None)
 
         # The bound assumed `min_working`. That is too optimistic if the mix has a larger working
@@ -291,7 +237,7 @@ class _Search:
         sizes = self.costs.working_sizes
         return WorkingSplit(cap=float(sizes[sizes < working][-1]))
 
-    def _generate_columns(self, node: _TreeNode, resident_limit: float) -> Mix | None:
+    def _generate_columns(self, node: TreeNode, resident_limit: float) -> Mix | None:
         """Add plans until none improves the mix; `None` if the node needs no further work."""
         quotas = node.region.quotas
         # The last digits of the price are not worth a long elimination.
@@ -330,7 +276,7 @@ class _Search:
             if point in node.points[:-1]:
                 return mix
 
-    def _round_mix(self, node: _TreeNode, mix: Mix) -> None:
+    def _round_mix(self, node: TreeNode, mix: Mix) -> None:
         """Look for a good plan that fits, by combining the plans of a mix."""
         costs = self.instance.costs
         previous_best = self.best
@@ -356,7 +302,7 @@ class _Search:
                 self._offer(fill(costs, self.best, other, self.capacity))
 
     def _eliminate(
-        self, node: _TreeNode, price: float | None, tolls: tuple[float, ...] = ()
+        self, node: TreeNode, price: float | None, tolls: tuple[float, ...] = ()
     ) -> Point | None:
         """Find and record the node's cheapest plan; the price `None` minimises resident bytes."""
         values = self.elimination.solve(price, node.region, self._check_deadline, tolls)
@@ -420,8 +366,3 @@ class _Search:
             stopped_by=self.stopped_by,
             notes=notes,
         )
-
-
-def _is_allowed(point: Point, region: Region) -> bool:
-    """Return whether a plan meets the restrictions of a region that elimination enforces."""
-    return point.working <= region.cap and region.banned.isdisjoint(enumerate(point.values))
