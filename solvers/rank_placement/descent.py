@@ -24,11 +24,11 @@ from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.grouping import sum_by
 from planner.models.rank_placement.bound import nic_bounds
 from planner.models.rank_placement.cables import Cables
+from planner.solvers.rank_placement.exchanges import BATCH, ExchangeSampler
 from planner.solvers.rank_placement.loads import Loads
+from planner.solvers.rank_placement.permutations import random_permutations
 
-# These constants, and the probabilities of the moves, are tuning values.
-_BATCH = 64
-"""Pairs of nodes that a step tries."""
+# These constants are tuning values.
 _PATIENCE = 200
 """Steps without a better order after which a round ends."""
 _DECAY = 0.995
@@ -43,8 +43,6 @@ _TIE = 1e-9
 """Relative difference up to which two times count as equal."""
 _TRADE_WEIGHT_STEP = 0.3
 """Weight that an overloaded link gains in a trade-off round; in a descent round it gains 1."""
-_SAMPLED_MOVES = 4_000
-"""Random moves that are generated once for all trade-off rounds."""
 _MARGIN = 1e-5
 """Trade-offs treat times this close as equal, since exported sizes have six digits."""
 
@@ -71,16 +69,11 @@ class Descent:
         self.loads = Loads(cables)
         """The current order, followed by the spare nodes, and its link loads."""
         self._job = cables.allocation
-        self._expert_group = expert_group
         self._rng = rng
         self._min_times = nic_bounds(cables)
         """Seconds [phases] that the NICs need in any order."""
 
-        # A site is a set of nodes on the same leaves. Each is a slice of `_nodes_by_site`.
-        self._site = cables.routes.site
-        self._nodes_by_site = np.argsort(self._site, kind="stable")
-        self._site_size = np.bincount(self._site)
-        self._site_start = self._site_size.cumsum() - self._site_size
+        self._exchanges = ExchangeSampler(cables, self.loads, expert_group, rng)
 
         # `cables.weights` [phase, rail] is the multiple of a flow's size that each port sends.
         smallest_flow = np.array([phase.size.min() for phase in self._job.phases])
@@ -155,7 +148,7 @@ class Descent:
                 if not cumulative_blame[-1]:  # The target is reached.
                     return
 
-            these, those = self._sample_exchanges(cumulative_blame)
+            these, those = self._exchanges.sample(cumulative_blame)
             change = loads.changes(these, those)  # One entry per move and affected cell.
             excess = loads.seconds[change.cell] - target[change.cell]
             added_overload = np.maximum(excess + change.seconds, 0) - np.maximum(excess, 0)
@@ -189,7 +182,7 @@ class Descent:
         steps_left = _PATIENCE
         while steps_left:
             # The trials are random neighbours of the current order, and last that order itself.
-            neighbours = order[self._rng.choice(self._permutations, 2 * _BATCH)]
+            neighbours = order[self._rng.choice(self._permutations, 2 * BATCH)]
             trials = np.vstack([neighbours, order])
             seconds = self.loads.of_orders(trials.T.copy())  # [link, phase, trial]
 
@@ -216,42 +209,7 @@ class Descent:
     @cached_property
     def _permutations(self) -> IntArray:
         """The moves of trade-off rounds: [move, position] is where the new node comes from."""
-        pool = self._job.pool[self.loads.order]  # A position takes only nodes of its pool.
-        identity = np.arange(len(pool))
-        moves = np.tile(identity, (_SAMPLED_MOVES, 1))
-        for move, draw in zip(moves, self._rng.random(_SAMPLED_MOVES), strict=True):
-            self._randomise(move, draw)
-
-        # An exchange of overlapping parts need not give a permutation.
-        is_valid = ((np.sort(moves) == identity) & (pool[moves] == pool)).all(axis=1)
-        changes_order = (moves != identity).any(axis=1)
-        return np.vstack([identity, moves[is_valid & changes_order]])
-
-    def _randomise(self, move: IntArray, draw: float) -> None:
-        """Turn the identity `move` into a random move, whose kind `draw` in [0, 1) selects."""
-        rng, job = self._rng, self._job
-        stages = job.nodes // job.width
-        pipelines = np.arange(job.nodes).reshape(stages, job.width).T  # Position[pipeline, stage].
-        shift, other_shift = rng.integers(job.nodes, size=2)
-        rotated = np.roll(pipelines, shift, axis=1)
-
-        # Rotate, and perhaps reverse, some pipelines. That keeps most of their flows.
-        if draw < 0.2:
-            is_chosen = rng.random(job.width) < rng.random()
-            direction = rng.choice([1, -1])
-            move[pipelines[is_chosen]] = rotated[is_chosen, ::direction]
-            return
-
-        # Exchange two nodes, of which one may be spare, or else parts of two pipelines. Half of
-        # these parts are in the same stages.
-        these, those = rng.integers([job.nodes, len(move)])
-        if draw < 0.7:
-            partners = rotated if draw < 0.45 else np.roll(pipelines, other_shift, axis=1)
-            one_pipeline = rng.choice(rotated)
-            other_pipeline = rng.choice(partners)
-            length = rng.integers(stages) + 1
-            these, those = one_pipeline[:length], other_pipeline[:length]
-        move[these], move[those] = those, these
+        return random_permutations(self._job, self.loads.order, self._rng)
 
     def _keep_if_best(self, order: IntArray, times: FloatArray) -> bool:
         is_better = bool(times.sum() < self.best.sum() * (1 - _TIE))
@@ -278,60 +236,3 @@ class Descent:
 
         if chosen:
             self.loads.exchange(these[chosen].ravel(), those[chosen].ravel())
-
-    def _sample_exchanges(self, cumulative_blame: FloatArray) -> tuple[IntArray, IntArray]:
-        """Return the two sides of some exchanges, each as position[move, k].
-
-        Most batches exchange single nodes (k = 1). The others exchange `height` consecutive stages
-        of two pipelines, or `length` consecutive nodes within stages.
-        """
-        rng, job = self._rng, self._job
-        stages = job.nodes // job.width
-        height = length = 1
-        draw = rng.random()
-        if draw < 1 / 8:
-            height = int(rng.integers(1, stages + 1))
-        elif draw < 1 / 4 and self._expert_group > 1:
-            length = self._expert_group
-        elif draw < 1 / 4:
-            length = int(rng.integers(min(job.width, 8))) + 1
-
-        count = max(_BATCH // (height * length), 8)
-        sides = self._sample_pairs(cumulative_blame, count)[:, :, None]  # [side, move, k]
-
-        # Extend each position to a block of the grid. Spare positions are mapped into the grid.
-        if height * length > 1:
-            stage, column = np.divmod(sides % job.nodes, job.width)
-            if height > 1:
-                # Both sides get the same stages, around that of the first side.
-                first_stage = stage[0] - rng.integers(height, size=(count, 1))
-                block_stages = first_stage.clip(0, stages - height) + np.arange(height)
-                sides = block_stages * job.width + column
-            else:
-                first_column = column - column % self._expert_group
-                sides = stage * job.width + (first_column + np.arange(length)) % job.width
-
-        # The sides must not overlap, and each node must stay in a position of its pool.
-        these, those = sides
-        order = self.loads.order
-        is_allowed = (job.pool[order[these]] == job.pool[order[those]]).all(axis=1)
-        is_allowed &= (these[:, :, None] != those[:, None]).all(axis=(1, 2))
-        return these[is_allowed], those[is_allowed]
-
-    def _sample_pairs(self, cumulative_blame: FloatArray, count: int) -> IntArray:
-        """Return positions [2, count]: an end of a flow drawn by its blame, and a partner."""
-        loads, rng = self.loads, self._rng
-        flow = np.searchsorted(cumulative_blame, rng.random(count) * cumulative_blame[-1])
-        ends = np.array([loads.source[flow], loads.target[flow]])
-        moved, anchor = ends[rng.integers(2, size=(2, count)), np.arange(count)]
-
-        # Half of the partners are on the leaves of `anchor`, a second draw among the flow's ends.
-        site = self._site[loads.order[anchor]]
-        near_node = self._nodes_by_site[
-            self._site_start[site] + rng.integers(self._site_size[site])
-        ]
-        is_near = rng.random(count) < 0.5
-        any_node = rng.integers(len(self._site), size=count)
-
-        position_of_node = np.argsort(loads.order)
-        return np.array([moved, position_of_node[np.where(is_near, near_node, any_node)]])

@@ -1,58 +1,22 @@
-"""Graph partitioning by space-filling paths and local search: few bytes leave the node groups.
+"""The search for a rank order in which few bytes leave the groups of nodes.
 
-The job's positions form a grid, with one row per pipeline stage, and an order gives each position a
-node. A *layout* cuts the groups of nodes into *pieces*, and lays these one after another along a
-path that snakes through the grid. The search has three steps:
+An order gives each position of the job a node. The groups may have several *levels*, such as pods
+and leaves, whose traffic is minimised lexicographically. A `Grouping` describes one level; its
+`further` levels follow it in priority, and `levels` lists them all.
 
-1. Evaluate layouts with paths and pieces of many shapes.
-2. Improve the best layouts by rearranging their pieces at random.
-3. Improve the resulting orders by swapping single nodes, with Kernighan-Lin gains.
-
-The groups may have several *levels*, such as pods and leaves, whose traffic is minimised
-lexicographically. The search then runs in several passes; see `_passes`.
+The search starts from the best of the usual orders. It then runs in *passes*, each of which is a
+local search that moves the groups of one level, until the traffic is at its lower bounds.
 """
 
-import itertools
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, replace
-from typing import NamedTuple
+from dataclasses import replace
 
-import numpy as np
-from scipy import sparse
-
-from planner.models.base.arrays import FloatArray, IntArray
+from planner.models.base.arrays import IntArray
 from planner.models.rank_placement.certificate import CountingCertificate
 from planner.models.rank_placement.groups import Grouping
 from planner.models.rank_placement.plan import OrderPlan
 from planner.solvers.contract import Answer, Run
-
-# All of these constants are tuning values.
-LAYOUTS_IMPROVED = 12
-"""Layouts that reach steps 2 and 3 in the first pass."""
-WORK = 30_000_000
-"""Array entries that step 2 or step 3 may process for one layout in the first pass."""
-LATER_LAYOUTS_IMPROVED = 3
-LATER_WORK = 10_000_000
-"""The same two limits in later passes."""
-REARRANGEMENTS = 1500
-"""Trials per layout in step 2, unless the limit on work allows fewer."""
-SWEEPS = 12
-"""Trials per layout and position in step 3, unless the limit on work allows fewer."""
-PIECE_WORK = 20
-"""Entries that take as long to handle as one piece."""
-LEVEL_WEIGHT = 1e-4
-"""Weight of a level relative to the one before it, where a pass improves several."""
-
-
-class _Pass(NamedTuple):
-    """The role of the levels in one run of the three steps."""
-
-    moved: Grouping
-    """The level whose groups are cut into pieces."""
-    fixed: Sequence[Grouping]
-    """The levels on which each position keeps its group."""
-    improved: Sequence[Grouping]
-    """The levels whose traffic is minimised."""
+from planner.solvers.rank_placement.group_search import GroupSearch, Pass
 
 
 def solve_on_groups(grouping: Grouping, run: Run) -> Answer:
@@ -81,16 +45,16 @@ def _at_bounds(levels: Sequence[Grouping], order: IntArray, run: Run) -> bool:
     )
 
 
-def _passes(levels: Sequence[Grouping]) -> list[_Pass]:
+def _passes(levels: Sequence[Grouping]) -> list[Pass]:
     """Return the passes for these levels, which are listed by priority."""
     # First, each level is searched within the groups of the levels before it.
-    nested = [_Pass(level, levels[:index], (level,)) for index, level in enumerate(levels)]
+    nested = [Pass(level, levels[:index], (level,)) for index, level in enumerate(levels)]
     if len(levels) == 1:
         return nested
 
     # Then pieces move freely, to choose among orders that are equal on the first levels. That may
     # give other groups on those levels, so the further levels are searched again.
-    unrestricted = [_Pass(level, (), levels) for level in levels]
+    unrestricted = [Pass(level, (), levels) for level in levels]
     return [*nested, *unrestricted, *nested[1:]]
 
 
@@ -115,227 +79,3 @@ def _incumbents(grouping: Grouping, run: Run) -> Iterator[IntArray]:
             yield best
             if _at_bounds(search_pass.improved, best, run):
                 break
-
-
-@dataclass(frozen=True, eq=False)
-class Layout:
-    """Pieces of groups along a path. The nodes that land on spare positions stay unused."""
-
-    path: IntArray
-    """All positions, then the spare ones; sorted by pool."""
-    pieces: list[IntArray]
-    """The nodes of each piece."""
-
-
-class GroupSearch:
-    """One pass from the order `start`. Orders here also list the spare nodes, at the end."""
-
-    def __init__(self, search_pass: _Pass, start: IntArray, rng: np.random.Generator) -> None:
-        moved, fixed, improved = search_pass
-        self.allocation = moved.allocation
-        self.traffic = moved.traffic
-        self.rng = rng
-        self.is_first_pass = not fixed and len(improved) == 1
-
-        self.group = moved.group
-        """The group of each node, on the moved level."""
-        self.members = moved.members
-        """The nodes of each group."""
-        self.bound_shares = moved.bound.shares
-        """How many nodes each group contributes in the solution of the lower bound."""
-        self.weighted_levels = [
-            (LEVEL_WEIGHT**index, level.group) for index, level in enumerate(improved)
-        ]
-        """For each improved level: its weight, and the group of each node."""
-
-        # A position may only take a node of the same pool as its node in `start`. Dividing the
-        # user's pools by the groups of the fixed levels keeps these levels unchanged.
-        labels = np.column_stack([self.allocation.pool, *(level.group for level in fixed)])
-        _, pool = np.unique(labels, axis=0, return_inverse=True)
-        self.pool = pool.ravel()
-        self.start = np.append(start, np.setdiff1d(np.arange(len(self.group)), start))
-
-        shape = (len(self.group), len(self.group))
-        sent = sparse.csr_array(shape)
-        for phase in self.allocation.phases:
-            sent = sent + sparse.csr_array((phase.size, (phase.source, phase.target)), shape)
-        self.between = sparse.csr_array(sent + sent.T)
-        """Bytes between two positions, both ways together."""
-        self.pairs = sparse.triu(self.between, format="coo")
-        """The same, with each pair of positions listed once."""
-
-    def leaving(self, order: IntArray) -> float:
-        """Return the weighted bytes that leave the groups of the improved levels."""
-        total = 0.0
-        for weight, group_of_node in self.weighted_levels:
-            group = group_of_node[order]
-            is_cut = group.take(self.pairs.row) != group.take(self.pairs.col)
-            total += weight * float((self.pairs.data * is_cut).sum())
-        return total
-
-    def orders(self) -> Iterator[IntArray]:
-        """Run the three steps, and yield the order of each layout and of each improvement."""
-        traffic_of: dict[Layout, float] = {}
-        for layout in self._layouts():
-            order = self._order_of(layout)
-            traffic_of[layout] = self.leaving(order)
-            yield order
-
-        max_layouts = LAYOUTS_IMPROVED if self.is_first_pass else LATER_LAYOUTS_IMPROVED
-        max_work = WORK if self.is_first_pass else LATER_WORK
-        work_per_trial = (self.pairs.nnz + len(self.group)) * len(self.weighted_levels)
-        swaps = min(SWEEPS * self.allocation.nodes, max_work // work_per_trial)
-        for layout in sorted(traffic_of, key=traffic_of.__getitem__)[:max_layouts]:
-            affordable = max_work // (work_per_trial + PIECE_WORK * len(layout.pieces))
-            order = self._rearranged(layout, min(REARRANGEMENTS, affordable))
-            yield order
-            yield self._swapped(order, swaps)
-
-        yield self._swapped(self.start, swaps)
-
-    def sorted_within_groups(self, order: IntArray) -> IntArray:
-        """Return the order in which each group fills the same positions, but sorted by subgroup."""
-        nodes = self.allocation.by_path  # Sorted by their groups on all levels, then by name.
-
-        # Two stable sorts by group and pool pair the k-th such position with the k-th such node.
-        positions = np.lexsort((self.pool[order], self.group[order]))
-        sorted_order = np.empty_like(nodes)
-        sorted_order[positions] = nodes[np.lexsort((self.pool[nodes], self.group[nodes]))]
-        return sorted_order
-
-    def _layouts(self) -> Iterator[Layout]:
-        """Yield layouts for strips of several heights, with pieces of several sizes."""
-        stages = self.traffic.pipeline
-        width = self.allocation.width
-        heights = {stages, *(height for height in (1, 2, 3, 4, 6, 8, 16) if height < stages)}
-        block_widths = {1, self.traffic.expert_group}
-
-        # A group contributes either all its nodes, or as many as the lower bound suggests.
-        share_options = (np.bincount(self.group), self.bound_shares)
-        pieces_by_unit: dict[int, list[list[IntArray]]] = {}
-        for height, block_width in itertools.product(sorted(heights), sorted(block_widths)):
-            path = self._path(height, block_width)
-
-            # Pieces are multiples of a node, a block's row, a block, a stage or a strip.
-            for unit in sorted({1, block_width, height * block_width, width, height * width}):
-                if unit not in pieces_by_unit:
-                    pieces_by_unit[unit] = [self._pieces(unit, shares) for shares in share_options]
-                for pieces in pieces_by_unit[unit]:
-                    yield Layout(path, pieces)
-
-    def _path(self, height: int, block_width: int) -> IntArray:
-        """Return a path along strips of `height` stages, in blocks of `block_width` columns."""
-        stage, column = np.divmod(np.arange(self.allocation.nodes), self.allocation.width)
-        strip = stage // height
-        block = column // block_width
-
-        # The path snakes: odd strips run from right to left, and odd blocks from bottom to top.
-        block_rank = np.where(strip % 2, -block, block)
-        stage_rank = np.where(block % 2, -stage, stage)
-        positions = np.lexsort((column, stage_rank, block_rank, strip))  # The last key comes first.
-
-        spare = np.arange(self.allocation.nodes, len(self.group))
-        path = np.concatenate([positions, spare])
-        return path[np.argsort(self.pool[self.start[path]], kind="stable")]
-
-    def _pieces(self, unit: int, shares: IntArray) -> list[IntArray]:
-        """Cut each group into up to three pieces, and return these kind by kind, largest first.
-
-        The kinds are the largest multiple of `unit` within the group's share, the remainder of the
-        share, and the surplus beyond the share.
-        """
-        multiples, remainders, surpluses = [], [], []
-        for members, share in zip(self.members, shares, strict=True):
-            rounded_share = share // unit * unit
-            multiples.append(members[:rounded_share])
-            remainders.append(members[rounded_share:share])
-            surpluses.append(members[share:])
-
-        pieces = []
-        for kind in (multiples, remainders, surpluses):
-            pieces += sorted((piece for piece in kind if len(piece)), key=len, reverse=True)
-        return pieces
-
-    def _order_of(self, layout: Layout) -> IntArray:
-        # The path is sorted by pool, so sorting the nodes likewise matches their pools.
-        nodes = np.concatenate(layout.pieces)
-        order = np.empty_like(nodes)
-        order[layout.path] = nodes[np.argsort(self.pool[nodes], kind="stable")]
-        return order
-
-    def _rearranged(self, layout: Layout, trials: int) -> IntArray:
-        """Return the order after random swaps and moves of pieces that add no bytes."""
-        order = self._order_of(layout)
-        traffic = self.leaving(order)
-        for _ in range(trials):
-            pieces = list(layout.pieces)
-            one, other = self.rng.integers(len(pieces), size=2)
-            if self.rng.random() < 0.5:
-                pieces[one], pieces[other] = pieces[other], pieces[one]
-            else:
-                pieces.insert(other, pieces.pop(one))
-
-            trial_layout = Layout(layout.path, pieces)
-            trial_order = self._order_of(trial_layout)
-            trial_traffic = self.leaving(trial_order)
-            if trial_traffic <= traffic:
-                layout = trial_layout
-                order = trial_order
-                traffic = trial_traffic
-        return order
-
-    def _swapped(self, order: IntArray, trials: int) -> IntArray:
-        """Return the order after giving random positions their best swap that adds no bytes."""
-        order = order.copy()
-        pool = self.pool[order]
-        cuts = self._weighted_cuts(order)
-        for position in self.rng.integers(self.allocation.nodes, size=trials):
-            if not any(cut.is_on_border[position] for _, cut in cuts):
-                continue
-
-            # The partner must be in another group, but in the same pool.
-            savings = np.sum([weight * cut.savings(position) for weight, cut in cuts], axis=0)
-            group = self.group[order]
-            savings[(group == group[position]) | (pool != pool[position])] = -np.inf
-            if savings.max() < 0:
-                continue
-
-            partner = self.rng.choice(np.flatnonzero(savings == savings.max()))
-            order[[position, partner]] = order[[partner, position]]
-            cuts = self._weighted_cuts(order)
-        return order
-
-    def _weighted_cuts(self, order: IntArray) -> list[tuple[float, "Cut"]]:
-        return [(weight, Cut(self.between, group[order])) for weight, group in self.weighted_levels]
-
-
-class Cut:
-    """The Kernighan-Lin gains of swaps, for the `group` of each position on one level."""
-
-    def __init__(self, between: sparse.csr_array, group: IntArray) -> None:
-        self.between = between
-        self.group = group
-
-        rows = np.repeat(np.arange(len(group)), np.diff(between.indptr))  # By stored entry.
-        is_internal = group[rows] == group[between.indices]
-        self.internal = np.bincount(rows, between.data * is_internal, len(group))
-        """Bytes between each position and its own group."""
-        self.is_on_border = np.bincount(rows[~is_internal], minlength=len(group)) > 0
-        """Whether each position has traffic with another group."""
-
-    def savings(self, a: int) -> FloatArray:
-        """Return the bytes saved by swapping the position a with each position b.
-
-        That is bytes(a, group of b) - internal(a) + bytes(b, group of a) - internal(b), less twice
-        bytes(a, b), which still cross after the swap.
-        """
-        between, group = self.between, self.group
-        row = slice(between.indptr[a], between.indptr[a + 1])
-        neighbours = between.indices[row]
-        a_to_group = np.bincount(group[neighbours], between.data[row], len(group))
-        is_in_group_of_a = group == group[a]
-        to_group_of_a = between @ is_in_group_of_a
-
-        saved = a_to_group[group] - self.internal[a] + to_group_of_a - self.internal
-        saved[neighbours] -= 2 * between.data[row]
-        return np.where(is_in_group_of_a, 0.0, saved)

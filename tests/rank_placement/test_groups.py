@@ -89,7 +89,7 @@ def test_the_example_by_hand():
     in_ci=ALL,
 )
 def test_bound_and_search_against_brute_force(seed, monkeypatch):
-    monkeypatch.setattr("planner.solvers.rank_placement.groups.REARRANGEMENTS", 30)
+    monkeypatch.setattr("planner.solvers.rank_placement.group_search.REARRANGEMENTS", 30)
     instance = pl.load(drawn(seed))
     optimum = brute_force(instance)
     result = pl.solve(instance)

@@ -54,7 +54,7 @@ def test_a_ring_leaves_each_leaf_and_pod_once(tmp_path):
     in_ci=ALL,
 )
 def test_all_levels_against_brute_force(seed, monkeypatch):
-    monkeypatch.setattr("planner.solvers.rank_placement.groups.REARRANGEMENTS", 60)
+    monkeypatch.setattr("planner.solvers.rank_placement.group_search.REARRANGEMENTS", 60)
     rng = np.random.default_rng(seed)
     leaf = rng.integers(6, size=8)
     levels = [[leaf // 3, leaf], [leaf // 4, leaf // 2, leaf], [leaf, leaf % 2]][rng.integers(3)]
@@ -78,7 +78,7 @@ def test_the_leaves_decide_between_equal_pods():
 
 
 def test_a_level_above_its_bound_is_not_called_optimal(monkeypatch):
-    monkeypatch.setattr("planner.solvers.rank_placement.groups.REARRANGEMENTS", 10)
+    monkeypatch.setattr("planner.solvers.rank_placement.group_search.REARRANGEMENTS", 10)
     pods, leaves = [0] * 4 + [1] * 3, [0, 1, 2, 3, 4, 4, 4]
     result = pl.solve(on_levels([pods, leaves], nodes=4, data_size="1 GB"))
     assert values(result) == [0, 4e9]
