@@ -26,7 +26,7 @@ from planner.models.rcpsp.certificate import (
     TreeProof,
     WindowProof,
 )
-from planner.models.rcpsp.evaluate import critical, late_activities
+from planner.models.rcpsp.critical_chain import critical, late_activities
 from planner.models.rcpsp.instance import Rcpsp
 from planner.models.rcpsp.plan import RcpspPlan
 from planner.models.rcpsp.project import Project

@@ -112,10 +112,10 @@ class Project:
         """Return the view with the least duration and demands of each activity's usable modes."""
         # Without a usable mode, all modes count, so that the view shows the excessive demand.
         has_usable_mode = self.most(self.usable)
-        counts = self.usable | ~has_usable_mode[self.owner]
+        is_included = self.usable | ~has_usable_mode[self.owner]
 
-        duration = self.least(np.where(counts, self.duration, self.duration.max()))
-        demand = self.least(np.where(counts[:, None], self.demand, self.demand.max(initial=0)))
+        duration = self.least(np.where(is_included, self.duration, self.duration.max()))
+        demand = self.least(np.where(is_included[:, None], self.demand, self.demand.max(initial=0)))
         return View(
             names=tuple(activity.name for activity in instance.activities),
             resource_names=tuple(resource.name for resource in instance.resources),
@@ -154,12 +154,14 @@ class Project:
         if shift is None:
             return 0 * start  # Zero, in the shape of `start`.
 
-        # If the resources stop working for good, a late start is forbidden because it never ends.
+        # `worked(t)` counts the working periods before t. If there are none `per_cycle` of the
+        # recurring breaks, the resources stop for good, and a late start would never end.
         if self.pauses[mode] and not shift.per_cycle:
             starts_in_break = shift.worked(start + 1) == shift.worked(start)
             is_forbidden = starts_in_break | (start > self.last_start[mode])
             return 1 * is_forbidden  # Converts both a bool and an array to integers.
 
+        # The activity must work for this many periods in a row from its start.
         unbroken = 1 if self.pauses[mode] else int(self.duration[mode])
         return unbroken - shift.worked(start + unbroken) + shift.worked(start)
 
@@ -201,8 +203,9 @@ class Project:
                 continue
             # These two values are the same in all shifts.
             repeats_from, cycle = shift.regular, shift.cycle
+            # `per_cycle` is the number of working periods in a cycle.
             if shift.per_cycle:
-                cycles_needed = -(-span[mode] // shift.per_cycle)
+                cycles_needed = -(-span[mode] // shift.per_cycle)  # Rounded up.
                 span[mode] = cycles_needed * cycle
             else:
                 span[mode] = 0  # The mode must end before the cycles begin.

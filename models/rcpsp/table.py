@@ -13,8 +13,8 @@ from planner.models.base.arrays import IntArray
 from planner.models.base.measures import Unit
 from planner.models.base.table import Column, Table, pick
 from planner.models.base.timeline import Timeline
+from planner.models.rcpsp.critical_chain import critical
 from planner.models.rcpsp.dates import OPEN, Dates
-from planner.models.rcpsp.evaluate import critical
 from planner.models.rcpsp.instance import Rcpsp
 from planner.models.rcpsp.lags import latest_starts
 from planner.models.rcpsp.plan import RcpspPlan

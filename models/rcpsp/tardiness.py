@@ -25,6 +25,7 @@ import numpy as np
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.rcpsp import tree
+from planner.models.rcpsp.arc_forest import ArcForest
 from planner.models.rcpsp.certificate import Lagrangian, OverrunProof, TardinessProof
 from planner.models.rcpsp.prices import no_prices
 from planner.models.rcpsp.project import Project
@@ -55,16 +56,6 @@ class Multipliers:
         """Return the multipliers of a proof that has passed `is_shaped`."""
         periods = proof.periods.reshape(proof.horizon, _priced_resources(project, proof))
         return cls(periods / SCALE, proof.budgets / SCALE, proof.arcs / SCALE)
-
-
-@dataclass(frozen=True, slots=True)
-class _Edge:
-    """A kept arc, whose `parent` is the activity nearer to the root of its tree."""
-
-    child: int
-    parent: int
-    arc: int
-    child_is_source: bool
 
 
 def longest_horizon(project: Project) -> int:
@@ -170,7 +161,7 @@ def overruns(project: Project, proof: OverrunProof) -> bool:
 
 def proved(project: Project, proof: TardinessProof, claimed: float) -> int:
     """Return the Lagrangian bound, or the higher `claimed` one if the proof's tree confirms it."""
-    # The relaxation may be infinite. A bound above `project.worst` already excludes every plan.
+    # The relaxation may be infinite. No optimum exceeds `project.worst`, so one more suffices.
     max_bound = project.worst + 1
     bound = max(0, math.ceil(min(_bound(project, proof), max_bound)))
 
@@ -195,8 +186,7 @@ class Relaxation:
         self._times = np.arange(horizon + 1)
         self._rows_of = list(map(slice, project.first, project.first + project.count))
         """By activity, the rows of its modes."""
-        self._roots, self._edges = _forest(project, kept)
-        owner, dates = project.owner, project.dates
+        owner, dates = project.owner, project.dates  # `owner` (M,) is each mode's activity.
 
         # The last column is optimistic: it takes the earliest of its starts, and no break bars it.
         start = np.tile(self._times, (len(owner), 1))
@@ -205,6 +195,7 @@ class Relaxation:
         avoids_breaks = np.array([project.missed(mode, row) for mode, row in enumerate(start)]) == 0
         avoids_breaks[:, -1] = True
 
+        # `early` (n,) bounds the starts from below.
         in_window = (start >= project.early[owner, None]) & (end <= dates.latest_end[owner, None])
         is_allowed = avoids_breaks & project.usable[:, None] & in_window
         if project.minimises_tardiness:
@@ -220,6 +211,7 @@ class Relaxation:
         for source, _, lag, from_end in project.arcs.tolist():
             source_time = end if from_end else start
             self.reach.append(np.clip(source_time[self._rows_of[source]] + lag, 0, horizon))
+        self._forest = ArcForest(project, kept, self.reach, self._times)
 
     def priced(self, prices: Multipliers) -> tuple[FloatArray, float]:
         """Return the cost of each cell, and the constant term of the Lagrangian function."""
@@ -244,75 +236,12 @@ class Relaxation:
         return cost, -float(priced_supply)
 
     def least(self, cost: FloatArray) -> float:
-        """Return the least sum of one cell per activity that respects the kept arcs.
-
-        This changes `cost`: from the leaves up, each cell gains the least cost of its subtree.
-        """
-        for edge in reversed(self._edges):
-            child_cost = cost[self._rows_of[edge.child]]
-            reach = self.reach[edge.arc]
-            if edge.child_is_source:
-                # A parent that starts at t allows the child's cells whose reach is at most t.
-                least_by_reach = np.full(len(self._times), np.inf)
-                np.minimum.at(least_by_reach, reach.ravel(), child_cost.ravel())
-                cost[self._rows_of[edge.parent]] += np.minimum.accumulate(least_by_reach)
-            else:
-                # A cell of the parent allows all of the child's starts from its reach on.
-                least_from = np.minimum.accumulate(child_cost.min(axis=0)[::-1])[::-1]
-                cost[self._rows_of[edge.parent]] += least_from[reach]
-
-        least_by_activity = self._project.least(cost.min(axis=1))
-        return float(least_by_activity[self._roots].sum())
+        """Return the least sum of one cell per activity under the kept arcs; changes `cost`."""
+        return self._forest.least(cost)
 
     def cheapest(self, cost: FloatArray) -> tuple[IntArray, IntArray]:
-        """Return the optimal modes (n,), numbered per activity, and their columns (n,).
-
-        `cost` must have been through `least`. The cells are chosen from the roots down.
-        """
-        columns = len(self._times)
-        cell = [(0, 0)] * len(self._rows_of)
-        for root in self._roots:
-            cell[root] = divmod(int(cost[self._rows_of[root]].argmin()), columns)
-
-        for edge in self._edges:
-            parent_mode, parent_start = cell[edge.parent]
-            reach = self.reach[edge.arc]
-            if edge.child_is_source:
-                respects_arc = reach <= parent_start
-            else:
-                respects_arc = self._times >= reach[parent_mode, parent_start]
-            child_cost = np.where(respects_arc, cost[self._rows_of[edge.child]], np.inf)
-            cell[edge.child] = divmod(int(child_cost.argmin()), columns)
-
-        modes, starts = np.array(cell).T
-        return modes, starts
-
-
-def _forest(project: Project, kept: IntArray) -> tuple[list[int], list[_Edge]]:
-    """Return the roots and the edges, parents first, of a spanning forest of the `kept` arcs."""
-    edges_from: list[list[_Edge]] = [[] for _ in project.first]
-    for arc in kept.tolist():
-        source, target, _, _ = project.arcs[arc].tolist()
-        edges_from[source].append(_Edge(target, source, arc, child_is_source=False))
-        edges_from[target].append(_Edge(source, target, arc, child_is_source=True))
-
-    # A depth-first search drops the arcs that would close a cycle.
-    roots: list[int] = []
-    edges: list[_Edge] = []
-    seen: set[int] = set()
-    for root in range(len(edges_from)):
-        if root in seen:
-            continue
-        roots.append(root)
-        seen.add(root)
-        stack = list(edges_from[root])
-        while stack:
-            edge = stack.pop()
-            if edge.child not in seen:
-                seen.add(edge.child)
-                edges.append(edge)
-                stack += edges_from[edge.child]
-    return roots, edges
+        """Return the modes (n,), numbered per activity, and columns (n,) that `least` found."""
+        return self._forest.cheapest(cost)
 
 
 class Rules(tree.Rules):
@@ -329,6 +258,7 @@ class Rules(tree.Rules):
 
         weight = project.dates.weight[project.owner, None]
         due = project.dates.due[project.owner, None]
+        # The base class has the end of each cell in `_end`.
         self._tardiness = weight * np.maximum(self._end - due, 0)
 
         self._relaxation = Relaxation(project, proof.horizon, proof.kept, proof.rounded)

@@ -1,18 +1,15 @@
 """Validation errors that involve several fields of an instance.
 
-The checks cover names and references, due dates, lengths and dates against the calendar, and
-breaks. A *shift* is the set of periods in which all resources of a mode work; every activity must
-fit into the shift of at least one of its modes.
+The checks here cover names and references, modes, time lags and due dates. `find_issues` also runs
+the checks of lengths and dates against the calendar, and those of the resources' breaks.
 """
 
-import math
 from collections.abc import Iterator, Sequence
-from fractions import Fraction
 
 from planner.models.base.errors import Issue, repeated
-from planner.models.rcpsp.breaks import Shifts, extent
-from planner.models.rcpsp.calendar import DAY, Calendar
-from planner.models.rcpsp.fields import LONGEST, Activity, Fields, TimeLag
+from planner.models.rcpsp.break_issues import break_issues, shift_issues
+from planner.models.rcpsp.fields import Activity, Fields, TimeLag
+from planner.models.rcpsp.time_issues import Loc, length_issues
 
 INPUT_ERRORS = {
     "unknown-activity": (
@@ -72,13 +69,8 @@ INPUT_ERRORS = {
     ),
 }
 
-MAX_SHIFT_CELLS = 20_000_000
-"""Limit on the number of shifts times the periods stored for each. A tuning value."""
 _NAMES_SHOWN = 8
 """The most known names that the fix for an unknown name lists."""
-
-Loc = tuple[str | int, ...]
-"""The path of a field, such as `("activities", 3, "duration")`."""
 
 
 def find_issues(instance: Fields) -> Iterator[Issue]:
@@ -103,11 +95,11 @@ def find_issues(instance: Fields) -> Iterator[Issue]:
     yield from _due_issues(instance)
 
     # The last two checks compute with lengths and breaks, which must therefore be valid.
-    time_issues = [*_length_issues(instance), *_break_issues(instance)]
+    time_issues = [*length_issues(instance), *break_issues(instance)]
     yield from time_issues
     if not time_issues:
         yield from _crossed_lag_issues(instance)
-        yield from _shift_issues(instance)
+        yield from shift_issues(instance)
 
 
 def _due_issues(instance: Fields) -> Iterator[Issue]:
@@ -179,160 +171,6 @@ def _crossed_lag_issues(instance: Fields) -> Iterator[Issue]:
                 message=f"`min` {lag.min} is above `max` {lag.max}",
                 fix="Lower `min` or raise `max`.",
             )
-
-
-def _time_fields(instance: Fields) -> Iterator[tuple[Loc, int | str | None]]:
-    """Yield the path and the value of every field that may hold a length or a date."""
-    for index, activity in enumerate(instance.activities):
-        yield ("activities", index, "duration"), activity.duration
-        yield ("activities", index, "earliest_start"), activity.earliest_start
-        yield ("activities", index, "latest_end"), activity.latest_end
-        yield ("activities", index, "due"), activity.due
-        for number, mode in enumerate(activity.modes):
-            yield ("activities", index, "modes", number, "duration"), mode.duration
-
-    for index, lag in enumerate(instance.time_lags):
-        yield ("time_lags", index, "min"), lag.min
-        yield ("time_lags", index, "max"), lag.max
-
-
-def _length_issues(instance: Fields) -> Iterator[Issue]:
-    """Yield the errors of times that are written as texts, such as `3 d` or `2027-03-01`."""
-    texts = [(loc, value) for loc, value in _time_fields(instance) if isinstance(value, str)]
-    calendar = instance.calendar
-    if calendar is None:
-        yield from _missing_calendar_issues(instance, texts)
-        return
-
-    for loc, text in texts:
-        if DAY.fullmatch(text):
-            periods: int | Fraction = instance.moment(text, is_end=True)
-            may_be_negative = True  # A date may lie before the project's start.
-        else:
-            periods = calendar.periods(text)
-            may_be_negative = loc[-1] in ("min", "max", "due")
-
-        lowest = -LONGEST if may_be_negative else 0
-        if not lowest <= periods <= LONGEST:
-            message = f"`{text}` is not within {lowest:,} to {LONGEST:,} periods"
-            yield Issue(
-                code="out-of-range", loc=loc, message=message, fix="Use a value in this range."
-            )
-
-    lengths = [(loc, text) for loc, text in texts if not DAY.fullmatch(text)]
-    yield from _coarse_period_issues(calendar, lengths)
-
-
-def _missing_calendar_issues(instance: Fields, texts: list[tuple[Loc, str]]) -> Iterator[Issue]:
-    """Yield an error for the first text or day off only, since one calendar fixes them all."""
-    uses = list(texts)
-    for index, resource in enumerate(instance.resources):
-        uses += [(("resources", index, "days_off"), day) for day in resource.days_off]
-
-    if uses:
-        loc, text = uses[0]
-        message = f"`{text}` needs a `calendar`"
-        fix = "Add `calendar: {start: 2027-03-01}` with your date, or count in periods."
-        yield Issue(code="calendar-missing", loc=loc, message=message, fix=fix)
-
-
-def _coarse_period_issues(calendar: Calendar, lengths: list[tuple[Loc, str]]) -> Iterator[Issue]:
-    """Yield an error for the first fractional number of periods, with a period that suits all."""
-    fractional = [(loc, text) for loc, text in lengths if calendar.periods(text) % 1]
-    if not fractional:
-        return
-
-    minutes = [calendar.minutes(text) for _, text in lengths]
-    if any(value % 1 for value in minutes):
-        fix = "Round durations and lags to whole periods; the shortest period is `1 min`."
-    else:
-        # The suggested period divides an hour, the working day and every length.
-        minutes_per_day = len(calendar.clock)
-        divisor = math.gcd(60, minutes_per_day, *map(int, minutes))
-        period = "1 h" if divisor == 60 else f"{divisor} min"
-        fix = f"Set `period: {period}` in the `calendar`; bare numbers are then in this unit."
-
-    loc, text = fractional[0]
-    message = f"`{text}` is not a multiple of the period `{calendar.period}`"
-    yield Issue(code="period-too-coarse", loc=loc, message=message, fix=fix)
-
-
-def _break_issues(instance: Fields) -> Iterator[Issue]:
-    for index, resource in enumerate(instance.resources):
-        loc: Loc = ("resources", index)
-        if resource.has_breaks and not resource.renewable:
-            message = f"`{resource.name}` is a budget and has breaks"
-            yield Issue(code="break-invalid", loc=loc, message=message, fix="Remove them.")
-
-        for number, break_ in enumerate(resource.breaks):
-            length = break_.end - break_.begin
-            never_ends = break_.every is not None and length >= break_.every
-            if length <= 0 or never_ends:
-                yield Issue(
-                    code="break-invalid",
-                    loc=(*loc, "breaks", number),
-                    message=f"the break from {break_.begin} to {break_.end} is empty or never ends",
-                    fix="Make `to` the first period after it, and `every` longer than the break.",
-                )
-
-
-def _shift_issues(instance: Fields) -> Iterator[Issue]:
-    """Yield an error if the shifts are too large to store, or else each activity that fits none."""
-    with_breaks = {resource.name for resource in instance.resources if resource.has_breaks}
-    if not with_breaks:
-        return
-
-    # A shift is stored for each resource with breaks, and for each set of them that a mode uses.
-    # Each one covers the periods until the breaks begin to repeat, and then one cycle.
-    resource_sets = set()
-    for activity in instance.activities:
-        for mode in activity.ways():
-            resource_sets.add(frozenset(with_breaks.intersection(mode.demand)))
-    max_periods = MAX_SHIFT_CELLS // (len(resource_sets) + len(with_breaks))
-    beginning, cycle = extent(instance)
-    if beginning + cycle > max_periods:
-        message = f"the breaks take more than {max_periods:,} periods to end or to repeat together"
-        fix = "Use longer periods, leave out distant dates, or give breaks the same `every`."
-        yield Issue(code="out-of-range", loc=("resources",), message=message, fix=fix)
-        return
-
-    shifts = Shifts(instance)
-    for index, activity in enumerate(instance.activities):
-        if not _has_fitting_mode(instance, activity, shifts):
-            yield _unfit_activity(instance, index, with_breaks)
-
-
-def _has_fitting_mode(instance: Fields, activity: Activity, shifts: Shifts) -> bool:
-    """Return whether the breaks allow some start for at least one mode of an activity."""
-    for mode in activity.ways():
-        duration = instance.periods(mode.duration)
-        if not duration:
-            return True
-        shift = shifts.of(mode.demand)
-        if shift is None or shift.last_start(duration, pauses=activity.pauses) >= 0:
-            return True
-    return False
-
-
-def _unfit_activity(instance: Fields, index: int, with_breaks: set[str]) -> Issue:
-    """Return the error for an activity that never fits between breaks, by its first mode."""
-    activity = instance.activities[index]
-    first_mode = activity.ways()[0]
-    resources = sorted(with_breaks.intersection(first_mode.demand))
-    names = ", ".join(f"`{name}`" for name in resources)
-
-    unbroken = 1 if activity.pauses else instance.periods(first_mode.duration)
-    if unbroken == 1:
-        lacking = "period"
-        fix = "Shorten the breaks."
-    else:
-        lacking = f"{unbroken} periods in a row"
-        fix = "Shorten the breaks, or set `pauses: true`."
-
-    message = f"the recurring breaks of {names} leave `{activity.name}` no {lacking}"
-    if len(activity.modes) > 1:
-        message += " for its first mode, and no other mode fits"
-    return Issue(code="break-invalid", loc=("activities", index), message=message, fix=fix)
 
 
 def _unknown(kind: str, loc: Loc, name: str, known: Sequence[str]) -> Issue:
