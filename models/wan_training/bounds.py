@@ -16,7 +16,7 @@ import numpy as np
 from planner.models.base.rounding import upper
 from planner.models.wan_training.instance import WanTraining
 from planner.models.wan_training.plan import SchedulePlan, Variant, plan_of
-from planner.models.wan_training.simulation import BUCKETS, all_reduce_bytes, simulated_steps
+from planner.models.wan_training.timing import BUCKETS, all_reduce_bytes, simulated_steps
 from planner.models.wan_training.utilisation import grid
 
 SLACK = 1e-12

@@ -14,7 +14,7 @@ from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.rounding import COMBINATORIAL
 from planner.models.wan_training.instance import WanTraining
 from planner.models.wan_training.plan import SchedulePlan
-from planner.models.wan_training.simulation import (
+from planner.models.wan_training.timing import (
     AllReduces,
     StepProfile,
     all_reduce_bytes,

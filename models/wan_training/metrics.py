@@ -9,7 +9,7 @@ from planner.models.wan_training.costs import INNER_COPIES, largest_fragment, me
 from planner.models.wan_training.hiding import hiding_of
 from planner.models.wan_training.instance import WanTraining
 from planner.models.wan_training.plan import SchedulePlan
-from planner.models.wan_training.simulation import all_reduce_bytes
+from planner.models.wan_training.timing import all_reduce_bytes
 from planner.models.wan_training.utilisation import (
     co2_utilisation,
     curve_of,

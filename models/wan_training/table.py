@@ -7,7 +7,7 @@ from planner.models.base.quantities import SIZE
 from planner.models.base.table import Column, Table
 from planner.models.wan_training.instance import WanTraining
 from planner.models.wan_training.plan import SchedulePlan
-from planner.models.wan_training.simulation import fragment_layers
+from planner.models.wan_training.timing import fragment_layers
 
 
 def table(instance: WanTraining, plan: SchedulePlan) -> Table:

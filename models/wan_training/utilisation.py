@@ -14,7 +14,8 @@ from planner.models.base.arrays import FloatArray
 from planner.models.wan_training.fields import Search
 from planner.models.wan_training.instance import WanTraining
 from planner.models.wan_training.plan import SchedulePlan
-from planner.models.wan_training.simulation import makespan, timing_of, transfer_seconds
+from planner.models.wan_training.simulation import makespan
+from planner.models.wan_training.timing import timing_of, transfer_seconds
 
 Curve = Callable[[FloatArray], FloatArray]
 """A non-decreasing function from bandwidths [n] in B/s to utilisations [n] between 0 and 1."""

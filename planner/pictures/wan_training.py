@@ -14,7 +14,8 @@ from planner.models.base.timeline import Timeline
 from planner.models.wan_training.instance import WanTraining
 from planner.models.wan_training.plan import SchedulePlan, family, plan_of
 from planner.models.wan_training.ring import on_ring
-from planner.models.wan_training.simulation import second_period, timing_of, transfer_seconds
+from planner.models.wan_training.simulation import second_period
+from planner.models.wan_training.timing import timing_of, transfer_seconds
 from planner.models.wan_training.utilisation import curve_of
 from planner.pictures import charts
 from planner.pictures.gantt import gantt

@@ -12,7 +12,8 @@ from repeats import ALL, repeated
 import planner as pl
 from planner.models.base.quantities import LINK_RATE
 from planner.models.base.timeline import Timeline, packed
-from planner.models.wan_training.simulation import second_period, timing_of
+from planner.models.wan_training.simulation import second_period
+from planner.models.wan_training.timing import timing_of
 from planner.models.wan_training.utilisation import diloco_utilisation
 from planner.pictures import charts
 from planner.pictures.gantt import gantt

@@ -8,7 +8,8 @@ import pytest
 
 from planner.models.wan_training.hiding import hiding_of
 from planner.models.wan_training.plan import SchedulePlan, family, plan_of
-from planner.models.wan_training.simulation import Timing, makespan, timing_of, transfer_seconds
+from planner.models.wan_training.simulation import makespan
+from planner.models.wan_training.timing import Timing, timing_of, transfer_seconds
 
 
 def waits(timing: Timing, transfer: float, steps: int) -> bool:

@@ -11,10 +11,11 @@ import pytest
 from repeats import repeated
 
 import planner as pl
-from planner.models.wan_training import verification
+from planner.models.wan_training import scalar_simulation
 from planner.models.wan_training.plan import SchedulePlan, allowed_variants, plan_of
 from planner.models.wan_training.samples import draw
-from planner.models.wan_training.simulation import makespan, timing_of, transfer_seconds
+from planner.models.wan_training.simulation import makespan
+from planner.models.wan_training.timing import timing_of, transfer_seconds
 from planner.models.wan_training.utilisation import curve_of
 
 
@@ -66,7 +67,9 @@ def test_curve_and_recheck_agree_with_plain_simulation(reference: ModuleType, se
         found = curve_of(instance, plan)(bandwidths)
         expected = [plainly(reference, instance, plan, each) for each in bandwidths]
         assert found == pytest.approx(expected, rel=1e-11)
-        again = [verification.utilisation(instance, variant, each) for each in bandwidths.tolist()]
+        again = [
+            scalar_simulation.utilisation(instance, variant, each) for each in bandwidths.tolist()
+        ]
         assert again == pytest.approx(expected, rel=1e-11)
 
 
@@ -90,7 +93,7 @@ def test_web_rules_agree_with_plain_simulation(
     for at in (3e7, 3e9, 3e10):
         expected = pytest.approx(plainly(reference, instance, plan, at), rel=1e-10)
         assert float(curve_of(instance, plan)(np.array([at]))[0]) == expected
-        assert verification.utilisation(instance, variant, at) == expected
+        assert scalar_simulation.utilisation(instance, variant, at) == expected
 
 
 def test_collisions_and_long_delays_agree(reference: ModuleType, make: Any) -> None:

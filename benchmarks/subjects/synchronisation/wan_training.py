@@ -15,7 +15,7 @@ import numpy as np
 import planner as pl
 from benchmarks.support.driver import ROOT, Case, Figure
 from planner.models.wan_training.plan import family, plan_of
-from planner.models.wan_training.simulation import timing_of, transfer_seconds
+from planner.models.wan_training.timing import timing_of, transfer_seconds
 from planner.models.wan_training.utilisation import grid
 
 INSTANCES = ROOT / "instances" / "wan_training"
