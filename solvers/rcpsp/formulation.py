@@ -21,8 +21,8 @@ from planner.solvers.engines.names import name_variables
 from planner.solvers.formulation import MOST_VARIABLES, Builder, Formulation
 from planner.solvers.rcpsp import time_indexed
 from planner.solvers.rcpsp.methods import too_long
+from planner.solvers.rcpsp.modes.infeasibility import trivially_infeasible
 from planner.solvers.rcpsp.modes.model import MultiModeModel, count_breaks
-from planner.solvers.rcpsp.modes.search import trivially_infeasible
 
 _HORIZON_FACTOR = 2
 """The default horizon in multiples of `project.horizon`, which leaves slack for added rules."""

@@ -174,7 +174,7 @@ def test_a_large_project_is_priced_without_a_solver():
 
 @pytest.mark.exhaustive
 def test_too_many_breaks_are_kept_from_the_solver(monkeypatch):
-    monkeypatch.setattr("planner.solvers.rcpsp.modes.search._MAX_BREAKS", 1000)
+    monkeypatch.setattr("planner.solvers.rcpsp.modes.steps._MAX_BREAKS", 1000)
     monkeypatch.setattr("planner.solvers.rcpsp.modes.search._SAMPLES_WITHOUT_SOLVER", 1)
     answer = solve(large(630), Run())
     assert (answer.backends, answer.stopped_by, answer.certificate.value) == ({}, None, 470)

@@ -86,7 +86,11 @@ def test_every_schedule_of_a_neighbourhood_is_one_of_the_project():
 @repeated("period", [1, 5], quick=(1,))
 @repeated(
     "search",
-    [Portfolio.prove, lambda portfolio: portfolio.by_intervals(math.inf, {}), Portfolio.search],
+    [
+        lambda portfolio: portfolio._prover.prove(),
+        lambda portfolio: portfolio._prover.by_intervals(math.inf, {}),
+        Portfolio.search,
+    ],
     ids=["booleans", "intervals", "structures first"],
     quick=1,
     in_ci=ALL,
@@ -159,7 +163,7 @@ def test_each_pass_of_justification_is_reported_and_holds():
     instance, told = drawn(2, 100, capacities=(9, 9, 9)), []
     best = Incumbent(instance.view, Run(listener=lambda _, answer: told.append(answer.plan.start)))
     best.offer("first", serial(network(instance.view), np.arange(100)))
-    Portfolio(best).justify()
+    Portfolio(best)._heuristics.justify()
     assert len(told) > 2
     assert all(holds(instance, start) for start in told)
 

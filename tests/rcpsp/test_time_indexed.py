@@ -15,7 +15,7 @@ from planner.models.rcpsp.certificate import BoundsCertificate, OverrunProof, Ta
 from planner.models.rcpsp.enumeration import optimum
 from planner.models.rcpsp.samples import draw_modes, with_dates
 from planner.solvers.contract import Run
-from planner.solvers.rcpsp.modes import genetic, search
+from planner.solvers.rcpsp.modes import genetic, steps
 from planner.solvers.rcpsp.modes.generation import improving
 from planner.solvers.rcpsp.modes.multipliers import Guide, lagrangian, overruns
 
@@ -182,7 +182,7 @@ def test_a_poor_guide_does_not_hide_the_orders_by_urgency():
 
 def test_breeding_ends_early_without_feasible_children():
     project = pl.load(building_site(20, 1)).project
-    found = search._Search(project, Run(previous=first_plan(project)))
+    found = steps.Search(project, Run(previous=first_plan(project)))
     with mock.patch.object(genetic.Population, "breed", return_value=None) as breed:
         found.breed(100, 1.0)
     assert 0 < breed.call_count <= 31

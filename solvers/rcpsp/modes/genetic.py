@@ -17,22 +17,13 @@ the *excess*, is added to the objective with a penalty factor that adapts.
 All constants are tuning values.
 """
 
-from dataclasses import replace
-from typing import NamedTuple
-
 import numpy as np
-from numpy.lib.stride_tricks import sliding_window_view
 
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.rcpsp.plan import RcpspPlan
 from planner.models.rcpsp.project import Project
-from planner.solvers.rcpsp.batch_generation import (
-    BatchGenerator,
-    pack_resources,
-    predecessors,
-    true_runs,
-)
 from planner.solvers.rcpsp.genetic import diverse_first
+from planner.solvers.rcpsp.modes.batch_serial import Schedules, SerialGenerator
 from planner.solvers.rcpsp.modes.generation import urgent_first
 from planner.solvers.rcpsp.modes.multipliers import Guide
 from planner.solvers.rcpsp.modes.serial import closes_cycle
@@ -62,14 +53,6 @@ def fits(project: Project, plan: RcpspPlan) -> bool:
     return cells <= _MAX_CELLS
 
 
-class _Schedules(NamedTuple):
-    """Several schedules, as three arrays (p, n)."""
-
-    modes: IntArray
-    start: IntArray
-    end: IntArray
-
-
 class Population:
     """A population that begins with a `known` plan.
 
@@ -92,13 +75,18 @@ class Population:
         is_soft = closes_cycle(project) | (lag <= -self._horizon)
         self._soft_arcs = project.arcs[is_soft]
         hard_arcs = project.arcs[~is_soft]
-        self._forward = _Generator(project, hard_arcs, self._horizon)
-        self._backward = _Generator(project, hard_arcs, self._horizon, self._known_makespan)
+        self._forward = SerialGenerator(project, hard_arcs, self._horizon)
+        self._backward = SerialGenerator(
+            project, hard_arcs, self._horizon, mirror_at=self._known_makespan
+        )
 
+        # `guide.share` (M,) is how often the relaxation chose each mode.
         mode_weight = np.where(project.usable, guide.share + _MIN_MODE_WEIGHT, 0.0)
         self._cumulative_weight = np.cumsum(np.r_[0, mode_weight])
         self._spending = project.demand[:, ~project.renewable]
+        """(M, budgets): what each mode spends of each non-renewable resource."""
         self._budget_unit = np.maximum(self._spending.std(axis=0), 1)
+        """(budgets,): the overspending that counts as one unit of excess."""
         cost_per_period = project.dates.weight.sum() if project.minimises_tardiness else 1
         self._penalty = _INITIAL_PENALTY * float(cost_per_period * project.duration.mean())
 
@@ -106,7 +94,7 @@ class Population:
         self.has_feasible_child = False
         """Whether any child so far had no excess."""
 
-    def _first_generation(self, known: RcpspPlan, guide: Guide) -> _Schedules:
+    def _first_generation(self, known: RcpspPlan, guide: Guide) -> Schedules:
         project, rng = self._project, self._rng
         known_modes = project.chosen(known)
         modes = self._random_modes(np.tile(np.arange(len(project.first)), (_POPULATION, 1)))
@@ -125,7 +113,7 @@ class Population:
         As `progress` goes from 0 to 1, the distance that survivors keep shrinks to zero.
         """
         children, parents = self._children(), self._schedules
-        candidates = _Schedules(
+        candidates = Schedules(
             modes=np.vstack([children.modes, parents.modes]),
             start=np.vstack([children.start, parents.start]),
             end=np.vstack([children.end, parents.end]),
@@ -137,7 +125,7 @@ class Population:
         ranked = (value + self._penalty * excess).argsort(kind="stable")
         min_distance = (1 - progress) * self._project.duration.mean()
         survivors = ranked[diverse_first(candidates.start[ranked], min_distance)[:_POPULATION]]
-        self._schedules = _Schedules(
+        self._schedules = Schedules(
             candidates.modes[survivors], candidates.start[survivors], candidates.end[survivors]
         )
 
@@ -150,7 +138,7 @@ class Population:
             return None
         return self._project.plan(candidates.start[best], candidates.modes[best])
 
-    def _evaluate(self, schedules: _Schedules) -> tuple[FloatArray, FloatArray]:
+    def _evaluate(self, schedules: Schedules) -> tuple[FloatArray, FloatArray]:
         """Return the objective (p,) and the excess (p,) of each schedule."""
         project = self._project
         end = schedules.end
@@ -169,7 +157,7 @@ class Population:
             value = end.max(axis=1)
         return value.astype(float), excess
 
-    def _lag_violation(self, schedules: _Schedules) -> IntArray:
+    def _lag_violation(self, schedules: Schedules) -> IntArray:
         """Return the periods (p, soft arcs) by which each arc is violated; negative for slack."""
         source, target, lag, from_end = self._soft_arcs.T
         source_time = np.where(from_end, schedules.end[:, source], schedules.start[:, source])
@@ -194,7 +182,7 @@ class Population:
         np.maximum.at(release.T, anchor, np.where(is_delayed, start[:, anchor] + violation, 0).T)
         return advance, release
 
-    def _children(self) -> _Schedules:
+    def _children(self) -> Schedules:
         """Return one child of each schedule."""
         rng = self._rng
         parents = self._schedules
@@ -223,7 +211,7 @@ class Population:
 
         # Order the activities by section, then by inherited end, with random ties.
         key = inherit(advanced_end) + section * (self._horizon + 1)
-        position = (key + rng.random(shape)).argsort().argsort().astype(float)
+        position = (key + rng.random(shape)).argsort().argsort().astype(float)  # The key's rank.
         modes = inherit(parents.modes)
 
         # Mutate the order and the modes.
@@ -259,122 +247,3 @@ class Population:
         point = low + (high - low) * self._rng.uniform(1e-6, 1 - 1e-6, activities.shape)
         modes: IntArray = self._cumulative_weight.searchsorted(point) - 1
         return modes
-
-
-class _Generator:
-    """The serial generation scheme with modes and breaks, for many schedules at once.
-
-    `arcs` (k, 4) are acyclic, as rows (source, target, lag, whether the lag counts from the end).
-    An activity that cannot end before `horizon` starts and ends there. With `mirror_at`, time runs
-    backwards from that period. Lags between starts are then inexact, so that gives only an order.
-    """
-
-    def __init__(
-        self, project: Project, arcs: IntArray, horizon: int, mirror_at: int | None = None
-    ) -> None:
-        activities = len(project.first)
-        self._horizon = horizon
-
-        # Entry mode * (horizon + 1) + t has the mode's first start from t on, and its end.
-        self._next_start, self._next_end = np.hstack(
-            [_next_starts(project, mode, horizon, mirror_at) for mode in range(len(project.owner))]
-        )
-        self._max_length = max(1, int((self._next_end - self._next_start).max()))
-
-        source, target, lag, from_end = arcs.T
-        if mirror_at is not None:
-            source, target = target, source
-        graph = replace(project.relaxed, arcs=np.column_stack([source, target, lag]))
-        self._activity_lists = BatchGenerator(graph).lists
-
-        # The table `times` of `serial` has a row for each start, a row of zeros, and a row for each
-        # end. `predecessors` pads with the zero row, whose lag can therefore be the release time.
-        source_row = np.where(from_end, activities + 1 + source, source)
-        by_row = replace(project.relaxed, arcs=np.column_stack([source_row, target, lag]))
-        self._source_rows, self._lags = predecessors(by_row)
-        if mirror_at is None:
-            self._lags[:, -1] = project.dates.earliest_start
-
-        # Pack the renewable resources into integer words, with one entry of demand per mode.
-        demand = np.where(project.usable[:, None], project.held, 0)[:, project.renewable]
-        capacity = project.capacity[project.renewable]
-        self._words = pack_resources(
-            replace(project.relaxed, duration=project.duration, demand=demand, capacity=capacity)
-        )
-
-    def serial(self, modes: IntArray, priority: FloatArray, release: IntArray) -> _Schedules:
-        """Place the activities by rising priority, none before its release. Arrays are (p, n)."""
-        size, activities = modes.shape
-        horizon = self._horizon
-        schedules = np.arange(size)
-        times = np.zeros((2 * activities + 1, size), np.int64)
-        source_offsets = self._source_rows.T * size  # Positions in the flattened `times`.
-        lags = self._lags.T.copy()
-
-        # Each word has a table (p, periods) of free units. `windows[s * periods + t]` is a view of
-        # that table, for schedule s and the periods from t on.
-        periods = horizon + self._max_length + 2
-        window_periods = np.arange(self._max_length)
-        tables = []
-        for word in self._words:
-            free_units = np.full((size, periods), word.capacity)
-            windows = sliding_window_view(free_units.ravel(), self._max_length, writeable=True)
-            tables.append((free_units, word.guard, word.demand[:, None], windows))
-
-        last_end = 0
-        for activity in self._activity_lists(priority).T.copy():
-            # `activity` (p,) is the next activity of each schedule. Find when its lags allow it.
-            mode = modes[schedules, activity]
-            mode_offset = mode * (horizon + 1)
-            source_time = times.take(source_offsets.take(activity, 1) + schedules)
-            ready = (source_time + lags.take(activity, 1)).max(axis=0)
-            ready = np.minimum(np.maximum(ready, release[schedules, activity]), horizon)
-
-            # All resources are free from `last_end` on, so every activity fits before `end`.
-            # A demand fits in a period if subtracting it leaves the word's guard bits set.
-            begin = int(ready.min())
-            end = int(self._next_end[mode_offset + np.maximum(ready, last_end)].max()) + 2
-            has_capacity = np.ones((size, end - begin), np.bool_)
-            for free_units, guard, demand, _ in tables:
-                has_capacity &= (free_units[:, begin:end] - demand.take(mode, 0)) & guard == guard
-
-            # Try the first start in each run of periods with capacity, and take each schedule's
-            # first run that is long enough.
-            run_begin, run_end = true_runs(has_capacity)
-            schedule = run_begin // (end - begin)
-            flat_to_period = begin - schedule * (end - begin)
-            entry = mode_offset[schedule] + np.maximum(run_begin + flat_to_period, ready[schedule])
-            is_long_enough = self._next_end[entry] <= run_end + flat_to_period
-            chosen = entry[is_long_enough][schedule[is_long_enough].searchsorted(schedules)]
-            starts, ends = self._next_start[chosen], self._next_end[chosen]
-
-            is_running = window_periods < (ends - starts)[:, None]
-            for _, _, demand, windows in tables:
-                windows[schedules * periods + starts] -= demand.take(mode, 0) * is_running
-            times[activity, schedules] = starts
-            times[activities + 1 + activity, schedules] = ends
-            last_end = max(last_end, int(ends.max()))
-        return _Schedules(modes, times[:activities].T.copy(), times[activities + 1 :].T.copy())
-
-
-def _next_starts(project: Project, mode: int, horizon: int, mirror_at: int | None) -> IntArray:
-    """Return for each period up to `horizon` the mode's next start that breaks allow, and its end.
-
-    The result is (2, horizon + 1).
-    """
-    times = np.arange(horizon + 1)
-    start = times[project.missed(mode, times) == 0]  # The starts that no break forbids.
-    end = project.end(mode, start)
-    if mirror_at is not None:
-        # The mirrored horizon reaches back before period 0, where there are no breaks.
-        negative_starts = np.arange(mirror_at - horizon, 0)
-        start = np.r_[negative_starts, start]
-        end = np.r_[negative_starts + project.duration[mode], end]
-        start, end = mirror_at - end[::-1], mirror_at - start[::-1]
-
-    # The last option is for an activity that does not fit.
-    is_inside = (start >= 0) & (end < horizon)
-    start = np.append(start[is_inside], horizon)
-    end = np.append(end[is_inside], horizon)
-    next_option = start.searchsorted(times)
-    return np.array([start[next_option], end[next_option]])
