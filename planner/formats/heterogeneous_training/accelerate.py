@@ -1,5 +1,12 @@
 """The configuration of `accelerate launch`, for a training script of the user."""
 
+# For example, with FSDP2 on two nodes:
+#
+#     distributed_type: FSDP
+#     num_machines: 2
+#     num_processes: 16
+#     mixed_precision: bf16
+
 import json
 import shlex
 from pathlib import Path
@@ -37,6 +44,7 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
     job = TrainerJob(launch, options)
     if len({len(node) for node in job.nodes}) > 1:
         raise launch.refusal("nodes with different numbers of GPUs", "export `trl`")
+
     config: dict[str, Any] = {
         "compute_environment": "LOCAL_MACHINE",
         "distributed_type": "MULTI_GPU" if job.is_distributed else "NO",
@@ -45,7 +53,8 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
         "main_process_port": 29500,
         "mixed_precision": job.precision if job.is_mixed_precision else "no",
     }
-    beside = {}
+
+    beside = {}  # The texts of further files, by the ending that they add to the name.
     if job.uses_deepspeed:
         beside["json"] = json.dumps(job.deepspeed(), indent=2) + "\n"
         del config["mixed_precision"]  # Accelerate rejects it beside DeepSpeed's own file.
@@ -61,6 +70,7 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
         config["parallelism_config"] = job.mesh()
     elif not job.is_distributed:
         config["gpu_ids"] = "0"
+
     command = shlex.join(["accelerate", "launch", "--config_file", path.name])
     usage = job.start(
         f"{assigned(job.environment())} {command}", "--machine_rank", "--main_process_ip"

@@ -1,5 +1,11 @@
 """Regions with matrices of delay and bandwidth, in the units of DT-FM (Yuan et al. 2022)."""
 
+# For example, two stages with two replicas each, in two regions:
+#
+#     {"regions": [{"name": "Oregon", "devices": 2}, {"name": "Ohio", "devices": 2}],
+#      "delay_ms": [[5, 50], [50, 5]], "bandwidth_gbps": [[2, 1], [1, 2]],
+#      "pp_groups": 2, "dp_size": 2, "grad_GB": 0.6, "act_GB": 0.5}
+
 from pathlib import Path
 
 from planner.formats.accounting import note
@@ -32,17 +38,22 @@ def read(source: Path, options: Options) -> InstanceData:
     """Return scattered devices; without `regions` (`name`, `devices`) each row is one device."""
     file = Source(source)
     given = file.json(_FORM, (*_NEEDED, "regions", "name", "devices"))
+
     try:
-        delays, rates = given["delay_ms"], given["bandwidth_gbps"]
-        named = given.get("regions") or [{"name": f"device{at}"} for at in range(len(delays))]
+        delay_matrix = given["delay_ms"]
+        rate_matrix = given["bandwidth_gbps"]
+        given_regions = given.get("regions")
+        if not given_regions:
+            given_regions = [{"name": f"device{index}"} for index in range(len(delay_matrix))]
+
         regions = [
             {
                 "name": "_".join(str(region["name"]).split()),
                 "devices": region.get("devices", 1),
-                "latency": [f"{x} ms" for x in delay],
-                "bandwidth": [f"{x} Gbit/s" if x else None for x in rate],
+                "latency": [f"{delay} ms" for delay in delays],
+                "bandwidth": [f"{rate} Gbit/s" if rate else None for rate in rates],
             }
-            for region, delay, rate in zip(named, delays, rates, strict=True)
+            for region, delays, rates in zip(given_regions, delay_matrix, rate_matrix, strict=True)
         ]
         scattered = {
             "stages": given["pp_groups"],
@@ -55,10 +66,13 @@ def read(source: Path, options: Options) -> InstanceData:
         file.stop("import-syntax", f"{error} is missing", _FORM)
     except (AttributeError, TypeError, ValueError):
         file.stop("import-syntax", "this is not JSON with one row of each matrix per region", _FORM)
-    if unsized := [str(region["name"]) for region in named if "devices" not in region]:
+
+    unsized = [str(region["name"]) for region in given_regions if "devices" not in region]
+    if unsized:
         note(
             f"Without `devices`, one is assumed: {choices(unsized)}.", is_warning="regions" in given
         )
+
     return InstanceData(
         {
             "problem": "heterogeneous_training",

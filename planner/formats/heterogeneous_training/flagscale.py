@@ -1,9 +1,20 @@
 """A FlagScale heterogeneous training configuration: one process mesh per run of equal stages."""
 
+# For example, two stages with TP 4 on A100 and one with TP 2 on H100, each with 2 replicas:
+#
+#     system:
+#       hetero:
+#         hetero_process_meshes: [4, 1, 1, 2, 2, 2, 1, 1, 2, 1]
+#         hetero_pipeline_layer_split: [9, 9, 14]
+#         hetero_device_types: [a100, h100]
+#
+# Each mesh is five numbers: its tensor, context, expert, data and pipeline degrees.
+
 import math
+from collections.abc import Iterable
 from itertools import groupby
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import yaml
 
@@ -18,6 +29,7 @@ from planner.formats.frameworks.launch.ranks import (
     save,
 )
 from planner.formats.frameworks.megatron.forks import FLAGSCALE
+from planner.formats.frameworks.obstacles import Obstacle
 from planner.formats.options import Options
 
 if TYPE_CHECKING:
@@ -39,48 +51,87 @@ FORMAT = Format(
     ),
 )
 
+_MODEL_SETTINGS = ("num_layers", "seq_length", "micro_batch_size", "global_batch_size")
+"""The arguments of Megatron-LM that go under `model` instead of `system`."""
+
 
 def write(result: "Result", instance: "Instance", path: Path, options: Options) -> list[Path]:
-    """Write both; raises `CapabilityError` for a plan that FlagScale cannot run."""
+    """Write both files; raises `CapabilityError` for a plan that FlagScale cannot run."""
     launch = Launch(result, instance, "The export for FlagScale", options)
-    plan, layers, view = launch.plan, launch.layers(options), launch.view
-    tensors = {stage.tensor for stage in plan.stages}
-    tensor = math.lcm(*tensors)
-    architecture, lacking = FLAGSCALE.model_arguments(launch.model, launch.sequence, tensor)
-    limits = list(head_limit(launch, tensor))
-    # Meshes exchange slices of the sequence, and tied embeddings need equal shards.
-    if not view.training.sequence_parallel or (view.model and view.model.tied):
-        what = "several TP degrees with tied embeddings or without sequence parallelism"
-        limits.append(limit(len(tensors) > 1, what, "search.per_stage=[]"))
-    obstacles = [*launch.byte_obstacles(), *lacking]
-    launch.allow_only("tensor", "selective", obstacles=obstacles, own=limits)
-    launch.check_cluster_names()
-    for what, fix in launch.costs.transports.fabric_conflicts():  # Gloo joins the vendors.
-        raise launch.refusal(what, fix)
-    if len(list(groupby(x.hosts[0].cluster for x in plan.stages))) > len(launch.members):
-        raise launch.refusal("a cluster that the pipeline enters twice", "export `megatron`")
+    stages = launch.plan.stages
+    layers = launch.layers(options)
+
+    # What is divisible by the least common multiple is divisible by the TP degree of every stage.
+    common_tensor = math.lcm(*(stage.tensor for stage in stages))
+    architecture, model_obstacles = FLAGSCALE.model_arguments(
+        launch.model, launch.sequence, common_tensor
+    )
+    _check_plan(launch, common_tensor, model_obstacles)
+
     system = launch.megatron_settings(sum(layers))
-    if launch.first.tensor != plan.stages[-1].tensor:
+    if stages[0].tensor != stages[-1].tensor:  # Tied embeddings need equal shards.
         system["untie_embeddings_and_output_weights"] = True
-    runs = groupby(plan.stages, lambda stage: (stage.hosts[0].cluster, stage.tensor))
-    meshes = [(*key, len(list(own))) for key, own in runs]
+    model = {name: system.pop(name) for name in _MODEL_SETTINGS if name in system} | architecture
     uses_gloo = launch.costs.transports.mixes_vendors or lacks_common_rdma(launch, launch.members)
-    names = "num_layers", "seq_length", "micro_batch_size", "global_batch_size"
-    model = {name: system.pop(name) for name in names if name in system} | architecture
-    system["hetero"] = {
-        "enable_hetero": True,
-        "hetero_process_meshes": [x for _, tp, pp in meshes for x in (tp, 1, 1, plan.data, pp)],
-        "hetero_pipeline_layer_split": layers,
-        "hetero_device_types": [name for name, _, _ in meshes],
-        "hetero_current_device_type": meshes[0][0],
-        # The world group and the groups between meshes then use gloo, and so TCP.
-        "hetero_use_cpu_communication": uses_gloo,
-    }
+    system["hetero"] = _hetero_settings(launch, layers, uses_gloo=uses_gloo)
     config = {"system": system, "model": model}
     text = yaml.safe_dump(config, sort_keys=False, default_flow_style=None)
-    hosts = "".join(f"{x[0].host} slots={len(x)} type={x[0].cluster}\n" for x in launch.nodes())
-    notes = [PLACEHOLDERS] * ("<" in hosts)
+
+    hostfile = "".join(
+        f"{ranks[0].host} slots={len(ranks)} type={ranks[0].cluster}\n" for ranks in launch.nodes()
+    )
+
+    notes = []
+    if "<" in hostfile:  # A host without a name is written as <POOL:NODE>.
+        notes.append(PLACEHOLDERS)
     if uses_gloo:
         notes.append("All meshes are joined by gloo over TCP, which may be slower than predicted.")
     launch.log_notes(*notes)
-    return save(path, text, hostfile=hosts)
+    return save(path, text, hostfile=hostfile)
+
+
+def _check_plan(launch: Launch, common_tensor: int, model_obstacles: Iterable[Obstacle]) -> None:
+    """Raise `CapabilityError` if FlagScale cannot run the plan."""
+    view = launch.view
+    stages = launch.plan.stages
+
+    limits = list(head_limit(launch, common_tensor))
+    # Meshes exchange slices of the sequence, and tied embeddings need equal shards.
+    if not view.training.sequence_parallel or (view.model and view.model.tied):
+        has_several_degrees = len({stage.tensor for stage in stages}) > 1
+        what = "several TP degrees with tied embeddings or without sequence parallelism"
+        limits.append(limit(has_several_degrees, what, "search.per_stage=[]"))
+    obstacles = [*launch.byte_obstacles(), *model_obstacles]
+    launch.allow_only("tensor", "selective", obstacles=obstacles, own=limits)
+
+    launch.check_cluster_names()
+    # Only conflicts between fabrics matter, because gloo can join GPUs of different vendors.
+    for what, fix in launch.costs.transports.fabric_conflicts():
+        raise launch.refusal(what, fix)
+
+    visited_clusters = [name for name, _ in groupby(stage.hosts[0].cluster for stage in stages)]
+    if len(visited_clusters) > len(launch.members):
+        raise launch.refusal("a cluster that the pipeline enters twice", "export `megatron`")
+
+
+def _hetero_settings(launch: Launch, layers: list[int], *, uses_gloo: bool) -> dict[str, Any]:
+    """Return `system.hetero`; consecutive stages with one cluster and TP degree form a mesh."""
+    plan = launch.plan
+    mesh_degrees: list[int] = []
+    mesh_clusters = []
+    meshes = groupby(plan.stages, lambda stage: (stage.hosts[0].cluster, stage.tensor))
+    for (cluster, tensor), stages in meshes:
+        context = expert = 1
+        pipeline = len(list(stages))
+        mesh_degrees += [tensor, context, expert, plan.data, pipeline]
+        mesh_clusters.append(cluster)
+
+    return {
+        "enable_hetero": True,
+        "hetero_process_meshes": mesh_degrees,
+        "hetero_pipeline_layer_split": layers,
+        "hetero_device_types": mesh_clusters,
+        "hetero_current_device_type": mesh_clusters[0],
+        # The world group and the groups between meshes then use gloo, and so TCP.
+        "hetero_use_cpu_communication": uses_gloo,
+    }

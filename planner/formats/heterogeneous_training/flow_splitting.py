@@ -32,20 +32,28 @@ def write(result: "Result", instance: Any, path: Path, options: Options) -> list
     if instance.problem == "heterogeneous_training":
         fields = job_fields(result, instance, options, "flow_splitting")
         return write_network_instance(fields, result, instance, path, options)
+
+    # The result is a rank order, of `rank_placement`.
     refuse_unused(options, OPTIONS, "to results of `heterogeneous_training`")
     if instance.topology.kind == "groups":
         raise CapabilityError(
             "`flow_splitting` needs cables and rates, which `groups` do not have; import a dump "
             "of the fabric, and solve again on that"
         )
+    return write_network_instance(_ordered_job_fields(result), result, instance, path, options)
+
+
+def _ordered_job_fields(result: "Result") -> InstanceData:
+    """Return the network and the job as the user wrote them, with the hosts in the solved order."""
     written = unabridged(result.instance.written, result.instance.data)
-    kept = ("description", "units", "cluster", "topology")
+    copied_keys = ("description", "units", "cluster", "topology")
     job = {key: value for key, value in written["workload"]["training"].items() if key != "nodes"}
+    job["hosts"] = hostlist(ordered_hosts(result))
+
     values = {
         "problem": "flow_splitting",
-        **{key: written[key] for key in kept if key in written},
-        "workload": {"training": job | {"hosts": hostlist(ordered_hosts(result))}},
+        **{key: written[key] for key in copied_keys if key in written},
+        "workload": {"training": job},
     }
     comments = {"workload": "Bytes per NIC and training step. `hosts` are in the solved order."}
-    fields = InstanceData(values, comments=comments)
-    return write_network_instance(fields, result, instance, path, options)
+    return InstanceData(values, comments=comments)

@@ -1,5 +1,9 @@
 """The strategy file of Galvatron: one value per layer, joined by commas."""
 
+# For example, four layers in two stages, of which the first recomputes:
+#
+#     {"pp_deg": 2, "tp_sizes_enc": "4,4,4,4", "checkpoint": "1,1,0,0", "pp_division": "2,2", ...}
+
 import logging
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -36,25 +40,29 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
     launch = Launch(result, instance, "The export for Galvatron")
     launch.allow_only("recompute", "mixed", obstacles=launch.byte_obstacles())
     launch.check_networks()
-    plan, layers, tensor = launch.plan, launch.layers(options), launch.first.tensor
-    alike = {
+    plan = launch.plan
+    layers = launch.layers(options)
+    tensor = launch.first.tensor
+
+    same_in_all_layers = {
         "tp_sizes_enc": tensor,
         "tp_consecutive_flags": 1,
         "cp_sizes_enc": 1,
         "dp_types_enc": 0,
         "use_sp": 0,
     }
+    checkpoint_flags: list[int] = []
+    for stage, count in zip(plan.stages, layers, strict=True):
+        flag = 1 if stage.recompute == "full" else 0
+        checkpoint_flags += [flag] * count
+
     strategy = {
         "pp_deg": launch.stages,
-        **{name: ",".join([str(value)] * sum(layers)) for name, value in alike.items()},
-        "checkpoint": ",".join(
-            str(int(x.recompute == "full"))
-            for x, count in zip(plan.stages, layers, strict=True)
-            for _ in range(count)
-        ),
+        **{name: _joined([value] * sum(layers)) for name, value in same_in_all_layers.items()},
+        "checkpoint": _joined(checkpoint_flags),
         "global_bsz": launch.batch,
         "chunks": launch.costs.batches,
-        "pp_division": ",".join(map(str, layers)),
+        "pp_division": _joined(layers),
         "pipeline_type": "pipedream_flush",
         "default_dp_type": "ddp" if plan.effective_sharding == "none" else "zero2",
         "vtp": tensor,
@@ -62,6 +70,7 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
         "vcp": 1,
     }
     written = save(path, json_text(strategy) + "\n")
+
     layout = launch.layout()
     log.warning(
         "A Galvatron strategy does not include model or precision. The plan assumes bf16, %g-byte "
@@ -71,3 +80,7 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
         "has" if layout.recipe.sequence_parallel else "has no",
     )
     return written
+
+
+def _joined(values: list[int]) -> str:
+    return ",".join(map(str, values))

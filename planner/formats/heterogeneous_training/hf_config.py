@@ -1,5 +1,10 @@
 """A Hugging Face `config.json` becomes a training instance."""
 
+# The file gives only the model's shape, so the cluster and the batch come from options or defaults:
+#
+#     {"model_type": "llama", "hidden_size": 4096, "num_hidden_layers": 32,
+#      "num_attention_heads": 32, "intermediate_size": 14336, "vocab_size": 128256}
+
 import math
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -42,9 +47,9 @@ SEQUENCE = 4096
 GLOBAL_BATCH = 256
 CLUSTER = "dgx_h100"
 STATE_BYTES = 2 + 4 + 12
-"""Of a parameter with its gradient and optimizer state, at the defaults of `training`."""
+"""Bytes of a parameter with its gradient and optimizer state, at the defaults of `training`."""
 STATE_SHARE = 0.4
-"""Of the GPUs' memory that this state takes at most on the default number of nodes."""
+"""The largest share of the GPUs' memory that this state takes on the default number of nodes."""
 
 
 def signature(sample: Sample) -> Match:
@@ -64,42 +69,46 @@ def read(source: Path, options: Options) -> InstanceData:
     from planner.models.heterogeneous_training.input.fields import Model
     from planner.models.heterogeneous_training.validation.issues import MAX_BATCH
 
-    shape, notes, longest = read_model(source)
-    default_sequence = min(SEQUENCE, longest or SEQUENCE)
+    shape, notes, max_sequence = read_model(source)
+    default_sequence = min(SEQUENCE, max_sequence or SEQUENCE)
     sequence = options.whole("sequence", default_sequence, least=1, most=10_000_000)
     global_batch = options.whole("global_batch", GLOBAL_BATCH, least=1, most=MAX_BATCH)
     cluster = _cluster(shape, options)
+
     model = shape.model_dump(mode="json", include=set(Model.model_fields), exclude_unset=True)
     model["sequence"] = sequence
-    for each in notes:
-        note(each)
+    for text in notes:
+        note(text)
 
     size = f"{shape.parameters:,} parameters"
     if shape.moe_layers:
         size += f", {shape.active_parameters:,} of them active"
-    is_file = is_document(options.text("cluster", CLUSTER))
+
+    is_cluster_file = is_document(options.text("cluster", CLUSTER))
     comments = {
-        "cluster": _defaults(options, *(() if is_file else ("cluster", "nodes"))),
-        "model": _defaults(options, "sequence"),
-        "training": _defaults(options, "global_batch"),
+        "cluster": "" if is_cluster_file else _defaults_comment(options, "cluster", "nodes"),
+        "model": _defaults_comment(options, "sequence"),
+        "training": _defaults_comment(options, "global_batch"),
     }
-    search = {"micro_batch_tokens": MICRO_BATCH_TOKENS}
+
+    values: dict[str, Any] = {
+        "problem": "heterogeneous_training",
+        "schema_version": 1,
+        "name": name_of(source),
+        "cluster": cluster,
+        "model": model,
+        "training": {"global_batch": global_batch},
+    }
+    if sequence < SHORT_SEQUENCE:
+        values["search"] = {"micro_batch_tokens": MICRO_BATCH_TOKENS}
     return InstanceData(
-        {
-            "problem": "heterogeneous_training",
-            "schema_version": 1,
-            "name": name_of(source),
-            "cluster": cluster,
-            "model": model,
-            "training": {"global_batch": global_batch},
-            **({"search": search} if sequence < SHORT_SEQUENCE else {}),
-        },
+        values,
         header=[f"From {printable(source.as_posix())}", f"{size}."],
         comments={key: comment for key, comment in comments.items() if comment},
     )
 
 
-def _defaults(options: Options, *names: str) -> str:
+def _defaults_comment(options: Options, *names: str) -> str:
     """Return the comment that marks the options that were not given."""
     missing = [f"`{name}`" for name in names if name not in options]
     return f"Default, not from the model: {' and '.join(missing)}." if missing else ""
@@ -111,16 +120,24 @@ def _cluster(model: "Transformer", options: Options) -> dict[str, Any]:
     from planner.models.descriptions.cluster import Cluster, cluster_fields_of
 
     name = options.text("cluster", CLUSTER)
-    nodes = options.whole("nodes", 0, least=1, most=1_000_000)
+    nodes = options.whole("nodes", 0, least=1, most=1_000_000)  # 0 if it is not given.
     if is_document(name):
         document, _ = read_cluster_file(name, Cluster)
-        return {"kind": "cluster", **document.data} | ({"nodes": nodes} if nodes else {})
+        cluster = {"kind": "cluster", **document.data}
+        if nodes:
+            cluster["nodes"] = nodes
+        return cluster
+
     try:
         fields = cluster_fields_of(name)
     except PydanticCustomError as error:
         fix = "Write a name such as dgx_h100, or the path of a cluster file."
         raise options.refuse("cluster", error.message(), fix) from None
+
+    # The default number of nodes is a power of two, so that it divides the default batch.
     pool = Cluster.model_validate(fields).pools[0]
-    needed = model.parameters * STATE_BYTES / (STATE_SHARE * pool.gpu.memory * pool.gpus_per_node)
-    # A power of two divides the default batch.
-    return {"base": fields["name"], "nodes": nodes or 2 ** max(0, math.ceil(math.log2(needed)))}
+    state_bytes_per_node = STATE_SHARE * pool.gpu.memory * pool.gpus_per_node
+    needed_nodes = model.parameters * STATE_BYTES / state_bytes_per_node
+    if not nodes:
+        nodes = 2 ** max(0, math.ceil(math.log2(needed_nodes)))
+    return {"base": fields["name"], "nodes": nodes}

@@ -1,5 +1,12 @@
 """The network settings and arguments of Holmes (Yang et al. 2024)."""
 
+# Holmes is a fork of Megatron-LM for clusters with different NICs. Its JSON file has an entry for
+# each cluster, and a last one, `heter`, for the traffic between the clusters:
+#
+#     [{"CLUSTER_NAME": "a100", "NCCL_NET": "IB"},
+#      {"CLUSTER_NAME": "h100", "NCCL_NET": "IB"},
+#      {"CLUSTER_NAME": "heter", "NCCL_NET": "Socket"}]
+
 from itertools import groupby
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -21,6 +28,7 @@ from planner.formats.options import Options
 from planner.models.heterogeneous_training.costs.interconnect.topology import INSIDE
 
 if TYPE_CHECKING:
+    from planner.models.costs.layout import Layout
     from planner.models.heterogeneous_training import Instance
     from planner.results.result import Result
 
@@ -39,63 +47,121 @@ FORMAT = Format(
     ),
 )
 
+_BETWEEN_CLUSTERS = "heter"
+"""The name of the entry for the traffic between clusters."""
+
 
 def write(result: "Result", instance: "Instance", path: Path, options: Options) -> list[Path]:
-    """Write both; raises `CapabilityError` for a plan that Holmes cannot run."""
+    """Write both files; raises `CapabilityError` for a plan that Holmes cannot run."""
     launch = Launch(result, instance, "The export for Holmes")
     launch.check_cluster_names()
     launch.check_networks()
-    clusters = {launch.view.clusters[at].name: (at,) for at in launch.members}
-    kinds = []
-    for name, members in (clusters | {"heter": launch.members}).items():
-        nic = launch.nic(members[0], members)
-        if nic and not nic.nccl_network:
-            raise launch.refusal(f"NICs with `protocol: {nic.protocol}`", "export `megatron`")
-        network = nic.nccl_network if nic else "Socket"
-        kinds.append({"CLUSTER_NAME": name, "NCCL_NET": network, **nccl_variables(nic, options)})
-    between = [nic for at in launch.members if (nic := launch.nic(at, launch.members))]
-    if "NCCL_SOCKET_IFNAME" in kinds[-1]:  # The nodes of all clusters read this entry.
-        devices = tuple(dict.fromkeys(name for nic in between for name in nic.devices))
-        kinds[-1] |= nccl_variables(between[0].model_copy(update={"devices": devices}), options)
-    if len({kind["NCCL_NET"] for kind in kinds[:-1]}) > 1:
-        del kinds[0]["NCCL_NET"]  # The gradient groups of all clusters connect under this entry.
-    layout, layers = launch.layout().with_recipe(gradient_bytes=4), launch.layers(options)
-    model, lacking = HOLMES.model_arguments(launch.model, launch.sequence, layout.tensor)
-    # A pipeline has one network, so that clusters joined by TCP should have one stage each.
-    most = 2 if features.lacks_common_rdma(launch, launch.view.alive) else None
-    stages = features.dividing("pipeline", launch.stages, sum(layers), "layers", most)
-    fabrics = {boundary.fabric for boundary in launch.costs.boundaries} - {INSIDE}
-    is_mixed = len(fabrics) > 1 and kinds[-1]["NCCL_NET"] == "Socket"
-    # Only the legacy model reads the layer split, and it cannot overlap the gather.
-    overlaps = layout.recipe.overlap_gradients and layout.zero_stage > 0 and layout.replicas > 1
-    limits = [
-        stages,
-        features.slowdown(is_mixed, "RDMA and TCP in one pipeline", *stages.obstacle.changes),
-        features.slowdown(overlaps, "an overlapped gather", "training.overlap_gradients=false"),
-    ]
-    if groups := model.get("num_query_groups"):
+    entries = _network_entries(launch, options)
+    network_between = entries[-1]["NCCL_NET"]
+
+    # Gradients have 4 bytes, because Holmes' Megatron-LM predates `--grad-reduce-in-bf16`.
+    layout = launch.layout().with_recipe(gradient_bytes=4)
+    layers = launch.layers(options)
+    model_arguments, model_obstacles = HOLMES.model_arguments(
+        launch.model, launch.sequence, layout.tensor
+    )
+
+    limits = _pipeline_limits(launch, layout, sum(layers), network_between)
+    query_groups = model_arguments.get("num_query_groups")
+    if query_groups:
         what = "grouped queries unless each tensor rank has one group"
-        limits.append(features.limit(layout.tensor != groups, what, f"search.tensor={groups}"))
-    # Its Megatron-LM predates `--grad-reduce-in-bf16`.
-    launch.allow_only("selective", obstacles=[*launch.byte_obstacles((4,)), *lacking], own=limits)
-    names = [stage.hosts[0].cluster for stage in launch.plan.stages]
-    runs = [[layers[at] for at in own] for _, own in groupby(range(len(names)), names.__getitem__)]
-    if len(runs) > len(launch.members) or "heter" in names:
-        what = "a cluster that the pipeline enters twice, or one named `heter`"
-        raise launch.refusal(what, "export `megatron`")
+        fix = f"search.tensor={query_groups}"
+        limits.append(features.limit(layout.tensor != query_groups, what, fix))
+    obstacles = [*launch.byte_obstacles(gradient_bytes=(4,)), *model_obstacles]
+    launch.allow_only("selective", obstacles=obstacles, own=limits)
+
+    layer_split = _layer_split(launch, layers)
     settings = launch.megatron_settings(sum(layers), layout) | {
         "overlap_param_gather": False,
-        # Its default, Transformer Engine, stops at an assertion and ignores grouped queries.
+        # The default, Transformer Engine, stops at an assertion and ignores grouped queries.
         "transformer_impl": "local",
         "use_flash_attn": layout.recipe.flash_attention,
         "use_hetnet": True,
         "hetero_mode": "pp",
-        "hetero_device_types": list(clusters),
-        "hetero_pipeline_stages": [x for own in runs for x in (len(own), *own)],
+        "hetero_device_types": [launch.view.clusters[index].name for index in launch.members],
+        "hetero_pipeline_stages": layer_split,
     }
+
     launch.log_notes(
         "Holmes reads ./config.json. On each node, add --hetero-current-device-type CLUSTER, and "
         "set that cluster's NCCL_IB_*, NCCL_SOCKET_IFNAME, CUDA_DEVICE_MAX_CONNECTIONS=1 and, for "
-        f"the world group, NCCL_NET={kinds[-1]['NCCL_NET']}."
+        f"the world group, NCCL_NET={network_between}."
     )
-    return save(path, json_text(kinds) + "\n", args=arguments(settings | model))
+    return save(path, json_text(entries) + "\n", args=arguments(settings | model_arguments))
+
+
+def _network_entries(launch: Launch, options: Options) -> list[dict[str, str]]:
+    """Return the entries of the JSON file: the NCCL variables in each cluster, then between all."""
+    used_clusters = launch.members
+    clusters_of_entry: dict[str, tuple[int, ...]] = {
+        launch.view.clusters[index].name: (index,) for index in used_clusters
+    }
+    clusters_of_entry[_BETWEEN_CLUSTERS] = used_clusters
+
+    entries = []
+    for name, clusters in clusters_of_entry.items():
+        nic = launch.nic(clusters[0], clusters)  # The first cluster's NICs on the joining fabric.
+        if nic and not nic.nccl_network:
+            raise launch.refusal(f"NICs with `protocol: {nic.protocol}`", "export `megatron`")
+        network = nic.nccl_network if nic else "Socket"
+        entries.append({"CLUSTER_NAME": name, "NCCL_NET": network, **nccl_variables(nic, options)})
+    *within, between = entries
+
+    # The nodes of all clusters read the last entry, so it must list the interfaces of them all.
+    if "NCCL_SOCKET_IFNAME" in between:
+        nics = [nic for index in used_clusters if (nic := launch.nic(index, used_clusters))]
+        devices = tuple(dict.fromkeys(device for nic in nics for device in nic.devices))
+        between.update(nccl_variables(nics[0].model_copy(update={"devices": devices}), options))
+
+    # The gradient groups of all clusters connect under the first entry, so that entry can name a
+    # network only if all clusters have the same one.
+    if len({entry["NCCL_NET"] for entry in within}) > 1:
+        del within[0]["NCCL_NET"]
+    return [*within, between]
+
+
+def _pipeline_limits(
+    launch: Launch, layout: "Layout", layer_count: int, network_between: str
+) -> list[features.Feature]:
+    """Return what Holmes' pipeline lacks, each with whether the plan uses it and the fix."""
+    # A pipeline uses a single network, so clusters joined by TCP should have one stage each. The
+    # fix then suggests at most two stages.
+    max_stages = 2 if features.lacks_common_rdma(launch, launch.view.alive) else None
+    stage_limit = features.dividing("pipeline", launch.stages, layer_count, "layers", max_stages)
+    fabrics_between_nodes = {boundary.fabric for boundary in launch.costs.boundaries} - {INSIDE}
+    mixes_networks = len(fabrics_between_nodes) > 1 and network_between == "Socket"
+
+    # Only Megatron's legacy model reads the layer split, and it cannot overlap the all-gather.
+    overlaps = layout.recipe.overlap_gradients and layout.zero_stage > 0 and layout.replicas > 1
+    return [
+        stage_limit,
+        features.slowdown(
+            mixes_networks, "RDMA and TCP in one pipeline", *stage_limit.obstacle.changes
+        ),
+        features.slowdown(overlaps, "an overlapped gather", "training.overlap_gradients=false"),
+    ]
+
+
+def _layer_split(launch: Launch, layers: list[int]) -> list[int]:
+    """Return, cluster by cluster, the number of its stages and then the layers of each stage.
+
+    Stages of 9 and 9 layers in one cluster, and of 14 in the next, give `[2, 9, 9, 1, 14]`.
+    """
+    cluster_of_stage = [stage.hosts[0].cluster for stage in launch.plan.stages]
+    layers_by_visit = [
+        [layers[stage] for stage in stages]
+        for _, stages in groupby(range(launch.stages), lambda stage: cluster_of_stage[stage])
+    ]
+    if len(layers_by_visit) > len(launch.members) or _BETWEEN_CLUSTERS in cluster_of_stage:
+        what = "a cluster that the pipeline enters twice, or one named `heter`"
+        raise launch.refusal(what, "export `megatron`")
+
+    split: list[int] = []
+    for stage_layers in layers_by_visit:
+        split += [len(stage_layers), *stage_layers]
+    return split

@@ -1,5 +1,10 @@
 """The hostfile for DeepSpeed, MPI or torchrun, with nodes in the order of their node rank."""
 
+# For example:
+#
+#     gpu03 slots=8
+#     gpu01 slots=8
+
 import logging
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -42,6 +47,7 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
     """Write the nodes; raises `CapabilityError` where no order of them gives the ranks."""
     gpus = gpus_by_host(result, instance, options)
     written = write_file(path, "".join(f"{host} slots={count}\n" for host, count in gpus.items()))
+
     file = shown_path(path)
     log.warning(
         "These commands keep the order. %s",

@@ -1,5 +1,12 @@
 """The file for `SLURM_HOSTFILE`: the node of each task."""
 
+# For example, with two tasks per node:
+#
+#     gpu03
+#     gpu03
+#     gpu01
+#     gpu01
+
 import logging
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -46,16 +53,19 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
         for host, count in gpus.items()
     }
     written = write_file(path, "".join(f"{host}\n" * count for host, count in tasks.items()))
+
     srun = f"srun --distribution=arbitrary --ntasks={sum(tasks.values())}"
-    commands = (
-        f"{srun} PROGRAM\nOr with Open MPI:\nmpirun --hostfile {shown_path(path)} --map-by seq "
-        "PROGRAM\nFor torchrun, export with `--option tasks_per_node=1`."
-    )
-    if max(tasks.values()) == 1:
+    if max(tasks.values()) == 1:  # Each node's one task is torchrun, which starts the ranks.
         commands = (
             f"{srun} sh -c '\n{torchrun(gpus, '$SLURM_PROCID')}'\n"
             f"Or with the layout's export `megatron`:\n{srun} sh launch.sh"
         )
+    else:
+        commands = (
+            f"{srun} PROGRAM\nOr with Open MPI:\nmpirun --hostfile {shown_path(path)} --map-by seq "
+            "PROGRAM\nFor torchrun, export with `--option tasks_per_node=1`."
+        )
+
     log.warning("%s", sbatch_usage(path))
     log.warning(
         "In an allocation of these nodes, this keeps the order:\nexport SLURM_HOSTFILE=%s\n%s",
