@@ -1,11 +1,16 @@
 """The arguments of Megatron-LM, as one line or inside a script that starts torchrun."""
 
+# For example:
+#
+#     --tensor-model-parallel-size 4 --pipeline-model-parallel-size 2 --micro-batch-size 1 ...
+
 import logging
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from planner.formats.format import Format, Target
 from planner.formats.frameworks.launch import transports
+from planner.formats.frameworks.launch.features import FeatureName
 from planner.formats.frameworks.launch.ranks import (
     GID_OPTION,
     HOSTS_OPTION,
@@ -46,22 +51,38 @@ FORMAT = Format(
 
 log = logging.getLogger(__name__)
 
+_FEATURES: tuple[FeatureName, ...] = (
+    "selective",
+    "interleave",
+    "mixed",
+    "context",
+    "fsdp",
+    "experts",
+    "software",
+    "muon",
+    "spread",
+)
+"""The features of a plan that Megatron-LM can run; a plan with any other is refused."""
+
 
 def write(result: "Result", instance: "Instance", path: Path, options: Options) -> list[Path]:
     """Write one file; raises `CapabilityError` for a plan that stock Megatron-LM cannot run."""
     launch = Launch(result, instance, "Megatron-LM", options)
     command = command_of(launch, options)
+
     if path.suffix.lower() == ".sh":
         written = save(path, launch_script(launch, command))
         usage = f"A script for {VERSION}; its first lines say how to start it."
     else:
-        # The line cannot hold a comment: it is pasted, or read by `xargs`.
+        # The line cannot hold a comment: it is pasted, or read by `xargs`. Python code that must
+        # run before Megatron-LM (`patches`) goes into FILE.py, which is then started instead.
         beside = {"py": command.entry_point()} if command.patches else {}
         written = save(path, arguments(command.settings), **beside)
         variables = " ".join(f"{name}={value}" for name, value in command.environment.items())
         usage = f"Arguments for {command.program} of {VERSION}. Set {variables}."
-        if beside:
+        if command.patches:
             usage += f" In its checkout, start {path.name}.py instead of {command.program}."
+
     for note in (usage, *command.notes):
         log.warning("%s", note)
     if launch.model and launch.model.moe_layers and launch.model.settings is None:
@@ -77,28 +98,34 @@ def command_of(launch: Launch, options: Options) -> Command:
     """Return what every rank runs; raises `CapabilityError` as `write` does."""
     from planner.models.heterogeneous_training.evaluation.conditions import trains_in_fp16
 
+    # Only plans of cost model 2 (`prices_layouts`) are checked for fp16.
     in_fp16 = launch.view.costs.prices_layouts and trains_in_fp16(launch.view, launch.costs)
     job = MegatronJob(
         launch.layout(), launch.layers(options), launch.model, launch.sequence, in_fp16
     )
-    launch.allow_only(
-        *("selective", "interleave", "mixed", "context", "fsdp", "experts", "software", "muon"),
-        "spread",
-        obstacles=[*launch.broken_rules("megatron", job.layout), *job.obstacles()],
-    )
+    obstacles = [*launch.broken_rules("megatron", job.layout), *job.obstacles()]
+    launch.allow_only(*_FEATURES, obstacles=obstacles)
+
+    # Each patch is Python source that runs before Megatron-LM, and is empty if it is not needed.
     notes = [*_notes(job), *launch.framework_notes("megatron")]
-    networks = transports.group_patch(launch, options, notes), transports.send_patch(launch)
-    patches = [*filter(None, (launch.renumbering(), *networks)), *job.patches()]
-    pools = transports.pool_variables(launch, options)
-    return Command(program(job.model), job.settings(), job.environment(), notes, patches, pools)
+    group_patch = transports.group_patch(launch, options, notes)  # It may add to the notes.
+    send_patch = transports.send_patch(launch)
+    patches = [patch for patch in (launch.renumbering(), group_patch, send_patch) if patch]
+    patches += job.patches()
+
+    pool_environment = transports.pool_variables(launch, options)
+    return Command(
+        program(job.model), job.settings(), job.environment(), notes, patches, pool_environment
+    )
 
 
 def _notes(job: MegatronJob) -> list[str]:
-    """Return what is left to the user."""
+    """Return sentences on what the user must still add or check."""
     model = job.model
     notes = ["Add your data, tokenizer, learning rate and number of steps."]
     if model is None or job.sequence is None:
         return [*notes, "Add the model, sequence length and kernels that were profiled."]
+
     notes += model_notes(model)
     if job.layout.recipe.optimizer == "muon":
         notes.append("Muon needs the package emerging-optimizers.")
@@ -107,6 +134,7 @@ def _notes(job: MegatronJob) -> list[str]:
             f"A step runs twice if a GPU gets over {expert_capacity(job.layout):g} times its share "
             "of tokens; adjust --moe-expert-rank-capacity-factor."
         )
+
     gathers_keys = model.index_heads or has_window(model, job.sequence)
     if job.layout.context > 1 and gathers_keys and not has_sinks(model):
         notes.append(

@@ -1,6 +1,12 @@
 """The network of each kind of group, for Megatron's `--nccl-communicator-config-path`."""
 
+# For example:
+#
+#     dp: {net_name: IB}
+#     pp: {net_name: IB}
+
 import shlex
+from collections.abc import Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -46,17 +52,35 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
     if launch.costs.transports.is_mixed:
         what = "sockets for the world group, which clusters without a common RDMA fabric need"
         raise launch.refusal(what, "export `megatron`, whose entry point sets every group")
-    notes = [f"For {VERSION}.", "Leave NCCL_NET unset: it overrides this file."]
-    for at, stage in enumerate(launch.costs.stages):
-        if stage.ring and stage.ring.per_byte:
-            rate = (1 - 1 / launch.layout().replicas) / stage.ring.per_byte / 1e9
-            notes.append(f"Stage {at}: expect a bus bandwidth of {rate:.3g} GB/s in `dp`.")
+
+    # The checks above leave one network for all pairs of clusters. It is `None` for the plugin of
+    # a cloud provider, and the file then lists no group.
     network = launch.costs.transports.names[0][0]
-    groups = {name: {"net_name": network} for name in _GROUPS if network}  # Not for a plugin.
-    header = "".join(f"# {note}\n" for note in notes)
+    groups = {}
+    if network:
+        groups = {name: {"net_name": network} for name in _GROUPS}
+
+    header = "".join(f"# {note}\n" for note in _notes(launch))
     text = header + yaml.safe_dump(groups, default_flow_style=None)
+    return save(path, text, env=_environment_script(pools))
+
+
+def _notes(launch: Launch) -> list[str]:
+    """Return the comments at the top of the file, with the planned bandwidth of each stage."""
+    notes = [f"For {VERSION}.", "Leave NCCL_NET unset: it overrides this file."]
+    for number, stage in enumerate(launch.costs.stages):
+        if stage.ring and stage.ring.per_byte:
+            # The gradient ring takes `per_byte` seconds for each byte of the buffer, of which each
+            # of its n ranks sends the share 1 - 1 / n.
+            rate = (1 - 1 / launch.layout().replicas) / stage.ring.per_byte / 1e9
+            notes.append(f"Stage {number}: expect a bus bandwidth of {rate:.3g} GB/s in `dp`.")
+    return notes
+
+
+def _environment_script(pools: Mapping[str, Mapping[str, str]]) -> str:
+    """Return a shell script that exports the variables of the pool that `$CLUSTER` names."""
     lines = ["# On each node: CLUSTER=name; . this file", "unset NCCL_NET", 'case "$CLUSTER" in']
     for pool, variables in pools.items():
-        exports = "; ".join(f"export {name}={shlex.quote(x)}" for name, x in variables.items())
-        lines.append(f"  ({shlex.quote(pool)}) {exports} ;;")
-    return save(path, text, env="\n".join([*lines, "esac", ""]))
+        exports = [f"export {name}={shlex.quote(value)}" for name, value in variables.items()]
+        lines.append(f"  ({shlex.quote(pool)}) {'; '.join(exports)} ;;")
+    return "\n".join([*lines, "esac", ""])

@@ -1,10 +1,17 @@
 """Every rank of a plan with its host, its role and its fabrics."""
 
+# For example:
+#
+#     {"nnodes": 2, "world_size": 16, "ranks": [
+#         {"rank": 0, "node_rank": 0, "cluster": "a100", "host": "gpu01", "gpu": 0, "stage": 0,
+#          "replica": 0, "tensor_rank": 0, "tensor_fabric": "(node)", "data_fabric": "ib", ...},
+#         ...]}
+
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from planner.formats.format import Format
-from planner.formats.frameworks.launch.ranks import HOSTS_OPTION, PROBLEMS, Launch, save
+from planner.formats.frameworks.launch.ranks import HOSTS_OPTION, PROBLEMS, Launch, Rank, save
 from planner.formats.json_text import json_text
 from planner.formats.options import Options
 
@@ -27,37 +34,47 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
 
     Context and expert ranks are listed only if the plan has several.
     """
-    from planner.models.heterogeneous_training.costs.interconnect.topology import INSIDE
-
     launch = Launch(result, instance, "A rank table", options)
-    view, costs, rows = launch.view, launch.costs, []
-    nodes = {node[0].host: number for number, node in enumerate(launch.nodes(may_renumber=True))}
-    degrees = {
+    nodes = launch.nodes(may_renumber=True)
+    node_rank_of_host = {ranks[0].host: number for number, ranks in enumerate(nodes)}
+    degree_of_field = {
         "context_rank": launch.plan.context,
         "expert_rank": launch.plan.expert,
         "expert_tensor_rank": launch.plan.expert_tensor,
     }
+    omitted = {field for field, degree in degree_of_field.items() if degree == 1}
+
+    rows = []
     for number, rank in enumerate(launch.ranks()):
-        at, place, ring = (
-            view.index[rank.cluster],
-            costs.places[rank.stage],
-            costs.stages[rank.stage].ring,
-        )
-        nic = launch.nic(at, (at,)) if place.tensor > view.network.width[at] else None
-        rows.append(
-            {
-                "rank": number,
-                "node_rank": nodes[rank.host],
-                **{name: x for name, x in rank._asdict().items() if degrees.get(name) != 1},
-                "host": rank.host if launch.pools[rank.cluster].hosts else None,
-                "tensor_fabric": nic.fabric if nic else INSIDE,
-                "data_fabric": ring.fabric if ring else None,
-                "data_spans_clusters": len(place.parts) > 1,
-                "pipeline_fabric": costs.boundaries[rank.stage].fabric
-                if rank.stage < len(costs.boundaries)
-                else None,
-            }
-        )
-    return save(
-        path, json_text({"nnodes": len(nodes), "world_size": len(rows), "ranks": rows}) + "\n"
-    )
+        row: dict[str, Any] = {"rank": number, "node_rank": node_rank_of_host[rank.host]}
+        row |= {field: value for field, value in rank._asdict().items() if field not in omitted}
+        if not launch.pools[rank.cluster].hosts:  # The rank's host is only a placeholder.
+            row["host"] = None
+        rows.append(row | _fabrics(launch, rank))
+
+    table = {"nnodes": len(node_rank_of_host), "world_size": len(rows), "ranks": rows}
+    return save(path, json_text(table) + "\n")
+
+
+def _fabrics(launch: Launch, rank: Rank) -> dict[str, Any]:
+    """Return the fabrics of a rank's tensor group, its gradient ring and its pipeline sends."""
+    from planner.models.heterogeneous_training.costs.interconnect.topology import INSIDE
+
+    costs = launch.costs
+    cluster = launch.view.index[rank.cluster]
+    placement = costs.places[rank.stage]  # It has one part in each cluster of the stage.
+    gradient_ring = costs.stages[rank.stage].ring
+
+    # A tensor group needs NICs only if it is larger than an NVLink domain.
+    tensor_nic = None
+    domain_gpus = launch.view.network.width[cluster]
+    if placement.tensor > domain_gpus:
+        tensor_nic = launch.nic(cluster, (cluster,))
+
+    sends_onwards = rank.stage < len(costs.boundaries)
+    return {
+        "tensor_fabric": tensor_nic.fabric if tensor_nic else INSIDE,
+        "data_fabric": gradient_ring.fabric if gradient_ring else None,
+        "data_spans_clusters": len(placement.parts) > 1,
+        "pipeline_fabric": costs.boundaries[rank.stage].fabric if sends_onwards else None,
+    }

@@ -42,71 +42,11 @@ FORMAT = Format(
     },
 )
 
-_GIBIBYTES = {"RTX-2080": 11, "RTX-3090": 24, "Titan-RTX": 24}
-"""Nodes of these have eight GPUs. Others have four, and their memory ends their name."""
-
-
-def _parsed(path: Path) -> Any:
-    return Source(path).json(f"Give {FORMAT.summary}", keys=None)
-
-
-def _clusters(options: Options, known: list[str], zones: list[str]) -> list[dict[str, Any]]:
-    found = []
-    for word in options.text("gpus", "").split(","):
-        cluster, _, number = (part.strip() for part in word.partition(":"))
-        name, _, zone = cluster.partition("@")
-        if zone not in (zones or [""]):
-            fix = f"Write NAME@ZONE:COUNT, with a zone of {', '.join(zones) or 'the file `zones`'}."
-            raise options.refuse("gpus", f"`{word}` is not in a known zone", fix)
-        width, count = 8 if name in _GIBIBYTES else 4, whole(number)
-        memory = _GIBIBYTES.get(name) or whole(name.rpartition("-")[2])
-        if name not in known or not memory or not count or (count > width and count % width):
-            fix = (
-                "Write a comma-separated list of NAME:COUNT for whole nodes, with names from "
-                f"{', '.join(known)}."
-            )
-            raise options.refuse("gpus", f"`{word}` is not a count of profiled GPUs", fix)
-        found.append(
-            {
-                "name": cluster,
-                "nodes": max(1, count // width),
-                "gpus_per_node": min(count, width),
-                "gpu": {"name": name, "memory": f"{memory} GiB"},
-            }
-        )
-    return found
-
-
-def _layers(times: Any, sizes: Any, micro_batch: int) -> list[dict[str, Any]]:
-    rows = [
-        {
-            **{
-                name: f"{x} s"
-                for name, x in zip(("forward", "backward", "update"), times[at], strict=True)
-            },
-            "parameters": sizes[at]["params_floats"],
-            "activations": f"{4 * micro_batch * sizes[at]['act_mem_floats']} B",
-            "output": f"{4 * micro_batch * sizes[at]['act_output_floats']} B",
-        }
-        for at in sorted(times, key=int)
-    ]
-    return [{"count": len(list(alike)), **row} for row, alike in groupby(rows)]
-
-
-def _fits(network: Any, names: list[str]) -> list[dict[str, Any]]:
-    ends = [(name, *name.partition("@")[::2]) for name in names]
-    return [
-        {
-            "sender": a,
-            "senders": int(senders),
-            "receiver": b,
-            "receivers": int(receivers),
-            "coefficients": fit,
-        }
-        for (a, gpu, zone), (b, other, there) in product(ends, ends)
-        for senders, row in (network[zone][there] if zone else network)[gpu].items()
-        for receivers, fit in row.get(other, {}).items()
-    ]
+_EIGHT_GPU_TYPES = {"RTX-2080": 11, "RTX-3090": 24, "Titan-RTX": 24}
+"""The GPUs that come eight to a node, with their GiB of memory. All others come four to a node, and
+their name ends in their memory, as `A100-40` does."""
+_FLOAT_BYTES = 4
+_SIZE_KEYS = ("params_floats", "act_mem_floats", "act_output_floats")
 
 
 def signature(sample: Sample) -> Match:
@@ -118,14 +58,23 @@ def signature(sample: Sample) -> Match:
 
 def read(source: Path, options: Options) -> InstanceData:
     """Return the profiles of the GPUs asked for; raises `InputError` for files of another form."""
-    profiles = _parsed(source)
-    sizes = _parsed(source.with_name("layers_" + source.name.removeprefix("profiles_")))
+    times = _read_json(source)
+    sizes = _read_json(source.with_name("layers_" + source.name.removeprefix("profiles_")))
+
+    # The network is described either by Sailor's fitted curves or by the option `bandwidth`.
     if "zones" in options and "bandwidth" in options:
         raise options.refuse("zones", "it cannot be combined with `bandwidth`", "Give one of them.")
-    fits = source.parent / options.text("zones", "network_inter.json")
-    network = None if "bandwidth" in options else _parsed(fits)
+    network_path = source.parent / options.text("zones", "network_inter.json")
+    network = None if "bandwidth" in options else _read_json(network_path)
+
     zones = list(network) if "zones" in options and isinstance(network, dict) else []
-    clusters = _clusters(options, list(profiles) if isinstance(profiles, dict) else [], zones)
+    profiled_gpus = list(times) if isinstance(times, dict) else []
+    clusters = [
+        _cluster(entry, profiled_gpus, zones, options)
+        for entry in options.text("gpus", "").split(",")
+    ]
+    max_tensor = _largest_nodes(clusters)  # A tensor group stays within a node.
+
     values: dict[str, Any] = {
         "problem": "heterogeneous_training",
         "schema_version": 1,
@@ -140,28 +89,12 @@ def read(source: Path, options: Options) -> InstanceData:
         },
         "search": {"per_stage": ["tensor"], "mixed_stages": True},
     }
-    widest = {x["gpu"]["name"]: 0 for x in clusters}
-    for cluster in clusters:
-        gpu = cluster["gpu"]["name"]
-        widest[gpu] = max(widest[gpu], cluster["gpus_per_node"])
     try:
-        values["profiles"] = [
-            {
-                "gpu": gpu,
-                "tensor": int(tensor),
-                "micro_batch": int(batch),
-                "layers": _layers(times, sizes[tensor], int(batch)),
-            }
-            for gpu, width in widest.items()
-            for batch, by_tensor in profiles[gpu].items()
-            for tensor, times in by_tensor.items()
-            if int(tensor) <= width
-        ]
+        values["profiles"] = _profiles(times, sizes, max_tensor)
         if network is not None:
-            values |= {
-                "limits": {"memory_share": 1},
-                "sailor_network": _fits(network, [each["name"] for each in clusters]),
-            }
+            values["limits"] = {"memory_share": 1}
+            cluster_names = [cluster["name"] for cluster in clusters]
+            values["sailor_network"] = _bandwidth_fits(network, cluster_names)
     except (AttributeError, KeyError, TypeError, ValueError) as error:
         message = (
             f"{error} is missing in" if isinstance(error, KeyError) else "unexpected structure in"
@@ -171,10 +104,119 @@ def read(source: Path, options: Options) -> InstanceData:
             f"{message} this file or one next to it",
             "Give the files of one model; if there is no network fit, give the option `bandwidth`.",
         )
-    read = ("params_floats", "act_mem_floats", "act_output_floats", *widest)
-    unused = [*unknown_keys(sizes, read, levels=2), *(gpu for gpu in profiles if gpu not in read)]
-    note_unused_keys(unused, is_warning=False)
-    for cluster in clusters if network is None else ():
+
+    used_keys = (*_SIZE_KEYS, *max_tensor)
+    unused_gpus = [gpu for gpu in times if gpu not in used_keys]
+    note_unused_keys([*unknown_keys(sizes, used_keys, levels=2), *unused_gpus], is_warning=False)
+
+    if network is None:
         rate = options.quantity("bandwidth", LINK_RATE, "")
-        cluster["nics"] = [{"fabric": "eth", "protocol": "tcp", "bandwidth": f"{rate} B/s"}]
+        for cluster in clusters:
+            cluster["nics"] = [{"fabric": "eth", "protocol": "tcp", "bandwidth": f"{rate} B/s"}]
     return InstanceData(values)
+
+
+def _read_json(path: Path) -> Any:
+    return Source(path).json(f"Give {FORMAT.summary}", keys=None)
+
+
+def _cluster(
+    entry: str, profiled_gpus: list[str], zones: list[str], options: Options
+) -> dict[str, Any]:
+    """Return the cluster of one entry of the option `gpus`: `GPU:COUNT` or `GPU@ZONE:COUNT`."""
+    name, _, count_text = (part.strip() for part in entry.partition(":"))
+    gpu, _, zone = name.partition("@")
+    allowed_zones = zones or [""]  # Without a file of zones, no zone may be named.
+    if zone not in allowed_zones:
+        fix = f"Write NAME@ZONE:COUNT, with a zone of {', '.join(zones) or 'the file `zones`'}."
+        raise options.refuse("gpus", f"`{entry}` is not in a known zone", fix)
+
+    node_size = 8 if gpu in _EIGHT_GPU_TYPES else 4
+    memory_gib = _EIGHT_GPU_TYPES.get(gpu) or whole(gpu.rpartition("-")[2])
+    count = whole(count_text) or 0
+    fits_nodes = count <= node_size or count % node_size == 0  # A single node may be partly used.
+    if not (gpu in profiled_gpus and memory_gib and count and fits_nodes):
+        fix = (
+            "Write a comma-separated list of NAME:COUNT for whole nodes, with names from "
+            f"{', '.join(profiled_gpus)}."
+        )
+        raise options.refuse("gpus", f"`{entry}` is not a count of profiled GPUs", fix)
+
+    return {
+        "name": name,
+        "nodes": max(1, count // node_size),
+        "gpus_per_node": min(count, node_size),
+        "gpu": {"name": gpu, "memory": f"{memory_gib} GiB"},
+    }
+
+
+def _largest_nodes(clusters: list[dict[str, Any]]) -> dict[str, int]:
+    """Return, by GPU type, the most GPUs that one node has."""
+    largest: dict[str, int] = {}
+    for cluster in clusters:
+        gpu = cluster["gpu"]["name"]
+        largest[gpu] = max(largest.get(gpu, 0), cluster["gpus_per_node"])
+    return largest
+
+
+def _profiles(times: Any, sizes: Any, max_tensor: dict[str, int]) -> list[dict[str, Any]]:
+    """Return a profile for each GPU type in `max_tensor`, micro-batch size and TP degree."""
+    profiles = []
+    for gpu in max_tensor:
+        for micro_batch, times_by_tensor in times[gpu].items():
+            for tensor, layer_times in times_by_tensor.items():
+                if int(tensor) > max_tensor[gpu]:
+                    continue
+                profiles.append(
+                    {
+                        "gpu": gpu,
+                        "tensor": int(tensor),
+                        "micro_batch": int(micro_batch),
+                        "layers": _layers(layer_times, sizes[tensor], int(micro_batch)),
+                    }
+                )
+    return profiles
+
+
+def _layers(layer_times: Any, layer_sizes: Any, micro_batch: int) -> list[dict[str, Any]]:
+    """Return the layers of a profile; consecutive equal layers become one entry with a `count`."""
+    layers = []
+    for index in sorted(layer_times, key=int):
+        forward, backward, update = layer_times[index]
+        floats = layer_sizes[index]  # Activations and outputs are counted per sample.
+        layers.append(
+            {
+                "forward": f"{forward} s",
+                "backward": f"{backward} s",
+                "update": f"{update} s",
+                "parameters": floats["params_floats"],
+                "activations": f"{_FLOAT_BYTES * micro_batch * floats['act_mem_floats']} B",
+                "output": f"{_FLOAT_BYTES * micro_batch * floats['act_output_floats']} B",
+            }
+        )
+    return [{"count": len(list(equal)), **layer} for layer, equal in groupby(layers)]
+
+
+def _bandwidth_fits(network: Any, cluster_names: list[str]) -> list[dict[str, Any]]:
+    """Return the curves of bandwidth against message size, between nodes of each two clusters.
+
+    There is one curve for each number of GPUs that send and that receive.
+    """
+    fits = []
+    for sender, receiver in product(cluster_names, cluster_names):
+        sender_gpu, _, sender_zone = sender.partition("@")
+        receiver_gpu, _, receiver_zone = receiver.partition("@")
+        table = network[sender_zone][receiver_zone] if sender_zone else network
+
+        for sender_count, by_receiver_gpu in table[sender_gpu].items():
+            for receiver_count, coefficients in by_receiver_gpu.get(receiver_gpu, {}).items():
+                fits.append(
+                    {
+                        "sender": sender,
+                        "senders": int(sender_count),
+                        "receiver": receiver,
+                        "receivers": int(receiver_count),
+                        "coefficients": coefficients,
+                    }
+                )
+    return fits

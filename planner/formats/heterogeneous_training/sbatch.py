@@ -1,5 +1,13 @@
 """The launch script as a Slurm batch job, heterogeneous where there are several pools."""
 
+# A pool is a set of equal nodes. Each pool becomes one component of the job:
+#
+#     #SBATCH --nodes=4 --ntasks-per-node=1 --gpus-per-node=8 --exclusive --mem=0
+#     #SBATCH --partition=a100
+#     #SBATCH hetjob
+#     #SBATCH --nodes=2 --ntasks-per-node=1 --gpus-per-node=8 --exclusive --mem=0
+#     #SBATCH --partition=h100
+
 import logging
 import shlex
 from itertools import groupby
@@ -21,7 +29,9 @@ if TYPE_CHECKING:
     from planner.models.heterogeneous_training import Instance
     from planner.results.result import Result
 
-_SELECTORS = {x: f"Slurm's --{x}: `X`, or by pool `a=X b=Y`" for x in ("partition", "constraint")}
+_SELECTORS = {
+    name: f"Slurm's --{name}: `X`, or by pool `a=X b=Y`" for name in ("partition", "constraint")
+}
 FORMAT = Format(
     name="sbatch",
     summary="A Slurm batch job for Megatron-LM, TorchTitan or TRL, on one or several pools.",
@@ -39,6 +49,11 @@ FORMAT = Format(
 
 _USAGE = "Submit it with: sbatch --account=ACCOUNT --time=MINUTES THIS_FILE [your arguments]."
 _SIZE = "#SBATCH --nodes={nodes} --ntasks-per-node=1 --gpus-per-node={gpus} --exclusive --mem=0\n"
+
+# The start of the script, which runs twice:
+# 1. Slurm runs it on one node. It lists the job's hosts, in the order of a host file if that has
+#    exactly these hosts. Then it starts its own text on every node, with `--on-node HOSTS`.
+# 2. On each node, it takes the hosts from its arguments and goes on into the usual launch script.
 _START = """
 {components}
 set -e
@@ -57,16 +72,17 @@ if [ "$1" != --on-node ]; then
     sh -c "$(cat "$0")" launch --on-node "$hosts" "$@"
 fi
 hosts=$2; shift 2"""
-_RECIPE = Command(
+
+_TORCHTITAN = Command(
     "-m torchtitan.train",
     {"module": "recipe", "config": "plan"},
     {"PYTORCH_ALLOC_CONF": "expandable_segments:True"},
     ["Submit it in the folder of recipe.py, the export `torchtitan`."],
 )
-_SFT = Command(
+_TRL = Command(
     "-m trl.scripts.sft",
     {"config": "sft.yaml"},
-    _RECIPE.environment,
+    _TORCHTITAN.environment,
     ["Submit it in the folder of sft.yaml, the export `trl`."],
 )
 
@@ -82,10 +98,10 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
 def command_of(launch: Launch, options: Options) -> Command:
     """Return what every rank runs, in the plan's framework."""
     if launch.layout().framework == "torchtitan":
-        return _RECIPE._replace(pool_environment=pool_variables(launch, options))
+        return _TORCHTITAN._replace(pool_environment=pool_variables(launch, options))
     if launch.view.training.uses_trainer:
         job = TrainerJob(launch, options)
-        return _SFT._replace(pool_environment=job.pool_variables, uses_torchrun=job.is_distributed)
+        return _TRL._replace(pool_environment=job.pool_variables, uses_torchrun=job.is_distributed)
     return megatron.command_of(launch, options)
 
 
@@ -94,29 +110,48 @@ def write_job(launch: Launch, command: Command, path: Path, options: Options) ->
     if not command.uses_torchrun:
         fix = "give the command that starts it to `sbatch --gpus=1 --wrap`"
         raise launch.refusal("a process without torchrun", fix)
+
     selectors = {name: by_pool(options, name, list(launch.pools)) for name in _SELECTORS}
-    nodes = (node[0] for node in launch.nodes(may_renumber=True))
-    runs = [list(run) for _, run in groupby(nodes, lambda node: node.cluster)]
-    notes, components, hosts = [_USAGE], [], []
-    for number, run in enumerate(runs):
-        pool = launch.pools[run[0].cluster]
-        own = {name: given[pool.name] for name, given in selectors.items() if pool.name in given}
+    first_ranks = (ranks[0] for ranks in launch.nodes(may_renumber=True))
+    hosts_by_component = [
+        (launch.pools[pool_name], [rank.host for rank in ranks])
+        for pool_name, ranks in groupby(first_ranks, lambda rank: rank.cluster)
+    ]
+    is_heterogeneous = len(hosts_by_component) > 1
+
+    notes = [_USAGE]
+    headers = []
+    node_lists = []
+    for number, (pool, hosts) in enumerate(hosts_by_component):
+        flags = {name: given[pool.name] for name, given in selectors.items() if pool.name in given}
         if pool.hosts:
-            own["nodelist"] = hostlist(node.host for node in run)
-        elif len(runs) > 1 and not own:
+            flags["nodelist"] = hostlist(hosts)
+        elif is_heterogeneous and not flags:
             # Slurm refuses this name, where it would otherwise choose nodes of any pool.
-            own["partition"] = "_".join(["FILL_IN_FOR", *pool.name.split()])
-            notes.append(f"Replace {own['partition']}, or export with `hosts` or `partition`.")
-        size = _SIZE.format(nodes=len(run), gpus=pool.gpus_per_node)
-        components.append(size + "".join(f"#SBATCH --{x}={shlex.quote(own[x])}\n" for x in own))
-        allocated = "$SLURM_JOB_NODELIST" + f"_HET_GROUP_{number}" * (len(runs) > 1)
-        hosts.append(own.get("nodelist", allocated))
+            flags["partition"] = "_".join(["FILL_IN_FOR", *pool.name.split()])
+            notes.append(f"Replace {flags['partition']}, or export with `hosts` or `partition`.")
+        headers.append(_header(len(hosts), pool.gpus_per_node, flags))
+
+        # Without host names, the script reads the nodes that Slurm has allocated.
+        allocated = "$SLURM_JOB_NODELIST"
+        if is_heterogeneous:
+            allocated += f"_HET_GROUP_{number}"
+        node_lists.append(flags.get("nodelist", allocated))
+
     start = _START.format(
-        components="#SBATCH hetjob\n".join(components),
-        hosts=",".join(hosts),
-        groups=f" --het-group=0-{len(runs) - 1}" * (len(runs) > 1),
+        components="#SBATCH hetjob\n".join(headers),
+        hosts=",".join(node_lists),
+        groups=f" --het-group=0-{len(headers) - 1}" if is_heterogeneous else "",
     )
     written = save(path, launch_script(launch, command, " ".join(notes), start))
     for note in (*notes, *command.notes):
         log.warning("%s", note)
     return written
+
+
+def _header(nodes: int, gpus_per_node: int, flags: dict[str, str]) -> str:
+    """Return the `#SBATCH` lines of one component."""
+    header = _SIZE.format(nodes=nodes, gpus=gpus_per_node)
+    for name, value in flags.items():
+        header += f"#SBATCH --{name}={shlex.quote(value)}\n"
+    return header

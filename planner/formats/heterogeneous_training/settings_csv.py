@@ -1,19 +1,30 @@
 """Every combination of parallelism degrees, with its time or the reason it was rejected."""
 
+# For example, with some columns left out:
+#
+#     tensor,pipeline,data,micro_batch,verdict,bytes_lacking,bound,iteration_time
+#     4,2,8,1,chosen,,9.1,9.4
+#     8,1,8,1,alternative,,9.5,9.9
+#     1,1,64,1,out of memory,2e10,8.7,
+#
+# `bound` is a lower bound on the iteration time. Configurations with a plan come first, by their
+# time, and the others follow by their bound.
+
+import math
 from itertools import product
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from planner.formats.csv_file import write_csv
 from planner.formats.format import Format
-from planner.formats.frameworks.launch.ranks import (
-    PROBLEMS,
-)
+from planner.formats.frameworks.launch.ranks import PROBLEMS
 from planner.formats.options import Options
 from planner.models.base.errors import CapabilityError
 
 if TYPE_CHECKING:
     from planner.models.heterogeneous_training import Instance
+    from planner.models.heterogeneous_training.costs.degrees import Degrees
+    from planner.models.heterogeneous_training.view import Configuration, View
     from planner.results.result import Result
 
 FORMAT = Format(
@@ -25,13 +36,19 @@ FORMAT = Format(
     check="planner.formats.heterogeneous_training.settings_csv:check",
     has_alternatives=True,
 )
-_COLUMNS = (
+
+_BASIC_COLUMNS = (
     *("tensor", "pipeline", "data", "micro_batch", "interleave", "recompute", "sharded_optimizer"),
     *("verdict", "bytes_lacking", "bound", "iteration_time"),
-    *("context", "expert", "expert_tensor", "sharding", "shard_group"),
 )
+_LAYOUT_COLUMNS = (*_BASIC_COLUMNS, "context", "expert", "expert_tensor", "sharding", "shard_group")
 _UNITS = {"bound": "s", "iteration_time": "s"}
-_MOST_ROWS = 20_000
+_MAX_ROWS = 20_000
+_ALTERNATIVE_RATIO = 1.1
+"""Other plans are searched up to this multiple of the chosen plan's time."""
+
+Row = dict[str, Any]
+"""The cells of a row by column; a missing cell is empty."""
 
 
 def check(result: "Result", instance: "Instance") -> None:
@@ -41,116 +58,175 @@ def check(result: "Result", instance: "Instance") -> None:
 
 
 def write(result: "Result", instance: "Instance", path: Path, options: Options) -> list[Path]:
-    """Write a row per setting in seconds and bytes; `pipeline` is empty where any is."""
-    from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
+    """Write one row per configuration, in seconds and bytes."""
+    check(result, instance)
+    plan_time = result.value if not result.violations else None
+
+    # Cost model 2 (`prices_layouts`) has its own search, over more kinds of parallelism.
+    columns: tuple[str, ...]
+    if instance.view.costs.prices_layouts:
+        columns = _LAYOUT_COLUMNS
+        rows = _layout_rows(instance, result.plan, plan_time)
+    else:
+        columns = _BASIC_COLUMNS
+        rows = _basic_rows(instance, result.plan, plan_time)
+
+    cells = [[row.get(column) for column in columns] for row in rows]
+    return write_csv(path, columns, cells, _UNITS)
+
+
+def _basic_rows(instance: "Instance", plan: Any, plan_time: float | None) -> list[Row]:
+    """Return the rows of an instance with per-layer costs; `plan_time` is `None` without a plan."""
     from planner.models.heterogeneous_training.proofs.rejections import verdicts
     from planner.solvers.heterogeneous_training.search.profiles.method import runners_up
 
-    check(result, instance)
-    plan, rows = result.plan, []
-    time = result.value if not result.violations else None
-    if instance.view.costs.prices_layouts:
-        return write_csv(
-            path, _COLUMNS, _layout_rows(instance, plan if time else None, time), _UNITS
-        )
-    near = runners_up(instance, 1.1 * time) if time else {}
-    for setting, reason, lacking, bound in verdicts(instance.view):
-        tensors, data, batch, chunks, recomputes, sharded, stages = setting
-        found = near.get(setting)
-        if (
-            time
-            and isinstance(plan, PipelinePlan)
-            and (
-                (data, batch, chunks, sharded, stages)
-                == (
-                    plan.data,
-                    plan.micro_batch,
-                    plan.interleave,
-                    plan.sharded_optimizer,
-                    len(plan.stages),
-                )
-                and plan.stages[0].tensor in tensors
-                and plan.stages[0].recompute in recomputes
-            )
-        ):
-            reason, found = "chosen", time
-        elif reason is None and time and bound and bound > time and not found:
-            reason = "its bound is above the plan's time"
-        elif reason is None:
-            reason = "alternative" if found else "no plan found" + " within 10 %" * bool(time)
+    times = runners_up(instance, _ALTERNATIVE_RATIO * plan_time) if plan_time else {}
+
+    rows: list[Row] = []
+    for config, rejection, shortfall, bound in verdicts(instance.view):
+        time = times.get(config)
+        if plan_time and _is_config_of(config, plan):
+            verdict = "chosen"
+            time = plan_time
+        elif rejection is not None:
+            verdict = rejection
+        elif time:
+            verdict = "alternative"
+        else:
+            verdict = _why_no_plan(bound, plan_time)
+
         rows.append(
-            (
-                "/".join(map(str, tensors)),
-                stages or None,
-                data,
-                batch,
-                chunks,
-                "/".join(recomputes),
-                sharded,
-                reason,
-                lacking,
-                bound,
-                found,
-            )
+            {
+                "tensor": "/".join(map(str, config.tensors)),
+                "pipeline": config.stages or None,  # 0 stands for every number of stages.
+                "data": config.data,
+                "micro_batch": config.micro_batch,
+                "interleave": config.interleave,
+                "recompute": "/".join(config.recomputes),
+                "sharded_optimizer": config.sharded,
+                "verdict": verdict,
+                "bytes_lacking": shortfall,
+                "bound": bound,
+                "iteration_time": time,
+            }
         )
-    rows.sort(key=lambda row: (row[-1] is None, row[-1] or row[-2] or float("inf")))
-    return write_csv(path, _COLUMNS[:11], rows, _UNITS)
+
+    def time_then_bound(row: Row) -> tuple[bool, float]:
+        time = row["iteration_time"]
+        return time is None, time or row["bound"] or math.inf
+
+    return sorted(rows, key=time_then_bound)
 
 
-def _layout_rows(instance: "Instance", plan: Any, time: float | None) -> list[list[object]]:
-    """Return the rows of a `model`: of the settings that its framework can run, the best."""
-    import numpy as np
+def _is_config_of(config: "Configuration", plan: Any) -> bool:
+    """Return whether a plan has this configuration, judging TP and recomputation by one stage."""
+    from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
 
-    from planner.models.heterogeneous_training.costs.degrees import Degrees
-    from planner.models.heterogeneous_training.proofs.layouts.infeasibility import shortfalls
-    from planner.models.heterogeneous_training.proofs.layouts.table import table_of
+    return (
+        isinstance(plan, PipelinePlan)
+        and config.data == plan.data
+        and config.micro_batch == plan.micro_batch
+        and config.interleave == plan.interleave
+        and config.sharded == plan.sharded_optimizer
+        and config.stages == len(plan.stages)
+        and plan.stages[0].tensor in config.tensors
+        and plan.stages[0].recompute in config.recomputes
+    )
+
+
+def _why_no_plan(bound: float | None, plan_time: float | None) -> str:
+    """Return the verdict on a configuration that may be feasible, but has no plan."""
+    if not plan_time:
+        return "no plan found"
+    if bound and bound > plan_time:
+        return "its bound is above the plan's time"
+    return "no plan found within 10 %"
+
+
+def _layout_rows(instance: "Instance", plan: Any, plan_time: float | None) -> list[Row]:
+    """Return the rows of an instance under cost model 2; `plan_time` is `None` without a plan."""
     from planner.solvers.heterogeneous_training.search.layouts.method import times_below
 
     view = instance.view
-    table = table_of(view)
-    settings = table.configurations(np.flatnonzero(np.isfinite(table.bounds)))
-    settings = settings.take(np.argsort(settings.bound, kind="stable")[:_MOST_ROWS])
-    settings, lacking = shortfalls(table, settings, precision=1e-8)
-    bounds = dict(zip(table.degrees(settings), settings.bound.tolist(), strict=True))
-    lacks = dict(zip(bounds, lacking.tolist(), strict=True))
-    times = times_below(instance, 1.1 * time) if time else {}
-    chosen = None
-    if time:
-        chosen = Degrees.of(plan)
-        if "tensor" in view.search.per_stage:
-            chosen = chosen._replace(tensors=tuple(view.tensors))
-        if "recompute" in view.search.per_stage:
-            chosen = chosen._replace(recomputes=tuple(view.recomputes))
-        times[chosen] = time
+    bounds, shortfalls = _bounds_and_shortfalls(view)
 
-    def verdict(degrees: Degrees) -> str:
+    times: dict[Degrees, float] = {}
+    chosen = None
+    if plan_time:
+        times = times_below(instance, _ALTERNATIVE_RATIO * plan_time)
+        chosen = _degrees_of(plan, view)
+        times[chosen] = plan_time
+
+    def verdict(degrees: "Degrees") -> str:
         if degrees in times:
             return "chosen" if degrees == chosen else "alternative"
-        if lacks[degrees]:
-            return (
-                "out of memory" if lacks[degrees] < np.inf else "these degrees do not fit the GPUs"
-            )
-        if time and bounds[degrees] > time:
-            return "its bound is above the plan's time"
-        return "no plan found" + " within 10 %" * bool(time)
+        if shortfalls[degrees] == math.inf:
+            return "these degrees do not fit the GPUs"
+        if shortfalls[degrees]:
+            return "out of memory"
+        return _why_no_plan(bounds[degrees], plan_time)
 
-    rows: list[list[object]] = [
-        [
-            "/".join(map(str, x.tensors)),
-            *(x.stages, x.data, x.micro_batch, x.interleave),
-            "/".join(x.recomputes),
-            x.sharding != "none",
-            verdict(x),
-            lacks[x] if 0 < lacks.get(x, 0) < np.inf else None,
-            *(bounds.get(x), times.get(x)),
-            *(x.context, x.expert, x.expert_tensor, x.sharding, x.shard_group),
-        ]
-        for x in dict.fromkeys(
-            [*sorted(times, key=times.__getitem__), *sorted(bounds, key=bounds.__getitem__)]
+    by_time = sorted(times, key=times.__getitem__)
+    by_bound = sorted(bounds, key=bounds.__getitem__)
+    rows: list[Row] = []
+    for degrees in dict.fromkeys([*by_time, *by_bound]):
+        shortfall = shortfalls.get(degrees, 0)
+        rows.append(
+            {
+                "tensor": "/".join(map(str, degrees.tensors)),
+                "pipeline": degrees.stages,
+                "data": degrees.data,
+                "micro_batch": degrees.micro_batch,
+                "interleave": degrees.interleave,
+                "recompute": "/".join(degrees.recomputes),
+                "sharded_optimizer": degrees.sharding != "none",
+                "verdict": verdict(degrees),
+                "bytes_lacking": shortfall if 0 < shortfall < math.inf else None,
+                "bound": bounds.get(degrees),
+                "iteration_time": times.get(degrees),
+                "context": degrees.context,
+                "expert": degrees.expert,
+                "expert_tensor": degrees.expert_tensor,
+                "sharding": degrees.sharding,
+                "shard_group": degrees.shard_group,
+            }
         )
-    ]
+
+    # Last come the pairs of DP degree and micro-batch size that do not divide the batch.
+    chunks = stages = 1
     for data, micro_batch in product(view.datas, view.micro_batches):
-        if why := view.indivisible(data, micro_batch, 1, 1):
-            known = {"data": data, "micro_batch": micro_batch, "verdict": why}
-            rows.append([known.get(column) for column in _COLUMNS])
+        if reason := view.indivisible(data, micro_batch, chunks, stages):
+            rows.append({"data": data, "micro_batch": micro_batch, "verdict": reason})
     return rows
+
+
+def _bounds_and_shortfalls(view: "View") -> "tuple[dict[Degrees, float], dict[Degrees, float]]":
+    """Return the time bounds and shortfalls of the `_MAX_ROWS` configurations of least bound.
+
+    A shortfall is the bytes that a GPU lacks: 0 if the model may fit, and infinite if more memory
+    would not help.
+    """
+    import numpy as np
+
+    from planner.models.heterogeneous_training.proofs.layouts.infeasibility import shortfalls
+    from planner.models.heterogeneous_training.proofs.layouts.table import table_of
+
+    table = table_of(view)
+    runnable = table.configurations(np.flatnonzero(np.isfinite(table.bounds)))
+    best = runnable.take(np.argsort(runnable.bound, kind="stable")[:_MAX_ROWS])
+    reordered, lacking_bytes = shortfalls(table, best, precision=1e-8)
+
+    bounds = dict(zip(table.degrees(reordered), reordered.bound.tolist(), strict=True))
+    return bounds, dict(zip(bounds, lacking_bytes.tolist(), strict=True))
+
+
+def _degrees_of(plan: Any, view: "View") -> "Degrees":
+    """Return a plan's configuration as the search lists it: with all values of per-stage fields."""
+    from planner.models.heterogeneous_training.costs.degrees import Degrees
+
+    degrees = Degrees.of(plan)
+    if "tensor" in view.search.per_stage:
+        degrees = degrees._replace(tensors=tuple(view.tensors))
+    if "recompute" in view.search.per_stage:
+        degrees = degrees._replace(recomputes=tuple(view.recomputes))
+    return degrees
