@@ -123,7 +123,7 @@ def _cluster(model: "Transformer", options: Options) -> dict[str, Any]:
     nodes = options.whole("nodes", 0, least=1, most=1_000_000)  # 0 if it is not given.
     if is_document(name):
         document, _ = read_cluster_file(name, Cluster)
-        cluster = {"kind": "cluster", **document.data}
+        cluster: dict[str, Any] = {"kind": "cluster", **document.data}
         if nodes:
             cluster["nodes"] = nodes
         return cluster

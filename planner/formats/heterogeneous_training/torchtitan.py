@@ -1,5 +1,10 @@
 """A recipe of TorchTitan 0.4 for a file named `.py`, otherwise the flags of TorchTitan 0.3."""
 
+# A recipe is a Python module whose function `plan` returns the whole configuration, including the
+# model. The flags only override settings of a recipe that the user already has:
+#
+#     --training.local-batch-size 2 --parallelism.tensor-parallel-degree 2 ...
+
 import json
 import logging
 import re
@@ -49,6 +54,7 @@ _FEATURES: tuple[FeatureName, ...] = (
     "experts",
     "software",
 )
+"""The features of a plan that TorchTitan can run; a plan with any other is refused."""
 
 
 def write(result: "Result", instance: "Instance", path: Path, options: Options) -> list[Path]:
@@ -57,7 +63,10 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
     launch = Launch(result, instance, VERSION if is_recipe else "TorchTitan 0.3")
     layout = launch.layout()
     notes = launch.framework_notes("torchtitan")
-    if layout.sharding == "optimizer" and not (is_recipe and layout.recipe.as_exported):
+
+    # ZeRO-1 is kept only in a recipe, and only if the plan was priced for it (`as_exported`).
+    keeps_zero_1 = is_recipe and layout.recipe.as_exported
+    if layout.sharding == "optimizer" and not keeps_zero_1:
         layout = replace(layout, sharding="gradients")
         if layout.replicas > 1:
             notes.append("The sharded optimizer becomes FSDP that keeps its gathered parameters.")
@@ -66,16 +75,21 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
             "TorchTitan never stores attention scores; the plan includes time and memory for "
             "storing them."
         )
+
     job = TorchTitanJob(layout, launch.layers(options) if launch.stages > 1 else ())
+
+    # Some plans need Python code to renumber ranks or choose networks, which flags cannot hold.
     patch = launch.renumbering() + group_patch(launch, options, notes)
     if is_recipe:
         text, usage = _recipe(launch, job, path, notes)
-        text += patch and f"\n{patch}"
+        if patch:
+            text += f"\n{patch}"
     elif patch:
         what = "renumbered ranks" if launch.renumbering() else "an NCCL network per process group"
         raise launch.refusal(what, "name the output FILE.py")
     else:
         text, usage = _flags(launch, job, notes)
+
     written = save(path, text)
     for note in (usage, *notes):
         log.warning("%s", note)
@@ -86,10 +100,12 @@ def _flags(launch: Launch, job: TorchTitanJob, notes: list[str]) -> tuple[str, s
     """Return the flags and how to use them, and add to the notes."""
     obstacles = [*launch.broken_rules("torchtitan", job.layout), *job.flag_obstacles()]
     launch.allow_only(*_FEATURES, obstacles=obstacles)
+
     usage = (
         "Flags for TorchTitan 0.3: put them last, after the --module and --config of a recipe "
         f"that has the planned model and no quantisation. For {VERSION}, name the output FILE.py."
     )
+
     if job.layout.follows_torchtitan:
         notes.append(
             f"Time and memory were predicted for {VERSION}. Version 0.3 has its own loss and "
@@ -133,10 +149,12 @@ def _recipe(launch: Launch, job: TorchTitanJob, path: Path, notes: list[str]) ->
             *recipe_obstacles(job, model, sequence),
         ],
     )
+
     module = path.stem
     if not re.fullmatch(r"\w[\w-]*", module) or module in ("torch", "torchtitan"):
         module = "recipe"
         notes.append("Rename the file to `recipe.py`: TorchTitan imports it as a Python module.")
+
     gpus = job.layout.stage_gpus * job.layout.pipeline
     usage = (
         f"A recipe for {VERSION} and a world size of {gpus}. Set its tokenizer, data, learning "

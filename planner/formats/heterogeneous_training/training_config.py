@@ -1,8 +1,16 @@
 """The launch script, log or configuration of a training job becomes an instance and a plan."""
 
+# For example, this line of a script gives the model's shape and the layout:
+#
+#     torchrun --nnodes 2 --nproc_per_node 8 pretrain_gpt.py --num-layers 32 --hidden-size 4096 \
+#         --seq-length 4096 --micro-batch-size 1 --tensor-model-parallel-size 2 ...
+#
+# The parsers are in `planner.formats.frameworks`, and `planner train --from FILE` uses them too.
+
 import re
 from dataclasses import replace
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from planner.formats.accounting import note
 from planner.formats.format import Format
@@ -12,6 +20,9 @@ from planner.formats.sample import Match, Sample
 from planner.formats.yaml_writer import InstanceData
 from planner.loading.words import printable
 from planner.models.base.errors import InputError
+
+if TYPE_CHECKING:
+    from planner.formats.frameworks.configuration import Configuration, Supplied
 
 FORMAT = Format(
     name="training-config",
@@ -46,50 +57,38 @@ def signature(sample: Sample) -> Match:
     """Match the arguments of Megatron-LM, as flags or as rows of its log, or a trainer's keys."""
     names = ("micro.batch.size", "num.layers", "seq.length", "tensor.model.parallel.size")
     text = sample.text or sample.head.decode(errors="replace")  # A log may have torn characters.
-    found = sum(bool(re.search(rf"--{name}\b|\b{name}\s+\.{{3}}", text)) for name in names)
-    return max(Match.of(found > 1), trainer_signature.signature(sample))
+
+    # A script has `--num-layers 32`, and a log has `num_layers ........ 32`.
+    present = [name for name in names if re.search(rf"--{name}\b|\b{name}\s+\.{{3}}", text)]
+    return max(Match.of(len(present) > 1), trainer_signature.signature(sample))
 
 
 def read(source: Path, options: Options) -> InstanceData:
     """Return an instance whose search holds only the file's layout; raises `InputError`."""
     from planner.formats.frameworks import reading
-    from planner.formats.frameworks.configuration import Supplied
     from planner.loading.shared.gpus import cluster_of, read_gpus
     from planner.models.descriptions.job import MEGATRON_FSDP_MARGIN
     from planner.solvers.heterogeneous_training.search.layouts.narrowing import pinned_fields
 
-    # The service imports uploads in a working directory that holds nothing else.
-    root = Path.cwd() if source.resolve().is_relative_to(Path.cwd()) else source.parent
-    pairs = [
-        each.partition("=") for each in re.split(r"[\s,]+(?=[\w.-]+=)", options.text("define", ""))
-    ]
-    name = options.text("model", "")
-    offline = Supplied(root=Path(Path.cwd().anchor))
-    supplied = Supplied(
-        values={key: value for key, _, value in pairs if key},
-        model=reading.find_model(name, Path(), offline) if name else None,
-        sequence=options.whole("sequence", 0, least=1, most=10**7) or None,
-        root=root,
-    )
+    supplied = _supplied(source, options)
     try:
         configuration, model = reading.read_configuration(source, supplied)
     except InputError as error:
-        raise InputError(replace(x, fix=_as_options(x.fix)) for x in error.findings) from None
-    gpus = reading.completed_gpus(configuration, options.text("gpus", "") or None)
-    if gpus is None:
-        least = configuration.layout.stage_gpus * configuration.layout.pipeline
-        gpus = reading.completed_gpus(
-            replace(configuration, gpus=configuration.gpus or least), "H100"
-        )
-        note(f"Assumed, as the file does not name its GPUs: gpus={gpus}.")
-    cluster = cluster_of(read_gpus(gpus or ""))
-    pools = {pool["name"]: pool["nodes"] * pool["gpus_per_node"] for pool in cluster["pools"]}
-    configuration = reading.for_gpus(configuration, source, supplied, sum(pools.values()))
-    job, plan, remarks = reading.place(configuration, model, pools)
+        findings = (replace(finding, fix=_as_options(finding.fix)) for finding in error.findings)
+        raise InputError(findings) from None
+
+    # Place the file's layout on the GPUs.
+    cluster = cluster_of(read_gpus(_gpus(configuration, options)))
+    gpus_by_pool = {
+        pool["name"]: pool["nodes"] * pool["gpus_per_node"] for pool in cluster["pools"]
+    }
+    configuration = reading.for_gpus(configuration, source, supplied, sum(gpus_by_pool.values()))
+    job, plan, remarks = reading.place(configuration, model, gpus_by_pool)
     for remark in remarks:
         note(_as_options(f"{remark.kind.capitalize()}: {printable(str(remark))}."))
     if job.get("framework", "megatron") == "megatron" and configuration.layout.uses_fsdp:
         job["megatron_fsdp_margin"] = MEGATRON_FSDP_MARGIN  # As `planner train --from` prices it.
+
     values = {
         "problem": "heterogeneous_training",
         "schema_version": 1,
@@ -105,6 +104,45 @@ def read(source: Path, options: Options) -> InstanceData:
         comments={"search": "The file's layout. Remove a line to let `planner solve` choose."},
         plan=plan.model_dump(mode="json", exclude_none=True),
     )
+
+
+def _supplied(source: Path, options: Options) -> "Supplied":
+    """Return what the options add to the file, and the folder in which other files may be read."""
+    from planner.formats.frameworks import reading
+    from planner.formats.frameworks.configuration import Supplied
+
+    # The service imports uploads in a working directory that holds nothing else.
+    root = Path.cwd() if source.resolve().is_relative_to(Path.cwd()) else source.parent
+
+    # `define` is split only where a `NAME=` follows, so that a value may hold spaces and commas.
+    values = {}
+    for definition in re.split(r"[\s,]+(?=[\w.-]+=)", options.text("define", "")):
+        name, _, value = definition.partition("=")
+        if name:
+            values[name] = value
+
+    # Any `root` forbids downloads. With that of the file system, the model may be any local file.
+    offline = Supplied(root=Path(Path.cwd().anchor))
+    model_name = options.text("model", "")
+    return Supplied(
+        values=values,
+        model=reading.find_model(model_name, Path(), offline) if model_name else None,
+        sequence=options.whole("sequence", 0, least=1, most=10**7) or None,
+        root=root,
+    )
+
+
+def _gpus(configuration: "Configuration", options: Options) -> str:
+    """Return the GPUs as `TYPE:COUNT`, from the option and the file, or else assume H100."""
+    from planner.formats.frameworks import reading
+
+    gpus = reading.completed_gpus(configuration, options.text("gpus", "") or None)
+    if gpus is None:
+        layout_gpus = configuration.layout.stage_gpus * configuration.layout.pipeline
+        with_count = replace(configuration, gpus=configuration.gpus or layout_gpus)
+        gpus = reading.completed_gpus(with_count, "H100")
+        note(f"Assumed, as the file does not name its GPUs: gpus={gpus}.")
+    return gpus or ""
 
 
 def _as_options(text: str) -> str:

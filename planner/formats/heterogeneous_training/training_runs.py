@@ -1,16 +1,24 @@
 """Calibrate a cluster's constants on measured iteration times, one run per row."""
 
+# For example:
+#
+#     layers,hidden,heads,sequence,global_batch,micro_batch,tensor,pipeline,data,iteration_time_s
+#     24,2304,24,2048,512,4,1,1,32,3.5
+#
+# The import fits the constants of the cost model to all rows, starting from the shipped constants.
+# It returns the largest run as an instance, with these constants and with `measurements`.
+
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from planner.formats.accounting import note
 from planner.formats.format import Format
-from planner.formats.heterogeneous_training.run_rows import (
+from planner.formats.heterogeneous_training.run_columns import (
     EXPORT_FLAGS,
     NEEDED,
     NEEDED_WITH_NAME,
-    read_runs,
 )
+from planner.formats.heterogeneous_training.run_rows import read_runs
 from planner.formats.options import Options
 from planner.formats.sample import Match, Sample
 from planner.formats.yaml_writer import InstanceData
@@ -22,6 +30,9 @@ if TYPE_CHECKING:
 
 KEPT_RUNS = 64
 """The most runs that become `measurements`, so that the file stays readable."""
+_POOR_FITTED_ERROR = 0.1
+_POOR_SHIPPED_ERROR = 0.25
+"""Mean relative errors above which the user is asked to check the table; both are tuning values."""
 
 FORMAT = Format(
     name="training-runs",
@@ -55,7 +66,7 @@ FORMAT = Format(
 
 
 def measurements(source: Path, options: Options) -> list["Measurement"]:
-    """Return the runs of a file; raises `InputError` with the line of each that cannot be."""
+    """Return the runs of a file; raises `InputError` with the line of each invalid row."""
     return read_runs(source, options).runs
 
 
@@ -75,64 +86,89 @@ def read(source: Path, options: Options) -> InstanceData:
     fit = calibrate(runs)
     sentences = [*_report(fit, has_groups=len({run.group for run in runs}) > 1), *notes]
     _note_poor_fit(fit)
+
     by_size = sorted(runs, key=lambda run: -run.instance.view.gpus)
-    largest = by_size[0].instance
-    clusters: dict[str, dict[str, Any]] = {}
-    for run in by_size:
-        cluster = run.instance.clusters[0]
-        if (gpu := cluster.gpu.name) not in clusters:
-            fitted = fit.applied(gpu, cluster.constants(largest.view.training.effective_framework))
-            own = run.instance.data()["clusters"][0] | {"gpu": gpu}
-            own["calibration"] = {name: _written(name, x) for name, x in fitted if x is not None}
-            clusters[gpu] = own | ({"name": gpu, "nodes": 0} if clusters else {})
+    largest = by_size[0]
+    clusters = _fitted_clusters(by_size, fit)
     if len(clusters) > 1:
         sentences.append("The constants of the other GPUs are in clusters without `nodes`.")
-    values: dict[str, Any] = largest.data() | {"clusters": list(clusters.values())}
-    # These describe the runs, not the plans to come.
+    values: dict[str, Any] = largest.instance.data() | {"clusters": clusters}
+
+    # Drop the settings that describe the measured runs, and should not restrict new plans.
     del values["limits"]
     for name in EXPORT_FLAGS:
         del values["training"][name]
-    sharding = by_size[0].plan.effective_sharding
-    values["search"] = {"sharding": [sharding]}
+    sharding = largest.plan.effective_sharding
     if sharding in ("none", "optimizer"):
         values["search"] = {"sharded_optimizer": sharding == "optimizer"}
-    values["measurements"] = _as_measurements(by_size, values)
+    else:
+        values["search"] = {"sharding": [sharding]}
+
+    values["measurements"] = _as_measurements(by_size, clusters[0]["calibration"])
     return InstanceData(
         values | {"name": source.stem, "source": source.name, "description": " ".join(sentences)},
         header=sentences,
     )
 
 
-def _as_measurements(runs: list["Measurement"], values: dict[str, Any]) -> list[dict[str, Any]]:
-    """Return the runs with the first one's GPU and framework, as the fitted constants see them."""
+def _fitted_clusters(by_size: list["Measurement"], fit: "Fit") -> list[dict[str, Any]]:
+    """Return the cluster of each GPU type's largest run; only the first keeps its nodes."""
+    framework = by_size[0].instance.view.training.effective_framework
+    clusters: dict[str, dict[str, Any]] = {}
+    for run in by_size:
+        cluster = run.instance.clusters[0]
+        gpu = cluster.gpu.name
+        if gpu in clusters:
+            continue
+
+        calibration = fit.applied(gpu, cluster.constants(framework))
+        fields = run.instance.data()["clusters"][0] | {"gpu": gpu}
+        fields["calibration"] = {
+            name: _written(name, value) for name, value in calibration if value is not None
+        }
+        if clusters:
+            fields |= {"name": gpu, "nodes": 0}
+        clusters[gpu] = fields
+    return list(clusters.values())
+
+
+def _as_measurements(runs: list["Measurement"], constants: dict[str, Any]) -> list[dict[str, Any]]:
+    """Return the field `measurements`: the runs that have the first run's GPU and framework.
+
+    Each entry also records what the fitted `constants` predict for its run.
+    """
     from planner.models.heterogeneous_training.input.machines import Calibration
     from planner.models.heterogeneous_training.reporting.measured_on import measured_on
 
-    fitted = {"calibration": Calibration.model_validate(values["clusters"][0]["calibration"])}
+    calibration = Calibration.model_validate(constants)
     entries = []
     for run in runs[:KEPT_RUNS]:
-        cluster = run.instance.clusters[0].model_copy(update=fitted)
-        on = measured_on(run.instance.view.with_fields(clusters=(cluster,)), run.plan)
-        plan = run.plan.model_dump(mode="json", exclude_defaults=True)
-        entry = {"plan": plan, "step_time": f"{run.seconds} s"}
-        entries.append((on.systems, entry | {"measured_on": on.model_dump(mode="json")}))
-    kept = [entry for systems, entry in entries if systems == entries[0][0]]
+        cluster = run.instance.clusters[0].model_copy(update={"calibration": calibration})
+        setting = measured_on(run.instance.view.with_fields(clusters=(cluster,)), run.plan)
+        entry = {
+            "plan": run.plan.model_dump(mode="json", exclude_defaults=True),
+            "step_time": f"{run.seconds} s",
+            "measured_on": setting.model_dump(mode="json"),
+        }
+        entries.append((setting.systems, entry))  # `systems` identifies GPU type and framework.
+
+    first_systems, _ = entries[0]
+    kept = [entry for systems, entry in entries if systems == first_systems]
     if len(kept) < len(runs):
         note(f"All runs are fitted; `measurements` has the largest {len(kept)} of one system.")
     return kept
 
 
 def _report(fit: "Fit", *, has_groups: bool) -> list[str]:
+    """Return sentences on the errors before the fit, after it, and in cross-validation."""
     import numpy as np
 
     sentences = [f"Fitted to {counted(len(fit.errors), 'run')}."]
+    held_out = "model or `group`" if has_groups else "run"
     for what, errors in (
         ("of the shipped constants", fit.before),
         ("on them", fit.errors),
-        (
-            f"with each {'model or `group`' if has_groups else 'run'} left out of the fit",
-            fit.unseen,
-        ),
+        (f"with each {held_out} left out of the fit", fit.unseen),
     ):
         if errors is not None:
             size = np.abs(errors)
@@ -148,8 +184,12 @@ def _report(fit: "Fit", *, has_groups: bool) -> list[str]:
 def _note_poor_fit(fit: "Fit") -> None:
     """Warn if the runs are far from the fit, or if only implausible constants fit them."""
     check = "Check the GPU, the recomputation, the batch sizes and the unit of time in the table."
-    for what, errors, most in (("fitted", fit.errors, 0.1), ("shipped", fit.before, 0.25)):
-        if (mean := abs(errors).mean()) > most:
+    for what, errors, threshold in (
+        ("fitted", fit.errors, _POOR_FITTED_ERROR),
+        ("shipped", fit.before, _POOR_SHIPPED_ERROR),
+    ):
+        mean = abs(errors).mean()
+        if mean > threshold:
             note(f"The {what} constants miss the runs by {mean:.0%} on average. {check}")
 
 
@@ -159,6 +199,6 @@ def _written(name: str, value: str | float) -> str | float:
 
     if isinstance(value, str):
         return value
-    if name.endswith(("time", "launch")) and name not in SHARES:
+    if name.endswith(("time", "launch")) and name not in SHARES:  # Shares have no unit.
         return f"{value:.3e} s"
     return f"{value:.3e} B" if name.endswith("size") else float(f"{value:.4g}")

@@ -1,5 +1,13 @@
 """The configuration of `trl sft`, with the settings of torchrun, FSDP2 or DeepSpeed in one file."""
 
+# For example, after comments that say how to start it:
+#
+#     model_name_or_path: Qwen/Qwen3-8B
+#     output_dir: sft_output
+#     nnodes: 1
+#     nproc_per_node: 8
+#     fsdp: true
+
 import shlex
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -48,24 +56,23 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
     if job.recipe.effective_loss != "fused":
         fix = "solve with `--set training.loss=fused`, or export `accelerate` for your own script"
         raise launch.refusal(f"`loss: {job.recipe.loss}`", fix)
-    model, dataset = options.text("model", job.checkpoint), options.text("dataset", "")
+
+    model = options.text("model", job.checkpoint)
+    dataset = options.text("dataset", "")
     if "model" not in options and not is_trainable(model, in_nf4=job.is_quantised):
         fix = "export with `--option model=NAME` for a 16-bit copy"
-        fix += ", or plan with `--lora`" if is_trainable(model, in_nf4=False) else ""
+        if is_trainable(model, in_nf4=False):
+            fix += ", or plan with `--lora`"
         raise launch.refusal(f"this plan for {model}, which is already quantised", fix)
+
     inputs = {"model_name_or_path": model, "dataset_name": dataset}
     config: dict[str, Any] = {key: value for key, value in inputs.items() if value}
     config |= {"output_dir": "sft_output", "learning_rate": 2e-4 if job.recipe.adapter else 2e-5}
     config |= job.arguments() | _distribution(job)
 
-    # TRL would use every visible GPU; under torchrun, even one GPU gets DDP's buckets.
-    words = [] if job.is_distributed else ["CUDA_VISIBLE_DEVICES=0"]
-    words += ["trl", "sft", "--config", path.name]
-    words += [] if model else ["--model_name_or_path", "MODEL"]
-    words += [] if dataset else ["--dataset_name", "DATASET"]
     notes = [
         f"Install: pip install {shlex.join(_packages(job, config))}",
-        job.start(shlex.join(words), "--node_rank", "--master_addr"),
+        job.start(_command(job, path, model, dataset), "--node_rank", "--master_addr"),
     ]
     for rank, node in enumerate(job.nodes):
         if len(node) != len(job.nodes[0]):
@@ -74,7 +81,23 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
         notes.append(f"It trains {model}; for another checkpoint, give --option model=NAME.")
     if config["attn_implementation"] == "flash_attention_2":
         notes.append(_KERNEL)
-    return job.write(path, config, [*notes, _PACKING] if config["packing"] else notes)
+    if config["packing"]:
+        notes.append(_PACKING)
+    return job.write(path, config, notes)
+
+
+def _command(job: TrainerJob, path: Path, model: str, dataset: str) -> str:
+    """Return the command that starts the job, with placeholders for an unknown model or dataset."""
+    words = []
+    if not job.is_distributed:
+        # TRL would use every visible GPU; under torchrun, even one GPU gets DDP's buckets.
+        words.append("CUDA_VISIBLE_DEVICES=0")
+    words += ["trl", "sft", "--config", path.name]
+    if not model:
+        words += ["--model_name_or_path", "MODEL"]
+    if not dataset:
+        words += ["--dataset_name", "DATASET"]
+    return shlex.join(words)
 
 
 def _distribution(job: TrainerJob) -> dict[str, Any]:
@@ -95,6 +118,7 @@ def _distribution(job: TrainerJob) -> dict[str, Any]:
 
 
 def _packages(job: TrainerJob, config: dict[str, Any]) -> list[str]:
+    """Return the packages that pip must install for this job."""
     has_deltanet = "linear_attention" in job.model.features
     needed = {
         "peft": "use_peft" in config,

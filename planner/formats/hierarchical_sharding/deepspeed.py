@@ -6,6 +6,11 @@ to release 0.19.6 (build the model under `deepspeed.zero.MiCS_Init`). Quantised 
 0.19.6, quantised gradients 0.20.2.
 """
 
+# For example, ZeRO-3 with a secondary copy of the parameters (hpZ) in groups of 8 devices:
+#
+#     {"gradient_accumulation_steps": 4, "train_micro_batch_size_per_gpu": 1,
+#      "zero_optimization": {"stage": 3, "zero_hpz_partition_size": 8, ...}, ...}
+
 import json
 import logging
 import math
@@ -66,7 +71,7 @@ QUANTISED: dict[str, tuple[Release, str]] = {
     "zero_quantized_weights": ((0, 19, 6), "read bfloat16 parameters as another format"),
     "zero_quantized_gradients": ((0, 20, 2), "do not average over the ranks of a node"),
 }
-"""The first release that gets a setting right, and what earlier ones do."""
+"""The first release that gets a setting right, and the defect of earlier ones."""
 
 
 def write(
@@ -91,78 +96,92 @@ def write(
 
     if instance.problem == "heterogeneous_training":
         return _write_for_trainer(Launch(result, instance, "DeepSpeed"), path, options)
-    view, release = instance.view, _release(options)
-    name = "deepspeed_mics" if release is not None and release < MICS_ENDS else "deepspeed"
-    plan = frameworks.choose(name, result, instance, options).plan
-    sharding = shares_of(view, plan)[0].sharding
-    parameters, gradients = frameworks.dtypes(view, "deepspeed")
+
+    view = instance.view
+    release = _release(options)
+    has_mics = release is not None and release < MICS_ENDS
+    framework = "deepspeed_mics" if has_mics else "deepspeed"
+    plan = frameworks.choose(framework, result, instance, options).plan
+    sharding = shares_of(view, plan)[0].sharding  # DeepSpeed shards all layers alike.
+    parameter_dtype, gradient_dtype = frameworks.dtypes(view, "deepspeed")
     frameworks.check_quantised(view, sharding)
+
     devices = view.machine.devices
-    below = devices // view.machine.fanout[-1]
-    node = options.whole("node_size", below, least=1, most=devices)
-    accumulation = view.schedules[plan.schedule].microbatches
-    zero = zero_settings(view, sharding, node)
+    below_outermost_level = devices // view.machine.fanout[-1]
+    node_size = options.whole("node_size", below_outermost_level, least=1, most=devices)
+    zero = zero_settings(view, sharding, node_size)
     _check_release(zero, release)
+
     # Without a batch the plan is the same for any micro-batch, but DeepSpeed needs one.
     sequences = frameworks.micro_batch(instance, plan) or 1
     layout = Layout(
         data=devices,
         micro_batch=options.whole("micro_batch", sequences, least=1, most=1_000_000),
-        micro_batches=accumulation,
+        micro_batches=view.schedules[plan.schedule].microbatches,
         sharding=ZERO_STAGES[zero_stage(sharding)],
     ).with_recipe(
         parameter_bytes=view.parameter_bytes,
         gradient_bytes=view.gradient_bytes,
         optimizer_bytes=view.optimizer_bytes,
     )
-    if gradients == "float32" and parameters != gradients and layout.sharding == "none":
+
+    has_wider_gradients = gradient_dtype == "float32" and parameter_dtype != gradient_dtype
+    if has_wider_gradients and layout.sharding == "none":
         raise CapabilityError(
             "deepspeed does not support 4-byte gradients with 2-byte parameters at stage 0. Set "
             "model.gradient_bytes: 2, shard the optimizer (`zero1`), or export `megatron-fsdp`"
         )
     if uses_bf16_optimizer(view, sharding):
         log.warning("%s", *as_written(result, [SENDS_MORE]))
-    values = deepspeed_config(layout, zero)
-    text = json.dumps(values, indent=2) + "\n"
+
+    text = json.dumps(deepspeed_config(layout, zero), indent=2) + "\n"
     return write_file(path, text)
 
 
 def _write_for_trainer(launch: Launch, path: Path, options: Options) -> list[Path]:
+    """Write the configuration of a `heterogeneous_training` plan, for Hugging Face's Trainer."""
     for name in FORMAT.options:
         if name in options:
             raise options.refuse(name, "it is for `hierarchical_sharding`", "Leave it out.")
     if launch.layout().framework != "deepspeed":
         fix = "solve with `--set training.framework=deepspeed`"
         raise launch.refusal("a plan for another framework", fix)
+
     job = TrainerJob(launch, options)
     written = write_file(path, json.dumps(job.deepspeed(), indent=2) + "\n")
     log.warning("Give it to Trainer as `deepspeed`. %s", job.script_note())
     return written
 
 
-def zero_settings(view: "View", sharding: "Sharding", node: int) -> dict[str, Any]:
+def zero_settings(view: "View", sharding: "Sharding", node_size: int) -> dict[str, Any]:
     """Return `zero_optimization`, but for the stage, of a sharding that DeepSpeed can run."""
     from planner.models.hierarchical_sharding.frameworks.peak_memory import zero_stage
 
-    s, devices = sharding, math.prod(view.layers[0].fanout)
-    held = math.prod(s.parameters)
-    stage = zero_stage(s)
+    stage = zero_stage(sharding)
     settings = bucket_settings(stage, overlap=view.overlap)
     if stage < 3:
         return settings
-    if s.secondary != s.parameters:
-        settings["zero_hpz_partition_size"] = math.prod(s.secondary)
-    if held < devices:
-        settings["mics_shard_size"] = held
-        settings["mics_hierarchical_params_gather"] = held > node
-    if s.bits.forward == 8:
+
+    # A sharding gives the shards of each state per level, so their product is the size of a group.
+    if sharding.secondary != sharding.parameters:
+        settings["zero_hpz_partition_size"] = math.prod(sharding.secondary)
+
+    # MiCS shards the parameters within groups that are smaller than the machine.
+    parameter_shards = math.prod(sharding.parameters)
+    devices = math.prod(view.layers[0].fanout)
+    if parameter_shards < devices:
+        settings["mics_shard_size"] = parameter_shards
+        settings["mics_hierarchical_params_gather"] = parameter_shards > node_size
+
+    if sharding.bits.forward == 8:
         settings["zero_quantized_weights"] = True
-    if s.bits.gradients == 4:
+    if sharding.bits.gradients == 4:
         settings["zero_quantized_gradients"] = True
     return settings
 
 
 def _release(options: Options) -> Release | None:
+    """Return the release in the option `version`; `None` stands for the latest."""
     text = options.text("version", "")
     # YAML reads 0.20 as the number 0.2: only all three numbers are sure to be what was written.
     if text and not re.fullmatch(r"\d+\.\d+\.\d+", text):

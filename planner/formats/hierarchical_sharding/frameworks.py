@@ -1,4 +1,9 @@
-"""What goes into a framework's file: the plan or the nearest one, its schedule and formats."""
+"""What goes into a framework's file: the plan or the nearest one, its schedule and formats.
+
+A sharding plan may use more freedom than DeepSpeed, FSDP2 or Megatron-FSDP offer. Each export
+therefore calls `choose`, which returns the plan itself if the framework can run it. Otherwise it
+refuses, unless the user accepts the *nearest* plan that the framework can run.
+"""
 
 import logging
 import textwrap
@@ -13,6 +18,8 @@ if TYPE_CHECKING:
     from planner.models.hierarchical_sharding.view import View
     from planner.results.result import Result
     from planner.solvers.hierarchical_sharding.reporting.verdict import Nearest
+
+log = logging.getLogger(__name__)
 
 OPTIONS = {
     "nearest": (
@@ -30,36 +37,54 @@ def choose(
     Raises `CapabilityError` when there is no plan, or none the framework can run, or when the
     nearest one was not asked for; the message names it and what it loses.
     """
+    from planner.solvers.hierarchical_sharding.reporting.verdict import verdict
+
+    plan = plan_of(result, instance)
+    judged = verdict(instance, framework, plan)
+    hint = _other_export_hint(instance.view, plan)
+    nearest = judged.nearest
+
+    if nearest is None:
+        message = f"{judged.refusal}; there is no alternative plan: {judged.reason}"
+        raise CapabilityError(message + hint)
+    if not judged.expressible and not options.flag("nearest"):
+        summary = describe(nearest.plan, instance.view)
+        message = f"{judged.refusal}. The nearest plan it can run is {summary}: {losses(nearest)}"
+        raise MissingOptionError(f"{message}. Write that one with `--option nearest=true`{hint}")
+
+    _log_warnings(framework, instance, nearest)
+    return nearest
+
+
+def _other_export_hint(view: "View", plan: "ShardingPlan") -> str:
+    """Return the end of a refusal that names an export which can run the plan, if there is one."""
     from planner.models.hierarchical_sharding.evaluate import shares_of
+    from planner.models.hierarchical_sharding.frameworks.rules import refusal
+    from planner.models.hierarchical_sharding.input.training import EXPORTED
+
+    shares = shares_of(view, plan)
+    for framework in EXPORTED:
+        if refusal(view, framework, shares) is None:
+            return f". The export `{framework.replace('_', '-')}` runs the plan unchanged"
+    return ""
+
+
+def _log_warnings(framework: str, instance: "HierarchicalSharding", nearest: "Nearest") -> None:
+    """Warn of the framework's own buffers, and of recomputation that the file does not set up."""
     from planner.models.hierarchical_sharding.evaluation.warnings import (
         out_of_memory,
         recomputation_notes,
     )
-    from planner.models.hierarchical_sharding.frameworks.rules import refusal
-    from planner.models.hierarchical_sharding.input.training import EXPORTED
-    from planner.solvers.hierarchical_sharding.reporting.verdict import verdict
 
-    plan = plan_of(result, instance)
-    found = verdict(instance, framework, plan)
-    shares = shares_of(instance.view, plan)
-    able = [x.replace("_", "-") for x in EXPORTED if refusal(instance.view, x, shares) is None]
-    other = f". The export `{able[0]}` runs the plan unchanged" if able else ""
-    if found.nearest is None:
-        message = f"{found.refusal}; there is no alternative plan: {found.reason}"
-        raise CapabilityError(message + other)
-    if found.expressible or options.flag("nearest"):
-        nearest = found.nearest
-        # The overhead is an upper estimate, so it is no reason to refuse the file.
-        if nearest.overhead is not None and not nearest.fits:
-            warning = out_of_memory(instance.view, framework, nearest.memory, nearest.overhead)
-            logging.getLogger(__name__).warning("warning: %s", warning)
-        if framework.startswith("deepspeed") or not recomputes_layers(instance, nearest.plan):
-            for note in recomputation_notes(instance, nearest.plan.schedule):
-                logging.getLogger(__name__).warning("%s", note)
-        return nearest
-    near = describe(found.nearest.plan, instance.view)
-    message = f"{found.refusal}. The nearest plan it can run is {near}: {losses(found.nearest)}"
-    raise MissingOptionError(f"{message}. Write that one with `--option nearest=true`{other}")
+    # The overhead of the buffers is an upper estimate, so it is no reason to refuse the file.
+    if nearest.overhead is not None and not nearest.fits:
+        warning = out_of_memory(instance.view, framework, nearest.memory, nearest.overhead)
+        log.warning("warning: %s", warning)
+
+    # The Python exports set up the recomputation of whole layers; DeepSpeed's JSON sets up none.
+    if framework.startswith("deepspeed") or not recomputes_layers(instance, nearest.plan):
+        for note in recomputation_notes(instance, nearest.plan.schedule):
+            log.warning("%s", note)
 
 
 def recomputes_layers(instance: "HierarchicalSharding", plan: "ShardingPlan") -> bool:
@@ -70,7 +95,8 @@ def recomputes_layers(instance: "HierarchicalSharding", plan: "ShardingPlan") ->
 
 def micro_batch(instance: "HierarchicalSharding", plan: "ShardingPlan") -> int | None:
     """Return the sequences of a micro-batch; `None` if the instance does not count sequences."""
-    batch, schedule = instance.training.batch, instance.view.schedules[plan.schedule]
+    batch = instance.training.batch
+    schedule = instance.view.schedules[plan.schedule]
     return None if batch is None else batch.sequences // schedule.microbatches
 
 
@@ -81,19 +107,20 @@ def plan_of(result: "Result", instance: "HierarchicalSharding") -> "ShardingPlan
 
     if not isinstance(result.plan, PLANS):
         raise CapabilityError("the result holds no plan, so there is nothing to export")
-    found = evaluate(instance, result.plan)
-    if found.objective.value is None:
-        message = f"the plan does not match the cluster: {found.violations[0].where}"
+    evaluation = evaluate(instance, result.plan)
+    if evaluation.objective.value is None:
+        message = f"the plan does not match the cluster: {evaluation.violations[0].where}"
         raise CapabilityError(message)
     return result.plan
 
 
-def losses(found: "Nearest") -> str:
-    """Return what a nearest plan takes, and how much more or less than the plan that is."""
-    time, memory = found.time - found.lost_time, found.memory - found.lost_memory
+def losses(nearest: "Nearest") -> str:
+    """Return the time and memory of a nearest plan, each with its change from the result's plan."""
+    original_time = nearest.time - nearest.lost_time
+    original_memory = nearest.memory - nearest.lost_memory
     return (
-        f"{found.time:.6g} s ({_change(found.lost_time, time)}), "
-        f"{found.memory / 1e9:.6g} GB ({_change(found.lost_memory, memory)})"
+        f"{nearest.time:.6g} s ({_change(nearest.lost_time, original_time)}), "
+        f"{nearest.memory / 1e9:.6g} GB ({_change(nearest.lost_memory, original_memory)})"
     )
 
 
@@ -103,16 +130,23 @@ def describe(plan: "ShardingPlan", view: "View") -> str:
     from planner.models.hierarchical_sharding.frameworks.rules import sent_bits
 
     shares = shares_of(view, plan)
-    if len({share.sharding for share in shares}) > 1:
-        return f"a mix of {len({share.sharding for share in shares})} shardings"
-    s = shares[0].sharding
-    parts = [f"parameters {_vector(s.parameters)}"]
-    parts += [f"secondary copy {_vector(s.secondary)}"] if s.secondary != s.parameters else []
-    parts += [f"gradients {_vector(s.gradients)}", f"optimizer {_vector(s.optimizer)}"]
-    parts += ["gathered parameters kept"] if s.keep else []
-    sent = sent_bits(view.layers[0].fanout, s).items()
-    low = [f"{name} {bits} bits" for name, bits in sent if bits != 16]
-    return ", ".join([*parts, *low, _passes(view.schedules[plan.schedule].microbatches)])
+    distinct_shardings = {share.sharding for share in shares}
+    if len(distinct_shardings) > 1:
+        return f"a mix of {len(distinct_shardings)} shardings"
+
+    sharding = shares[0].sharding
+    parts = [f"parameters {_vector(sharding.parameters)}"]
+    if sharding.secondary != sharding.parameters:
+        parts.append(f"secondary copy {_vector(sharding.secondary)}")
+    parts.append(f"gradients {_vector(sharding.gradients)}")
+    parts.append(f"optimizer {_vector(sharding.optimizer)}")
+    if sharding.keep:
+        parts.append("gathered parameters kept")
+    for collective, bits in sent_bits(view.layers[0].fanout, sharding).items():
+        if bits != 16:
+            parts.append(f"{collective} {bits} bits")
+    parts.append(_micro_batches(view.schedules[plan.schedule].microbatches))
+    return ", ".join(parts)
 
 
 def _vector(entries: tuple[int, ...]) -> str:
@@ -123,7 +157,7 @@ def _change(lost: float, before: float) -> str:
     return f"{100 * lost / before:+.3g} %" if before else f"{lost:+.3g}"
 
 
-def _passes(count: int) -> str:
+def _micro_batches(count: int) -> str:
     return "1 micro-batch" if count == 1 else f"{count} micro-batches"
 
 
@@ -151,15 +185,16 @@ def dtypes(view: "View", framework: str) -> tuple[str, str]:
 
 
 def check_quantised(view: "View", sharding: "Sharding") -> None:
-    """Raise `CapabilityError` where bits are a share of values of 4 bytes.
+    """Raise `CapabilityError` if a plan quantises values that do not have 2 bytes.
 
-    The plan counts 8 bits as half of a payload, which they are of 2-byte values only.
+    The plan prices b bits as b / 16 of the payload, whereas DeepSpeed sends b bits per value. The
+    two agree only for values of 16 bits.
     """
-    low = {
+    bits_by_field = {
         "parameter_bytes": min(sharding.bits.forward, sharding.bits.backward),
         "gradient_bytes": sharding.bits.gradients,
     }
-    for field, bits in low.items():
+    for field, bits in bits_by_field.items():
         if bits < 16 and getattr(view, field) != 2:
             raise CapabilityError(
                 f"deepspeed sends {bits} bits per value, and the plan {bits}/16 of "
@@ -168,21 +203,24 @@ def check_quantised(view: "View", sharding: "Sharding") -> None:
 
 
 def python_head(
-    name: str, result: "Result", instance: "HierarchicalSharding", found: "Nearest", imports: str
+    name: str, result: "Result", instance: "HierarchicalSharding", nearest: "Nearest", imports: str
 ) -> str:
     """Return the start of a Python export: summary, recomputation, schedule and number formats."""
-    plan, view = found.plan, instance.view
+    plan = nearest.plan
+    view = instance.view
     gathered, reduced = dtypes(view, name)
+
     about = [
         f"{' '.join(result.instance.name.split())}: {describe(plan, view)}.",
-        f"Expected: {losses(found)}.",
+        f"Expected: {losses(nearest)}.",
     ]
-    if found.overhead:
-        about.append(f"The framework's own buffers add about {found.overhead / 1e9:.3g} GB.")
+    if nearest.overhead:
+        about.append(f"The framework's own buffers add about {nearest.overhead / 1e9:.3g} GB.")
     if plan != result.plan:
         about.append(f"This is the nearest plan that {name} can run, not the plan itself.")
     summary = "\n\n".join(textwrap.fill(line, 96) for line in about)
     summary = summary.replace("\\", "/").replace('"', "'")  # A name must not end the string.
+
     return f'''"""{summary}
 """
 

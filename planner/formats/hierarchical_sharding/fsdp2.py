@@ -6,6 +6,12 @@ two-dimensional mesh; other groups, including those of experts, permute the rank
 ranks in `shard` that hold the secondary copy.
 """
 
+# The file is fixed code (`_CODE`) and a table of settings. For 2 replicas of 8 shards, that is:
+#
+#     SETTINGS = [
+#         dict(layers=None, mesh=(2, 8), dims=(), reshard=True),
+#     ]
+
 import math
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
@@ -50,82 +56,111 @@ def write(
     Raises `CapabilityError` for a plan that FSDP2 cannot run, naming the nearest it can, and for
     number formats it does not have.
     """
-    found = frameworks.choose("fsdp2", result, instance, options)
+    chosen = frameworks.choose("fsdp2", result, instance, options)
     device = options.text("device", "cuda")
     if not device.isidentifier():
         raise options.refuse("device", f"`{device}` is not a device type", "Write `cuda` or `xpu`.")
-    rows = settings(instance.view, found.plan)
-    if all(row.mesh[-1] == 1 and len(row.mesh) == 2 for row in rows):
-        imports, code = _REPLICATED_IMPORTS, _REPLICATED
+
+    all_settings = settings(instance.view, chosen.plan)
+    if all(setting.is_replicated for setting in all_settings):  # This is plain DDP.
+        imports = _REPLICATED_IMPORTS
+        code = _REPLICATED
     else:
-        imports, code = _IMPORTS, "\n".join([_HEAD, "SETTINGS = [", *_rows(rows), "]", _CODE])
-    text = frameworks.python_head("fsdp2", result, instance, found, imports)
+        imports = _IMPORTS
+        code = "\n".join([_HEAD, "SETTINGS = [", *_source_lines(all_settings), "]", _CODE])
+
+    text = frameworks.python_head("fsdp2", result, instance, chosen, imports)
     return write_file(path, f'{text}DEVICE = "{device}"\n{code}')
 
 
 @dataclass(frozen=True, slots=True)
 class Setting:
-    """How some layers of a class are sharded."""
+    """How consecutive layers of one class are sharded."""
 
     layer: str
+    """The name of the class."""
     first: int
-    """Number of the first of them within the class."""
+    """The index of the first of these layers within the class."""
     last: int
     mesh: tuple[int, ...]
-    """Shape of the mesh: replicas and shards; with experts their number before these."""
+    """The shape of the mesh: (replicas, shards), or (experts, replicas, shards)."""
     dims: tuple[int, ...]
-    """Where groups are no runs of neighbours: children per level, outermost first, each level cut
-    into replicas, shards and experts; else empty."""
+    """How to permute the ranks (see `_mesh`); empty if each shard group has consecutive ranks."""
     reshard: bool | int
+    """The value of `reshard_after_forward`."""
+
+    @property
+    def is_replicated(self) -> bool:
+        """Whether every rank holds the whole layers: one shard, and no expert parallelism."""
+        return self.mesh[-1] == 1 and len(self.mesh) == 2
 
 
 def settings(view: "View", plan: "ShardingPlan") -> list[Setting]:
-    """Return the settings of every share of a plan, in order of class and layer."""
+    """Return a setting for each run of equally sharded layers, in order of class and layer."""
     from planner.models.hierarchical_sharding.evaluate import shares_of
 
-    done: dict[str, int] = {}
-    found = []
-    layers = {layer.name: layer for layer in view.layers}
-    for share in shares_of(view, plan):
-        first = done.get(share.layer, 0)
-        done[share.layer] = first + share.count
-        shape, dims = _mesh(layers[share.layer], share.sharding)
+    classes = {layers.name: layers for layers in view.layers}
+    next_index: dict[str, int] = {}
+    runs = []
+    for share in shares_of(view, plan):  # A share is `count` layers of a class with one sharding.
+        first = next_index.get(share.layer, 0)
         last = first + share.count - 1
-        found.append(Setting(share.layer, first, last, shape, dims, _reshard(share.sharding)))
-    return found
+        next_index[share.layer] = last + 1
+        shape, dims = _mesh(classes[share.layer], share.sharding)
+        runs.append(Setting(share.layer, first, last, shape, dims, _reshard(share.sharding)))
+    return runs
 
 
 def _mesh(layer: "Layers", sharding: "Sharding") -> tuple[tuple[int, ...], tuple[int, ...]]:
+    """Return the shape of the device mesh, and the `dims` by which its ranks are permuted.
+
+    `dims` splits each level of the machine, outermost first, into replicas, shards and experts.
+    For 2 nodes of 8 GPUs, with shards across the nodes only, it is (1, 2, 1, 8, 1, 1).
+    """
     from planner.models.hierarchical_sharding.hierarchy.divisors import vectors_of
 
-    vector = sharding.parameters
-    shards, experts = math.prod(vector), math.prod(layer.experts)
-    shape = (math.prod(layer.fanout) // shards, shards)
+    shards_per_level = sharding.parameters
+    shards = math.prod(shards_per_level)
+    replicas = math.prod(layer.fanout) // shards
+    experts = math.prod(layer.experts)
+
+    # `vectors_of` lists all possible shards per level, and marks those with consecutive ranks.
     vectors = vectors_of(layer.fanout)
-    number = vectors.index(vector)
-    assert number is not None
-    if experts == 1 and vectors.is_block[number]:
-        return shape, ()
-    levels = reversed(list(zip(layer.fanout, vector, layer.experts, strict=True)))
-    dims = tuple(size for n, s, e in levels for size in (n // s, s, e))
-    return (shape if experts == 1 else (experts, *shape)), dims
+    index = vectors.index(shards_per_level)
+    assert index is not None
+    if experts == 1 and vectors.is_block[index]:
+        return (replicas, shards), ()
+
+    dims: list[int] = []
+    levels = list(zip(layer.fanout, shards_per_level, layer.experts, strict=True))
+    for fanout, level_shards, level_experts in reversed(levels):
+        dims += [fanout // level_shards, level_shards, level_experts]
+    shape = (replicas, shards) if experts == 1 else (experts, replicas, shards)
+    return shape, tuple(dims)
 
 
 def _reshard(sharding: "Sharding") -> bool | int:
-    size = math.prod(sharding.secondary)
-    if sharding.keep or size == 1:
-        # A second copy of everything is a gather that is kept; one shard needs no gather at all.
+    """Return `reshard_after_forward`."""
+    secondary_shards = math.prod(sharding.secondary)
+    # An unsharded secondary copy is the same as keeping the gathered parameters.
+    if sharding.keep or secondary_shards == 1:
         return False
-    return True if sharding.secondary == sharding.parameters else size
+    if sharding.secondary == sharding.parameters:  # There is no secondary copy.
+        return True
+    return secondary_shards
 
 
-def _rows(found: Sequence[Setting]) -> Iterator[str]:
-    if len({(s.mesh, s.dims, s.reshard) for s in found}) == 1:
-        # One setting for all needs no classes.
-        found = [replace(found[0], layer="*")]
-    for s in found:
-        layers = None if s.layer == "*" else (s.layer, s.first, s.last)
-        yield f"    dict(layers={layers}, mesh={s.mesh}, dims={s.dims}, reshard={s.reshard}),"
+def _source_lines(all_settings: Sequence[Setting]) -> Iterator[str]:
+    """Yield the entries of `SETTINGS`; equal settings become one entry for all layers, `*`."""
+    if len({(setting.mesh, setting.dims, setting.reshard) for setting in all_settings}) == 1:
+        all_settings = [replace(all_settings[0], layer="*")]
+
+    for setting in all_settings:
+        layers = None if setting.layer == "*" else (setting.layer, setting.first, setting.last)
+        yield (
+            f"    dict(layers={layers}, mesh={setting.mesh}, dims={setting.dims}, "
+            f"reshard={setting.reshard}),"
+        )
 
 
 _IMPORTS = """\

@@ -1,5 +1,11 @@
 """A Python file that shards a model and its optimizer with Megatron-FSDP according to the plan."""
 
+# The file is fixed code (`_CODE`) and a few settings. For ZeRO-3 in two groups of 8 ranks, with the
+# optimizer state also sharded across the groups, these are:
+#
+#     REPLICAS, SHARDS = 2, 8
+#     INNER, OUTER = "optim_grads_params", "optim"
+
 import math
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -39,14 +45,24 @@ def write(
     from planner.models.hierarchical_sharding.evaluate import shares_of
     from planner.models.hierarchical_sharding.frameworks.peak_memory import zero_stage
 
-    found = frameworks.choose("megatron_fsdp", result, instance, options)
-    plan, view = found.plan, instance.view
-    sharding, devices = shares_of(view, plan)[0].sharding, view.machine.devices
+    chosen = frameworks.choose("megatron_fsdp", result, instance, options)
+    plan = chosen.plan
+    view = instance.view
+    devices = view.machine.devices
+    sharding = shares_of(view, plan)[0].sharding  # Megatron-FSDP shards all layers alike.
+
+    # The ZeRO stage applies within groups of `shards` ranks. Below stage 2, all ranks form one
+    # group. Across the groups, only the optimizer state can be sharded further.
     stage = zero_stage(sharding)
     shards = math.prod(sharding.gradients) if stage >= 2 else devices
     outer = "optim" if math.prod(sharding.optimizer) > shards else "no_shard"
+
+    # The equivalent flags of Megatron-LM are written as a comment.
+    first_flags = "--use-megatron-fsdp --ckpt-format fsdp_dtensor"
+    if view.parameter_bytes == 2:
+        first_flags += " --bf16"
     flags = [
-        "--use-megatron-fsdp --ckpt-format fsdp_dtensor" + " --bf16" * (view.parameter_bytes == 2),
+        first_flags,
         f"--data-parallel-sharding-strategy {STRATEGIES[stage]}",
         f"--num-distributed-optimizer-instances {devices // shards}",
         f"--outer-dp-sharding-strategy {outer}",
@@ -58,13 +74,14 @@ def write(
     if frameworks.recomputes_layers(instance, plan):
         flags.append("--recompute-granularity full --recompute-method uniform")
         flags.append("--recompute-num-layers 1")
+
     settings = [
         f"REPLICAS, SHARDS = {devices // shards}, {shards}  # Shards are consecutive ranks.",
         f'INNER, OUTER = "{STRATEGIES[stage]}", "{outer}"',
         "# The same plan in Megatron-LM:",
         *(f"#   {flag}" for flag in flags),
     ]
-    text = frameworks.python_head("megatron-fsdp", result, instance, found, _IMPORTS)
+    text = frameworks.python_head("megatron-fsdp", result, instance, chosen, _IMPORTS)
     return write_file(path, text + "\n".join(settings) + _CODE)
 
 

@@ -11,6 +11,11 @@ averaged. Other collectives and truncated rows are skipped, and listed in a comm
 Out-of-place results are used if present, unless `place=in_place`.
 """
 
+# For example, an all-reduce on four ranks, which has an efficiency of 0.6 at a peak of 100 GB/s:
+#
+#     #    size   count  type redop root   time algbw busbw #wrong
+#       4000000 1000000 float   sum   -1  100.0 40.00 60.00      0
+
 import copy
 import logging
 from collections.abc import Iterable, Sequence
@@ -86,24 +91,35 @@ def read(source: Path, options: Options) -> InstanceData:
     measured, sentences = measure(open_sources(source, options), options)
     for sentence in sentences:
         log.warning(sentence)
-    listed = ", ".join(f"{one.operation} on {one.ranks} ranks" for one in measured)
+
+    listed = ", ".join(
+        f"{collective.operation} on {collective.ranks} ranks" for collective in measured
+    )
     note = "\n".join([f"Efficiency measured: {listed}.", *sentences])
     if "instance" in options:
-        return _attach(source, measured, note, options)
+        return _attach(measured, note, options)
+    return _new_instance(source, measured, note, options)
+
+
+def _new_instance(
+    source: Path, measured: Sequence[Measured], note: str, options: Options
+) -> InstanceData:
+    """Return an instance with one level that has the curves, and with a placeholder model."""
     if "rate" not in options:
         fix = "Give the peak bandwidth of a device, such as `--option rate='450 GB/s'`."
         raise options.refuse("rate", "the peak rate is not known", fix)
     rate = options.quantity("rate", RATE, "1 GB/s")
+
     level = {
         "name": options.text("level", "device"),
-        "fanout": max(one.ranks for one in measured),
+        "fanout": max(collective.ranks for collective in measured),
         "unit_bandwidth": options.text("rate", ""),
         "efficiency": curves(measured, rate, options),
     }
     values = {
         "problem": "hierarchical_sharding",
         "schema_version": 1,
-        "name": _name(source, options),
+        "name": options.text("name", source.stem),
         "source": f"{source.name} (nccl-tests)",
         "topology": {"kind": "hierarchy", "levels": [level]},
         "model": {"parameters": options.positive("parameters", 7e9), "unit_parameters": 0},
@@ -115,38 +131,42 @@ def read(source: Path, options: Options) -> InstanceData:
     return InstanceData(values, comments=comments)
 
 
-def _attach(
-    source: Path, measured: Sequence[Measured], note: str, options: Options
-) -> InstanceData:
+def _attach(measured: Sequence[Measured], note: str, options: Options) -> InstanceData:
     """Return the instance of the option with the curves in one of its levels."""
     from planner.catalog.registry import get
     from planner.loading import load_document, load_instance
     from planner.loading.shared.keys import shared_paths
 
     path = Path(options.text("instance", ""))
-    instance, document = load_instance(path), load_document(path)
+    instance = load_instance(path)
+    document = load_document(path)
     if instance.problem != "hierarchical_sharding":
         fix = "Name an instance of hierarchical_sharding."
         raise options.refuse("instance", f"it is an instance of {instance.problem}", fix)
-    # Curves belong to a level, which only the expanded form of shared descriptions has.
+    sharding_instance = cast("HierarchicalSharding", instance)
+
+    # Keep the file as the user wrote it, unless it uses descriptions that all problems share, such
+    # as a `cluster`. Curves belong to a level, which these have only once they are expanded.
     is_shared = bool(shared_paths(document.data, get(instance.problem)))
     written = instance.data() if is_shared else document.data
-    data = _with_levels(cast("HierarchicalSharding", instance), written, options)
-    machine = cast("HierarchicalSharding", instance).view.machine
-    place = _level(machine.names, options)
-    rate = float(machine.rate[place])
+    data = _with_levels(sharding_instance, written, options)
+
+    machine = sharding_instance.view.machine
+    index = _level_index(machine.names, options)
+    rate = float(machine.rate[index])
     if "rate" in options:
         rate = options.quantity("rate", RATE, "1 GB/s")
-    data["topology"]["levels"][place]["efficiency"] = curves(measured, rate, options)
+
+    data["topology"]["levels"][index]["efficiency"] = curves(measured, rate, options)
     data["name"] = options.text("name", data["name"])
-    level = machine.names[place]
+    level = machine.names[index]
     return InstanceData(
         data, comments={"topology": f"{note}\nThe curve belongs to the level `{level}`."}
     )
 
 
-def _level(names: Sequence[str], options: Options) -> int:
-    """Return the place of the level that was measured."""
+def _level_index(names: Sequence[str], options: Options) -> int:
+    """Return the index of the level that was measured."""
     asked = options.text("level", names[0] if len(names) == 1 else "")
     if asked not in names:
         message = f"there is no level `{asked}`" if asked else "the level is not named"
@@ -176,19 +196,16 @@ def _with_levels(
     return values
 
 
-def _name(source: Path, options: Options) -> str:
-    return options.text("name", source.stem)
-
-
 def open_sources(source: Path, options: Options) -> list[Source]:
     """Return the files: one, or all texts of a folder in order of name, and those of `more`."""
     names = options.text("more", "")
     extra = [Path(name.strip()) for name in names.split(",") if name.strip()]
-    first = [source]
+    in_folder = []
     if source.is_dir():
-        first = sorted(path for path in source.iterdir() if path.suffix in (".txt", ".log", ".out"))
-        first = first or [source]
-    return [Source(path) for path in [*first, *extra]]
+        in_folder = sorted(path for path in source.iterdir() if path.suffix in FORMAT.suffixes)
+
+    paths = in_folder or [source]
+    return [Source(path) for path in [*paths, *extra]]
 
 
 def curves(measured: Iterable[Measured], rate: float, options: Options) -> list[dict[str, Any]]:
@@ -197,11 +214,12 @@ def curves(measured: Iterable[Measured], rate: float, options: Options) -> list[
     Raises `InputError` (`option-value`) where a collective is faster than the peak.
     """
     written = []
-    for one in measured:
-        for size, reached in one.rates.items():
+    for collective in measured:
+        for size, reached in collective.rates.items():
             if reached > rate * (1 + 1e-9):
+                location = tell_lines(collective.lines[size])
                 message = (
-                    f"{tell_lines(one.lines[size])}: {one.operation} of {size} B reaches "
+                    f"{location}: {collective.operation} of {size} B reaches "
                     f"{reached / 1e9:.6g} GB/s, more than the peak of {rate / 1e9:.6g} GB/s"
                 )
                 fix = (
@@ -209,9 +227,12 @@ def curves(measured: Iterable[Measured], rate: float, options: Options) -> list[
                     "reduction, and set `in_network_reduction` in the instance."
                 )
                 raise options.refuse("rate", message, fix)
+
         points = [
             {"size": f"{size} B", "efficiency": float(f"{min(reached / rate, 1.0):.12g}")}
-            for size, reached in one.rates.items()
+            for size, reached in collective.rates.items()
         ]
-        written.append({"operation": one.operation, "group": one.ranks, "points": points})
+        written.append(
+            {"operation": collective.operation, "group": collective.ranks, "points": points}
+        )
     return written

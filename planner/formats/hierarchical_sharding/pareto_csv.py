@@ -1,5 +1,13 @@
 """The Pareto front of memory and time as a table, one line per plan."""
 
+# For example, with some columns left out; `8x2` is 8 shards in a node, times 2 nodes:
+#
+#     memory_bytes,time_s,parameters,gradients,optimizer,fits,chosen
+#     7e9,1.9,8x2,8x2,8x2,true,false
+#     14e9,1.2,8x1,8x1,8x1,true,true
+#
+# A plan is uniform if it shards all layers alike. The front holds only such plans.
+
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -37,25 +45,27 @@ def write(
     from planner.solvers.hierarchical_sharding.reporting.report import STATES, plan_values
 
     view = instance.view
-    front, chosen = front_of(instance), chosen_of(result, instance)
-    limit = float("inf") if view.memory is None else view.memory * (1 + 1e-9)
-    bits = [f"{name}_bits" for name in COLLECTIVES]
-    head = ("memory_bytes", "time_s", *STATES, "keep", "schedule", "microbatches", *bits)
+    front = front_of(instance)
+    chosen = chosen_of(result, instance)
+    limit = float("inf") if view.memory is None else view.memory * (1 + SAME)
+    bit_columns = [f"{name}_bits" for name in COLLECTIVES]
+    plan_columns = (*STATES, "keep", "schedule", "microbatches", *bit_columns)
+
     rows = []
     for point in front:
-        shown: list[object] = [None] * (len(head) - 2)
+        plan_cells: list[object] = [None] * len(plan_columns)
         if point.plan is not None:
             values = plan_values(point.plan, view)
-            shown = ["x".join(map(str, values[state])) for state in STATES]
-            shown += [values[name] for name in ("keep", "schedule", "microbatches")]
-            shown += [values["bits"][name] for name in COLLECTIVES]
+            plan_cells = ["x".join(map(str, values[state])) for state in STATES]
+            plan_cells += [values[name] for name in ("keep", "schedule", "microbatches")]
+            plan_cells += [values["bits"][name] for name in COLLECTIVES]
         is_chosen = chosen is not None and chosen.is_at(point.memory, point.time)
-        rows.append((point.memory, point.time, *shown, point.memory <= limit, is_chosen))
-    return write_csv(path, (*head, "fits", "chosen"), rows)
+        rows.append((point.memory, point.time, *plan_cells, point.memory <= limit, is_chosen))
+    return write_csv(path, ("memory_bytes", "time_s", *plan_columns, "fits", "chosen"), rows)
 
 
 SAME = 1e-9
-"""Figures within this relative distance are equal."""
+"""Values within this relative distance are equal."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,9 +77,9 @@ class Chosen:
 
     def is_at(self, memory: float, time: float) -> bool:
         """Return whether a point of the front is this plan's, but for rounding."""
-        return abs(memory - self.memory) <= SAME * self.memory and (
-            abs(time - self.time) <= SAME * max(self.time, time)
-        )
+        has_same_memory = abs(memory - self.memory) <= SAME * self.memory
+        has_same_time = abs(time - self.time) <= SAME * max(self.time, time)
+        return has_same_memory and has_same_time
 
 
 def front_of(instance: "HierarchicalSharding") -> "tuple[Candidate, ...]":
@@ -87,7 +97,7 @@ def front_of(instance: "HierarchicalSharding") -> "tuple[Candidate, ...]":
 
 
 def check_front(result: "Result", instance: "HierarchicalSharding") -> None:
-    """Raise what `front_of` would, without computing a front that contains at least one plan."""
+    """Raise what `front_of` would; a feasible plan shows without it that the front is not empty."""
     _check_enumerable(instance)
     if result.plan is None or result.violations:
         front_of(instance)
@@ -107,5 +117,5 @@ def chosen_of(result: "Result", instance: "HierarchicalSharding") -> Chosen | No
 
     if not isinstance(result.plan, PLANS):
         return None
-    time, memory = (found.value for found in evaluate(instance, result.plan).objectives)
+    time, memory = (objective.value for objective in evaluate(instance, result.plan).objectives)
     return None if time is None or memory is None else Chosen(memory, time)

@@ -1,5 +1,11 @@
 """For each framework: whether it can run the plan, and the extra cost of its nearest plan."""
 
+# For example, as CSV with some columns left out:
+#
+#     framework,expressible,time,memory,lost_time,lost_memory
+#     fsdp2,true,1.2,14e9,0,0
+#     deepspeed,false,1.5,12e9,0.3,-2e9
+
 from dataclasses import asdict
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -30,11 +36,11 @@ FORMAT = Format(
 )
 
 VERSION = "planner-verdict/1"
-_FIGURES = ("framework", "expressible", "time", "memory", "lost_time", "lost_memory")
+_METRICS = ("framework", "expressible", "time", "memory", "lost_time", "lost_memory")
 _STATES = ("parameters", "secondary", "gradients", "optimizer")
 _REMARKS = ("refusal", "reason", "overhead", "fits")
 _UNITS = {"time": "s", "memory": "B", "lost_time": "s", "lost_memory": "B", "overhead": "B"}
-_HEAD = (*_FIGURES, *_STATES, "keep", "schedule", *_REMARKS)
+_HEAD = (*_METRICS, *_STATES, "keep", "schedule", *_REMARKS)
 
 
 def write(
@@ -45,9 +51,10 @@ def write(
     from planner.solvers.hierarchical_sharding.reporting.verdict import verdicts
 
     plan = frameworks.plan_of(result, instance)
-    rows = [verdict_values(found, instance.view) for found in verdicts(instance, plan)]
-    by_name = "csv" if path.suffix.lower() == ".csv" else "json"
-    if options.choice("form", ("json", "csv"), by_name) == "csv":
+    rows = [verdict_values(verdict, instance.view) for verdict in verdicts(instance, plan)]
+
+    default_form = "csv" if path.suffix.lower() == ".csv" else "json"
+    if options.choice("form", ("json", "csv"), default_form) == "csv":
         return write_csv(path, _HEAD, map(_cells, rows), _UNITS)
     text = json_text(_document(result, instance, rows)) + "\n"
     return write_file(path, text)
@@ -62,7 +69,8 @@ def _document(
         memory_by_stage,
     )
 
-    plan, view = frameworks.plan_of(result, instance), instance.view
+    plan = frameworks.plan_of(result, instance)
+    view = instance.view
     return {
         "format": VERSION,
         "instance": {"name": result.instance.name, "sha256": result.instance.sha256},
@@ -77,7 +85,12 @@ def _document(
 
 
 def _cells(row: dict[str, Any]) -> tuple[object, ...]:
+    """Return one framework's line of the CSV, in the order of `_HEAD`."""
     plan = row["nearest"] or {}
-    shards = ("x".join(map(str, plan.get(state, []))) for state in _STATES)
-    chosen = (plan.get("keep"), plan.get("schedule"))
-    return (*(row[name] for name in _FIGURES), *shards, *chosen, *(row[name] for name in _REMARKS))
+    return (
+        *(row[name] for name in _METRICS),
+        *("x".join(map(str, plan.get(state, []))) for state in _STATES),
+        plan.get("keep"),
+        plan.get("schedule"),
+        *(row[name] for name in _REMARKS),
+    )

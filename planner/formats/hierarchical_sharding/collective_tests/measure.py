@@ -1,38 +1,40 @@
-"""What was measured: tables of all files, brought together by collective, ranks and size.
+"""The bus bandwidth that nccl-tests measured, by collective, number of ranks and message size.
 
-`busbw` is the rate of the busiest direction of a rank: for n ranks, size over time times
-(n - 1) / n for gather and scatter, twice that for all-reduce (nccl-tests, doc/PERFORMANCE.md).
+The tables of all files are merged, and repeated measurements are averaged. Bus bandwidth (`busbw`)
+is the rate of the busiest direction of a rank: for n ranks, size / time * (n - 1) / n for
+all-gather and reduce-scatter, and twice that for all-reduce (nccl-tests, doc/PERFORMANCE.md).
 """
 
-import math
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from typing import NoReturn
 
 from planner.formats.accounting import note_unused_keys, unknown_keys
-from planner.formats.hierarchical_sharding.collective_tests.rows import Row, Timing
-from planner.formats.hierarchical_sharding.collective_tests.table import (
-    OPERATIONS,
-    Test,
-    name_tests,
-    read_report,
-    read_tests,
+from planner.formats.hierarchical_sharding.collective_tests.consistency import (
+    busbw,
+    check_rows,
+    count_ranks,
 )
+from planner.formats.hierarchical_sharding.collective_tests.json_report import read_report
+from planner.formats.hierarchical_sharding.collective_tests.programs import OPERATIONS, name_tests
+from planner.formats.hierarchical_sharding.collective_tests.rows import Row
+from planner.formats.hierarchical_sharding.collective_tests.table import Test, read_tests
 from planner.formats.options import Options
 from planner.formats.source import Source
 from planner.models.hierarchical_sharding.hierarchy.machine import STAND_INS
 
-CLEAR = 1e9
+_MIN_PRINTED_RATE = 1e9
 """Below this rate two printed decimals are too few, and busbw is taken from size and time."""
 _ROW_KEYS = ("size", "count", "type", "redop", "root", "alg_bw", "bus_bw", "nwrong")
-_SHOWN = 8
-"""Lines that a sentence names."""
+_MAX_LINES_NAMED = 8
+
 Location = tuple[str, int]
 """Name of a file, and a line of it."""
 
 
 @dataclass(frozen=True, slots=True)
 class Measured:
-    """What one collective reached on so many ranks."""
+    """The rates of one collective on one number of ranks."""
 
     operation: str
     ranks: int
@@ -48,49 +50,63 @@ def measure(sources: Sequence[Source], options: Options) -> tuple[list[Measured]
     Raises `InputError` with the errors of a file: `import-syntax`, `import-count`,
     `import-unsupported`.
     """
-    place = options.choice("place", ("out_of_place", "in_place"), "out_of_place")
+    chosen_place = options.choice("place", ("out_of_place", "in_place"), "out_of_place")
+    place = chosen_place if "place" in options else None
+
     tests = [(source, test) for source in sources for test in _read(source)]
-    used = [(source, test) for source, test in tests if not _is_other(test)]
+    used = [(source, test) for source, test in tests if not _is_other_collective(test)]
     if not used:
-        _operation(*tests[0])
-    found: dict[tuple[str, int], dict[int, list[tuple[float, Location]]]] = {}
+        _refuse_program(*tests[0])
+
+    # By program and number of ranks, and then by size: every rate with its location.
+    samples: dict[tuple[str, int], dict[int, list[tuple[float, Location]]]] = {}
     for source, test in used:
-        if not test.rows and not test.odd:
+        if not test.rows and not test.malformed:  # It has only truncated rows.
             continue
-        operation, ranks = _operation(source, test), _ranks(source, test, options)
+        program = test.operation
+        if program is None:
+            _refuse_program(source, test)
+        ranks = _ranks(source, test, options)
         for row in check_rows(source, test, ranks):
-            rate = _rate(source, row, operation, ranks, place if "place" in options else None)
-            sizes = found.setdefault((operation, ranks), {})
-            sizes.setdefault(row.size, []).append((rate, (source.name, row.line)))
+            rate = _rate(source, row, program, ranks, place)
+            by_size = samples.setdefault((program, ranks), {})
+            by_size.setdefault(row.size, []).append((rate, (source.name, row.line)))
+
     for source in sources:
         source.stop_if_faulty()
-    if not found:
+    if not samples:
         source, test = used[0]
         message = "the table has no complete row with a size above zero"
         fix = "Give the output of a run that finished."
         source.stop("import-syntax", message, fix, line=test.line)
+
     measured = [
-        Measured(
-            OPERATIONS[operation],
-            ranks,
-            {
-                size: sum(rate for rate, _ in runs) / len(runs)
-                for size, runs in sorted(sizes.items())
-            },
-            {size: [line for _, line in runs] for size, runs in sizes.items()},
-        )
-        for (operation, ranks), sizes in sorted(found.items())
+        _mean_rates(OPERATIONS[program], ranks, by_size)
+        for (program, ranks), by_size in sorted(samples.items())
     ]
     return measured, [*_averaged(measured), *_left_out(tests), *_unmeasured(measured)]
 
 
+def _mean_rates(
+    operation: str, ranks: int, by_size: Mapping[int, Sequence[tuple[float, Location]]]
+) -> Measured:
+    rates = {
+        size: sum(rate for rate, _ in runs) / len(runs) for size, runs in sorted(by_size.items())
+    }
+    lines = {size: [location for _, location in runs] for size, runs in by_size.items()}
+    return Measured(operation, ranks, rates, lines)
+
+
 def _read(source: Source) -> list[Test]:
+    """Return the tests of a file, which is a JSON report or printed output."""
     tests = read_report(source.text)
-    if tests:
+    if tests is None:
+        tests = read_tests(source.text)
+    elif tests:
         report = source.json("Give the report as it was written.", keys=None)
         known = ("args", "results", "in_place", "out_of_place", *_ROW_KEYS)
         note_unused_keys(unknown_keys(report, known), is_warning=False)
-    tests = read_tests(source.text) if tests is None else tests
+
     if not tests:
         fix = "Give the output of all_gather_perf or a similar test, including its table."
         source.stop("import-syntax", "the text contains no table of a collective test", fix)
@@ -98,33 +114,33 @@ def _read(source: Source) -> list[Test]:
     return tests
 
 
-def _is_other(test: Test) -> bool:
+def _is_other_collective(test: Test) -> bool:
     return test.operation is not None and test.operation not in OPERATIONS
 
 
 def _averaged(measured: Sequence[Measured]) -> Iterator[str]:
-    for one in measured:
-        lines = max(one.lines.values(), key=len)
+    for collective in measured:
+        lines = max(collective.lines.values(), key=len)
         if len(lines) > 1:
-            what = f"{len(lines)} runs of {one.operation} on {one.ranks} ranks"
+            what = f"{len(lines)} runs of {collective.operation} on {collective.ranks} ranks"
             yield f"{what} are averaged: {tell_lines(lines)}."
 
 
 def _left_out(tests: Sequence[tuple[Source, Test]]) -> Iterator[str]:
     lines: dict[str, list[Location]] = {}
     for source, test in tests:
-        if _is_other(test):
+        if _is_other_collective(test):
             what = f"{test.operation}, which no optimizer step uses,"
             lines.setdefault(what, []).append((source.name, test.line))
-        elif test.cut:
-            cut = [(source.name, line) for line in test.cut]
+        elif test.truncated:
+            cut = [(source.name, line) for line in test.truncated]
             lines.setdefault("A truncated row", []).extend(cut)
-    for what, found in lines.items():
-        yield f"{what} is left out: {tell_lines(found)}."
+    for what, locations in lines.items():
+        yield f"{what} is left out: {tell_lines(locations)}."
 
 
 def _unmeasured(measured: Sequence[Measured]) -> Iterator[str]:
-    known = {one.operation for one in measured}
+    known = {collective.operation for collective in measured}
     missing = [operation for operation in OPERATIONS.values() if operation not in known]
     if missing:
         # Where two are missing, the third stands in for both.
@@ -133,23 +149,25 @@ def _unmeasured(measured: Sequence[Measured]) -> Iterator[str]:
         yield f"The bus bandwidth of {other} is used for what was not measured: {which}."
 
 
-def tell_lines(places: Sequence[Location]) -> str:
-    """Return where something stands, as `run.log, lines 3, 14`."""
-    files: dict[str, list[int]] = {}
-    for file, line in sorted(places)[:_SHOWN]:
-        files.setdefault(file, []).append(line)
-    texts = [
-        f"{file}, line{'s' * (len(lines) > 1)} {', '.join(map(str, lines))}"
-        for file, lines in files.items()
-    ]
-    more = len(places) - _SHOWN
-    return "; ".join(texts) + (f" and {more} more" if more > 0 else "")
+def tell_lines(locations: Sequence[Location]) -> str:
+    """Return locations as a text such as `run.log, lines 3, 14`."""
+    lines_by_file: dict[str, list[int]] = {}
+    for file, line in sorted(locations)[:_MAX_LINES_NAMED]:
+        lines_by_file.setdefault(file, []).append(line)
+
+    texts = []
+    for file, lines in lines_by_file.items():
+        noun = "lines" if len(lines) > 1 else "line"
+        texts.append(f"{file}, {noun} {', '.join(map(str, lines))}")
+
+    text = "; ".join(texts)
+    if len(locations) > _MAX_LINES_NAMED:
+        text += f" and {len(locations) - _MAX_LINES_NAMED} more"
+    return text
 
 
-def _operation(source: Source, test: Test) -> str:
-    """Return the program of a test, which has to be one of `OPERATIONS`."""
-    if test.operation in OPERATIONS:
-        return str(test.operation)
+def _refuse_program(source: Source, test: Test) -> NoReturn:
+    """Raise the error for a test whose program is unknown, or is not one of `OPERATIONS`."""
     known = ", ".join(OPERATIONS)
     if test.operation is None:
         message = "the text does not say which collective was measured"
@@ -161,13 +179,11 @@ def _operation(source: Source, test: Test) -> str:
 
 
 def _ranks(source: Source, test: Test, options: Options) -> int:
-    """Return the number of ranks: of the option, of the devices listed, or of the rows."""
-    listed = [rank for rank, group in test.groups.items() if group == test.groups.get(0)]
-    is_whole = test.groups.keys() == set(range(len(test.groups))) and len(listed) > 1
-    ranks = len(listed) if is_whole else count_ranks(test) or max(test.groups, default=-1) + 1
-    ranks = options.whole("ranks", ranks, least=2, most=1_000_000)
+    """Return the number of ranks, from the option or else from the text; raises `InputError`."""
+    ranks = options.whole("ranks", _ranks_in_text(test), least=2, most=1_000_000)
     if ranks >= 2:
         return ranks
+
     if len(test.groups) == 1:
         message = "only one rank was measured"
         fix = "Measure two or more; for several processes build the tests with `MPI=1`."
@@ -177,85 +193,28 @@ def _ranks(source: Source, test: Test, options: Options) -> int:
     source.stop("import-count", message, fix, line=test.line)
 
 
-def _rate(source: Source, row: Row, operation: str, ranks: int, place: str | None) -> float:
-    """Return the bus bandwidth of a row; without a `place` out of place if it was measured."""
-    timing = next((each for name, each in row.timings.items() if place in (None, name)), None)
-    if timing is None:
+def _ranks_in_text(test: Test) -> int:
+    """Return the ranks of a table as far as the text shows them; 0 if it does not."""
+    # The table is that of the group of rank 0. A list of devices without gaps gives its size.
+    group_of_rank = test.groups
+    first_group = [rank for rank, group in group_of_rank.items() if group == group_of_rank.get(0)]
+    has_no_gaps = group_of_rank.keys() == set(range(len(group_of_rank)))
+    if has_no_gaps and len(first_group) > 1:
+        return len(first_group)
+
+    # Otherwise the columns of the rows may imply it. The last resort is the highest rank listed.
+    return count_ranks(test) or max(group_of_rank, default=-1) + 1
+
+
+def _rate(source: Source, row: Row, program: str, ranks: int, place: str | None) -> float:
+    """Return a row's bus bandwidth at `place`; `None` takes its first timing."""
+    timings = [timing for name, timing in row.timings.items() if place in (None, name)]
+    if not timings:
         fix = "Leave out the option `place`."
         message = f"the row has no {str(place).replace('_', '-')} results"
         source.stop("import-syntax", message, fix, line=row.line)
-    return timing.busbw if timing.busbw >= CLEAR else busbw(row, timing, operation, ranks)
 
-
-_ROUNDING = 0.02
-"""Share by which a printed rate may differ from size over time, plus a last digit."""
-_DIGIT = 0.005e9
-"""Half of the last digit of a printed rate below 1000 GB/s; above it is ten times as much."""
-
-
-def busbw(row: Row, timing: Timing, operation: str, ranks: int) -> float:
-    """Return the bus bandwidth of a row from size and time, in bytes per second."""
-    passes = 2 if operation == "all_reduce_perf" else 1
-    return passes * row.size / timing.seconds * (ranks - 1) / ranks
-
-
-def count_ranks(test: Test) -> int | None:
-    """Return the number of ranks that follows from the rows, `None` where several fit them.
-
-    Gather and scatter print the elements of one rank and the size of all. For all-reduce, busbw is
-    2 - 2 / n times algbw, so that n = 2 / (2 - busbw / algbw).
-    """
-    if test.operation != "all_reduce_perf":
-        shares = {row.size / (row.count * row.width) for row in test.rows if row.count}
-        share = shares.pop() if len(shares) == 1 else 0.0
-        return int(share) if share >= 2 and share.is_integer() else None
-    least, most = 2.0, math.inf
-    for timing in (timing for row in test.rows for timing in row.timings.values()):
-        digit = _DIGIT if timing.busbw < 1e12 else 10 * _DIGIT
-        if timing.algbw > 2 * digit:
-            low = (timing.busbw - digit) / (timing.algbw + digit)
-            high = (timing.busbw + digit) / (timing.algbw - digit)
-            least = max(least, 2 / (2 - low) if low < 2 else math.inf)
-            most = min(most, 2 / (2 - high) if high < 2 else math.inf)
-    if not least <= most < math.inf or math.ceil(least) != math.floor(most):
-        return None
-    return math.ceil(least)
-
-
-def check_rows(source: Source, test: Test, ranks: int) -> Iterator[Row]:
-    """Yield the rows whose figures agree with each other; what is wrong with others is noted."""
-    for line in test.odd:
-        message = "a row of the table is not as expected"
-        fix = "A row is: size count type redop root, then time algbw busbw #wrong once or twice."
-        source.add_error("import-syntax", message, fix, line=line)
-    wrong = [(max(each.wrong for each in row.timings.values()), row.line) for row in test.rows]
-    wrong = [each for each in wrong if each[0] > 0]
-    if test.out_of_bounds is not None and not wrong:
-        wrong = [test.out_of_bounds]
-    for count, line in wrong:
-        message = f"the collective gave {count:g} wrong values"
-        fix = "Fix the cluster first: the bandwidth of a failing collective is meaningless."
-        source.add_error("import-unsupported", message, fix, line=line)
-    for row in test.rows:
-        if row.size == 0 or any(timing.seconds == 0 for timing in row.timings.values()):
-            continue
-        share = 1 if test.operation == "all_reduce_perf" else ranks
-        if row.count * row.width * share != row.size:
-            elements = f"{row.count} elements of {row.width} bytes"
-            message = f"{elements} on {ranks} ranks are not {row.size} bytes"
-            fix = "Check the number of ranks (option `ranks`)."
-            source.add_error("import-count", message, fix, line=row.line)
-        elif not all(
-            _agrees(row, each, test.operation or "", ranks) for each in row.timings.values()
-        ):
-            message = f"the printed busbw does not follow from size and time on {ranks} ranks"
-            fix = "Check the number of ranks (option `ranks`) and which program wrote this."
-            source.add_error("import-count", message, fix, line=row.line)
-        else:
-            yield row
-
-
-def _agrees(row: Row, timing: Timing, operation: str, ranks: int) -> bool:
-    found = busbw(row, timing, operation, ranks)
-    slack = _ROUNDING * timing.busbw + 0.011e9 + found * timing.digit / timing.seconds
-    return abs(found - timing.busbw) <= slack
+    timing = timings[0]
+    if timing.busbw >= _MIN_PRINTED_RATE:
+        return timing.busbw
+    return busbw(row, timing, program, ranks)

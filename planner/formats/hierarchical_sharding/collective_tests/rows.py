@@ -1,11 +1,17 @@
 """Header and rows of a table, as nccl-tests and rccl-tests of all versions print them.
 
-Versions differ in what stands before, between and behind the figures (reduction, root, times per
-iteration, time stamps, algorithms), so that columns are found by their names. `size` is the full
-buffer in bytes, `count` the elements per rank (per call for all-reduce).
+                                            out-of-place                in-place
+    #    size   count  type redop root   time algbw busbw #wrong   time algbw busbw #wrong
+      4000000 1000000 float   sum   -1  100.0 40.00 60.00      0  125.0 32.00 48.00      0
+
+`size` is the full buffer in bytes, and `count` the elements per rank (per call for all-reduce).
+Each group of columns from `time` on is a *timing*, of an out-of-place or an in-place call.
+Versions differ in the other columns (reduction, root, times per iteration, time stamps,
+algorithms), so columns are found by their names.
 """
 
 import re
+from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Literal
 
@@ -22,20 +28,38 @@ HEADER = r"(?:size\s+count|bytes\s+N)\s+type\s"
 """How a header begins; `bytes` and `N` are of 2018, when times were in milliseconds."""
 Place = Literal["out_of_place", "in_place"]
 PLACES: tuple[Place, ...] = ("out_of_place", "in_place")
-"""What the timings of a row are of, where no title above the header says it."""
+"""The order of a row's timings, unless titles above the header give another."""
 
-_BEGIN = re.compile(r"\s*([0-9]+)\s+([0-9]+)\s+(\w+)(?:\s+([a-z]+)(?=\s|$))?")
+_BEGIN = re.compile(
+    r"\s*(?P<size>[0-9]+)\s+(?P<count>[0-9]+)\s+(?P<type>\w+)(?:\s+(?P<redop>[a-z]+)(?=\s|$))?"
+)
 _CELL = re.compile(
-    r"\s+(N/A|[0-9]{4}-[0-9]{2}-[0-9]{2}|[0-9]{2}:[0-9]{2}:[0-9]{2}|[A-Z][A-Z0-9_]*(?![\w:./-])"
-    r"|-?[0-9]+(?:\.[0-9]*)?(?:[eE][+-]?[0-9]+)?(?![0-9.:/-]))"
+    r"\s+(N/A"
+    r"|[0-9]{4}-[0-9]{2}-[0-9]{2}"  # a date
+    r"|[0-9]{2}:[0-9]{2}:[0-9]{2}"  # a time of day
+    r"|[A-Z][A-Z0-9_]*(?![\w:./-])"  # an algorithm or protocol, such as RING or LL128
+    r"|-?[0-9]+(?:\.[0-9]*)?(?:[eE][+-]?[0-9]+)?(?![0-9.:/-]))"  # a number
 )
 _NUMBER = re.compile(r"[0-9]{1,15}(\.[0-9]{0,15})?([eE][+-]?[0-9]{1,2})?")
-_WHOLE = re.compile(r"-?[0-9]{1,9}")
-_TIMES = ("time", "cputime")
+_INTEGER = re.compile(r"-?[0-9]{1,9}")
+_TIMING_STARTS = ("time", "cputime")
+_ERROR_COLUMNS = ("#wrong", "error", "res")
+"""Every timing has one of these, depending on the version."""
 _PLAIN = ("time", "algbw", "busbw", "#wrong")
 """Columns of one timing in a table without a header."""
 _KNOWN = {
-    *(*_TIMES, "algbw", "busbw", "#wrong", "error", "res", "redop", "op", "root", "timestamp"),
+    *(
+        *_TIMING_STARTS,
+        "algbw",
+        "busbw",
+        "#wrong",
+        "error",
+        "res",
+        "redop",
+        "op",
+        "root",
+        "timestamp",
+    ),
     *("i_min", "i_max", "i_p99", "i_cv%", "hipevt", "algo", "proto", "nchannels"),
 }
 
@@ -48,9 +72,9 @@ class Timing:
     algbw: float
     busbw: float
     wrong: float = 0.0
-    """Values that came out wrong."""
-    digit: float = 0.0
-    """Half of the last digit that is printed of the seconds."""
+    """The number of values that came out wrong."""
+    rounding: float = 0.0
+    """The largest rounding error of `seconds`: half of the last printed digit."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,25 +101,35 @@ class Columns:
     names: tuple[str, ...] = ()
     places: tuple[Place, ...] = PLACES
     unit: float = 1e-6
-    """Seconds."""
+    """The unit of the printed times, in seconds."""
 
     def first(self) -> "Columns":
         """Return the columns of the first timing alone."""
-        end = next((n for n, name in enumerate(self.names) if n and name in _TIMES), None)
+        later_starts = [index for index in _timing_starts(self.names) if index > 0]
+        end = later_starts[0] if later_starts else None
         return Columns(self.names[:end], self.places, self.unit)
+
+
+def _timing_starts(names: Sequence[str]) -> list[int]:
+    """Return the index of the first column of each timing."""
+    return [index for index, name in enumerate(names) if name in _TIMING_STARTS]
 
 
 def read_header(text: str, places: tuple[Place, ...]) -> Columns:
     """Return the columns of a header line; `places` are the titles that stand above it."""
     words = text.lstrip("# \t").split()
-    starts = [place for place, word in enumerate(words) if word in _TIMES]
+    starts = _timing_starts(words)
     names = words[starts[0] :] if starts else []
-    if len(starts) != sum(word in ("#wrong", "error", "res") for word in names):
-        names = []  # the end was cut off
-    if "timestamp" in names:
-        names.append("")  # a day and a time
-    kept = places if places and len(places) == len(starts) else PLACES
-    return Columns(tuple(names), kept, 1e-3 if words[0] == "bytes" else 1e-6)
+
+    error_columns = [name for name in names if name in _ERROR_COLUMNS]
+    if len(error_columns) != len(starts):  # The end of the header was cut off.
+        names = []
+    if "timestamp" in names:  # It fills two cells: a date and a time of day.
+        names.append("")
+
+    has_all_titles = bool(places) and len(places) == len(starts)
+    unit = 1e-3 if words[0] == "bytes" else 1e-6
+    return Columns(tuple(names), places if has_all_titles else PLACES, unit)
 
 
 def is_header_end(text: str) -> bool:
@@ -105,7 +139,7 @@ def is_header_end(text: str) -> bool:
 
 
 def split_row(text: str) -> tuple[str, str]:
-    """Return a line as far as it is a row, and what follows, such as the output of another rank."""
+    """Split a line into its row and whatever follows, such as the output of another rank."""
     begin = _BEGIN.match(text)
     end = 0 if begin is None else begin.end()
     while (cell := _CELL.match(text, end)) is not None:
@@ -117,44 +151,57 @@ def is_short(text: str, columns: Columns) -> bool:
     """Return whether a row has fewer cells than columns, so that its end may follow."""
     begin = _BEGIN.match(text)
     cells = [] if begin is None else text[begin.end() :].split()
-    root = bool(cells) and cells[0].startswith("-")
-    return len(cells) - root < (len(columns.names) or 2 * len(_PLAIN))
+    if cells and cells[0].startswith("-"):  # The root, -1, is not among `columns.names`.
+        del cells[0]
+    expected_cells = len(columns.names) or len(PLACES) * len(_PLAIN)
+    return len(cells) < expected_cells
 
 
 def read_row(line: int, text: str, columns: Columns) -> Row | None:
-    """Return the row in a text, `None` where it has not as many cells as columns."""
+    """Return the row in a text, or `None` if its cells do not match the columns."""
     begin = _BEGIN.match(text)
     assert begin is not None
     cells = text[begin.end() :].split()
     names = columns.names or _PLAIN * (len(cells) // len(_PLAIN))
+
+    # One cell too many is the root, which not every version prints.
     root = -1
-    if len(cells) == len(names) + 1 and _WHOLE.fullmatch(cells[0]):
+    if len(cells) == len(names) + 1 and _INTEGER.fullmatch(cells[0]):
         root = int(cells.pop(0))
     if not names or len(cells) != len(names):
         return None
-    size = int(begin[1])
-    starts = [place for place, name in enumerate(names) if name in _TIMES]
+
+    size = int(begin["size"])
+    starts = _timing_starts(names)
+    ends = [*starts[1:], len(names)]
     timings: dict[Place, Timing] = {}
-    for place, start, end in zip(columns.places, starts, [*starts[1:], len(names)], strict=False):
-        timing = _timing(dict(zip(names[start:end], cells[start:end], strict=True)), size, columns)
+    for place, start, end in zip(columns.places, starts, ends, strict=False):
+        cell_of_name = dict(zip(names[start:end], cells[start:end], strict=True))
+        timing = _timing(cell_of_name, size, columns.unit)
         if timing is None:
             return None
         timings[place] = timing
-    reduces = begin[4] not in (None, "none")
-    return Row(line, size, int(begin[2]), WIDTHS[begin[3]], timings, reduces, root)
+
+    reduces = begin["redop"] not in (None, "none")
+    return Row(line, size, int(begin["count"]), WIDTHS[begin["type"]], timings, reduces, root)
 
 
-def _timing(cells: dict[str, str], size: int, columns: Columns) -> Timing | None:
-    time = cells.get("time", cells.get("cputime", ""))
-    figures = [time, cells.get("algbw", ""), cells.get("busbw", "")]
-    if not all(map(_NUMBER.fullmatch, figures)):
+def _timing(cells: dict[str, str], size: int, time_unit: float) -> Timing | None:
+    """Return the timing in some cells, or `None` if its time or one of its rates is no number."""
+    time_text = cells.get("time", cells.get("cputime", ""))
+    texts = [time_text, cells.get("algbw", ""), cells.get("busbw", "")]
+    if not all(map(_NUMBER.fullmatch, texts)):
         return None
-    seconds, algbw, busbw = (float(figure) for figure in figures)
-    if "cputime" in cells:  # the time of the calls alone; rates are of the whole
+    time, algbw, busbw = (float(text) for text in texts)  # The rates are in GB/s.
+
+    if "cputime" in cells:
+        # That is only the time to issue the call, whereas `algbw` is size over the whole time.
         seconds = size / (algbw * 1e9) if algbw else 0.0
     else:
-        seconds *= columns.unit
-    digit = columns.unit / 2 / 10 ** len(time.partition(".")[2])
-    word = cells.get("#wrong", "")
-    wrong = float(word) if _NUMBER.fullmatch(word) else 0.0
-    return Timing(seconds, algbw * 1e9, busbw * 1e9, wrong if wrong >= 1 else 0.0, digit)
+        seconds = time * time_unit
+    decimals = len(time_text.partition(".")[2])
+    rounding = time_unit / 2 / 10**decimals
+
+    wrong_text = cells.get("#wrong", "")
+    wrong = float(wrong_text) if _NUMBER.fullmatch(wrong_text) else 0.0
+    return Timing(seconds, algbw * 1e9, busbw * 1e9, wrong if wrong >= 1 else 0.0, rounding)
