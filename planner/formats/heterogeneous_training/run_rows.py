@@ -4,7 +4,7 @@
     llama-3-8b,16,8192,128,1,2,9.7
 
 A setting of a run comes from its cell, else from an option of the import, else from a default.
-The user is told which defaults were assumed, since a wrong one would distort the calibration.
+A note lists the defaults that were assumed, since a wrong one would distort the calibration.
 `run_columns` lists and parses the columns, and `run_measurement` converts a parsed row.
 """
 
