@@ -1,5 +1,11 @@
 """Timetables for the controllers of nodes: when to run which operation on which qubits."""
 
+# The CSV form begins like this; a `link` (generation) has a line at both of its nodes:
+#
+#     node,start_slot,end_slot,start_s,end_s,operation,partner,qubits,...
+#     a,0,3,0,0.03,link,b,a-C0,...
+#     b,0,3,0,0.03,link,a,b-C0,...
+
 import json
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -12,7 +18,7 @@ from planner.models.base.errors import CapabilityError
 
 if TYPE_CHECKING:
     from planner.formats.entanglement_scheduling.quantum.events import Event
-    from planner.formats.entanglement_scheduling.quantum.planned import Planned
+    from planner.formats.entanglement_scheduling.quantum.planned import PlannedSchedule
     from planner.models.entanglement_scheduling.instance import EntanglementScheduling
     from planner.models.entanglement_scheduling.view import View
     from planner.results.result import Result
@@ -30,6 +36,7 @@ _FIELDS = (
     "delivery", "delivery_qubit", "scheme", "kept", "measured", "partner_qubits", "link", "bright",
 )  # fmt: skip
 """What both forms give after an operation's node and time; scripts rely on the order."""
+_MAX_LISTED_NODES = 8
 
 
 def write(
@@ -40,54 +47,66 @@ def write(
     Raises `CapabilityError` where there is no schedule to write.
     """
     from planner.formats.entanglement_scheduling.quantum.events import events
-    from planner.formats.entanglement_scheduling.quantum.planned import planned
+    from planner.formats.entanglement_scheduling.quantum.planned import schedule_of
 
-    found = planned(result, instance)
-    listed = events(found)
+    schedule = schedule_of(result, instance)
+    node_names = schedule.view.network.names
+    selected = events(schedule)
+
     if "node" in options:
         node = options.text("node", "")
-        if node not in found.view.network.names:
-            known = ", ".join(found.view.network.names[:8])
-            raise options.refuse("node", f"there is no node `{node}`", f"Nodes: {known} ...")
-        listed = [each for each in listed if each.node == node]
+        if node not in node_names:
+            examples = ", ".join(node_names[:_MAX_LISTED_NODES])
+            raise options.refuse("node", f"there is no node `{node}`", f"Nodes: {examples} ...")
+        selected = [event for event in selected if event.node == node]
+
     if path.suffix == ".json":
-        return write_file(path, json.dumps(_values(found, listed), indent=1) + "\n")
-    if any(" " in name for name in found.view.network.names):
+        return write_file(path, json.dumps(_json_document(schedule, selected), indent=1) + "\n")
+
+    if any(" " in name for name in node_names):
         raise CapabilityError(
             "the CSV form separates qubits by spaces, which node names contain; write a .json file"
         )
-    head = ("node", "start_slot", "end_slot", "start_s", "end_s", *_FIELDS,
-            "hyperperiod_slots")  # fmt: skip
-    listed.sort(key=lambda event: event.node)
-    return write_csv(path, head, (_row(each, found.view) for each in listed))
+    header = ("node", "start_slot", "end_slot", "start_s", "end_s", *_FIELDS, "hyperperiod_slots")
+    selected.sort(key=lambda event: event.node)  # Each node's events stay in order of time.
+    return write_csv(path, header, (_csv_row(event, schedule.view) for event in selected))
 
 
 def _fields(event: "Event") -> dict[str, object]:
-    """Return the `_FIELDS` of an event."""
+    """Return the `_FIELDS` of an event; three come from its link setting, if it has one."""
     setting = event.setting
-    driven = (None,) * 3 if setting is None else (setting.fidelity, setting.rate, setting.bright)
-    settings = dict(zip(("fidelity", "rate_hz", "bright"), driven, strict=True))
-    return {key: settings[key] if key in settings else getattr(event, key) for key in _FIELDS}
+    of_setting: dict[str, object] = {"fidelity": None, "rate_hz": None, "bright": None}
+    if setting is not None:
+        of_setting.update(fidelity=setting.fidelity, rate_hz=setting.rate, bright=setting.bright)
+    return {key: of_setting[key] if key in of_setting else getattr(event, key) for key in _FIELDS}
 
 
-def _row(event: "Event", view: "View") -> tuple[object, ...]:
-    times = (f"{place * view.slot:.12g}" for place in (event.start, event.end))
+def _csv_row(event: "Event", view: "View") -> tuple[object, ...]:
+    seconds = (f"{slot * view.slot:.12g}" for slot in (event.start, event.end))
     cells = (
         " ".join(cell) if isinstance(cell, tuple) else cell for cell in _fields(event).values()
     )
-    return (event.node, event.start, event.end, *times, *cells, view.hyperperiod)
+    return (event.node, event.start, event.end, *seconds, *cells, view.hyperperiod)
 
 
-def _values(found: "Planned", listed: "list[Event]") -> dict[str, object]:
-    view, hardware = found.view, found.view.instance.hardware
-    nodes: dict[int | None, str] = dict(enumerate(view.network.names))
-    wants = (view.demands[demand] for demand in found.rows.demand.tolist())
+def _json_document(schedule: "PlannedSchedule", events: "list[Event]") -> dict[str, object]:
+    view = schedule.view
+    hardware = view.instance.hardware
+
+    # A rigid task need not name its end nodes, which are then null.
+    name_of: dict[int | None, str] = dict(enumerate(view.network.names))
+    demands = {}
+    for row, lanes in enumerate(schedule.timetable.lanes.tolist()):
+        demand = schedule.demand_of(row)
+        source, target = name_of.get(demand.source), name_of.get(demand.target)
+        demands[demand.name] = {"from": source, "to": target, "lanes": lanes}
+
     return {
         "slot_s": view.slot,
         "hyperperiod_slots": view.hyperperiod,
         "operations": [
-            {"start": each.start, "end": each.end, "node": each.node, **_fields(each)}
-            for each in listed
+            {"start": event.start, "end": event.end, "node": event.node, **_fields(event)}
+            for event in events
         ],
         "hardware": {
             "storage_time_s": hardware.storage_time,
@@ -96,12 +115,5 @@ def _values(found: "Planned", listed: "list[Event]") -> dict[str, object]:
             "swap_error": hardware.swap_error,
             "distillation_error": hardware.distillation_error,
         },
-        "demands": {
-            want.name: {
-                "from": nodes.get(want.source),
-                "to": nodes.get(want.target),
-                "lanes": lanes,
-            }
-            for want, lanes in zip(wants, found.rows.lanes.tolist(), strict=True)
-        },
+        "demands": demands,
     }

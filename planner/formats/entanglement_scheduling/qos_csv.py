@@ -1,5 +1,10 @@
 """One line per demand with its fidelity, success probability, jitter and rate."""
 
+# The table begins like this:
+#
+#     demand,from,to,min_fidelity,rate,admitted,...
+#     d0,a,c,0.8,6.25,True,...
+
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -28,13 +33,16 @@ def write(
     result: "Result", instance: "EntanglementScheduling", path: Path, options: Options
 ) -> list[Path]:
     """Write one line per demand, times in seconds; raises `CapabilityError` without a schedule."""
-    from planner.formats.entanglement_scheduling.quantum.planned import planned
+    from planner.formats.entanglement_scheduling.quantum.planned import schedule_of
     from planner.models.entanglement_scheduling.plan import ReservationPlan
     from planner.models.entanglement_scheduling.reporting.report import quality_table
 
     plan = result.plan
-    plan = plan if isinstance(plan, ReservationPlan) else planned(result, instance).plan
-    table = quality_table(instance.view, plan)
+    if not isinstance(plan, ReservationPlan):
+        plan = schedule_of(result, instance).plan
+    table = quality_table(instance.view, plan)  # A dictionary per demand, by column name.
+
     # Readers of this table know `admitted` as `True` and `False`.
     rows = ({**row, "admitted": str(row["admitted"])}.values() for row in table)
-    return write_csv(path, table[0], rows, _UNITS)
+    header = table[0].keys()
+    return write_csv(path, header, rows, _UNITS)

@@ -84,10 +84,11 @@ def read(source: Path, options: Options) -> InstanceData:
     Raises `InputError` (`import-syntax`, `import-unsupported`) with every error of the file.
     """
     file = Source(source)
-    tasks = _parse(file)
-    _check_names(file, tasks)
-    _check_hyperperiod(file, tasks)
+    task_set = _parse(file)
+    _check_qubit_names(file, task_set)
+    _check_hyperperiod(file, task_set)
     file.stop_if_faulty()
+
     nodes = [
         {
             "name": name,
@@ -95,59 +96,74 @@ def read(source: Path, options: Options) -> InstanceData:
             "communication_qubits": len(node.comm),
             "storage_qubits": len(node.storage),
         }
-        for name, node in tasks.nodes.items()
+        for name, node in task_set.nodes.items()
     ]
-    links = [{"a": each.u, "b": each.v, "length": f"{each.length_km:g} km"} for each in tasks.edges]
+    links = [
+        {"a": edge.u, "b": edge.v, "length": f"{edge.length_km:g} km"} for edge in task_set.edges
+    ]
     values = {
         "problem": "entanglement_scheduling",
         "schema_version": 1,
-        "name": tasks.name or source.stem,
+        "name": task_set.name or source.stem,
         "source": f"{source.name} (task set)",
         "topology": {"kind": "graph", "nodes": nodes, "links": links},
-        "hardware": {"slot": f"{tasks.slot_s!r} s"},
-        "workload": {"kind": "tasks", "tasks": [_task(each) for each in tasks.tasks]},
+        "hardware": {"slot": f"{task_set.slot_s!r} s"},
+        "workload": {"kind": "tasks", "tasks": [_task_fields(task) for task in task_set.tasks]},
     }
     return InstanceData(values)
 
 
-def _task(task: _Task) -> dict[str, Any]:
-    row: dict[str, Any] = {} if task.id is None else {"name": f"task{task.id}"}
-    row |= {"from": task.src, "to": task.dst}
+def _task_fields(task: _Task) -> dict[str, Any]:
+    fields: dict[str, Any] = {}
+    if task.id is not None:
+        fields["name"] = f"task{task.id}"
+    fields |= {"from": task.src, "to": task.dst}
     if task.f_min is not None:
-        row["min_fidelity"] = task.f_min
+        fields["min_fidelity"] = task.f_min
     if task.rate_hz is not None:
-        row["rate"] = f"{task.rate_hz!r} Hz"
+        fields["rate"] = f"{task.rate_hz!r} Hz"
+
     busy = {qubit: [list(span) for span in spans] for qubit, spans in task.busy.items()}
-    return {**row, "period": task.period_slots, "length": task.length_slots, "busy": busy}
+    return {**fields, "period": task.period_slots, "length": task.length_slots, "busy": busy}
 
 
 def _parse(file: Source) -> _Set:
-    keys = [name for part in _Part.__subclasses__() for name in part.model_fields]
-    found = file.json(_FORM, ("instance", *keys), {"busy": 1, "nodes": 1})
-    if isinstance(found, dict) and isinstance(found.get("instance"), dict):
-        found = found["instance"]
-    tasks = file.record(_Set, found, _FORM)
-    parts = (*tasks.nodes.values(), *tasks.edges, *tasks.tasks)
+    """Return the task set of a file, and note the defaults that it relies on."""
+    # Any other key is reported as unused, apart from the names of qubits and nodes.
+    known_keys = [name for part in _Part.__subclasses__() for name in part.model_fields]
+    values = file.json(_FORM, ("instance", *known_keys), named={"busy": 1, "nodes": 1})
+    if isinstance(values, dict) and isinstance(values.get("instance"), dict):
+        values = values["instance"]
+    task_set = file.record(_Set, values, _FORM)
+
+    parts = (*task_set.nodes.values(), *task_set.edges, *task_set.tasks)
     for key, default in _DEFAULTS.items():
-        if any(key in vars(part) and key not in part.model_fields_set for part in parts):
+        if any(_takes_default(part, key) for part in parts):
             note(f"Where `{key}` is absent, it is read as {default}.", is_warning=False)
-    return tasks
+    return task_set
 
 
-def _check_hyperperiod(file: Source, tasks: _Set) -> None:
-    """Note a hyperperiod after which the tasks do not repeat."""
-    slots = math.lcm(*(task.period_slots for task in tasks.tasks))
-    if tasks.hyperperiod_slots is not None and tasks.hyperperiod_slots % slots:
-        message = f"{tasks.hyperperiod_slots} slots, but the periods repeat after {slots}"
-        file.add_error("import-syntax", message, "Correct it or the periods, or leave it out.",
-                   path="hyperperiod_slots")  # fmt: skip
+def _takes_default(part: _Part, key: str) -> bool:
+    """Return whether a part has the field `key`, and the file does not give it."""
+    return key in vars(part) and key not in part.model_fields_set
 
 
-def _check_names(file: Source, tasks: _Set) -> None:
-    """Note qubits that are not called after their node, kind and number."""
-    for name, node in tasks.nodes.items():
-        for kind, listed in (("C", node.comm), ("S", node.storage)):
-            if sorted(listed) != sorted(f"{name}-{kind}{place}" for place in range(len(listed))):
+def _check_hyperperiod(file: Source, task_set: _Set) -> None:
+    """Add an error if the stated hyperperiod is not a multiple of every period."""
+    stated = task_set.hyperperiod_slots
+    shortest = math.lcm(*(task.period_slots for task in task_set.tasks))
+    if stated is not None and stated % shortest != 0:
+        message = f"{stated} slots, but the periods repeat after {shortest}"
+        fix = "Correct it or the periods, or leave it out."
+        file.add_error("import-syntax", message, fix, path="hyperperiod_slots")
+
+
+def _check_qubit_names(file: Source, task_set: _Set) -> None:
+    """Add an error for qubits that are not named after their node, kind and number."""
+    for name, node in task_set.nodes.items():
+        for kind, qubits in (("C", node.comm), ("S", node.storage)):
+            expected = [f"{name}-{kind}{number}" for number in range(len(qubits))]
+            if sorted(qubits) != sorted(expected):
                 message = (
                     f"the qubits of node `{name}` are not `{name}-{kind}0`, `{name}-{kind}1` ..."
                 )

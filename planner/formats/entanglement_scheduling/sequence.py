@@ -12,6 +12,12 @@ An export to a `.py` file is a script that runs the plan. In a `.json` file, `to
 requested at `issue_ps`, with its `estimated_rate_hz`. `notes` says where they differ from the plan.
 """
 
+# A small topology file:
+#
+#     {"nodes": [{"name": "a", "type": "QuantumRouter", "memo_size": 4},
+#                {"name": "b", "type": "QuantumRouter", "memo_size": 4}],
+#      "qconnections": [{"node1": "a", "node2": "b", "distance": 1000, "attenuation": 0.0002}]}
+
 from planner.formats.format import Format, Target
 from planner.formats.sample import Match, Sample
 

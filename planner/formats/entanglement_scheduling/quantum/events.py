@@ -1,16 +1,24 @@
-"""What nodes do when: every operation of a schedule at every node that takes part, with qubits."""
+"""Expands a schedule into events: one per operation and per node that takes part in it.
+
+A demand's protocol is a list of operations on entangled pairs: `link` generates a pair, `swap`
+joins two pairs at their common node, and `distil` sacrifices one pair to improve another. The
+protocol runs once per period (a *repetition*), in one or more parallel copies (*lanes*). Each pair
+has two *halves*, one in a qubit at either of its nodes; an event names these qubits.
+
+Where the operations are unknown or may pause, events only say when each qubit is held.
+"""
 
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from itertools import islice
 from typing import TYPE_CHECKING, Any
 
-from planner.formats.entanglement_scheduling.quantum.planned import Planned
+from planner.formats.entanglement_scheduling.quantum.planned import PlannedSchedule
 from planner.models.entanglement_scheduling.input.link_settings import LinkSetting
 
 if TYPE_CHECKING:
     from planner.models.entanglement_scheduling.compiled.network import Network
-    from planner.models.entanglement_scheduling.protocols.validity import ProtocolTrace, Step
+    from planner.models.entanglement_scheduling.protocols.validity import Half, ProtocolTrace, Step
 
 HalfQubits = dict[int, list[str]]
 """By the `id` of a half: its communication qubit, then its storage qubit if it moves to one."""
@@ -50,112 +58,171 @@ class Event:
     """The qubit that a distillation measures."""
 
 
-def events(found: Planned) -> list[Event]:
+def events(schedule: PlannedSchedule) -> list[Event]:
     """Return all events in order of start and node; both nodes list joint operations in one order.
 
     Raises `CapabilityError` where the qubits of a circular schedule could not be assigned.
     """
     from planner.models.entanglement_scheduling.reporting.timeline import qubit_names
 
-    names = qubit_names(found.view, found.rows)
-    listed = _operations(found, names) if _has_operations(found) else _holds(found, names)
-    wrapped = (_wrapped(event, found.view.hyperperiod) for event in listed)
-    return sorted(wrapped, key=lambda each: (each.start, each.node))
+    # One name for each interval in which the timetable holds a qubit.
+    names = qubit_names(schedule.view, schedule.timetable)
+    if _has_unpaused_operations(schedule):
+        unwrapped = _operation_events(schedule, names)
+    else:
+        unwrapped = _hold_events(schedule, names)
+
+    wrapped = (_into_first_cycle(event, schedule.view.hyperperiod) for event in unwrapped)
+    return sorted(wrapped, key=lambda event: (event.start, event.node))
 
 
-def _has_operations(found: Planned) -> bool:
-    """Return whether operations are known, and run without pauses."""
+def _has_unpaused_operations(schedule: PlannedSchedule) -> bool:
+    """Return whether the plan has protocols (rigid tasks have none), and is not preemptive."""
     from planner.models.entanglement_scheduling.plan import SchedulePlan
 
-    return bool(found.protocols) and isinstance(found.plan, SchedulePlan)
+    return bool(schedule.protocols) and isinstance(schedule.plan, SchedulePlan)
 
 
-def _wrapped(event: Event, hyperperiod: int) -> Event:
+def _into_first_cycle(event: Event, hyperperiod: int) -> Event:
+    """Shift an event by whole hyperperiods, so that it starts within the first."""
     shift = event.start // hyperperiod * hyperperiod
     return replace(
         event, start=event.start - shift, end=event.end - shift, delivery=event.delivery - shift
     )
 
 
-def _holds(found: Planned, names: list[str]) -> Iterator[Event]:
+def _hold_events(schedule: PlannedSchedule, qubit_names: list[str]) -> Iterator[Event]:
+    """Yield an event for each interval in which a qubit is held."""
     from planner.models.entanglement_scheduling.reporting.timeline import attempt_numbers
 
-    view, rows, held = found.view, found.rows, found.rows.held
-    repetition = (rows.count.cumsum() - rows.count)[held.row] + held.repetition
-    offset, delivery = held.begin - rows.start[repetition], rows.end[repetition]
-    for place, attempt in enumerate(attempt_numbers(rows).tolist()):
+    view, timetable = schedule.view, schedule.timetable
+    intervals = timetable.held
+
+    # The timetable lists the repetitions of all its rows (demands), one row after another.
+    first_repetition_of_row = timetable.count.cumsum() - timetable.count
+    repetition = first_repetition_of_row[intervals.row] + intervals.repetition
+    offset = intervals.begin - timetable.start[repetition]
+    delivery = timetable.end[repetition]
+
+    for index, attempt in enumerate(attempt_numbers(timetable).tolist()):
         yield Event(
-            start=int(held.begin[place]),
-            end=int(held.end[place]),
-            node=view.network.names[view.pool_node[held.pool[place]]],
+            start=int(intervals.begin[index]),
+            end=int(intervals.end[index]),
+            node=view.network.names[view.pool_node[intervals.pool[index]]],
             operation="hold",
-            qubits=(names[place],),
-            demand=view.demands[rows.demand[held.row[place]]].name,
+            qubits=(qubit_names[index],),
+            demand=schedule.demand_of(intervals.row[index]).name,
             repetition=attempt,
-            offset=int(offset[place]),
-            delivery=int(delivery[place]),
+            offset=int(offset[index]),
+            delivery=int(delivery[index]),
         )
 
 
-def _operations(found: Planned, names: list[str]) -> Iterator[Event]:
+def _operation_events(schedule: PlannedSchedule, qubit_names: list[str]) -> Iterator[Event]:
+    """Yield the events of every operation, in every lane of every repetition.
+
+    One lane holds a qubit in each of a fixed list of intervals, its *segments*. `qubit_names` has
+    a name per segment, ordered by demand, repetition, lane and segment.
+    """
     from planner.models.entanglement_scheduling.protocols.occupation import half_segments
     from planner.models.entanglement_scheduling.protocols.validity import (
         ProtocolTrace,
         trace_protocol,
     )
 
-    network, rows = found.view.network, found.rows
-    unused = iter(names)  # Held intervals are ordered by row, repetition, lane and segment.
-    for row, (protocol, shape) in enumerate(zip(found.protocols, rows.shapes, strict=True)):
-        want = found.view.demands[int(rows.demand[row])]
-        source, target, _ = want.ends_and_fidelity
-        trail = trace_protocol(network, protocol, source, target)
-        assert isinstance(trail, ProtocolTrace)
-        segments = dict(zip(map(id, trail.halves), half_segments(trail), strict=True))
-        for attempt, start in enumerate(rows.starts(row).repeat(shape.lanes).tolist()):
-            lane = list(islice(unused, len(shape.pool) // shape.lanes))
-            qubits = {half: [lane[each] for each in own] for half, own in segments.items()}
-            delivered = {half.node: qubits[id(half)][-1] for half in trail.steps[-1].pair}
-            for step in trail.steps:
-                for node, details in _parts(network, trail, step, qubits):
-                    yield Event(
-                        start=start + step.operation.start,
-                        end=start + step.operation.start + step.operation.duration,
-                        node=network.names[node],
-                        operation=step.operation.kind,
-                        demand=want.name,
-                        repetition=attempt,
-                        offset=step.operation.start,
-                        delivery=start + trail.length,
-                        delivery_qubit=delivered.get(node),
-                        **details,
-                    )
+    network, timetable = schedule.view.network, schedule.timetable
+    remaining_names = iter(qubit_names)
+    for row, (protocol, shape) in enumerate(zip(schedule.protocols, timetable.shapes, strict=True)):
+        demand = schedule.demand_of(row)
+        source, target, _ = demand.ends_and_fidelity
+        trace = trace_protocol(network, protocol, source, target)
+        assert isinstance(trace, ProtocolTrace)
+        segments_of_half = half_segments(trace)
+        segments_per_lane = len(shape.pool) // shape.lanes  # `pool` has an entry per segment.
+
+        lane_starts = timetable.starts(row).repeat(shape.lanes).tolist()
+        for attempt, start in enumerate(lane_starts):
+            qubit_of_segment = list(islice(remaining_names, segments_per_lane))
+            qubits = {
+                id(half): [qubit_of_segment[segment] for segment in segments]
+                for half, segments in zip(trace.halves, segments_of_half, strict=True)
+            }
+            yield from _lane_events(network, trace, qubits, demand.name, attempt, start)
 
 
-def _parts(
-    network: "Network", trail: "ProtocolTrace", step: "Step", qubits: HalfQubits
+def _lane_events(
+    network: "Network",
+    trace: "ProtocolTrace",
+    qubits: HalfQubits,
+    demand: str,
+    attempt: int,
+    start: int,
+) -> Iterator[Event]:
+    """Yield the events of one run of a protocol, which begins in the slot `start`."""
+    end_to_end_pair = trace.steps[-1].pair
+    delivery_qubits = {half.node: _final_qubit(qubits, half) for half in end_to_end_pair}
+
+    for step in trace.steps:
+        operation = step.operation
+        for node, details in _participants(network, trace, step, qubits):
+            yield Event(
+                start=start + operation.start,
+                end=start + operation.start + operation.duration,
+                node=network.names[node],
+                operation=operation.kind,
+                demand=demand,
+                repetition=attempt,
+                offset=operation.start,
+                delivery=start + trace.length,
+                delivery_qubit=delivery_qubits.get(node),
+                **details,
+            )
+
+
+def _participants(
+    network: "Network", trace: "ProtocolTrace", step: "Step", qubits: HalfQubits
 ) -> Iterator[tuple[int, dict[str, Any]]]:
     """Yield each node of an operation, with the fields of its event that depend on the kind."""
-    operation = step.operation
-    if operation.kind == "link":
-        acted = {half.node: qubits[id(half)] for half in step.pair}
-    else:
-        acted = {}
-        for half in (half for source in operation.inputs for half in trail.steps[source].pair):
-            acted.setdefault(half.node, []).append(qubits[id(half)][-1])
+    operation, output_pair = step.operation, step.pair
+    qubits_at = _qubits_by_node(trace, step, qubits)
+
+    # A swap acts only at the middle node, which is no end of its output pair.
     if operation.kind == "swap":
-        (node,) = acted.keys() - {half.node for half in step.pair}
-        yield node, {"qubits": tuple(sorted(acted[node]))}
+        (middle,) = qubits_at.keys() - {half.node for half in output_pair}
+        yield middle, {"qubits": tuple(sorted(qubits_at[middle]))}
         return
-    for near, far in (step.pair, step.pair[::-1]):
+
+    for near, far in (output_pair, output_pair[::-1]):
         details: dict[str, Any] = {
             "partner": network.names[far.node],
-            "qubits": tuple(sorted(acted[near.node])),
-            "partner_qubits": tuple(sorted(acted[far.node])),
-            "kept": qubits[id(near)][-1],
+            "qubits": tuple(sorted(qubits_at[near.node])),
+            "partner_qubits": tuple(sorted(qubits_at[far.node])),
+            "kept": _final_qubit(qubits, near),
         }
         if operation.kind == "link":
-            setting = network.settings[operation.link][operation.setting]
-            yield near.node, details | {"link": operation.link, "setting": setting}
+            details["link"] = operation.link
+            details["setting"] = network.settings[operation.link][operation.setting]
         else:
-            yield near.node, details | {"scheme": operation.scheme, "measured": acted[near.node][1]}
+            # A distillation keeps its first input pair, and measures the second.
+            details["scheme"] = operation.scheme
+            details["measured"] = qubits_at[near.node][1]
+        yield near.node, details
+
+
+def _qubits_by_node(
+    trace: "ProtocolTrace", step: "Step", qubits: HalfQubits
+) -> dict[int, list[str]]:
+    """Return the qubits that a generation fills, or else those of the input pairs, in order."""
+    if step.operation.kind == "link":
+        return {half.node: qubits[id(half)] for half in step.pair}
+
+    qubits_at: dict[int, list[str]] = {}
+    for input_step in step.operation.inputs:
+        for half in trace.steps[input_step].pair:
+            qubits_at.setdefault(half.node, []).append(_final_qubit(qubits, half))
+    return qubits_at
+
+
+def _final_qubit(qubits: HalfQubits, half: "Half") -> str:
+    """Return the qubit in which a half stays after its generation."""
+    return qubits[id(half)][-1]

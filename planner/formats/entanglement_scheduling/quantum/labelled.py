@@ -15,12 +15,18 @@ def to_networkx(result: Result, instance: EntanglementScheduling) -> Any:
 
     if result.plan is None or result.value is None:
         raise CapabilityError(f"the result of `{instance.name}` is {result.status} and has no plan")
-    view, graph = instance.view, networkx.Graph()
-    found, ends = footprint(view, result.plan), view.network.ends
+
+    view = instance.view
+    usage = footprint(view, result.plan)
+    link_ends = view.network.ends
     labels = node_labels(result.instance, view.network.names)
-    for label, qubits in zip(labels, found.memories.tolist(), strict=True):
+
+    graph = networkx.Graph()
+    for label, qubits in zip(labels, usage.memories.tolist(), strict=True):
         graph.add_node(label, communication_qubits=qubits)
+
+    # Rigid tasks have no routes, so the rates of links are unknown.
     key = "grants" if instance.workload.kind == "requests" else "admitted_rate"
-    for (a, b), rate in zip(ends, found.carried(len(ends)), strict=True):
+    for (a, b), rate in zip(link_ends, usage.carried(len(link_ends)), strict=True):
         graph.add_edge(labels[a], labels[b], **{key: None if view.is_rigid else rate})
     return graph

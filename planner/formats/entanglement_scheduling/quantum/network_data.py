@@ -1,4 +1,13 @@
-"""From a graph whose nodes may list qubits to an instance of entanglement scheduling."""
+"""Builds an instance of entanglement scheduling from a graph file, such as GML or GraphML.
+
+Nodes may give their qubits, as a number or as a list of names, and edges their length:
+
+    node [ id 0 label "a" end_node 1 comm_qs 2 storage_qs 4 ]
+    edge [ source 0 target 1 length 5 ]
+
+A graph has neither hardware nor demands, so both come from the options or their defaults. The
+attributes of a node or an edge arrive as a `Row`, which maps each name to a tuple of texts.
+"""
 
 import contextlib
 from typing import TYPE_CHECKING, Any
@@ -15,6 +24,11 @@ if TYPE_CHECKING:
 _LIST_MARK = "_networkx_list_start"
 """What networkx writes before the values of a list."""
 _FALSE = ("0", "false", "False")
+_QUBIT_ATTRIBUTES = {
+    "communication_qubits": ("comm_qs", "communication_qubits"),
+    "storage_qubits": ("storage_qs", "storage_qubits"),
+}
+"""For each field of a node, the attributes that may give it; the first that is present counts."""
 _COMMENTS = {
     "hardware": "The file has no hardware: replace these assumed links and coherence times.",
     "workload": "The file has no demands: random pairs of end nodes are sampled up to the load.",
@@ -28,12 +42,18 @@ def quantum_network(graph: "GraphFile", options: Options) -> InstanceData:
     (`option-value`, `import-syntax`) for what cannot be used.
     """
     names = usable_names(graph.labels)
-    check_lengths(graph)
-    nodes = [{"name": name, **_node(row)} for name, row in zip(names, graph.nodes, strict=True)]
-    links = [{"a": names[a], "b": names[b], **_length(row)} for a, b, row in graph.edges if a != b]
+    _check_lengths(graph)
+    nodes = [
+        {"name": name, **_node_fields(row)} for name, row in zip(names, graph.nodes, strict=True)
+    ]
+    links = [
+        {"a": names[a], "b": names[b], **_length_field(row)} for a, b, row in graph.edges if a != b
+    ]
+
     rate = options.quantity("link_rate", FREQUENCY, "1400 Hz")
     fidelity = fidelity_option(options, "link_fidelity", 0.999)
     coherence = {"storage_time": "100 s", "communication_time": "100 s"}
+
     values = {
         "problem": "entanglement_scheduling",
         "schema_version": 1,
@@ -42,7 +62,7 @@ def quantum_network(graph: "GraphFile", options: Options) -> InstanceData:
         "topology": {"kind": "graph", "nodes": nodes, "links": links},
         "hardware": {"capabilities": [{"fidelity": fidelity, "rate": f"{rate:g} Hz"}], **coherence},
         "protocols": {"fidelity": "decohered"},
-        "workload": random_workload(options, "100 Hz", 0.98),
+        "workload": random_workload(options, load="100 Hz", min_fidelity=0.98),
     }
     notes = changed(graph.labels, names, [(a, b) for a, b, _ in graph.edges])
     return InstanceData(values, header=notes, comments=_COMMENTS)
@@ -58,48 +78,58 @@ def random_workload(options: Options, load: str, min_fidelity: float) -> dict[st
     }
 
 
-def _node(row: "Row") -> dict[str, Any]:
-    found: dict[str, Any] = {}
-    if row.get("end_node", ("1",))[0] in _FALSE:
-        found["end_node"] = False
-    for key, names in (
-        ("communication_qubits", ("comm_qs", "communication_qubits")),
-        ("storage_qubits", ("storage_qs", "storage_qubits")),
-    ):
-        count = next((_count(row[name]) for name in names if name in row), None)
-        if count is not None:
-            found[key] = count
-    return found
+def _node_fields(row: "Row") -> dict[str, Any]:
+    """Return those fields of a node that its attributes give."""
+    fields: dict[str, Any] = {}
+    if "end_node" in row and row["end_node"][0] in _FALSE:
+        fields["end_node"] = False
+
+    for field, attributes in _QUBIT_ATTRIBUTES.items():
+        present = [name for name in attributes if name in row]
+        if present:
+            fields[field] = _qubit_count(row[present[0]])
+    return fields
 
 
-def _count(values: tuple[str, ...]) -> int:
-    """Return how many qubits a list names, or the number that stands for them."""
-    named = [value for value in values if value != _LIST_MARK]
-    return int(named[0]) if len(named) == 1 and named[0].isdigit() else len(named)
+def _qubit_count(values: tuple[str, ...]) -> int:
+    """Return the value of an attribute that is one integer, or else the length of its list."""
+    items = [value for value in values if value != _LIST_MARK]
+    if len(items) == 1 and items[0].isdigit():
+        return int(items[0])
+    return len(items)
 
 
-def _length(row: "Row") -> dict[str, str]:
-    """Return the length that an edge gives, if any; `check_lengths` has refused all others."""
+def _length_field(row: "Row") -> dict[str, str]:
+    """Return the field `length` of an edge, if it has one; `_check_lengths` has validated it."""
     key = _length_key(row)
-    return {} if key is None else {"length": f"{_kilometres(key, row[key][0]):g} km"}
+    if key is None:
+        return {}
+    return {"length": f"{_kilometres(key, row[key][0]):g} km"}
 
 
 def _length_key(row: "Row") -> str | None:
+    """Return the attribute that gives the length of an edge; `weight` is the last resort."""
     from planner.formats.graphs.figures import meaning
 
-    ranks = {
-        name: found.rank
-        for name, values in row.items()
-        if values[0] and (found := meaning(name)) is not None and found.kind == "length"
-    }
-    weight = "weight" if row.get("weight", ("",))[0] else None
-    return min(ranks, key=ranks.__getitem__, default=weight)
+    # Of several names for a length, the one with the lowest rank is preferred.
+    ranks = {}
+    for name, values in row.items():
+        attribute = meaning(name) if values[0] else None
+        if attribute is not None and attribute.kind == "length":
+            ranks[name] = attribute.rank
+    if ranks:
+        return min(ranks, key=ranks.__getitem__)
+
+    if "weight" in row and row["weight"][0]:
+        return "weight"
+    return None
 
 
 def _kilometres(key: str, text: str) -> float | None:
-    """Return a length, `None` for what is none; here a zero is one, and weights are lengths."""
+    """Return the length that the attribute `key` gives, or `None` if its text is invalid."""
     from planner.formats.graphs.figures import FigureError, figure
 
+    # `figure` would read a zero as unknown, and a weight as a cost.
     with contextlib.suppress(ValueError):
         if float(text) == 0:
             return 0.0
@@ -108,23 +138,23 @@ def _kilometres(key: str, text: str) -> float | None:
     return None
 
 
-def check_lengths(graph: "GraphFile") -> None:
-    """Raise `InputError` (`import-syntax`) with every edge whose length is none."""
-    found = []
-    for place, (_, _, row) in enumerate(graph.edges):
+def _check_lengths(graph: "GraphFile") -> None:
+    """Raise `InputError` (`import-syntax`) with every edge whose length is invalid."""
+    errors = []
+    for index, (_, _, row) in enumerate(graph.edges):
         key = _length_key(row)
         if key is None or _kilometres(key, row[key][0]) is not None:
             continue
-        found.append(
+        errors.append(
             Finding(
                 code="import-syntax",
-                path=f"edge[{place}].{key}",
+                path=f"edge[{index}].{key}",
                 message=f"the {key} `{row[key][0][:60]}` is not a non-negative number",
                 fix="Give kilometres, or leave it out for the default of the instance.",
             )
         )
-    if found:
-        raise InputError(found)
+    if errors:
+        raise InputError(errors)
 
 
 def fidelity_option(options: Options, name: str, default: float) -> float:

@@ -1,4 +1,4 @@
-"""What may be asked of formats that read a quantum network without demands and hardware."""
+"""Options of the formats that read a quantum network without demands and hardware."""
 
 OPTIONS = {
     "load": "total rate of the random demands, in pairs per second (default: 100 Hz)",

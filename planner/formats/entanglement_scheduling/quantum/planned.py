@@ -1,8 +1,12 @@
-"""The schedule of a result with the names of nodes and demands, for every format that writes it."""
+"""The schedule of a result, in the form that all writers of timetables read.
+
+A schedule repeats after the hyperperiod, a number of slots. Its timetable has one *row* per
+admitted demand. The demand's protocol runs once per period, and each run is a *repetition*.
+"""
 
 from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from planner.models.base.errors import CapabilityError
 from planner.models.entanglement_scheduling.plan import EntanglementPlan, Protocol, ReservationPlan
@@ -15,31 +19,51 @@ if TYPE_CHECKING:
     from planner.results.result import Result
 
 
+class Repetition(NamedTuple):
+    """One run of a demand's protocol, in the slots [start, end)."""
+
+    row: int
+    demand: "DemandSpec"
+    number: int
+    """Position among the repetitions of its row, from 0."""
+    start: int
+    end: int
+
+
 @dataclass(frozen=True, slots=True)
-class Planned:
-    """A schedule: its rows, and the protocol of each (none where tasks are rigid)."""
+class PlannedSchedule:
+    """A plan, expanded into its repetitions."""
 
     view: "View"
+    """The compiled instance, with the qubits that the plan allocates."""
     plan: "EntanglementPlan"
-    rows: "Timetable"
+    timetable: "Timetable"
     protocols: "tuple[Protocol, ...]"
+    """The protocol of each row. Empty for rigid tasks, which only say when they hold qubits."""
 
-    def repetitions(self) -> "Iterator[tuple[int, DemandSpec, int, int, int]]":
-        """Yield row, demand, repetition, first slot and slot after the last, by row."""
-        place = 0
-        for row, demand in enumerate(self.rows.demand.tolist()):
-            for repetition in range(int(self.rows.count[row])):
-                start, end = int(self.rows.start[place]), int(self.rows.end[place])
-                yield row, self.view.demands[demand], repetition, start, end
-                place += 1
+    def demand_of(self, row: int) -> "DemandSpec":
+        """Return the demand of a row."""
+        return self.view.demands[int(self.timetable.demand[row])]
+
+    def repetitions(self) -> Iterator[Repetition]:
+        """Yield all repetitions within the hyperperiod, row by row."""
+        timetable = self.timetable
+        position = 0  # `start` and `end` list the repetitions of all rows, one row after another.
+        for row, count in enumerate(timetable.count.tolist()):
+            demand = self.demand_of(row)
+            for number in range(count):
+                start, end = int(timetable.start[position]), int(timetable.end[position])
+                yield Repetition(row, demand, number, start, end)
+                position += 1
 
     def nodes(self, row: int) -> list[int]:
         """Return the nodes whose qubits a row holds, ascending."""
-        pools = self.rows.shapes[row].pool
+        # A pool is a set of interchangeable qubits at one node.
+        pools = self.timetable.shapes[row].pool
         return sorted(set(self.view.pool_node[pools].tolist()))
 
 
-def planned(result: "Result", instance: "EntanglementScheduling") -> Planned:
+def schedule_of(result: "Result", instance: "EntanglementScheduling") -> PlannedSchedule:
     """Return the schedule of a result; raises `CapabilityError` where there is none to read."""
     from planner.models.entanglement_scheduling.evaluation.allocation import with_allocation
     from planner.models.entanglement_scheduling.evaluation.read_plan import parse_plan
@@ -49,10 +73,13 @@ def planned(result: "Result", instance: "EntanglementScheduling") -> Planned:
             "standing reservations have no timetable; "
             "`planner solve FILE --set mode=timetable -o result.json` plans one"
         )
+
     if isinstance(result.plan, EntanglementPlan):
-        found = parse_plan(instance.view, result.plan)
-        if found.rows is not None:
-            view = with_allocation(instance.view, found.rows)
-            return Planned(view, result.plan, found.rows, found.protocols)
+        parsed = parse_plan(instance.view, result.plan)
+        timetable = parsed.rows
+        if timetable is not None:
+            view = with_allocation(instance.view, timetable)
+            return PlannedSchedule(view, result.plan, timetable, parsed.protocols)
+
     message = f"the result of `{instance.name}` is {result.status} and has no schedule"
     raise CapabilityError(f"{message}; export one that schedules demands")

@@ -1,4 +1,10 @@
-"""Windows in which a schedule holds pairs, and the requests that reserve them in SeQUeNCe."""
+"""Turns a plan into reservation requests for the simulator SeQUeNCe.
+
+A request reserves memories along a route for a *window* of time, in which SeQUeNCe generates and
+swaps pairs by its own rules. Windows come either from the admitted demands (one standing
+reservation each) or from the timetable. A *lane* is one of several parallel attempts on a route,
+and needs one memory at both ends of each link.
+"""
 
 import math
 from collections import Counter
@@ -6,9 +12,9 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from fractions import Fraction
 from functools import cache
-from typing import Any
+from typing import Any, NamedTuple
 
-from planner.formats.entanglement_scheduling.quantum.planned import Planned
+from planner.formats.entanglement_scheduling.quantum.planned import PlannedSchedule
 from planner.formats.entanglement_scheduling.quantum.sequence_file import PICOSECONDS
 from planner.formats.entanglement_scheduling.quantum.sequence_network import SimulatedNetwork
 from planner.models.base.errors import CapabilityError
@@ -16,9 +22,9 @@ from planner.models.entanglement_scheduling.compiled.demands import DemandSpec
 from planner.models.entanglement_scheduling.plan import SchedulePlan
 from planner.models.entanglement_scheduling.protocols.validity import ProtocolTrace, trace_protocol
 
-FEWEST_PAIRS = 20
-MOST_PAIRS = 1_000
-"""A standing reservation lasts a second, unless its estimate is then outside these two limits."""
+MIN_PAIRS = 20
+MAX_PAIRS = 1_000
+"""A standing reservation lasts a second, unless its estimated pairs are then out of this range."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,100 +34,134 @@ class Window:
     begin: int
     end: int
     route: tuple[int, ...]
-    want: DemandSpec
+    demand: DemandSpec
     repetition: int
     lanes: int
     rate: float
     """Estimated pairs per second."""
 
 
+class _Span(NamedTuple):
+    """Two nodes to be entangled in the slots [begin, end), counted from the protocol's start."""
+
+    source: int
+    target: int
+    begin: int
+    end: int
+
+
 def demand_windows(
-    wanted: Sequence[tuple[DemandSpec, int]], network: SimulatedNetwork, duration: float | None
+    demands: Sequence[tuple[DemandSpec, int]], network: SimulatedNetwork, duration: float | None
 ) -> Iterator[Window]:
-    """Yield a standing reservation per demand and its lanes, of `duration` seconds if given."""
-    for want, lanes in wanted:
-        route = network.route(*_ends(want))
+    """Yield a standing reservation per (demand, lanes), of `duration` seconds if given."""
+    for demand, lanes in demands:
+        route = network.route(*_ends(demand))
         rate = lanes * network.rate(route)
-        seconds = duration or min(max(1.0, FEWEST_PAIRS / rate), MOST_PAIRS / rate)
-        yield Window(0, math.ceil(seconds * PICOSECONDS), route, want, 0, lanes, rate)
+        seconds = duration or min(max(1.0, MIN_PAIRS / rate), MAX_PAIRS / rate)
+        end = math.ceil(seconds * PICOSECONDS)
+        yield Window(0, end, route, demand, repetition=0, lanes=lanes, rate=rate)
 
 
 def timetable_windows(
-    found: Planned, network: SimulatedNetwork, hyperperiods: int, reserve: str
+    schedule: PlannedSchedule, network: SimulatedNetwork, hyperperiods: int, reserve: str
 ) -> Iterator[Window]:
-    """Yield a window per repetition of a protocol or, for `links`, per generated pair."""
-    slot = Fraction(repr(found.view.slot)) * PICOSECONDS
+    """Yield the windows of so many cycles (`hyperperiods`) of a timetable.
+
+    There is one per run of a protocol or, if `reserve` is `links`, one per generated pair.
+    """
+    # A fraction keeps the boundaries of slots exact.
+    slot_ps = Fraction(repr(schedule.view.slot)) * PICOSECONDS
     route_of, rate_of = cache(network.route), cache(network.rate)
-    held = [_held_pairs(found, row) for row in range(len(found.protocols)) if reserve == "links"]
-    lanes = found.rows.lanes.tolist()
-    for row, want, repetition, start, end in found.repetitions():
-        spans = held[row] if held else [(*_ends(want), 0, end - start)]
-        for a, b, first, last in spans:
-            route = route_of(a, b)
-            rate = lanes[row] * rate_of(route)
-            for turn in range(hyperperiods):
-                origin = turn * found.view.hyperperiod + start
-                times = int((origin + first) * slot), int((origin + last) * slot)
-                yield Window(*times, route, want, repetition, lanes[row], rate)
+    lanes_by_row = schedule.timetable.lanes.tolist()
+
+    link_spans_by_row = []
+    if reserve == "links":
+        link_spans_by_row = [_link_spans(schedule, row) for row in range(len(schedule.protocols))]
+
+    for row, demand, repetition, start, end in schedule.repetitions():
+        lanes = lanes_by_row[row]
+        if link_spans_by_row:
+            spans = link_spans_by_row[row]
+        else:
+            spans = [_Span(*_ends(demand), begin=0, end=end - start)]
+
+        for span in spans:
+            route = route_of(span.source, span.target)
+            rate = lanes * rate_of(route)
+            for cycle in range(hyperperiods):
+                first_slot = cycle * schedule.view.hyperperiod + start
+                begin_ps = int((first_slot + span.begin) * slot_ps)
+                end_ps = int((first_slot + span.end) * slot_ps)
+                yield Window(begin_ps, end_ps, route, demand, repetition, lanes, rate)
 
 
 def requests(network: SimulatedNetwork, windows: Sequence[Window]) -> list[dict[str, Any]]:
     """Return the requests in the order of their windows, each decided before the next is issued."""
-    # Longer than a round trip over all links.
+    # The gap is longer than a round trip over all links. Windows begin after the last request.
     gap = math.ceil(3 * network.graph.size(weight="delay") * PICOSECONDS)
-    opening = gap * (len(windows) + 1)
+    time_zero = gap * (len(windows) + 1)
+
     copies: Counter[tuple[int, int, tuple[int, ...]]] = Counter()
-    listed = []
-    for number, each in enumerate(sorted(windows, key=lambda each: each.begin)):
+    entries = []
+    for number, window in enumerate(sorted(windows, key=lambda window: window.begin)):
         # SeQUeNCe takes touching windows for a conflict, and equal reservations for the same one.
-        key = (each.begin, each.end, each.route)
+        # The k-th copy of a window therefore ends k picoseconds early.
+        key = (window.begin, window.end, window.route)
         copies[key] += 1
-        listed.append(
+
+        # Pairs below the target are never delivered, so round it down with a margin.
+        target_fidelity = math.floor(network.fidelity(window.route) * 1e6 - 0.5) / 1e6
+        entries.append(
             {
                 "issue_ps": gap * number,
-                "initiator": network.names[each.route[0]],
-                "responder": network.names[each.route[-1]],
-                "start_ps": opening + each.begin,
-                "end_ps": opening + each.end - copies[key],
-                "memory_size": each.lanes,
-                # Pairs below it are never delivered, so stay clear of rounding errors.
-                "fidelity": math.floor(network.fidelity(each.route) * 1e6 - 0.5) / 1e6,
-                "demand": each.want.name,
-                "repetition": each.repetition,
-                "estimated_rate_hz": each.rate,
+                "initiator": network.names[window.route[0]],
+                "responder": network.names[window.route[-1]],
+                "start_ps": time_zero + window.begin,
+                "end_ps": time_zero + window.end - copies[key],
+                "memory_size": window.lanes,
+                "fidelity": target_fidelity,
+                "demand": window.demand.name,
+                "repetition": window.repetition,
+                "estimated_rate_hz": window.rate,
             }
         )
-    return listed
+    return entries
 
 
 def peak_memories(routers: int, windows: Sequence[Window]) -> list[int]:
-    """Return the most memories that each router has reserved at once; a lane takes one per link."""
-    changes = [(each.begin, each.lanes, each.route) for each in windows]
-    changes += [(each.end, -each.lanes, each.route) for each in windows]
-    held, peak = [0] * routers, [0] * routers
-    for _, lanes, route in sorted(changes):
-        for node in (*route[:-1], *route[1:]):
-            held[node] += lanes
-            peak[node] = max(peak[node], held[node])
+    """Return the most memories that each router has reserved at once."""
+    # Sweep over time. At equal times, releases are negative and so come first.
+    changes = [(window.begin, window.lanes, window.route) for window in windows]
+    changes += [(window.end, -window.lanes, window.route) for window in windows]
+
+    reserved, peak = [0] * routers, [0] * routers
+    for _, change, route in sorted(changes):
+        link_ends = (*route[:-1], *route[1:])  # Inner routers occur twice.
+        for node in link_ends:
+            reserved[node] += change
+            peak[node] = max(peak[node], reserved[node])
     return peak
 
 
-def _ends(want: DemandSpec) -> tuple[int, int]:
-    if want.source is None or want.target is None:
-        raise CapabilityError(f"`{want.name}` does not say which nodes it joins")
-    return want.source, want.target
+def _ends(demand: DemandSpec) -> tuple[int, int]:
+    if demand.source is None or demand.target is None:
+        raise CapabilityError(f"`{demand.name}` does not say which nodes it joins")
+    return demand.source, demand.target
 
 
-def _held_pairs(found: Planned, row: int) -> list[tuple[int, int, int, int]]:
-    """Return the nodes of each pair that a protocol generates, and the slots when both hold it."""
-    if not isinstance(found.plan, SchedulePlan):
+def _link_spans(schedule: PlannedSchedule, row: int) -> list[_Span]:
+    """Return each pair that a row's protocol generates, for as long as both nodes hold it."""
+    if not isinstance(schedule.plan, SchedulePlan):
         raise CapabilityError("preempted protocols have no link windows; use `reserve=protocols`")
-    protocol, want = found.protocols[row], found.view.demands[int(found.rows.demand[row])]
-    trail = trace_protocol(found.view.network, protocol, *_ends(want))
-    assert isinstance(trail, ProtocolTrace)
-    pairs = []
-    for a, b in zip(trail.halves[::2], trail.halves[1::2], strict=True):
+
+    source, target = _ends(schedule.demand_of(row))
+    trace = trace_protocol(schedule.view.network, schedule.protocols[row], source, target)
+    assert isinstance(trace, ProtocolTrace)
+
+    # The trace lists the two halves (qubits) of each generated pair one after the other.
+    spans = []
+    for a, b in zip(trace.halves[::2], trace.halves[1::2], strict=True):
         assert a.end is not None
         assert b.end is not None
-        pairs.append((a.node, b.node, a.begin, min(a.end, b.end)))
-    return pairs
+        spans.append(_Span(a.node, b.node, a.begin, min(a.end, b.end)))
+    return spans

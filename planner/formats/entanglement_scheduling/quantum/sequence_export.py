@@ -1,23 +1,36 @@
-"""The two forms of the export `sequence`: a script, or a topology with requests."""
+"""Exports a plan to the simulator SeQUeNCe, as a script or as JSON.
+
+A `.py` file is a script that carries out the plan itself. A `.json` file has a topology, and
+requests for reservations that SeQUeNCe serves with its default protocols:
+
+    {"notes": [...],
+     "topology": {"templates": {...}, "nodes": [...], "qconnections": [...], ...},
+     "requests": [{"issue_ps": 0, "initiator": "a", "responder": "c", "memory_size": 1, ...}]}
+
+The option `reserve` selects what gets a request: each admitted demand (`demands`), each run of a
+protocol in the timetable (`protocols`), or each generated pair (`links`).
+"""
 
 import json
 import logging
-from dataclasses import replace
+from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
 from typing import Any
 
 from planner.formats.entanglement_scheduling.quantum import reservations
-from planner.formats.entanglement_scheduling.quantum.planned import planned
+from planner.formats.entanglement_scheduling.quantum.planned import PlannedSchedule, schedule_of
 from planner.formats.entanglement_scheduling.quantum.sequence_network import SimulatedNetwork
 from planner.formats.entanglement_scheduling.quantum.sequence_notes import deviations
 from planner.formats.entanglement_scheduling.quantum.sequence_script import check_runnable, script
 from planner.formats.options import Options
 from planner.loading.output import write_file
 from planner.models.base.quantities import DURATION
+from planner.models.entanglement_scheduling.compiled.demands import DemandSpec
 from planner.models.entanglement_scheduling.costs.reserved_route import nodes_of
 from planner.models.entanglement_scheduling.instance import EntanglementScheduling
 from planner.models.entanglement_scheduling.plan import AllocationPlan, Link, ReservationPlan
+from planner.models.entanglement_scheduling.view import View
 from planner.results.result import Result
 
 log = logging.getLogger(__name__)
@@ -29,66 +42,113 @@ SCOPE = (
 )
 
 
+@dataclass(slots=True)
+class _Traffic:
+    """The admitted demands of a plan, and the links and nodes that serve them."""
+
+    demands: list[tuple[DemandSpec, int]] = field(default_factory=list)
+    """Each demand with its number of parallel attempts (lanes)."""
+    link_settings: list[tuple[int, int]] = field(default_factory=list)
+    """Each link in use with the index of a setting (rate and fidelity) in which it is used."""
+    routes: list[tuple[str, list[int]]] = field(default_factory=list)
+    """The name of each demand with its planned nodes."""
+
+
 def write(
     result: Result, instance: EntanglementScheduling, path: Path, options: Options
 ) -> list[Path]:
     """Write the form that the suffix selects; raises `CapabilityError` if it cannot be run."""
     view, plan = instance.view, result.plan
-    by = options.choice("reserve", ("demands", "links", "protocols"), "demands")
-    if by == "links" and view.is_rigid:
+    reserve = options.choice("reserve", ("demands", "links", "protocols"), "demands")
+    if reserve == "links" and view.is_rigid:
         fix = "Write `reserve=protocols`."
         raise options.refuse("reserve", "rigid tasks do not specify their link operations", fix)
-    if "duration" in options and (by != "demands" or "hyperperiods" in options):
+    if "duration" in options and (reserve != "demands" or "hyperperiods" in options):
         message = "it is for `reserve=demands` without `hyperperiods`"
         raise options.refuse("duration", message, "Give `hyperperiods` instead.")
-    times = options.whole("hyperperiods", 1, least=1, most=1_000)
-    duration = options.quantity("duration", DURATION, "") if "duration" in options else None
-    if "hyperperiods" in options:
-        duration = times * planned(result, instance).view.hyperperiod * view.slot
+
+    # Seconds to simulate; without either option, they are chosen later from the rates.
+    hyperperiods = options.whole("hyperperiods", 1, least=1, most=1_000)
+    duration = None
+    if "duration" in options:
+        duration = options.quantity("duration", DURATION, "")
+    elif "hyperperiods" in options:
+        duration = hyperperiods * schedule_of(result, instance).view.hyperperiod * view.slot
+
     if path.suffix == ".py":
         if "reserve" in options:
             raise options.refuse("reserve", "a script runs the plan itself", "Write a .json file.")
         check_runnable(result, instance)
-        # A trial export skips generated content, which takes seconds for a long cycle.
-        text = partial(script, result, instance, duration)
-        return write_file(path, lambda file: file.write(text().encode()))
+
+        # A long cycle takes seconds to write out. An export that only tests whether the plan can
+        # be written does not call this function.
+        make_script = partial(script, result, instance, duration)
+        return write_file(path, lambda file: file.write(make_script().encode()))
+
     if isinstance(plan, AllocationPlan):
-        topology = SimulatedNetwork(view.network, ()).topology(plan.memories.tolist())
-        values: dict[str, Any] = {"notes": [], "topology": topology, "requests": []}
+        # Such a plan only gives memories to routers, so there is nothing to request.
+        topology = SimulatedNetwork(view.network, used=()).topology(plan.memories.tolist())
+        document: dict[str, Any] = {"notes": [], "topology": topology, "requests": []}
     else:
-        values = _with_requests(result, instance, by, times, duration)
-    return write_file(path, json.dumps(values, indent=1) + "\n")
+        document = _document_with_requests(result, instance, reserve, hyperperiods, duration)
+    return write_file(path, json.dumps(document, indent=1) + "\n")
 
 
-def _with_requests(
-    result: Result, instance: EntanglementScheduling, by: str, times: int, duration: float | None
+def _document_with_requests(
+    result: Result,
+    instance: EntanglementScheduling,
+    reserve: str,
+    hyperperiods: int,
+    duration: float | None,
 ) -> dict[str, Any]:
+    """Return the JSON form of a timetable or of standing reservations, and log its notes."""
     view, plan = instance.view, result.plan
-    used, wanted, routes = list[tuple[int, int]](), [], []
-    if isinstance(plan, ReservationPlan) and by == "demands":
-        for each in plan.reservations:
-            want, nodes = view.demands[each.demand], nodes_of(view, each)
-            used += zip(each.links, each.settings, strict=True)
-            wanted.append((replace(want, source=nodes[0], target=nodes[-1]), each.memories))
-            routes.append((want.name, nodes))
+    if isinstance(plan, ReservationPlan) and reserve == "demands":
+        traffic = _traffic_of_reservations(view, plan)
     else:
-        found = planned(result, instance)
-        view, rows = found.view, found.rows
-        wanted = [(view.demands[d], int(m)) for d, m in zip(rows.demand, rows.lanes, strict=True)]
-        for row, protocol in enumerate(found.protocols):
-            used += [(op.link, op.setting) for op in protocol.operations if isinstance(op, Link)]
-            routes.append((view.demands[rows.demand[row]].name, found.nodes(row)))
-    network = SimulatedNetwork(view.network, used)
-    if by == "demands":
-        windows = list(reservations.demand_windows(wanted, network, duration))
+        # The other values of `reserve` need a timetable; this raises an error if there is none.
+        schedule = schedule_of(result, instance)
+        view = schedule.view
+        traffic = _traffic_of_schedule(schedule)
+
+    network = SimulatedNetwork(view.network, traffic.link_settings)
+    if reserve == "demands":
+        windows = list(reservations.demand_windows(traffic.demands, network, duration))
     else:
-        windows = list(reservations.timetable_windows(found, network, times, by))
+        windows = list(reservations.timetable_windows(schedule, network, hyperperiods, reserve))
     topology = network.topology(reservations.peak_memories(len(network.names), windows))
+
     qubits = (view.network.communication + view.network.storage).tolist()
-    notes = [SCOPE, *deviations(network, windows, qubits, routes)]
+    notes = [SCOPE, *deviations(network, windows, qubits, traffic.routes)]
     for note in notes:
         log.warning("%s", note)
+
+    # Standing reservations promise a mean fidelity, so no pair may be withheld as too poor.
     requests = reservations.requests(network, windows)
     if isinstance(plan, ReservationPlan):
-        requests = [each | {"fidelity": LOW_TARGET} for each in requests]
+        requests = [request | {"fidelity": LOW_TARGET} for request in requests]
     return {"notes": notes, "topology": topology, "requests": requests}
+
+
+def _traffic_of_reservations(view: View, plan: ReservationPlan) -> _Traffic:
+    traffic = _Traffic()
+    for reservation in plan.reservations:
+        nodes = nodes_of(view, reservation)
+        demand = replace(view.demands[reservation.demand], source=nodes[0], target=nodes[-1])
+        traffic.demands.append((demand, reservation.memories))
+        traffic.link_settings += zip(reservation.links, reservation.settings, strict=True)
+        traffic.routes.append((demand.name, nodes))
+    return traffic
+
+
+def _traffic_of_schedule(schedule: PlannedSchedule) -> _Traffic:
+    traffic = _Traffic()
+    for row, lanes in enumerate(schedule.timetable.lanes.tolist()):
+        traffic.demands.append((schedule.demand_of(row), lanes))
+
+    for row, protocol in enumerate(schedule.protocols):
+        for operation in protocol.operations:
+            if isinstance(operation, Link):
+                traffic.link_settings.append((operation.link, operation.setting))
+        traffic.routes.append((schedule.demand_of(row).name, schedule.nodes(row)))
+    return traffic

@@ -1,5 +1,10 @@
 """The parts of a SeQUeNCe topology file that planning needs, with SeQUeNCe's defaults.
 
+    {"nodes": [{"name": "a", "type": "QuantumRouter", "memo_size": 4, "template": "router"}, ...],
+     "templates": {"router": {"MemoryArray": {"fidelity": 0.95, "coherence_time": 1}}},
+     "qconnections": [{"node1": "a", "node2": "b", "distance": 1000, "attenuation": 0.0002}],
+     "cconnections": [{"node1": "a", "node2": "b", "delay": 5000000}]}
+
 Distances are in metres, attenuation in dB/m, delays in picoseconds and coherence times in seconds.
 """
 
@@ -18,7 +23,7 @@ Memories = Annotated[int, Field(ge=0, le=10_000)]
 
 PICOSECONDS = 10**12
 DEGRADATION = 0.95
-"""Default factor by which a swap multiplies the product of its fidelities; fixed in 0.8."""
+"""Default factor by which a swap multiplies the product of its fidelities; fixed in SeQUeNCe 0.8."""
 
 _FIX = "Correct it as in a topology file that SeQUeNCe's `RouterNetTopo` loads."
 
@@ -49,10 +54,14 @@ class Memory(_Part):
 
     def lifetime(self, is_bell_diagonal: bool) -> float:
         """Return the depolarising time, or the cutoff if that is shorter."""
-        # Bell-diagonal states suffer Pauli errors, which are 3/4 of the depolarisations.
+        if self.coherence_time <= 0:
+            return math.inf
+
+        # Both are multiples of the coherence time. Only Bell-diagonal states decay: by Pauli
+        # errors, which are 3/4 of the depolarisations.
         decay = 0.75 if is_bell_diagonal else math.inf
         cutoff = self.cutoff_ratio if self.cutoff_flag else math.inf
-        return self.coherence_time * min(decay, cutoff) if self.coherence_time > 0 else math.inf
+        return self.coherence_time * min(decay, cutoff)
 
 
 class Detector(_Part):
@@ -165,8 +174,10 @@ class TopologyFile(_Part):
     @property
     def is_bell_diagonal(self) -> bool:
         """Whether the file names that formalism, or names none and has stations that need it."""
-        needed = any(each.encoding_type == "single_heralded" for each in self.templates.values())
-        return self.formalism == "bell_diagonal" if self.formalism else needed
+        if self.formalism:
+            return self.formalism == "bell_diagonal"
+        templates = self.templates.values()
+        return any(template.encoding_type == "single_heralded" for template in templates)
 
     def template(self, name: str | None) -> Template:
         """Return a template; like SeQUeNCe, take the defaults if the file does not define it."""
@@ -175,9 +186,12 @@ class TopologyFile(_Part):
 
 def parse(file: Source) -> TopologyFile:
     """Return a topology file, or the topology inside our own export; raises `InputError`."""
-    fields = (field for part in _Part.__subclasses__() for field in part.model_fields.items())
-    keys = [field.alias or name for name, field in fields]
-    values = file.json(_FIX, ("topology", *keys), {"templates": 1})
+    # Any other key is reported as unused, apart from the names of templates, which users choose.
+    known_keys = ["topology"]
+    for part in _Part.__subclasses__():
+        known_keys += [field.alias or name for name, field in part.model_fields.items()]
+    values = file.json(_FIX, known_keys, named={"templates": 1})
+
     if isinstance(values, dict) and "nodes" not in values:
         values = values.get("topology", values)
     return file.record(TopologyFile, values, _FIX)

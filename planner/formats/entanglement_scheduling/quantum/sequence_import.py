@@ -1,4 +1,13 @@
-"""From a SeQUeNCe topology file to an instance of entanglement scheduling."""
+"""Builds an instance of entanglement scheduling from a topology file of the simulator SeQUeNCe.
+
+    {"nodes": [{"name": "a", "type": "QuantumRouter", "memo_size": 4}, ...],
+     "qconnections": [{"node1": "a", "node2": "b", "distance": 1000, "attenuation": 0.0002}],
+     "templates": {"router": {"MemoryArray": {"fidelity": 0.95, "coherence_time": 1}}}}
+
+Routers become nodes, and their memories communication qubits. Links get the rate that SeQUeNCe
+would reach, and those too slow to be scheduled are left out. The file has no demands, so random
+ones are added. Notes in the header of the instance list everything that was assumed.
+"""
 
 import logging
 import math
@@ -17,9 +26,13 @@ from planner.formats.entanglement_scheduling.quantum.sequence_file import (
     TopologyFile,
     parse,
 )
+from planner.formats.entanglement_scheduling.quantum.sequence_generation import RouterLink
+from planner.formats.entanglement_scheduling.quantum.sequence_hardware import (
+    hardware_fields,
+    slot_seconds,
+)
 from planner.formats.entanglement_scheduling.quantum.sequence_links import (
     STATION,
-    RouterLink,
     router_links,
 )
 from planner.formats.graphs.node_names import changed, usable_names
@@ -28,19 +41,14 @@ from planner.formats.source import Source
 from planner.formats.yaml_writer import InstanceData
 from planner.models.base.quantities import FREQUENCY
 from planner.models.entanglement_scheduling.costs.reservation_physics import NO_DECOHERENCE
-from planner.models.entanglement_scheduling.input.link_settings import FIBRE_SPEED, LINK_SUCCESSES
-from planner.models.entanglement_scheduling.input.slot import RESOLUTION, ROUND_SLOTS
 from planner.models.entanglement_scheduling.input.workload import MAX_PERIOD
 
 log = logging.getLogger(__name__)
 ROUTERS = ("QuantumRouter", "DQCNode")
 LINK_SUCCESS = 0.99
-LONGEST_GENERATION = 0.05
-"""Share of the coherence time; a pair decoheres until its generation ends."""
+"""Probability with which a link must generate a pair within the longest supported period."""
 SLOWEST_LINK = 1e-4
 """Pairs per second below which a link is left out."""
-SHORTEST_SLOT = 1e-6
-"""Seconds."""
 DEFAULT_LOAD = 0.05
 """Share of the median link's rate that the random demands request together."""
 DEFAULT_FIDELITY = 0.6
@@ -58,31 +66,40 @@ def read(source: Path, options: Options) -> InstanceData:
     file = Source(source)
     topology = parse(file)
     routers = _routers(file, topology)
-    templates = {router.name: topology.template(router.template) for router in routers}
-    memories = {name: template.memory for name, template in templates.items()}
-    listed = [_overridden(link, options) for link in router_links(file, topology, memories)]
-    empty = {router.name for router in routers if router.memo_size == 0}
-    links = [each for each in listed if each.rate >= SLOWEST_LINK and not empty & {each.a, each.b}]
-    if not links:
+    memories = {router.name: topology.template(router.template).memory for router in routers}
+    all_links = [_overridden(link, options) for link in router_links(file, topology, memories)]
+
+    without_memories = {router.name for router in routers if router.memo_size == 0}
+    working_links = [
+        link
+        for link in all_links
+        if link.rate >= SLOWEST_LINK and without_memories.isdisjoint((link.a, link.b))
+    ]
+    if not working_links:
         fix = (
             "Join routers that have memories under `qconnections` or `qchannels`; "
             "`distance` is in metres and `attenuation` in dB per metre, such as 0.0002."
         )
         file.stop("import-unsupported", "no link can generate pairs", fix, path="qconnections")
-    assumed = options.whole("memories", 2, least=1, most=10_000)
-    name_of = dict(zip(templates, usable_names(list(templates)), strict=True))
+
+    default_size = options.whole("memories", 2, least=1, most=10_000)
+    name_of = dict(zip(memories, usable_names(list(memories)), strict=True))
     nodes = [
-        {"name": name_of[router.name], "communication_qubits": router.memo_size or assumed}
+        {"name": name_of[router.name], "communication_qubits": router.memo_size or default_size}
         for router in routers
-        if router.name not in empty
+        if router.name not in without_memories
     ]
-    lifetimes = (each.lifetime(topology.is_bell_diagonal) for each in memories.values())
+
+    # The time scales, in seconds, follow the worst memory and the median link.
+    lifetimes = (memory.lifetime(topology.is_bell_diagonal) for memory in memories.values())
     coherence = min(NO_DECOHERENCE, *lifetimes)
-    wait = median_low(1 / link.rate for link in links)
-    slot, link_success = _timing(links, wait, coherence)
-    load = f"{DEFAULT_LOAD / max(wait, slot):.2g} Hz"
+    pair_time = median_low(1 / link.rate for link in working_links)
+    slot = slot_seconds(working_links, pair_time, coherence)
+    load = f"{DEFAULT_LOAD / max(pair_time, slot):.2g} Hz"
+
     # A link that is slower than the longest period would make the whole instance invalid.
-    links = [each for each in links if -math.expm1(-each.rate * slot * MAX_PERIOD) > LINK_SUCCESS]
+    links = [link for link in working_links if _succeeds_within_longest_period(link, slot)]
+
     values = {
         "problem": "entanglement_scheduling",
         "schema_version": 1,
@@ -93,27 +110,25 @@ def read(source: Path, options: Options) -> InstanceData:
             "kind": "graph",
             "storage_qubits": 0,
             "nodes": nodes,
-            "links": [{"a": name_of[e.a], "b": name_of[e.b], **_figures(e)} for e in links],
+            "links": [_link_fields(link, name_of) for link in links],
         },
-        "hardware": {
-            "slot": f"{slot * 1e3:g} ms",
-            **dict.fromkeys(("swap", "distillation"), f"{SHORTEST_SLOT * 1e3:g} ms"),
-            **_swaps(topology, routers, links),
-            "communication_time": f"{coherence:.12g} s",
-            **({} if topology.is_bell_diagonal else {"expiry": True}),
-            "link_success": link_success,
-        },
+        "hardware": hardware_fields(
+            topology, routers, links, slot=slot, pair_time=pair_time, coherence=coherence
+        ),
         "protocols": {"fidelity": "decohered", "reservation_routes": "auto"},
         "workload": random_workload(options, load, DEFAULT_FIDELITY) | {"served_by": "swaps"},
     }
+
     notes = [
-        *changed(list(name_of), list(name_of.values()), ()),
-        *_assumptions(topology, routers, assumed),
+        *changed(list(name_of), list(name_of.values()), ends=()),  # Names the renamed routers.
+        *_assumptions(topology, routers, default_size),
     ]
-    if empty:
-        notes.append(f"Routers without memories are left out: {', '.join(sorted(empty))}.")
-    if unusable := sorted(f"{each.a}-{each.b}" for each in set(listed) - set(links)):
+    if without_memories:
+        left_out = ", ".join(sorted(without_memories))
+        notes.append(f"Routers without memories are left out: {left_out}.")
+    if unusable := sorted(f"{link.a}-{link.b}" for link in set(all_links) - set(links)):
         notes.append(f"Links that generate (almost) no pairs are left out: {', '.join(unusable)}.")
+
     if "mode" not in options:
         log.warning(
             "This file plans a timetable. To try reservations too, import with "
@@ -123,97 +138,82 @@ def read(source: Path, options: Options) -> InstanceData:
 
 
 def _routers(file: Source, topology: TopologyFile) -> list[Node]:
+    """Return the routers; raises `InputError` for other types of node and for repeated names."""
     seen = set()
-    for place, node in enumerate(topology.nodes):
+    for index, node in enumerate(topology.nodes):
         if node.type not in (*ROUTERS, STATION):
             message = f"nodes of type `{node.type}` cannot be planned"
             fix = f"Import a network of {', '.join(ROUTERS)} and {STATION} nodes."
-            file.stop("import-unsupported", message, fix, path=f"nodes[{place}].type")
+            file.stop("import-unsupported", message, fix, path=f"nodes[{index}].type")
         if node.name in seen:
             message = f"two nodes are called `{node.name}`"
-            file.stop("import-syntax", message, "Rename one.", path=f"nodes[{place}].name")
+            file.stop("import-syntax", message, "Rename one.", path=f"nodes[{index}].name")
         seen.add(node.name)
     return [node for node in topology.nodes if node.type in ROUTERS]
 
 
 def _overridden(link: RouterLink, options: Options) -> RouterLink:
-    """Return a link with the figures of the options; many users set them in code, not in files."""
+    """Return a link with the rate and fidelity of the options, which many files do not give."""
     if "link_rate" in options:
         link = replace(link, rate=options.quantity("link_rate", FREQUENCY, ""), speedup=1)
     return replace(link, fidelity=fidelity_option(options, "link_fidelity", link.fidelity))
 
 
-def _figures(link: RouterLink) -> dict[str, Any]:
-    capability = {"fidelity": link.fidelity, "rate": f"{link.rate:g} Hz"}
+def _succeeds_within_longest_period(link: RouterLink, slot: float) -> bool:
+    expected_pairs = link.rate * slot * MAX_PERIOD
+    at_least_one_pair = -math.expm1(-expected_pairs)  # Pairs arrive as a Poisson process.
+    return at_least_one_pair > LINK_SUCCESS
+
+
+def _link_fields(link: RouterLink, name_of: dict[str, str]) -> dict[str, Any]:
+    # The instance takes a speedup for requests from `a`, then one for those from `b`. In SeQUeNCe,
+    # only requests from the router whose name sorts first have one.
     speedup = round(link.speedup, 4)
     return {
+        "a": name_of[link.a],
+        "b": name_of[link.b],
         "length": f"{link.length / 1e3:.12g} km",
         "delay": f"{link.delay * 1e3:.9g} ms",
         "speedup": [speedup, 1] if link.a < link.b else [1, speedup],
-        "capabilities": [capability],
-    }
-
-
-def _timing(links: list[RouterLink], wait: float, coherence: float) -> tuple[float, float | str]:
-    """Return a round slot and `link_success` for a typical `wait` for a pair, in seconds.
-
-    A signal crosses a typical link within one slot.
-    """
-    longest = LONGEST_GENERATION * coherence
-    signal = median_low(link.length for link in links) / FIBRE_SPEED
-    # Round slots are about a factor of two apart.
-    shortest = max(min(wait, 2 * longest) / (2 * RESOLUTION), signal, SHORTEST_SLOT)
-    slot = next((each for each in ROUND_SLOTS if each >= shortest), shortest)
-    success = max(round(-math.expm1(-longest / wait), 6), 1e-6)
-    return slot, "auto" if success >= LINK_SUCCESSES[0] else success
-
-
-def _swaps(
-    topology: TopologyFile, routers: Sequence[Node], links: Sequence[RouterLink]
-) -> dict[str, float]:
-    """Return the worst repeater's swap: its gate noise, or the error that gives F * F * d."""
-    repeaters = [r for r in routers if sum(r.name in (e.a, e.b) for e in links) > 1] or routers
-    swaps = [topology.template(router.template).swapping for router in repeaters]
-    fidelity = min(link.fidelity for link in links)
-    swapped = fidelity**2 * min(each.swapping_degradation for each in swaps)
-    werner_before, werner_after = (4 * fidelity - 1) / 3, (4 * swapped - 1) / 3
-    kept = werner_after / werner_before**2 if werner_after > 0 else 0.0
-    if topology.is_bell_diagonal:
-        kept = min(r.gate_fidelity * (4 * r.measurement_fidelity**2 - 1) / 3 for r in repeaters)
-    error = round(1 - min(max(kept, 1e-6), 1.0), 6)
-    return {
-        "swap_success": min(each.swapping_success_prob for each in swaps),
-        "swap_error": error,
-        **({"distillation_error": error} if topology.is_bell_diagonal else {}),
+        "capabilities": [{"fidelity": link.fidelity, "rate": f"{link.rate:g} Hz"}],
     }
 
 
 def _assumptions(topology: TopologyFile, routers: Sequence[Node], memories: int) -> Iterator[str]:
-    """Yield a sentence for each kind of figure that does not come from the file."""
+    """Yield a sentence for each kind of value that does not come from the file."""
     if unsized := sum(router.memo_size is None for router in routers):
         yield f"{unsized} routers give no `memo_size`: {memories} assumed (option `memories`)."
+
     named = {node.template for node in topology.nodes if node.template}
     named |= {link.template for link in topology.qconnections if link.template}
     if undefined := sorted(named - topology.templates.keys()):
         yield f"Templates that the file does not define get the defaults: {', '.join(undefined)}."
-    templates = [topology.template(router.template) for router in routers]
     yield (
         "Absent keys take SeQUeNCe's defaults: memory `efficiency` 1 and `frequency` 80 MHz, "
         "detector `efficiency` 0.9, `success_rate` 0.5, swap success 1 and degradation 0.95."
     )
+
     yield "A `rate` is that of the slower direction; reservations in the other gain the `speedup`."
-    if len({str(link.seed) for link in topology.qconnections}) < len(topology.qconnections):
+    distinct_seeds = {str(link.seed) for link in topology.qconnections}
+    if len(distinct_seeds) < len(topology.qconnections):
         yield "Give each of `qconnections` its own `seed`: equal ones inflate SeQUeNCe's rates."
+
     if topology.is_bell_diagonal:
         yield "Bell-diagonal states have no degradation, and depolarise in 3/4 of `coherence_time`."
-    if any(min(each.gate_fidelity, each.measurement_fidelity) < 1 for each in routers):
+    if any(min(router.gate_fidelity, router.measurement_fidelity) < 1 for router in routers):
         yield "Gate noise counts for Bell-diagonal states only. `RouterNetTopo` does not apply it."
-    if any(len(set(each.memory.decoherence_errors)) > 1 for each in templates):
+
+    templates = [topology.template(router.template) for router in routers]
+    if any(len(set(template.memory.decoherence_errors)) > 1 for template in templates):
         yield "Unequal `decoherence_errors` are read as depolarisation with the same total rate."
-    if any("fidelity" not in each.memory.model_fields_set for each in templates):
+    if any("fidelity" not in template.memory.model_fields_set for template in templates):
         yield "Memories without `fidelity` get SeQUeNCe's 0.85, unless `link_fidelity` is given."
-    if all(each.memory.coherence_time <= 0 for each in templates):
+    if all(template.memory.coherence_time <= 0 for template in templates):
         yield "No memory has a `coherence_time`: as in SeQUeNCe, pairs do not decohere."
-    figures = {(t.memory.coherence_time, *t.swapping.model_dump().values()) for t in templates}
-    if len(figures) > 1:
+
+    router_variants = {
+        (template.memory.coherence_time, *template.swapping.model_dump().values())
+        for template in templates
+    }
+    if len(router_variants) > 1:
         yield "Routers differ in coherence time or swaps: all get the lowest."

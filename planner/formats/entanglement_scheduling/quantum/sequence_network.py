@@ -1,14 +1,20 @@
-"""The network of a plan as SeQUeNCe simulates it: hardware templates, delays and static routes."""
+"""The network of a plan as the simulator SeQUeNCe sees it, and its topology file.
+
+In an instance, a link offers several *settings*, each a rate and a fidelity. SeQUeNCe instead
+derives the rate from delays and detectors, has one fidelity per router, and takes shortest routes.
+This module picks one setting per link, fits SeQUeNCe's parameters to it, and predicts the routes,
+rates and fidelities that a simulation will then have.
+"""
 
 import math
 from collections.abc import Collection, Sequence
 from itertools import combinations, pairwise
-from typing import Any
+from typing import Any, NamedTuple
 
 import networkx as nx
 
 from planner.formats.entanglement_scheduling.quantum.sequence_file import DEGRADATION, PICOSECONDS
-from planner.formats.entanglement_scheduling.quantum.sequence_links import fit_detectors
+from planner.formats.entanglement_scheduling.quantum.sequence_generation import fit_detectors
 from planner.models.base.errors import CapabilityError
 from planner.models.entanglement_scheduling.compiled.network import Network
 from planner.models.entanglement_scheduling.costs.reservation_physics import Hop, predict
@@ -20,27 +26,47 @@ DELAY_SHARE = 0.02
 SeQUeNCe simulates every attempt; this makes it about ten per pair, and leaves swaps fast."""
 
 
+class _Choice(NamedTuple):
+    """A link of the instance and one of its settings, by their indices."""
+
+    link: int
+    setting: int
+
+
 class SimulatedNetwork:
-    """A graph of routers whose edges have a `setting`, `efficiency`, `rate` and `weight` (m)."""
+    """A graph of routers, built from the (link, setting) indices that a plan has `used`.
+
+    Each edge of `graph` has these attributes:
+
+    - `setting`: the planned rate and fidelity;
+    - `weight`: the length in metres, and `delay`: the time of a classical message in seconds;
+    - `efficiency`: that of its detectors, fitted to the planned rate;
+    - `rate`: the pairs per second that they give, which may fall short of the plan.
+    """
 
     def __init__(self, network: Network, used: Sequence[tuple[int, int]]) -> None:
-        self.names, self.physics = network.names, network.physics
+        self.names = network.names
+        self.physics = network.physics
+
         # SeQUeNCe has one kind of memory, which stands for the longest-lived qubits.
         storage_time = self.physics.storage_time if network.storage.any() else 0.0
         self.coherence = max(self.physics.communication_time, storage_time)
-        self.graph = nx.empty_graph(len(self.names))
-        # Ties between routes depend on this order, which is the one that `topology` writes.
+
+        # Ties between routes depend on the order of the edges, so `topology` writes the same order.
         self.links = _chosen_settings(network, used)
-        for (a, b), (link, place) in self.links.items():
-            setting = network.settings[link][place]
-            # SeQUeNCe rounds each arm to metres, and its routes can loop over zero lengths.
-            length = 2 * max(round(network.length[link] / 2), 1)
+        self.graph = nx.empty_graph(len(self.names))
+        for (a, b), choice in self.links.items():
+            setting = network.settings[choice.link][choice.setting]
+            # SeQUeNCe rounds each half of a link to metres, and routes can loop over zero lengths.
+            length = 2 * max(round(network.length[choice.link] / 2), 1)
             delay = max(
                 length / FIBRE_SPEED,
-                network.delays.get(link, 0),
+                network.delays.get(choice.link, 0),
                 DELAY_SHARE * min(1 / setting.rate, self.coherence),
             )
             self.graph.add_edge(a, b, setting=setting, weight=length, delay=delay)
+
+        # Messages take the fastest path, even between neighbours.
         self.delays = dict(nx.all_pairs_dijkstra_path_length(self.graph, weight="delay"))
         for a, b, edge in self.graph.edges(data=True):
             fitted = fit_detectors(edge["weight"], self.delays[a][b], edge["setting"].rate)
@@ -51,62 +77,88 @@ class SimulatedNetwork:
         if source == target or target not in self.delays[source]:
             ends = f"`{self.names[source]}` and `{self.names[target]}`"
             raise CapabilityError(f"no path joins {ends}; add one to `topology.links`")
+
         route = [source]
-        # Each router finds its own next hop, by a search from the end with the earlier name.
-        while (node := route[-1]) != target:
-            path = nx.dijkstra_path(self.graph, *sorted((node, target), key=self.names.__getitem__))
-            route.append(path[1] if path[0] == node else path[-2])
+        while route[-1] != target:
+            route.append(self._next_hop(route[-1], target))
         return tuple(route)
 
     def rate(self, route: Sequence[int]) -> float:
-        """Return the estimated pairs per second of one lane."""
-        hops = [Hop(self.graph.edges[hop]["rate"], 1, 0) for hop in pairwise(route)]
+        """Return the estimated pairs per second, with one memory at both ends of each link."""
+        hops = [Hop(self.graph.edges[hop]["rate"], fidelity=1, delay=0) for hop in pairwise(route)]
         hardware = Hardware.model_construct(swap=0, swap_success=self.physics.swap_success)
-        return predict(hops, 1, hardware).rate
+        return predict(hops, memories=1, hardware=hardware).rate
 
     def fidelity(self, route: Sequence[int]) -> float:
         """Return a fidelity that pairs reach in every version of SeQUeNCe."""
         links = (min(map(self._memory_fidelity, hop)) for hop in pairwise(route))
+        # Version 0.8 ignores a router's degradation, and always applies `DEGRADATION`.
         swaps = (min(self._degradation(node), DEGRADATION) for node in route[1:-1])
         return math.prod(links) * math.prod(swaps)
 
     def topology(self, memories: Sequence[int]) -> dict[str, Any]:
         """Return the configuration of `RouterNetTopo`, with that many memories at each router."""
         names = self.names
-        templates = {name: self._template(node) for node, name in enumerate(names)}
-        nodes = [
-            {"name": name, "type": "QuantumRouter", "seed": v, "memo_size": size, "template": name}
-            for v, (name, size) in enumerate(zip(names, memories, strict=True))
-        ]
         check_stations([(names[a], names[b]) for a, b in self.links])
-        links = []
-        for seed, (a, b) in enumerate(self.links, len(names)):
-            station, edge = f"{names[a]} {names[b]}", self.graph.edges[a, b]
+
+        # Each router and each link has its own template and its own random seed.
+        templates = {name: self._router_template(node) for node, name in enumerate(names)}
+        routers = [
+            {
+                "name": name,
+                "type": "QuantumRouter",
+                "seed": seed,
+                "memo_size": size,
+                "template": name,
+            }
+            for seed, (name, size) in enumerate(zip(names, memories, strict=True))
+        ]
+
+        quantum_links = []
+        for seed, (a, b) in enumerate(self.links, start=len(names)):
+            edge = self.graph.edges[a, b]
+            station = f"{names[a]} {names[b]}"
             detectors = [{"efficiency": edge["efficiency"]}] * 2
             templates[station] = {"SingleAtomBSM": {"detectors": detectors}}
             ends = {"node1": names[a], "node2": names[b], "type": "meet_in_the_middle"}
             fibre = {"distance": edge["weight"], "attenuation": 0}
-            links.append({**ends, **fibre, "seed": seed, "template": station})
-        channels = [
+            quantum_links.append({**ends, **fibre, "seed": seed, "template": station})
+
+        classical_links = [
             {"node1": names[a], "node2": names[b], "delay": round(self.delays[a][b] * PICOSECONDS)}
             for a, b in combinations(self.graph, 2)
             if b in self.delays[a]
         ]
-        connections = {"qconnections": links, "cconnections": channels}
-        return {"templates": templates, "nodes": nodes, **connections, "stop_time": 10**23}
+        return {
+            "templates": templates,
+            "nodes": routers,
+            "qconnections": quantum_links,
+            "cconnections": classical_links,
+            "stop_time": 10**23,  # Picoseconds, so in effect no limit.
+        }
+
+    def _next_hop(self, node: int, target: int) -> int:
+        """Return where a router forwards to; SeQUeNCe searches from the name that sorts first."""
+        first, last = sorted((node, target), key=lambda router: self.names[router])
+        path: list[int] = nx.dijkstra_path(self.graph, first, last)
+        return path[1] if first == node else path[-2]
 
     def _memory_fidelity(self, node: int) -> float:
         """Return the lowest fidelity of a router's links; SeQUeNCe has one for all of them."""
         return min((edge["setting"].fidelity for edge in self.graph[node].values()), default=1.0)
 
     def _degradation(self, node: int) -> float:
-        """Return the d with which SeQUeNCe's F * F * d equals our swap of two Werner pairs."""
+        """Return the factor d with which a router's swap has the planned noise.
+
+        From two pairs of fidelity F, SeQUeNCe's swap makes F * F * d. The plan's swap multiplies
+        their Werner parameters, and damps the product by exp(-swap_noise).
+        """
         fidelity = self._memory_fidelity(node)
         werner = (4 * fidelity - 1) / 3
         swapped = (1 + 3 * werner**2 * math.exp(-self.physics.swap_noise)) / 4
         return min(1.0, swapped / fidelity**2)
 
-    def _template(self, node: int) -> dict[str, Any]:
+    def _router_template(self, node: int) -> dict[str, Any]:
         memory = {"fidelity": self._memory_fidelity(node), "coherence_time": self.coherence}
         swapping = {
             "swapping_success_prob": self.physics.swap_success,
@@ -117,19 +169,27 @@ class SimulatedNetwork:
 
 def check_stations(links: Collection[Sequence[str]]) -> None:
     """Raise `CapabilityError` if SeQUeNCe would give the stations of two links one name."""
-    if len(set(map(".".join, links))) < len(links):
+    # The station in the middle of a link is named after both routers, joined by a dot.
+    station_names = {".".join(ends) for ends in links}
+    if len(station_names) < len(links):
         raise CapabilityError("SeQUeNCe would confuse two links; rename the nodes with dots")
 
 
 def _chosen_settings(
     network: Network, used: Sequence[tuple[int, int]]
-) -> dict[tuple[int, ...], tuple[int, int]]:
+) -> dict[tuple[int, ...], _Choice]:
     """Return one link and setting per pair of routers: that of the highest planned fidelity.
 
     Unused links are left out, since SeQUeNCe would route over them. If none is named, all stay.
     """
     settings, ends = network.settings, network.ends.tolist()
-    used = used or [(link, place) for link, own in enumerate(settings) for place in range(len(own))]
-    used = sorted(used, key=lambda choice: settings[choice[0]][choice[1]].fidelity)
-    best = {tuple(sorted(ends[link])): (link, place) for link, place in used}
-    return dict(sorted(best.items(), key=lambda item: item[1]))
+    choices = [_Choice(link, setting) for link, setting in used]
+    if not choices:
+        for link, offered in enumerate(settings):
+            choices += [_Choice(link, setting) for setting in range(len(offered))]
+
+    # In ascending order of fidelity, the best choice for a pair of routers is stored last.
+    choices.sort(key=lambda choice: settings[choice.link][choice.setting].fidelity)
+    best = {tuple(sorted(ends[choice.link])): choice for choice in choices}
+    in_order_of_links = sorted(best, key=lambda routers: best[routers])
+    return {routers: best[routers] for routers in in_order_of_links}

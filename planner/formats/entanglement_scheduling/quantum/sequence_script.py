@@ -1,12 +1,21 @@
-"""A self-contained script for SeQUeNCe: the source of `sequence_driver`, followed by a plan."""
+"""Writes a self-contained script that carries out a plan in the simulator SeQUeNCe.
+
+The script is the source of `sequence_driver.py`, verbatim, followed by the plan as a dictionary:
+
+    PLAN = {'seconds': 4.0, 'hardware': {...}, 'demands': [...], 'memories': {...}, 'links': [...],
+            'reservations': [{'demand': 'd0', 'route': ['a', 'b'], 'memories': 2, 'hops': [...]}]}
+
+A timetable has `qubits`, `cycle_slots` and `steps` in place of `reservations`. A step is an
+operation on named qubits in one slot, or the delivery of an end-to-end pair.
+"""
 
 from collections.abc import Iterator
 from importlib import resources
 from itertools import pairwise
 from typing import Any
 
-from planner.formats.entanglement_scheduling.quantum.events import events
-from planner.formats.entanglement_scheduling.quantum.planned import Planned, planned
+from planner.formats.entanglement_scheduling.quantum.events import Event, events
+from planner.formats.entanglement_scheduling.quantum.planned import PlannedSchedule, schedule_of
 from planner.formats.entanglement_scheduling.quantum.sequence_network import check_stations
 from planner.models.base.errors import CapabilityError
 from planner.models.entanglement_scheduling.costs.reservation_physics import depolarising_time
@@ -21,11 +30,15 @@ from planner.models.entanglement_scheduling.view import View
 from planner.results.result import Result
 
 Json = dict[str, Any]
-PAIRS, MAX_GENERATIONS = 400, 20_000
-"""By default the slowest demand gets this many pairs, unless that takes too many link pairs."""
+TARGET_PAIRS = 400
+"""By default, the simulation runs until the slowest demand is expected to have this many pairs."""
+MAX_GENERATIONS = 20_000
+"""It ends sooner if the links would generate more pairs than this in total."""
 MAX_DELAY_SHARE = 0.1
-"""Longest message delay, in a link's times per pair: an attempt of SeQUeNCe takes five delays."""
+"""Longest message delay, as a share of a link's mean time per pair. An attempt of SeQUeNCe takes
+five delays, so a link with a long delay could not reach its rate."""
 SHORTEST_SLOT = 1e-6
+"""Seconds."""
 _HARDWARE = "slot", "swap", "swap_success", "swap_error", "distillation_error", "communication_time"
 
 
@@ -40,32 +53,44 @@ def check_runnable(result: Result, instance: EntanglementScheduling) -> None:
         raise CapabilityError("SeQUeNCe cannot pause protocols; solve with `--method auto`")
     if isinstance(result.plan, ReservationPlan):
         return
+
     if instance.view.slot < SHORTEST_SLOT:
         raise CapabilityError("the slot is too short for SeQUeNCe; set `hardware.slot` to 1 us")
-    operations = (op for each in planned(result, instance).protocols for op in each.operations)
-    if any(each.kind == "distil" and each.scheme == "epl" for each in operations):
-        raise CapabilityError("SeQUeNCe has no `epl`; take it out of `protocols.distillation`")
+    for protocol in schedule_of(result, instance).protocols:
+        for operation in protocol.operations:
+            if operation.kind == "distil" and operation.scheme == "epl":
+                raise CapabilityError(
+                    "SeQUeNCe has no `epl`; take it out of `protocols.distillation`"
+                )
 
 
 def script(result: Result, instance: EntanglementScheduling, seconds: float | None) -> str:
-    """Return the script of a runnable plan."""
+    """Return the script of a runnable plan; `seconds` is the time to simulate, if given."""
     metrics: Json = dict(result.metrics)
     hardware = {key: getattr(instance.hardware, key) for key in _HARDWARE}
     if isinstance(result.plan, ReservationPlan):
         plan, generation_rate = _reservations(instance.view, result.plan)
         hardware["communication_time"] = depolarising_time(instance.hardware)
     else:
-        plan, generation_rate = _timetable(planned(result, instance))
+        plan, generation_rate = _timetable(schedule_of(result, instance))
     check_stations({tuple(link["ends"]) for link in plan["links"]})
-    slowest = max(min(metrics["delivered_rate"]), generation_rate * PAIRS / MAX_GENERATIONS)
-    head = {
-        "seconds": seconds or PAIRS / slowest,
+
+    # A demand below this rate would need more than `MAX_GENERATIONS` to reach its pairs.
+    lowest_affordable_rate = generation_rate * TARGET_PAIRS / MAX_GENERATIONS
+    slowest_rate = max(min(metrics["delivered_rate"]), lowest_affordable_rate)
+    common = {
+        "seconds": seconds or TARGET_PAIRS / slowest_rate,
         "hardware": hardware,
         "demands": list(_demands(instance.view, metrics)),
     }
+    return _source_code(common | plan)
+
+
+def _source_code(plan: Json) -> str:
+    """Return the driver, the plan with one line per item of a list, and the call that runs it."""
     driver = (resources.files(__package__) / "sequence_driver.py").read_text(encoding="utf-8")
     lines = [driver, "", "PLAN = {"]
-    for key, value in (head | plan).items():
+    for key, value in plan.items():
         if isinstance(value, list):
             lines += [f"    {key!r}: [", *(f"        {row!r}," for row in value), "    ],"]
         else:
@@ -74,6 +99,7 @@ def script(result: Result, instance: EntanglementScheduling, seconds: float | No
 
 
 def _demands(view: View, metrics: Json) -> Iterator[Json]:
+    """Yield the requested and planned rate and fidelity of each demand, for the comparison."""
     specs = {spec.name: spec for spec in view.demands}
     for row, name in enumerate(metrics["demands"]):
         source, target, min_fidelity = specs[name].ends_and_fidelity
@@ -90,65 +116,115 @@ def _demands(view: View, metrics: Json) -> Iterator[Json]:
 
 def _reservations(view: View, plan: ReservationPlan) -> tuple[Json, float]:
     """Return the driver's plan, and an upper estimate of its link pairs per second."""
-    network, listed, generation_rate = view.network, [], 0.0
+    network = view.network
+    reservations = []
+    generation_rate = 0.0
     delays: dict[frozenset[str], float] = {}
-    for each in plan.reservations:
-        route, hops = [network.names[node] for node in nodes_of(view, each)], []
-        for ends, hop in zip(map(frozenset, pairwise(route)), hops_of(view, each), strict=True):
-            hops.append({"rate": hop.rate, "fidelity": hop.fidelity})
+    for reservation in plan.reservations:
+        route = [network.names[node] for node in nodes_of(view, reservation)]
+        hops = hops_of(view, reservation)
+        reservations.append(
+            {
+                "demand": view.demands[reservation.demand].name,
+                "route": route,
+                "memories": reservation.memories,
+                "hops": [{"rate": hop.rate, "fidelity": hop.fidelity} for hop in hops],
+            }
+        )
+
+        # Every link of a route waits for the slowest one.
+        generation_rate += reservation.memories * len(hops) * min(hop.rate for hop in hops)
+
+        # A link has one delay, which must be short enough for every reservation that uses it.
+        for ends, hop in zip(map(frozenset, pairwise(route)), hops, strict=True):
             delay = min(hop.delay, MAX_DELAY_SHARE / hop.rate)
             delays[ends] = min(delay, delays.get(ends, delay))
-        name = view.demands[each.demand].name
-        listed.append({"demand": name, "route": route, "memories": each.memories, "hops": hops})
-        generation_rate += each.memories * len(hops) * min(hop["rate"] for hop in hops)
-    held = memories_held(view, plan.reservations).clip(max=network.communication).tolist()
-    return {
-        "memories": {name: size for name, size in zip(network.names, held, strict=True) if size},
+
+    # A router gets the memories that are reserved at it, but no more than it has.
+    sizes = memories_held(view, plan.reservations).clip(max=network.communication).tolist()
+    driver_plan = {
+        "memories": {name: size for name, size in zip(network.names, sizes, strict=True) if size},
         "links": [{"ends": sorted(ends), "delay": delay} for ends, delay in delays.items()],
-        "reservations": listed,
-    }, generation_rate
+        "reservations": reservations,
+    }
+    return driver_plan, generation_rate
 
 
-def _timetable(found: Planned) -> tuple[Json, float]:
+def _timetable(schedule: PlannedSchedule) -> tuple[Json, float]:
     """Return the driver's plan, and its generations per second."""
-    view, hardware = found.view, found.view.instance.hardware
-    qubits: dict[str, dict[str, float]] = {}
+    view = schedule.view
+    hardware = view.instance.hardware
+
+    # An event is one node's part in an operation; only a generation has a link setting.
+    lifetimes: dict[str, dict[str, float]] = {}  # Seconds, by node and qubit.
     steps: dict[tuple[object, ...], Json] = {}
     links = set()
-    for event in events(found):
+    for event in events(schedule):
         for qubit in event.qubits:
             is_storage = qubit.startswith(f"{event.node}-S")
             lifetime = hardware.storage_time if is_storage else hardware.communication_time
-            qubits.setdefault(event.node, {})[qubit] = lifetime
-        # Both nodes of a link, distillation or delivery add their qubits to one step.
-        attempt = {"demand": event.demand, "repetition": event.repetition}
-        key = event.start, *sorted(event.qubits + event.partner_qubits)
-        step = steps.setdefault(key, {"slot": event.start, "kind": event.operation, **attempt})
-        used = filter(None, (event.kept, event.measured)) if event.kept else event.qubits
-        step.setdefault("qubits", []).extend(used)
-        if event.scheme:
-            step["scheme"] = event.scheme
-        if setting := event.setting:
-            step.update(slots=event.end - event.start, rate=setting.rate, fidelity=setting.fidelity)
+            lifetimes.setdefault(event.node, {})[qubit] = lifetime
+        if event.setting:
             links.add(tuple(sorted((event.node, str(event.partner)))))
-        # A repetition that wraps around the cycle ends in the next one.
-        shift = view.hyperperiod * -((event.start - event.offset) // view.hyperperiod)
-        step["slot"] = event.start + shift
+
+        shift = _slots_wrapped(event, view.hyperperiod)
+        _add_operation(steps, event, slot=event.start + shift)
         if event.delivery_qubit:
-            last: Json = {
-                "slot": event.delivery + shift,
-                "kind": "deliver",
-                **attempt,
-                "qubits": [],
-            }
-            last = steps.setdefault((event.demand, event.repetition), last)
-            last["qubits"] = sorted({*last["qubits"], event.delivery_qubit})
-    generations = sum(step["kind"] == "link" for step in steps.values())
-    return {
-        "memories": {name: len(own) for name, own in qubits.items()},
-        "qubits": qubits,
+            _add_delivery(steps, event, slot=event.delivery + shift)
+
+    driver_plan = {
+        "memories": {node: len(qubits) for node, qubits in lifetimes.items()},
+        "qubits": lifetimes,
         # The slots of a timetable include its signalling.
         "links": [{"ends": ends, "delay": 0} for ends in sorted(links)],
         "cycle_slots": int(view.hyperperiod),
         "steps": list(steps.values()),
-    }, generations / (view.hyperperiod * view.slot)
+    }
+    generations = sum(step["kind"] == "link" for step in steps.values())
+    return driver_plan, generations / (view.hyperperiod * view.slot)
+
+
+def _slots_wrapped(event: Event, cycle_slots: int) -> int:
+    """Return the slots by which an event was moved back so that it starts in the first cycle.
+
+    The driver needs each run of a protocol in one piece. In a cycle of 10 slots, an event with the
+    offset 3 in a run from slot 8 has the start 1; the result 10 returns it to slot 11.
+    """
+    start_of_run = event.start - event.offset
+    return cycle_slots * -(start_of_run // cycle_slots)
+
+
+def _add_operation(steps: dict[tuple[object, ...], Json], event: Event, slot: int) -> None:
+    """Add one node's part to the step of its operation, which the first such part creates."""
+    key = (event.start, *sorted(event.qubits + event.partner_qubits))  # The same at both nodes.
+    step = steps.setdefault(key, _new_step(event, event.operation, slot))
+    step["slot"] = slot
+
+    # The driver expects the qubit that keeps the pair before the measured one. A swap keeps none.
+    if event.kept:
+        step["qubits"].append(event.kept)
+        if event.measured:
+            step["qubits"].append(event.measured)
+    else:
+        step["qubits"].extend(event.qubits)
+
+    if event.scheme:
+        step["scheme"] = event.scheme
+    if setting := event.setting:
+        step.update(slots=event.end - event.start, rate=setting.rate, fidelity=setting.fidelity)
+
+
+def _add_delivery(steps: dict[tuple[object, ...], Json], event: Event, slot: int) -> None:
+    """Add an end node's qubit to the step that delivers the pair of this run of the protocol."""
+    step = steps.setdefault((event.demand, event.repetition), _new_step(event, "deliver", slot))
+    step["qubits"] = sorted({*step["qubits"], event.delivery_qubit})
+
+
+def _new_step(event: Event, kind: str, slot: int) -> Json:
+    return {
+        "slot": slot,
+        "kind": kind,
+        "demand": event.demand,
+        "repetition": event.repetition,
+        "qubits": [],
+    }

@@ -1,0 +1,138 @@
+"""The rate at which the simulator SeQUeNCe generates entangled pairs on a link.
+
+Two routers each send a photon over a fibre (an *arm*) to a station between them. The station
+measures both photons, and reports the outcome (the *herald*) in a classical message. An attempt
+has one such round in the single-heralded protocol, and up to two in the Barrett-Kok protocol.
+
+    rate = P(an attempt succeeds) / mean duration of an attempt
+"""
+
+import math
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from statistics import fmean
+
+from planner.formats.entanglement_scheduling.quantum.sequence_file import (
+    PICOSECONDS,
+    Detector,
+    Memory,
+    QuantumChannel,
+    Template,
+)
+from planner.formats.source import Source
+
+LIGHT_SPEED = 2e8
+"""Metres per second in fibre, as SeQUeNCe has it."""
+SHORTEST_ROUND = 1 / 80e6
+"""Seconds between two photons on a quantum channel of SeQUeNCe."""
+MAX_DARK_SHARE = 0.01
+"""The estimate ignores dark counts, so they may cause at most this share of the clicks."""
+Delays = Mapping[frozenset[str], float]
+"""One-way classical delay between two nodes, in seconds."""
+
+
+@dataclass(frozen=True, slots=True)
+class RouterLink:
+    """Two routers that share a midpoint station."""
+
+    a: str
+    b: str
+    length: float
+    """Metres of both arms together."""
+    fidelity: float
+    rate: float
+    """Mean pairs per second with one memory at each end, in the slower direction."""
+    delay: float
+    """Seconds that a message takes."""
+    speedup: float
+    """Factor on the rate if the request comes from the router whose name sorts first."""
+
+
+def estimate_link(
+    file: Source,
+    arms: Sequence[QuantumChannel],
+    station: Template,
+    memories: Mapping[str, Memory],
+    delays: Delays,
+) -> RouterLink:
+    """Return the link that two arms form; `memories` has the parameters of each router.
+
+    Raises `InputError` for `file` if dark counts or slow detectors invalidate the estimate.
+    """
+    a, b = (arm.source for arm in arms)
+    length = sum(arm.distance for arm in arms)
+    is_one_round = station.encoding_type == "single_heralded"
+    measurement = station.single_heralded if is_one_round else station.single_atom
+    detectors = [detector or Detector() for detector in measurement.detectors] or [Detector()]
+
+    # For each arm, the probability that its photon is emitted, arrives and is detected.
+    efficiency = fmean(detector.efficiency for detector in detectors)
+    detected = [memories[arm.source].efficiency * _transmission(arm) * efficiency for arm in arms]
+    if _dark_click_probability(detectors) > MAX_DARK_SHARE * min(detected):
+        message = f"dark counts cause over {MAX_DARK_SHARE:.0%} of the clicks of `{a}`-`{b}`"
+        fix = "Remove `dark_count`, and give its effect with the option `link_fidelity`."
+        file.stop("import-unsupported", message, fix, path="templates")
+    success = measurement.success_rate * math.prod(detected)
+
+    # Barrett-Kok has a second round only after exactly one click in the first.
+    one_click = fmean(detected) - math.prod(detected) / 2
+    mean_rounds = 1 if is_one_round else 1 + one_click
+
+    # One handshake pairs the memories, and one in every round agrees on the emission time.
+    one_way = delays.get(frozenset((a, b)), length / LIGHT_SPEED)
+    handshake = 2 * one_way
+    flight = max(arm.distance for arm in arms) / LIGHT_SPEED
+    herald = max(delays.get(frozenset((arm.source, arm.destination)), one_way / 2) for arm in arms)
+    signalling_time = handshake + mean_rounds * (handshake + flight + herald)
+
+    # Memories must also recover between two emissions. A frequency of 0 means no limit.
+    recovery = max(1 / (memories[end].frequency or math.inf) for end in (a, b))
+    emission_time = mean_rounds * max(recovery, SHORTEST_ROUND)
+    attempt_time = max(signalling_time, emission_time)
+
+    # The router whose name sorts last opens the second handshake. If it is the one that is asked,
+    # it does so along with its reply, which saves a message.
+    speedup = attempt_time / max(signalling_time - one_way, emission_time)
+
+    # Detectors that are as fast as SeQUeNCe's default ones are always accepted.
+    dead_time = max(1 / detector.count_rate for detector in detectors)
+    if dead_time > max(attempt_time, 1 / Detector().count_rate):
+        message = f"the detectors of `{a}`-`{b}` do not recover between attempts"
+        fix = "Remove `count_rate`, and give its effect with the option `link_rate`."
+        file.stop("import-unsupported", message, fix, path="templates")
+
+    fidelity = min(memories[a].fidelity, memories[b].fidelity)
+    return RouterLink(a, b, length, fidelity, success / attempt_time, one_way, speedup)
+
+
+def fit_detectors(length: float, delay: float, rate: float) -> tuple[float, float]:
+    """Return the detector efficiency that gives a Barrett-Kok link a rate, and the rate reached.
+
+    This inverts `estimate_link` for two lossless arms of `length` metres in total, and a one-way
+    `delay` in seconds. With the efficiency x, an attempt succeeds with probability x^2 / 2 and has
+    1 + x - x^2 / 2 rounds on average, so that
+
+        rate * (handshake + (1 + x - x^2 / 2) * one_round) = x^2 / 2.
+    """
+    handshake = 2 * delay
+    one_round = handshake + length / 2 / LIGHT_SPEED + delay / 2
+    rate_at_full_efficiency = 0.5 / (handshake + 1.5 * one_round)
+    reached = min(rate, rate_at_full_efficiency)
+
+    # The equation is a x^2 - b x - c = 0; take its positive root.
+    a = (1 + reached * one_round) / 2
+    b = reached * one_round
+    c = reached * (handshake + one_round)
+    efficiency = (b + math.sqrt(b**2 + 4 * a * c)) / (2 * a)
+    return min(1.0, efficiency), reached
+
+
+def _transmission(arm: QuantumChannel) -> float:
+    """Return the share of photons that pass a fibre; its attenuation is in dB per metre."""
+    return math.pow(10, -arm.attenuation * arm.distance / 10)
+
+
+def _dark_click_probability(detectors: Sequence[Detector]) -> float:
+    """Return how likely the worst detector is to click without a photon, within its resolution."""
+    worst = max(detector.dark_count * detector.time_resolution for detector in detectors)
+    return worst / PICOSECONDS
