@@ -4,6 +4,11 @@ chi1 = 1 / lambda_2 and chi2 = max R_e / 2 give eta = 1 / (2 sqrt(chi1 chi2)), a
 alpha_tilde = sqrt(chi1 / chi2) / 2 (Nabli, Belilovsky, Oyallon 2023, arXiv 2306.08289).
 """
 
+# The file looks like this:
+#
+#     {"unit": "1/s", "chi1": 0.5, "chi2": 0.5, "eta": 1.0, "alpha": 0.5, "alpha_tilde": 0.5, ...,
+#      "edges": [{"a": "w0", "b": "w1", "rate": 1.0}]}
+
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -29,26 +34,27 @@ def write(result: "Result", instance: "GossipRates", path: Path, options: Option
     from planner.formats.gossip_rates.gossip.planned import planned, write_json
     from planner.models.gossip_rates.evaluation.decay import constants
 
-    found = planned(result, instance, rates=True)
+    solution = planned(result, instance, needs_rates=True)
     try:
-        figures = constants(found.view.nodes, found.ends, found.rate)
+        a2cid2 = constants(solution.view.nodes, solution.ends, solution.rate)
     except ValueError:
         raise CapabilityError(
             "the rates leave the network disconnected, so the constants are undefined"
         ) from None
+
     edges = [
-        {"a": found.names[a], "b": found.names[b], "rate": rate}
-        for (a, b), rate in zip(found.ends.tolist(), found.rate.tolist(), strict=True)
+        {"a": solution.names[a], "b": solution.names[b], "rate": rate}
+        for (a, b), rate in zip(solution.ends.tolist(), solution.rate.tolist(), strict=True)
     ]
     values = {
-        "unit": found.view.unit,
-        "chi1": figures.chi1,
-        "chi2": figures.chi2,
-        "eta": figures.eta,
-        "alpha": figures.alpha,
-        "alpha_tilde": figures.alpha_tilde,
-        "guaranteed_rate": figures.guaranteed_rate,
-        "total_rate": float(found.rate.sum()),
+        "unit": solution.view.unit,
+        "chi1": a2cid2.chi1,
+        "chi2": a2cid2.chi2,
+        "eta": a2cid2.eta,
+        "alpha": a2cid2.alpha,
+        "alpha_tilde": a2cid2.alpha_tilde,
+        "guaranteed_rate": a2cid2.guaranteed_rate,
+        "total_rate": float(solution.rate.sum()),
         "edges": edges,
     }
     return write_json(path, values)

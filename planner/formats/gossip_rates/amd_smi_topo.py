@@ -11,12 +11,19 @@ no edge, unless the GPUs between them are not listed: then the rate is divided b
 hops. `rocm-smi` shows double and quadruple links only with `--showtopo --shownodesbw`.
 """
 
+# The text of `rocm-smi` has tables such as this one:
+#
+#            GPU0   GPU1   GPU2
+#     GPU0   0      XGMI   PCIE
+#     GPU1   XGMI   0      PCIE
+#     GPU2   PCIE   PCIE   0
+
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from planner.formats.accounting import note
 from planner.formats.format import Format
-from planner.formats.gossip_rates.gpus.network import OPTIONS, machine
+from planner.formats.gossip_rates.gpus.network import OPTIONS, machine_instance
 from planner.formats.gossip_rates.gpus.tools import format_of_output
 from planner.formats.options import Options
 from planner.formats.sample import Match, Sample
@@ -41,6 +48,8 @@ FORMAT = Format(
     },
 )
 
+_MAX_LISTED = 8
+"""Pairs that one note names."""
 _Pairs = set[tuple[str, str]]
 
 
@@ -58,63 +67,81 @@ def read(source: Path, options: Options) -> InstanceData:
     from planner.formats.gossip_rates.gpus.amd import read_machine
     from planner.models.base.quantities import RATE
 
-    xgmi, pcie = options.quantity("xgmi", RATE, XGMI), options.quantity("pcie", RATE, PCIE)
-    found = read_machine(Source(source))
-    rates: dict[tuple[str, str], float] = {}
-    island = _islands(found)
+    xgmi_rate = options.quantity("xgmi", RATE, XGMI)
+    pcie_rate = options.quantity("pcie", RATE, PCIE)
+    machine = read_machine(Source(source))
+    component = _direct_components(machine)
+
+    rates: dict[tuple[str, str], float] = {}  # Bytes per second, by ordered pair of GPUs.
     unknown, indirect, relayed = set(), set(), set()
-    guessed = False
-    for pair, kind in found.types.items():
-        single, whole = found.rates.get(pair, (1, 1))
-        if kind == "PCIE":
-            rates[pair] = pcie
-        elif kind != "XGMI":
+    uses_xgmi_rate = False
+    for pair, link_type in machine.types.items():
+        if link_type == "PCIE":
+            rates[pair] = pcie_rate
+            continue
+        if link_type != "XGMI":
             unknown.add(pair)
-        elif (hops := found.hops(*pair)) > 1:
-            if len({island[name] for name in pair}) == 1:
-                indirect.add(pair)
-            else:
-                relayed.add(pair)
-                rates[pair] = xgmi / hops
-        elif pair in found.rates and "xgmi" not in options:
-            rates[pair] = whole * 1e6
+            continue
+
+        one, other = pair
+        hops = machine.hops(one, other)
+        reported = machine.rates.get(pair)
+        if hops > 1 and component[one] == component[other]:
+            # Direct links of listed GPUs connect the two, so they need no edge of their own.
+            indirect.add(pair)
+        elif hops > 1:
+            # The GPUs between them are not listed.
+            relayed.add(pair)
+            rates[pair] = xgmi_rate / hops
+            uses_xgmi_rate = True
+        elif reported is None:
+            rates[pair] = xgmi_rate
+            uses_xgmi_rate = True
+        elif "xgmi" in options:
+            # The option replaces the rate of one link, but parallel links still count.
+            rates[pair] = xgmi_rate * reported.all_links / reported.one_link
         else:
-            rates[pair] = xgmi * whole / single
-            guessed = "xgmi" not in options
-    if guessed or (relayed and "xgmi" not in options):
+            rates[pair] = reported.all_links * 1e6  # The driver reports MB/s.
+
+    if uses_xgmi_rate and "xgmi" not in options:
         note(f"An XGMI link counts {XGMI} in one direction; the option `xgmi` sets another.")
-    if "PCIE" in found.types.values() and "pcie" not in options:
+    if "PCIE" in machine.types.values() and "pcie" not in options:
         note(f"PCIe counts {PCIE}; the option `pcie` sets another rate.", is_warning=False)
-    _note_gaps(found, unknown, indirect, relayed)
-    return machine(source, found.tool, found.names, rates, options)
+    _note_gaps(machine, unknown, indirect, relayed)
+    return machine_instance(source, machine.tool, machine.names, rates, options)
 
 
-def _note_gaps(found: "Machine", unknown: _Pairs, indirect: _Pairs, relayed: _Pairs) -> None:
+def _note_gaps(machine: "Machine", unknown: _Pairs, indirect: _Pairs, relayed: _Pairs) -> None:
     """Name the pairs without a direct link, and what the output does not say."""
-    for pairs, what in (
+    for pairs, message in (
         (unknown, "Links of an unknown type are left out"),
         (indirect, "Pairs that XGMI joins only through other GPUs are left out"),
         (relayed, "Pairs joined through unlisted GPUs get a link's rate divided by their hops"),
     ):
         if pairs:
-            note(f"{what}: {_listed(pairs)}.")
-    if indirect and not found.rates:
+            note(f"{message}: {_listed(pairs)}.")
+
+    # Only bandwidths show parallel links. Indirect pairs show in either weights or bandwidths.
+    if indirect and not machine.rates:
         note("Parallel links count as one; `rocm-smi --showtopo --shownodesbw` shows them.")
-    has_fabric = len(found.names) > 2 and "XGMI" in found.types.values()
-    if has_fabric and not found.weights and not found.rates:
+    has_fabric = len(machine.names) > 2 and "XGMI" in machine.types.values()
+    if has_fabric and not machine.weights and not machine.rates:
         note("Without the table of weights, every XGMI pair is assumed to be a direct link.")
 
 
-def _islands(found: "Machine") -> dict[str, str]:
-    """Return a label per GPU, the same for all that direct XGMI links connect."""
-    island = {name: name for name in found.names}
-    for (one, other), kind in found.types.items():
-        if kind == "XGMI" and island[one] != island[other] and found.hops(one, other) == 1:
-            merged = [name for name in island if island[name] == island[other]]
-            island.update(dict.fromkeys(merged, island[one]))
-    return island
+def _direct_components(machine: "Machine") -> dict[str, str]:
+    """Return a label per GPU, the same for all that a path of direct XGMI links connects."""
+    label = {name: name for name in machine.names}
+    for (one, other), link_type in machine.types.items():
+        if link_type == "XGMI" and label[one] != label[other] and machine.hops(one, other) == 1:
+            merged = [name for name in label if label[name] == label[other]]
+            label.update(dict.fromkeys(merged, label[one]))
+    return label
 
 
 def _listed(pairs: _Pairs) -> str:
     names = sorted({" - ".join(sorted(pair)) for pair in pairs})
-    return ", ".join(names[:8]) + (f" and {len(names) - 8} more" if names[8:] else "")
+    text = ", ".join(names[:_MAX_LISTED])
+    if len(names) > _MAX_LISTED:
+        text += f" and {len(names) - _MAX_LISTED} more"
+    return text

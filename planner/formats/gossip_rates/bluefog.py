@@ -7,6 +7,13 @@ weights to `neighbor_allreduce`, give `self_weight=data["self_weight"][rank]` an
 `src_weights={int(peer): w for peer, w in data["neighbour_weights"][str(rank)].items()}`.
 """
 
+# The file for two workers:
+#
+#     {"self_weight": [0.5, 0.5],
+#      "neighbour_weights": {"0": {"1": 0.5}, "1": {"0": 0.5}},
+#      "topology": {"directed": true, ...,
+#                  "edges": [{"source": 0, "target": 1, "weight": 0.5}, ...]}}
+
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -44,24 +51,35 @@ FORMAT = Format(
 def write(result: "Result", instance: "GossipRates", path: Path, options: Options) -> list[Path]:
     """Write W = I - h L; workers are numbered as ranks."""
     from planner.formats.gossip_rates.gossip.planned import planned, write_json
-    from planner.formats.gossip_rates.gossip.weights import averaging, step_of
+    from planner.formats.gossip_rates.gossip.weights import averaging_matrix, step_size
 
-    found = planned(result, instance)
-    matrix = averaging(found, step_of(found, options)).tocoo()
-    rows, columns, weights = (
-        part.tolist() for part in (matrix.coords[0], matrix.coords[1], matrix.data)
-    )
-    own = [0.0] * found.view.nodes
-    others: dict[str, dict[str, float]] = {str(rank): {} for rank in range(found.view.nodes)}
+    solution = planned(result, instance)
+    workers = solution.view.nodes
+    matrix = averaging_matrix(solution, step_size(solution, options)).tocoo()
+
+    # W[target, source] is the weight that the worker `target` gives to the model of `source`.
+    targets, sources = (indices.tolist() for indices in matrix.coords)
+    self_weight = [0.0] * workers
+    neighbour_weights: dict[str, dict[str, float]] = {str(rank): {} for rank in range(workers)}
     edges = []
-    for target, source, weight in zip(rows, columns, weights, strict=True):
+    for target, source, weight in zip(targets, sources, matrix.data.tolist(), strict=True):
         edges.append({"source": source, "target": target, "weight": weight})
         if source == target:
-            own[target] = weight
+            self_weight[target] = weight
         else:
-            others[str(target)][str(source)] = weight
-    nodes = [{"id": rank, "name": name} for rank, name in enumerate(found.names)]
-    head = {"directed": True, "multigraph": False, "graph": {}}
-    topology = {**head, "nodes": nodes, "edges": edges, "links": edges}
-    values = {"self_weight": own, "neighbour_weights": others, "topology": topology}
+            neighbour_weights[str(target)][str(source)] = weight
+
+    topology = {
+        "directed": True,
+        "multigraph": False,
+        "graph": {},
+        "nodes": [{"id": rank, "name": name} for rank, name in enumerate(solution.names)],
+        "edges": edges,
+        "links": edges,
+    }
+    values = {
+        "self_weight": self_weight,
+        "neighbour_weights": neighbour_weights,
+        "topology": topology,
+    }
     return write_json(path, values)

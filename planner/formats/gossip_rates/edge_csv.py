@@ -15,6 +15,13 @@ latencies of the file are always kept; if the costs ignore them, a comment in th
 line on stderr say so.
 """
 
+# For example:
+#
+#     a,b,bandwidth,latency_ms
+#     paris,london,10 Gbit/s,8
+#     london,oslo,1 Gbit/s,21
+
+from collections import Counter
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -68,61 +75,90 @@ def read(source: Path, options: Options) -> InstanceData:
 
     file = Source(source)
     table = file.table({"a": FIRST_END, "b": SECOND_END}, needed=("a", "b"), is_used=_is_used)
-    if {"rate", "share"} <= set(table.columns):
-        # The export `gossip-rates` counts averages per second there, and not bits.
-        columns = ["planned rate" if name == "rate" else name for name in table.columns]
-        table = replace(table, columns=tuple(columns))
-        note("Columns not used: `rate`, which is a planned rate next to `share`.")
-    _write_points(file, table)
-    kinds = {name: found.kind for name in table.columns if (found := meaning(name))}
-    if rivals := [name for name in kinds if list(kinds.values()).count(kinds[name]) > 1]:
-        note(f"Only one column per quantity is used in each row, of {choices(rivals)}.")
-    names: dict[str, int] = {}
-    edges = _edges(file, table, names)
+    table = _without_planned_rates(table)
+    _normalise_numbers(file, table)
+    _note_competing_columns(table)
+
+    workers, edges = _edges(file, table)
     if not edges:
         file.add_error("import-syntax", "there are no edges", _FORM)
     file.stop_if_faulty()
-    for similar in lookalike_notes(names, "workers"):
-        note(similar)
-    # Gephi says of each edge whether it has a direction.
-    typed = [(a, b, str(cells.get("Type")).lower()) for a, b, cells in edges]
-    types = {kind for _, _, kind in typed}
-    arcs = [(a, b) for a, b, kind in typed if a != b and kind != "undirected"]
+    for warning in lookalike_notes(workers, "workers"):
+        note(warning)
+
+    # Gephi's column `Type` says of each edge whether it is directed.
+    types = [str(cells.get("Type")).lower() for _, _, cells in edges]
+    arcs = [
+        (a, b)
+        for (a, b, _), edge_type in zip(edges, types, strict=True)
+        if a != b and edge_type != "undirected"
+    ]
+
     # Without types, only a link that is listed both ways shows that rows have a direction.
-    if "directed" in types or set(arcs) & {(b, a) for a, b in arcs}:
-        note_one_way(list(names), arcs)
-    links = links_of(edges, {}, options, is_directed="undirected" not in types)
-    origin = f"{source.name} (edge list)"
-    return network(source.stem, origin, list(names), links, options)
+    has_opposite_arcs = not set(arcs).isdisjoint((b, a) for a, b in arcs)
+    if "directed" in types or has_opposite_arcs:
+        note_one_way(workers, arcs)
+
+    links = links_of(edges, places={}, options=options, is_directed="undirected" not in types)
+    return network(source.stem, f"{source.name} (edge list)", workers, links, options)
 
 
 def _is_used(column: str) -> bool:
     return column == "Type" or meaning(column) is not None
 
 
-def _write_points(file: Source, table: Table) -> None:
-    """Give the figures decimal points."""
-    known = {name: meaning(name) is not None for name in table.columns if name not in ("a", "b")}
-    for name in known:
-        # Any number shows whether the unit in the name has one meaning.
-        if (invalid := value_error_of(name, 1)) is not None:
-            file.stop("import-syntax", invalid.message, invalid.fix, line=table.header.line)
+def _without_planned_rates(table: Table) -> Table:
+    """Rename the column `rate` of our export `gossip-rates`, so that it is not read as a bandwidth.
+
+    That export counts exchanges per second there, and is recognised by its column `share`.
+    """
+    if not {"rate", "share"} <= set(table.columns):
+        return table
+    note("Columns not used: `rate`, which is a planned rate next to `share`.")
+    columns = ["planned rate" if name == "rate" else name for name in table.columns]
+    return replace(table, columns=tuple(columns))
+
+
+def _normalise_numbers(file: Source, table: Table) -> None:
+    """Check the units in the header, and replace decimal commas by points in numeric columns."""
+    attributes = dict.fromkeys(name for name in table.columns if name not in ("a", "b"))
+    for name in attributes:
+        # The value 1 is always valid, so an error can only concern the unit in the column's name.
+        unit_error = value_error_of(name, 1)
+        if unit_error is not None:
+            file.stop("import-syntax", unit_error.message, unit_error.fix, line=table.header.line)
+
+    numeric = [table.columns.index(name) for name in attributes if meaning(name) is not None]
     try:
-        columns = [table.columns.index(name) for name, is_figure in known.items() if is_figure]
-        write_points(table.rows, columns, table.separator)
+        write_points(table.rows, numeric, table.separator)
     except TableError as error:
         file.stop("import-syntax", error.message, error.fix, line=error.line)
 
 
-def _edges(file: Source, table: Table, names: dict[str, int]) -> "list[Edge]":
-    """Return the edges and number their ends in `names`; note every cell that cannot be used."""
+def _note_competing_columns(table: Table) -> None:
+    """Warn of columns that give the same quantity, such as `capacity` and `bandwidth`."""
+    quantity_of = {}
+    for name in table.columns:
+        if attribute := meaning(name):
+            quantity_of[name] = attribute.kind
+
+    column_counts = Counter(quantity_of.values())
+    competing = [name for name, quantity in quantity_of.items() if column_counts[quantity] > 1]
+    if competing:
+        note(f"Only one column per quantity is used in each row, of {choices(competing)}.")
+
+
+def _edges(file: Source, table: Table) -> "tuple[list[str], list[Edge]]":
+    """Return the workers in order of appearance, and the edges; invalid cells add errors."""
+    number_of: dict[str, int] = {}
     edges: list[Edge] = []
     for line, cells in table.records():
-        a, b = cells.pop("a"), cells.pop("b")
+        a = number_of.setdefault(cells.pop("a"), len(number_of))
+        b = number_of.setdefault(cells.pop("b"), len(number_of))
         for name, cell in cells.items():
             try:
                 figure(name, cell, is_strict=True)
             except FigureError as error:
                 file.add_error("import-syntax", error.message, error.fix, line=line)
-        edges.append((names.setdefault(a, len(names)), names.setdefault(b, len(names)), cells))
-    return edges
+        edges.append((a, b, cells))
+    return list(number_of), edges

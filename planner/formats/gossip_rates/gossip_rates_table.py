@@ -5,6 +5,12 @@ the cost and duration of an exchange, and the edge's share of all exchanges. For
 `fmmc` it has weights instead. Dropped and unused edges have rate zero.
 """
 
+# The CSV form:
+#
+#     a,b,rate,cost,duration,share
+#     w0,w1,0.75,1.0,1.0,0.75
+#     w1,w2,0.25,1.0,1.0,0.25
+
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -31,21 +37,26 @@ def write(result: "Result", instance: "GossipRates", path: Path, options: Option
     """Write one row per edge."""
     from planner.formats.gossip_rates.gossip.planned import planned, write_json
 
-    found = planned(result, instance)
-    view, total = found.view, float(abs(found.every).sum())
-    rows = [
-        (found.names[a], found.names[b], rate, cost, seconds, rate / total if total else 0.0)
-        for (a, b), rate, cost, seconds in zip(
-            view.ends.tolist(),
-            found.every.tolist(),
-            view.cost.tolist(),
-            view.duration.tolist(),
-            strict=True,
-        )
-    ]
-    head = ("a", "b", "weight" if found.is_synchronous else "rate", "cost", "duration", "share")
+    solution = planned(result, instance)
+    view, names = solution.view, solution.names
+    total = float(abs(solution.all_rates).sum())  # Weights may be negative.
+
+    rows = []
+    for (a, b), rate, cost, duration in zip(
+        view.ends.tolist(),
+        solution.all_rates.tolist(),
+        view.cost.tolist(),
+        view.duration.tolist(),
+        strict=True,
+    ):
+        share = rate / total if total else 0.0
+        rows.append((names[a], names[b], rate, cost, duration, share))
+
+    value_column = "weight" if solution.is_synchronous else "rate"
+    header = ("a", "b", value_column, "cost", "duration", "share")
     if path.suffix == ".json":
-        edges = [dict(zip(head, row, strict=True)) for row in rows]
-        return write_json(path, {"unit": view.unit, "nodes": found.names, "edges": edges})
-    has_units = view.unit == "1/s" and not found.is_synchronous
-    return write_csv(path, head, rows, {"rate": "1/s", "duration": "s"} if has_units else None)
+        edges = [dict(zip(header, row, strict=True)) for row in rows]
+        return write_json(path, {"unit": view.unit, "nodes": names, "edges": edges})
+
+    has_units = view.unit == "1/s" and not solution.is_synchronous
+    return write_csv(path, header, rows, {"rate": "1/s", "duration": "s"} if has_units else None)

@@ -12,6 +12,13 @@ workers, `error_after`: the relative mean squared error after each slot. A perio
 algebraic connectivity in lockstep, and `largest_error` the rounding error of an edge's share.
 """
 
+# The CSV form:
+#
+#     slot,a,b
+#     0,w0,w1
+#     0,w2,w3
+#     1,w1,w2
+
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -22,7 +29,10 @@ from planner.formats.format import Format, Target
 from planner.formats.options import Options
 
 if TYPE_CHECKING:
+    from planner.formats.gossip_rates.gossip.planned import PlannedRates
+    from planner.models.base.arrays import IntArray
     from planner.models.gossip_rates.instance import GossipRates
+    from planner.models.gossip_rates.view import NetworkView
     from planner.results.result import Result
 
 FORMAT = Format(
@@ -43,8 +53,8 @@ FORMAT = Format(
         note="The manual's function has the stated errors over gloo; NCCL was not run.",
     ),
 )
-ERROR_NODES = 2_000
-"""`error_after` needs a dense matrix."""
+MAX_ERROR_NODES = 2_000
+"""Most workers for which `error_after` is written; it needs a dense matrix."""
 LOCKSTEP_SHARE = 0.9
 """Share of the plan's algebraic connectivity below which the export warns."""
 _GREEDY = "Greedy pairs are for plain SGD; the plan's rates and momentum constants do not apply."
@@ -62,53 +72,109 @@ def write(result: "Result", instance: "GossipRates", path: Path, options: Option
 
     from planner.formats.gossip_rates.gossip.planned import planned, write_json
     from planner.formats.gossip_rates.gossip.slots import errors_after, periodic
-    from planner.models.gossip_rates.laplacian.eigenvalues import fiedler
     from planner.models.gossip_rates.laplacian.matrices import node_sums
     from planner.models.gossip_rates.view import exchange_times
     from planner.solvers.gossip_rates.search.rounds import greedy_pairs
 
-    found, view = planned(result, instance), instance.view
+    solution = planned(result, instance)
+    view, names = instance.view, solution.names
     length = options.whole("length", 32, least=1, most=100_000)
     is_greedy = options.choice("pairs", ("planned", "greedy"), "planned") == "greedy"
     if is_greedy and (reason := greedy_pairs.refuses(view)):
         fix = "Leave it out, or solve with `objective: fastest_mixing` and only `budget.node: 1`."
         raise options.refuse("pairs", reason, fix)
-    if found.is_synchronous:
-        slots, weights = [found.used.tolist()], [found.rate.tolist()]
+
+    # Each slot is a list of edges, by their indices in `view`.
+    if solution.is_synchronous:
+        slots = [solution.used.tolist()]
+        weights = [solution.rate.tolist()]
     else:
-        slots = periodic(found, length)
+        slots = periodic(solution, length)
         if is_greedy:
+            # Greedy slots differ in length, so exchanges are not extended to a whole round.
             view = replace(view, duration=exchange_times(instance))
-            greedy = greedy_pairs.greedy_slots(view, found.used, 2 * length)
-            slots = min(slots, greedy, key=lambda cycle: greedy_pairs.disagreement(view, cycle))
-            note(_GREEDY if slots is greedy else _NO_GAIN, is_warning=slots is not greedy)
-        elif not ("pairs" in options or result.is_extended or greedy_pairs.refuses(view)):
-            note("Plain SGD usually trains faster with `--option pairs=greedy`.", is_warning=False)
-        weights = [[0.5] * len(slot) for slot in slots]
-    pairs = [
-        [[found.names[a], found.names[b]] for a, b in view.ends[slot].tolist()] for slot in slots
-    ]
-    counts = np.bincount([edge for slot in slots for edge in slot], minlength=view.edges)
-    period = sum(float(node_sums(view.nodes, view.ends[x], view.duration[x]).max()) for x in slots)
-    values: dict[str, object] = {"nodes": found.names, "slots": pairs, "weights": weights}
-    values |= {"times": counts.tolist(), "lockstep_period": period}
-    if not found.is_synchronous:
-        off = abs(counts / counts.sum() - found.every / found.every.sum())
-        mixing, _ = fiedler(view.nodes, found.ends, counts[found.used] / period)
-        values |= {"largest_error": float(off.max()), "lockstep_lambda_2": mixing}
-        stated = result.metrics.get("lambda_2")
-        if not is_greedy and isinstance(stated, float) and mixing < LOCKSTEP_SHARE * stated:
-            cause = _ROUNDED if view.is_matching else _WAITING
-            note(
-                f"In lockstep the algebraic connectivity is {mixing:.3g} instead of the plan's "
-                f"{stated:.3g}, as {cause}."
-            )
+            slots = _greedy_if_better(view, solution, slots, length)
+        elif "pairs" not in options:
+            _suggest_greedy_pairs(result, view)
+        weights = [[0.5] * len(slot) for slot in slots]  # Two workers average their models.
+
+    pairs = [[[names[a], names[b]] for a, b in view.ends[slot].tolist()] for slot in slots]
+    exchanges = np.bincount([edge for slot in slots for edge in slot], minlength=view.edges)
+    # In lockstep, every slot lasts until its busiest worker has finished.
+    period = sum(
+        float(node_sums(view.nodes, view.ends[slot], view.duration[slot]).max()) for slot in slots
+    )
+    values: dict[str, object] = {
+        "nodes": names,
+        "slots": pairs,
+        "weights": weights,
+        "times": exchanges.tolist(),
+        "lockstep_period": period,
+    }
+
+    if not solution.is_synchronous:
+        largest_error, connectivity = _lockstep_quality(solution, exchanges, period)
+        values |= {"largest_error": largest_error, "lockstep_lambda_2": connectivity}
+        if not is_greedy:
+            _warn_of_slow_mixing(result, view, connectivity)
+
     if path.suffix != ".json":
-        rows = ((slot, a, b) for slot, together in enumerate(pairs) for a, b in together)
-        if not found.is_synchronous:
+        rows = ((slot, a, b) for slot, slot_pairs in enumerate(pairs) for a, b in slot_pairs)
+        if not solution.is_synchronous:
             return write_csv(path, ("slot", "a", "b"), rows)
         weighted = ((*row, weight) for row, weight in zip(rows, weights[0], strict=True))
         return write_csv(path, ("slot", "a", "b", "weight"), weighted)
-    if view.nodes <= ERROR_NODES:
-        values["error_after"] = errors_after(found, slots, weights)
+
+    if view.nodes <= MAX_ERROR_NODES:
+        values["error_after"] = errors_after(solution, slots, weights)
     return write_json(path, values)
+
+
+def _greedy_if_better(
+    view: "NetworkView", solution: "PlannedRates", planned_slots: list[list[int]], length: int
+) -> list[list[int]]:
+    """Return greedy slots if they leave less disagreement between workers than the planned ones."""
+    from planner.solvers.gossip_rates.search.rounds.greedy_pairs import disagreement, greedy_slots
+
+    greedy = greedy_slots(view, solution.used, 2 * length)
+    planned_disagreement = disagreement(view, planned_slots)
+    if disagreement(view, greedy) < planned_disagreement:
+        note(_GREEDY, is_warning=False)
+        return greedy
+    note(_NO_GAIN)
+    return planned_slots
+
+
+def _suggest_greedy_pairs(result: "Result", view: "NetworkView") -> None:
+    """Name the option `pairs=greedy` if greedy pairs would respect all limits of the plan."""
+    from planner.solvers.gossip_rates.search.rounds import greedy_pairs
+
+    # The user has changed the model of an extended result, which greedy pairs know nothing of.
+    if not result.is_extended and not greedy_pairs.refuses(view):
+        note("Plain SGD usually trains faster with `--option pairs=greedy`.", is_warning=False)
+
+
+def _lockstep_quality(
+    solution: "PlannedRates", exchanges: "IntArray", period: float
+) -> tuple[float, float]:
+    """Return the largest error in an edge's share of all exchanges, and the algebraic connectivity.
+
+    `exchanges` counts those of each edge of the network in one period.
+    """
+    from planner.models.gossip_rates.laplacian.eigenvalues import fiedler
+
+    planned_share = solution.all_rates / solution.all_rates.sum()
+    share_error = abs(exchanges / exchanges.sum() - planned_share)
+    connectivity, _ = fiedler(solution.view.nodes, solution.ends, exchanges[solution.used] / period)
+    return float(share_error.max()), connectivity
+
+
+def _warn_of_slow_mixing(result: "Result", view: "NetworkView", connectivity: float) -> None:
+    """Warn if the schedule has a much lower algebraic connectivity than the plan."""
+    promised = result.metrics.get("lambda_2")
+    if isinstance(promised, float) and connectivity < LOCKSTEP_SHARE * promised:
+        cause = _ROUNDED if view.is_matching else _WAITING
+        note(
+            f"In lockstep the algebraic connectivity is {connectivity:.3g} instead of the plan's "
+            f"{promised:.3g}, as {cause}."
+        )

@@ -5,6 +5,12 @@ exact one. In further runs each exchange keeps both workers busy, and a call to 
 lost or waits.
 """
 
+# The file looks like this; its first rates are those at which the squared error decays:
+#
+#     {"unit": "1/s", "seed": 0, "replicas": 1000, "guaranteed_rate": 0.25,
+#      "mean_square_rate": 0.31, "drawn_rate": 0.3, "drawn_band_95": [0.28, 0.33], ...,
+#      "blocking": [{"events": "are lost at busy workers", "achieved_share": 0.8, ...}, ...], ...}
+
 from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -14,7 +20,7 @@ from planner.formats.options import Options
 from planner.models.base.errors import CapabilityError
 
 if TYPE_CHECKING:
-    from planner.formats.gossip_rates.gossip.planned import Planned
+    from planner.formats.gossip_rates.gossip.planned import PlannedRates
     from planner.models.gossip_rates.instance import GossipRates
     from planner.results.result import Result
 
@@ -32,8 +38,10 @@ FORMAT = Format(
         "events": "exchanges per run of the blocking simulation (default: 2000)",
     },
 )
-BUSY = 0.5
+MAX_BUSY_SHARE = 0.5
 """Share of its time above which a worker is better served by a schedule than by clocks."""
+MAX_ACCELERATED_NODES = 40
+"""Most workers for which the exact rate of accelerated gossip is computed; a tuning value."""
 
 
 def write(result: "Result", instance: "GossipRates", path: Path, options: Options) -> list[Path]:
@@ -41,35 +49,39 @@ def write(result: "Result", instance: "GossipRates", path: Path, options: Option
     from planner.formats.gossip_rates.gossip.planned import planned, write_json
     from planner.models.gossip_rates.evaluation.decay import MAX_NODES
 
-    found = planned(result, instance, rates=True)
-    if found.view.nodes > MAX_NODES:
+    solution = planned(result, instance, needs_rates=True)
+    if solution.view.nodes > MAX_NODES:
         raise CapabilityError(
-            f"there are {found.view.nodes:,} workers, and simulations are exact up to "
+            f"there are {solution.view.nodes:,} workers, and simulations are exact up to "
             f"{MAX_NODES:,}; export `a2cid2` for the guaranteed rates"
         )
+
     replicas = options.whole("replicas", 1000, least=2, most=100_000)
     seed = options.whole("seed", 0, least=0, most=2**53)
     events = options.whole("events", 2000, least=1, most=1_000_000)
+
     try:
-        decay = _decay(found, replicas, seed)
+        decay = _decay_rates(solution, replicas, seed)
     except ValueError:
         raise CapabilityError(
             "the rates leave the network disconnected, so gossip does not converge"
         ) from None
     except ArithmeticError as error:
         raise CapabilityError(f"the exact rate cannot be computed: {error}") from None
+
     values = {
-        "unit": found.view.unit,
+        "unit": solution.view.unit,
         "seed": seed,
         "replicas": replicas,
         **decay,
-        "blocking": [_blocking(found, waits, events, seed) for waits in (False, True)],
-        **_load(found),
+        "blocking": [_blocking(solution, waits, events, seed) for waits in (False, True)],
+        **_worker_load(solution),
     }
     return write_json(path, values)
 
 
-def _decay(found: "Planned", replicas: int, seed: int) -> dict[str, Any]:
+def _decay_rates(solution: "PlannedRates", replicas: int, seed: int) -> dict[str, Any]:
+    """Return the decay rates of the squared error, for plain and accelerated (A2CiD2) gossip."""
     from planner.models.gossip_rates.evaluation.decay import (
         accelerated_decay,
         constants,
@@ -77,30 +89,33 @@ def _decay(found: "Planned", replicas: int, seed: int) -> dict[str, Any]:
     )
     from planner.models.gossip_rates.evaluation.simulation import simulate_poisson
 
-    nodes, ends, rate = found.view.nodes, found.ends, found.rate
-    figures, exact = constants(nodes, ends, rate), plain_decay(nodes, ends, rate)
+    nodes, ends, rate = solution.view.nodes, solution.ends, solution.rate
+    a2cid2 = constants(nodes, ends, rate)
+    exact = plain_decay(nodes, ends, rate)
     drawn = simulate_poisson(ends, rate, exact, replicas=replicas, seed=seed)
 
     # The accelerated rate stays unknown if the graph is large, or the eigensolver fails.
     accelerated_rate = None
-    if nodes <= 40:
+    if nodes <= MAX_ACCELERATED_NODES:
         with suppress(ArithmeticError):
-            accelerated_rate = accelerated_decay(nodes, ends, rate, figures).rate
+            accelerated_rate = accelerated_decay(nodes, ends, rate, a2cid2).rate
+
     return {
-        "guaranteed_rate": 1 / (2 * figures.chi1),
+        "guaranteed_rate": 1 / (2 * a2cid2.chi1),  # Half of the algebraic connectivity.
         "mean_square_rate": exact.rate,
         "drawn_rate": drawn.rate,
         "drawn_band_95": [drawn.low, drawn.high],
-        "accelerated_guaranteed_rate": figures.guaranteed_rate,
+        "accelerated_guaranteed_rate": a2cid2.guaranteed_rate,
         "accelerated_mean_square_rate": accelerated_rate,
     }
 
 
-def _blocking(found: "Planned", waits: bool, events: int, seed: int) -> dict[str, Any]:
+def _blocking(solution: "PlannedRates", waits: bool, events: int, seed: int) -> dict[str, Any]:
+    """Simulate exchanges that take time; a call to a busy worker either `waits` or is lost."""
     from planner.models.gossip_rates.evaluation.simulation import simulate_blocking
 
-    duration = found.view.duration[found.used]
-    nodes, ends, rate = found.view.nodes, found.ends, found.rate
+    duration = solution.view.duration[solution.used]
+    nodes, ends, rate = solution.view.nodes, solution.ends, solution.rate
     drawn = simulate_blocking(nodes, ends, rate, duration, waits=waits, events=events, seed=seed)
     return {
         "events": "wait for busy workers" if waits else "are lost at busy workers",
@@ -111,7 +126,8 @@ def _blocking(found: "Planned", waits: bool, events: int, seed: int) -> dict[str
     }
 
 
-def _load(found: "Planned") -> dict[str, Any]:
+def _worker_load(solution: "PlannedRates") -> dict[str, Any]:
+    """Return how busy the busiest worker is, and the effective number of neighbours."""
     import numpy as np
 
     from planner.models.gossip_rates.evaluation.convergence_metrics import (
@@ -119,17 +135,21 @@ def _load(found: "Planned") -> dict[str, Any]:
         mixing_matrix,
     )
 
-    view = found.view
-    each = np.repeat(found.rate * view.duration[found.used], 2)
-    busy = np.bincount(found.ends.ravel(), each, view.nodes)
-    most = int(busy.argmax())
+    view = solution.view
+    edge_busy_share = solution.rate * view.duration[solution.used]
+    # Each edge keeps both of its workers busy.
+    busy_share = np.bincount(solution.ends.ravel(), np.repeat(edge_busy_share, 2), view.nodes)
+    busiest = int(busy_share.argmax())
+    name, load = solution.names[busiest], float(busy_share[busiest])
+
     advice = None
-    if busy[most] > BUSY:
-        advice = f"{found.names[most]} is busy {busy[most]:.0%} of the time: export a schedule"
-    matrix = mixing_matrix(view.nodes, found.ends, found.rate)
+    if load > MAX_BUSY_SHARE:
+        advice = f"{name} is busy {load:.0%} of the time: export a schedule"
+
+    matrix = mixing_matrix(view.nodes, solution.ends, solution.rate)
     return {
-        "busiest_worker": found.names[most],
-        "busiest_worker_load": float(busy[most]),
+        "busiest_worker": name,
+        "busiest_worker_load": load,
         "advice": advice,
         "effective_neighbours": effective_neighbours(matrix),
     }

@@ -7,6 +7,11 @@ With `neighbor_weight` (MATCHA's alpha), a round multiplies the expected squared
 `share` sums to 1, for runtimes that draw one matching per round.
 """
 
+# The file looks like this; a matching is a list of pairs of ranks:
+#
+#     {"nodes": ["w0", "w1", "w2", "w3"], "matchings": [[[0, 1], [2, 3]], [[1, 2]]],
+#      "share": [0.5, 0.5], "activation": [0.4, 0.4], "round_duration": 1.0, ...}
+
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -41,26 +46,32 @@ def write(result: "Result", instance: "GossipRates", path: Path, options: Option
     from planner.formats.gossip_rates.gossip.planned import planned, write_json
     from planner.models.gossip_rates.laplacian.matrices import node_sums
 
-    found = planned(result, instance, rates=True)
-    view = found.view
-    members, rates = zip(*matchings(found), strict=True)
-    round_duration = min(float(view.duration[found.used].max()), 1 / max(rates))
+    solution = planned(result, instance, needs_rates=True)
+    view, used = solution.view, solution.used
+    edges_by_matching, rates = zip(*matchings(solution), strict=True)
+
+    # A round lasts as long as the slowest exchange, unless a probability would then exceed 1.
+    round_duration = min(float(view.duration[used].max()), 1 / max(rates))
     activation = np.array(rates) * round_duration
-    edges = np.concatenate(members)
-    probability = np.repeat(activation, [len(matching) for matching in members])
-    mean = np.bincount(edges, probability, view.edges)[found.used].astype(float)
-    variance = mean - np.bincount(edges, probability**2, view.edges)[found.used]
-    alpha, contraction = mixing_weight(view.nodes, found.ends, mean, variance)
-    busy = mean * view.duration[found.used] / round_duration
+
+    # An edge exchanges once for each active matching that contains it. With the probabilities p of
+    # these matchings, its exchanges per round have the mean sum(p) and the variance sum(p - p^2).
+    edges = np.concatenate(edges_by_matching)
+    probability = np.repeat(activation, [len(matching) for matching in edges_by_matching])
+    mean = np.bincount(edges, probability, view.edges)[used].astype(float)
+    variance = mean - np.bincount(edges, probability**2, view.edges)[used]
+    alpha, contraction = mixing_weight(view.nodes, solution.ends, mean, variance)
+
+    edge_busy_share = mean * view.duration[used] / round_duration
     values = {
-        "nodes": found.names,
-        "matchings": [view.ends[matching].tolist() for matching in members],
+        "nodes": solution.names,
+        "matchings": [view.ends[matching].tolist() for matching in edges_by_matching],
         "share": (activation / activation.sum()).tolist(),
         "activation": activation.tolist(),
         "round_duration": round_duration,
         "neighbor_weight": alpha,
         "contraction": contraction,
         "exchanges_per_round": float(mean.sum()),
-        "largest_load": float(node_sums(view.nodes, found.ends, busy).max()),
+        "largest_load": float(node_sums(view.nodes, solution.ends, edge_busy_share).max()),
     }
     return write_json(path, values)

@@ -6,6 +6,10 @@ sparse matrix by rows, and in any case `nodes` (the names) and `step` (h). For a
 a warning compares the convergence factor with that of Metropolis weights.
 """
 
+# For two workers, `numpy.load` gives:
+#
+#     matrix = [[0.5, 0.5], [0.5, 0.5]], nodes = ["w0", "w1"], step = 1.0
+
 from pathlib import Path
 from typing import IO, TYPE_CHECKING
 
@@ -32,7 +36,7 @@ FORMAT = Format(
         )
     },
 )
-DENSE = 2_000
+MAX_DENSE_NODES = 2_000
 """Up to so many nodes the whole matrix is written."""
 
 
@@ -41,18 +45,18 @@ def write(result: "Result", instance: "GossipRates", path: Path, options: Option
     import numpy as np
 
     from planner.formats.gossip_rates.gossip.planned import planned
-    from planner.formats.gossip_rates.gossip.weights import averaging, step_of
+    from planner.formats.gossip_rates.gossip.weights import averaging_matrix, step_size
 
-    found = planned(result, instance)
-    step = step_of(found, options)
-    matrix = averaging(found, step)
-    names = np.array(found.names)
+    solution = planned(result, instance)
+    step = step_size(solution, options)
+    matrix = averaging_matrix(solution, step)
+    names = np.array(solution.names)
 
     def fill(file: IO[bytes]) -> None:
-        if found.view.nodes <= DENSE:
+        if solution.view.nodes <= MAX_DENSE_NODES:
             np.savez_compressed(file, matrix=matrix.toarray(), nodes=names, step=step)
         else:
-            parts = {"data": matrix.data, "indices": matrix.indices, "indptr": matrix.indptr}
-            np.savez_compressed(file, nodes=names, step=step, shape=matrix.shape, **parts)
+            csr_arrays = {"data": matrix.data, "indices": matrix.indices, "indptr": matrix.indptr}
+            np.savez_compressed(file, nodes=names, step=step, shape=matrix.shape, **csr_arrays)
 
     return write_file(path, fill)

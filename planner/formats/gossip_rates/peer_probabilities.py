@@ -5,6 +5,12 @@ Worker i wakes at its clock rate and calls j with probability a_ij / sum_k a_ik.
 exchanges: a_ij = rate_ij / 2.
 """
 
+# The CSV form:
+#
+#     worker,peer,probability,clock
+#     w1,w0,0.75,0.5
+#     w1,w2,0.25,0.5
+
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -31,23 +37,29 @@ def write(result: "Result", instance: "GossipRates", path: Path, options: Option
 
     from planner.formats.gossip_rates.gossip.planned import planned, write_json
 
-    found = planned(result, instance, rates=True)
-    first = found.calls
-    both = np.stack([first, found.rate - first], axis=1)
-    clock = np.bincount(found.ends.ravel(), both.ravel(), found.view.nodes)
-    peers: dict[str, dict[str, float]] = {name: {} for name in found.names}
-    for ends, calls in zip(found.ends.tolist(), both.tolist(), strict=True):
-        for one, other, often in zip(ends, reversed(ends), calls, strict=True):
-            if often > 0:
-                peers[found.names[one]][found.names[other]] = often / float(clock[one])
-    clocks = dict(zip(found.names, clock.tolist(), strict=True))
+    solution = planned(result, instance, needs_rates=True)
+    view, names = solution.view, solution.names
+
+    # For each edge (a, b) in use: the rate at which a calls b, then that at which b calls a.
+    forward = solution.calls
+    call_rates = np.stack([forward, solution.rate - forward], axis=1)
+    clock = np.bincount(solution.ends.ravel(), call_rates.ravel(), view.nodes)  # Sums by caller.
+
+    peers: dict[str, dict[str, float]] = {name: {} for name in names}
+    for (a, b), (a_to_b, b_to_a) in zip(solution.ends.tolist(), call_rates.tolist(), strict=True):
+        if a_to_b > 0:
+            peers[names[a]][names[b]] = a_to_b / float(clock[a])
+        if b_to_a > 0:
+            peers[names[b]][names[a]] = b_to_a / float(clock[b])
+
+    clocks = dict(zip(names, clock.tolist(), strict=True))
     if path.suffix == ".csv":
         # The probabilities give the planned rates only together with each worker's own clock.
         rows = (
             (worker, peer, probability, clocks[worker])
-            for worker, each in peers.items()
-            for peer, probability in each.items()
+            for worker, probabilities in peers.items()
+            for peer, probability in probabilities.items()
         )
-        units = {"clock": "1/s"} if found.view.unit == "1/s" else None
+        units = {"clock": "1/s"} if view.unit == "1/s" else None
         return write_csv(path, ("worker", "peer", "probability", "clock"), rows, units)
-    return write_json(path, {"unit": found.view.unit, "clock": clocks, "peers": peers})
+    return write_json(path, {"unit": view.unit, "clock": clocks, "peers": peers})

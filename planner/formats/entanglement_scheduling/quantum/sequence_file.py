@@ -23,7 +23,7 @@ Memories = Annotated[int, Field(ge=0, le=10_000)]
 
 PICOSECONDS = 10**12
 DEGRADATION = 0.95
-"""Default factor by which a swap multiplies the product of its fidelities; fixed in SeQUeNCe 0.8."""
+"""Default factor on the product of the two fidelities in a swap; fixed in SeQUeNCe 0.8."""
 
 _FIX = "Correct it as in a topology file that SeQUeNCe's `RouterNetTopo` loads."
 

@@ -129,7 +129,8 @@ def fit_detectors(length: float, delay: float, rate: float) -> tuple[float, floa
 
 def _transmission(arm: QuantumChannel) -> float:
     """Return the share of photons that pass a fibre; its attenuation is in dB per metre."""
-    return math.pow(10, -arm.attenuation * arm.distance / 10)
+    share: float = 10 ** (-arm.attenuation * arm.distance / 10)
+    return share
 
 
 def _dark_click_probability(detectors: Sequence[Detector]) -> float:

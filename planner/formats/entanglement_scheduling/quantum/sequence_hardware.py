@@ -68,9 +68,9 @@ def _link_success(pair_time: float, coherence: float) -> float | str:
     longest_generation = LONGEST_GENERATION * coherence
     success = max(round(-math.expm1(-longest_generation / pair_time), 6), 1e-6)
 
-    # `auto` starts from this probability, which must be within reach.
-    initial_success = LINK_SUCCESSES[0]
-    return "auto" if success >= initial_success else success
+    # An instance with `auto` is validated at this probability, so it must be within reach.
+    validated_success = LINK_SUCCESSES[0]
+    return "auto" if success >= validated_success else success
 
 
 def _worst_swap(

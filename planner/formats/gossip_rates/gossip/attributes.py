@@ -1,10 +1,16 @@
-"""Makes links of workers from the attributes of networks that others published."""
+"""Turns the edges of a graph file or an edge list into links between workers.
 
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+An edge has attributes such as `{"bandwidth": "10 Gbit/s", "delay": "2 ms", "dist": 310}`, whose
+names differ between sources. They become a link's length, bandwidth, latency and cost. Notes tell
+the user about every unit or meaning that had to be assumed.
+"""
+
+import math
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
 from planner.formats.accounting import note
-from planner.formats.gossip_rates.gossip.links import Link, great_circle
+from planner.formats.gossip_rates.gossip.links import Link
 from planner.formats.graphs.figures import (
     LEAST,
     MOST,
@@ -16,19 +22,20 @@ from planner.formats.graphs.figures import (
 from planner.formats.options import Options
 from planner.models.base.quantities import LINK_RATE, RATE
 
-LEAST_RATE = 1e6
-"""Bits per second below which a bare number is rather a rate in another unit."""
+MIN_PLAUSIBLE_RATE = 1e6
+"""A bandwidth without a unit is read in bit/s; below this value, another unit is more likely."""
+EARTH_RADIUS_KM = 6371.0
 Edge = tuple[int, int, Mapping[str, object]]
 """Numbers of the two nodes, and attributes."""
 
 
-def number(value: object) -> float | None:
-    """Return a number that an instance may hold as a figure, or `None`."""
+def positive_number(value: object) -> float | None:
+    """Return a value as a number; `None` if it is none, or outside the valid positive range."""
     try:
-        found = float(str(value))
+        number = float(str(value))
     except ValueError:
         return None
-    return found if LEAST <= found <= MOST else None
+    return number if LEAST <= number <= MOST else None
 
 
 def links_of(
@@ -38,84 +45,107 @@ def links_of(
     *,
     is_directed: bool = False,
 ) -> list[Link]:
-    """Return links with what their attributes say, and note what was taken for granted.
+    """Return a link per edge, and note what was assumed.
 
-    Lengths follow from `places` (latitude and longitude of nodes) where attributes say none. Where
-    edges are directed, the slower of both directions counts. Raises `FigureError` for what no link
-    can have, which readers look for beforehand.
+    `places` has the latitude and longitude of nodes, which give the lengths that edges lack. If the
+    edges are directed, opposite ones become one link, and the slower direction counts. Raises
+    `FigureError` for an invalid attribute; readers check for those beforehand.
     """
     links = []
-    is_weighted = False
-    for a, b, row in edges:
-        found = figures(row)
-        km, cost = found.get("length"), found.get("cost")
+    has_weight_as_cost = False
+    for a, b, attributes in edges:
+        values = figures(attributes)  # By kind, in km, bytes per second and seconds.
+        km = values.get("length")
         if km is None and a in places and b in places:
-            km = great_circle(places[a], places[b])
-        is_weighted = is_weighted or (cost not in (None, 1) and "cost" not in map(str.lower, row))
+            km = _great_circle_km(places[a], places[b])
+
+        # A cost comes from an attribute `cost`, or else from one such as `weight`.
+        cost = values.get("cost")
+        if cost not in (None, 1) and "cost" not in map(str.lower, attributes):
+            has_weight_as_cost = True
+
         links.append(
             Link(
                 a=a,
                 b=b,
                 km=km,
-                bandwidth=found.get("rate"),
-                dimension=RATE if writes_bytes(row) else LINK_RATE,
-                latency=found.get("latency"),
+                bandwidth=values.get("rate"),
+                dimension=RATE if writes_bytes(attributes) else LINK_RATE,
+                latency=values.get("latency"),
                 cost=cost,
             )
         )
-    note_assumptions([row for _, _, row in edges])
-    for doubt in _doubtful_rates(edges):
-        note(doubt)
+
+    all_attributes = [attributes for _, _, attributes in edges]
+    note_assumptions(all_attributes)
+    _note_implausible_rates(all_attributes)
+
     if is_directed:
-        links = _both_ways(links)
-    if is_weighted and options.text("costs", "unit") == "unit":
-        # A weight may as well say how strong a link is.
+        links = _merge_opposite(links)
+    if has_weight_as_cost and options.text("costs", "unit") == "unit":
+        # The user may have meant the strength of a link instead.
         note("The weight of a link is used as the cost of an exchange.")
     return links
 
 
-def _doubtful_rates(edges: Sequence[Edge]) -> Iterator[str]:
-    """Yield a sentence on rates without a unit that are small for bit/s: 10 often means Gbit/s."""
-    for name, unit in assumed(row for _, _, row in edges).items():
-        bare = [value for _, _, row in edges if (value := number(row.get(name))) is not None]
-        if unit == "bit/s" and (least := min(bare, default=LEAST_RATE)) < LEAST_RATE:
-            yield (
-                f"`{name}` of an edge is {least:g} without a unit, and is read as {least:g} bit/s. "
-                f"If that is not meant, write `{least:g} Gbit/s` or call it `{name}_gbps`."
+def _note_implausible_rates(all_attributes: Sequence[Mapping[str, object]]) -> None:
+    """Warn of bandwidths without a unit that are small for bit/s: 10 often means Gbit/s."""
+    for name, assumed_unit in assumed(all_attributes).items():
+        if assumed_unit != "bit/s":
+            continue
+
+        numbers = (positive_number(attributes.get(name)) for attributes in all_attributes)
+        lowest = min((number for number in numbers if number is not None), default=math.inf)
+        if lowest < MIN_PLAUSIBLE_RATE:
+            note(
+                f"`{name}` of an edge is {lowest:g} without a unit, and is read as {lowest:g} "
+                f"bit/s. If that is not meant, write `{lowest:g} Gbit/s` or call it `{name}_gbps`."
             )
 
 
-def _both_ways(links: Sequence[Link]) -> list[Link]:
-    """Return one link for each pair of opposite ones."""
-    found: list[Link] = []
-    single: dict[tuple[int, int], list[int]] = {}
+def _merge_opposite(links: Sequence[Link]) -> list[Link]:
+    """Return one link for each pair of opposite ones; a link without a reverse stays."""
+    merged: list[Link] = []
+    unpaired: dict[tuple[int, int], list[int]] = {}  # Indices in `merged`, by their ends.
     for link in links:
-        if back := single.get((link.b, link.a)):
-            place = back.pop(0)
-            other = found[place]
-            if replace(link, a=other.a, b=other.b) != other:
-                note("The slower direction of a link counts.", is_warning=False)
-                found[place] = _slower(other, link)
-        else:
-            single.setdefault((link.a, link.b), []).append(len(found))
-            found.append(link)
-    return found
+        opposite_indices = unpaired.get((link.b, link.a))
+        if not opposite_indices:
+            unpaired.setdefault((link.a, link.b), []).append(len(merged))
+            merged.append(link)
+            continue
+
+        index = opposite_indices.pop(0)
+        opposite = merged[index]
+        is_symmetric = replace(link, a=opposite.a, b=opposite.b) == opposite
+        if not is_symmetric:
+            note("The slower direction of a link counts.", is_warning=False)
+            merged[index] = _slower(opposite, link)
+    return merged
 
 
 def _slower(one: Link, other: Link) -> Link:
-    """Return the first link with the worse of both figures where both are known."""
-
-    def worse(name: str, choose: Callable[[Iterable[float]], float]) -> float | None:
-        known = [value for link in (one, other) if (value := getattr(link, name)) is not None]
-        return choose(known) if known else None
-
+    """Return the first link, with the worse of each value that either link has."""
     return replace(
         one,
-        km=worse("km", max),
-        bandwidth=worse("bandwidth", min),
-        latency=worse("latency", max),
-        cost=worse("cost", max),
+        km=max(_known(one.km, other.km), default=None),
+        bandwidth=min(_known(one.bandwidth, other.bandwidth), default=None),
+        latency=max(_known(one.latency, other.latency), default=None),
+        cost=max(_known(one.cost, other.cost), default=None),
     )
+
+
+def _known(*values: float | None) -> list[float]:
+    return [value for value in values if value is not None]
+
+
+def _great_circle_km(one: tuple[float, float], other: tuple[float, float]) -> float:
+    """Return the distance of two places (latitude, longitude in degrees); haversine formula."""
+    latitude_1, longitude_1 = map(math.radians, one)
+    latitude_2, longitude_2 = map(math.radians, other)
+    north_south = math.sin((latitude_2 - latitude_1) / 2) ** 2
+    east_west = math.sin((longitude_2 - longitude_1) / 2) ** 2
+    haversine = north_south + math.cos(latitude_1) * math.cos(latitude_2) * east_west
+    return 2 * EARTH_RADIUS_KM * math.asin(math.sqrt(min(1.0, haversine)))
 
 
 def place_of(row: Mapping[str, object]) -> tuple[float, float] | None:

@@ -3,7 +3,7 @@
 from typing import Any
 
 from planner.formats.gossip_rates.gossip.planned import planned
-from planner.formats.gossip_rates.gossip.weights import averaging, step_of
+from planner.formats.gossip_rates.gossip.weights import averaging_matrix, step_size
 from planner.formats.gossip_rates.mixing_matrix import FORMAT
 from planner.formats.options import Options
 from planner.models.base.errors import CapabilityError
@@ -19,12 +19,15 @@ def to_matrix(result: Result, instance: GossipRates) -> Any:
     """Return the matrix of the export `mixing-matrix`, with its step size in `attrs`."""
     import pandas
 
-    found = planned(result, instance)
-    if found.view.nodes > MAX_DENSE_NODES:
+    solution = planned(result, instance)
+    if solution.view.nodes > MAX_DENSE_NODES:
         raise CapabilityError("the dense matrix would be too large; export `mixing-matrix`")
-    step = step_of(found, Options(FORMAT))
-    labels = pandas.Index(node_labels(instance, found.names), tupleize_cols=False)
-    frame = pandas.DataFrame(averaging(found, step).toarray(), labels, labels)
+
+    step = step_size(solution, Options(FORMAT))
+    # A node object may be a tuple, which must not become several levels of the index.
+    labels = pandas.Index(node_labels(instance, solution.names), tupleize_cols=False)
+    matrix = averaging_matrix(solution, step).toarray()
+    frame = pandas.DataFrame(matrix, index=labels, columns=labels)
     frame.attrs["step"] = step
     return frame
 
@@ -33,15 +36,23 @@ def to_networkx(result: Result, instance: GossipRates) -> Any:
     """Return every edge with its `weight` or `rate`; with clocks, the calls in each direction."""
     import networkx
 
-    found, labels = planned(result, instance), node_labels(instance, instance.topology.names())
-    if found.view.clock is None:
-        ends, position = listed_edges(instance)
+    solution = planned(result, instance)
+    labels = node_labels(instance, instance.topology.names())
+
+    if solution.view.clock is None:
+        # The edges keep the order in which the user listed them.
+        graph = networkx.Graph()
+        ends, index_in_plan = listed_edges(instance)
         edges: Any = [(labels[a], labels[b]) for a, b in ends.tolist()]
-        graph, values = networkx.Graph(), found.every[position]
+        values = solution.all_rates[index_in_plan]
     else:
-        form = EdgeValues(instance)
-        graph, edges, values = networkx.DiGraph(), form.axes["edge"], form.array(found.plan)
+        # Each worker calls its peers by its own clock, so each direction has its own rate.
+        graph = networkx.DiGraph()
+        directed = EdgeValues(instance)
+        edges = directed.axes["edge"]
+        values = directed.array(solution.plan)
+
     graph.add_nodes_from(labels)
     weighted = ((*edge, value) for edge, value in zip(edges, values.tolist(), strict=True))
-    graph.add_weighted_edges_from(weighted, "weight" if found.is_synchronous else "rate")
+    graph.add_weighted_edges_from(weighted, "weight" if solution.is_synchronous else "rate")
     return graph

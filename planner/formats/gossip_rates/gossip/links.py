@@ -1,6 +1,12 @@
-"""From links with a length and a rate to an instance of gossip rates."""
+"""Builds an instance of gossip rates from a list of links; every reader of networks ends here.
 
-import math
+The option `costs` says what one exchange on a link costs:
+
+- `unit`: the cost that the file gives, or else 1;
+- `latency`: the link's latency in ms, estimated from its length unless the file gives it;
+- `time`: that latency plus the time to transfer one message, in ms.
+"""
+
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
@@ -24,16 +30,24 @@ OPTIONS = {
 """Options of every format that reads a network of workers."""
 COSTS = ("unit", "latency", "time")
 OBJECTIVES = (
-    *("fewest_messages", "fastest_mixing", "gradient_rate", "total_resistance", "fdla", "fmmc"),
+    "fewest_messages",
+    "fastest_mixing",
+    "gradient_rate",
+    "total_resistance",
+    "fdla",
+    "fmmc",
 )
 WITHOUT_COSTS = ("fdla", "fmmc")
-"""Objectives that depend on who is joined to whom alone."""
-PER_KM, FIXED = 0.0085, 4.0
-"""Milliseconds (Marfoq, Xu, Neglia, Vidal 2020, arXiv 2010.12229, and its code)."""
+"""Objectives that depend only on which workers are linked."""
+MS_PER_KM, FIXED_MS = 0.0085, 4.0
+"""The latency of a link by its length (Marfoq, Xu, Neglia, Vidal 2020, arXiv 2010.12229)."""
 DIGITS = 12
-"""Of figures that are written: more than any measurement has, and no 4.008500000000001."""
-EARTH = 6371.0
-"""Mean radius in km."""
+"""Significant digits that are written: more than any measurement has, and no 4.008500000000001."""
+_COMMENTS = {
+    "unit": "Edges without a cost cost 1: the objective counts messages.",
+    "latency": "Costs are latencies: 0.0085 ms per km plus 4 ms.",
+    "time": "Costs are the duration of one exchange in ms: latency plus transfer.",
+}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -58,27 +72,38 @@ def network(
 ) -> InstanceData:
     """Return the data of an instance with these links.
 
-    Edges keep the rates and latencies that were measured, also where no cost follows from them: a
-    note then names the options that make them count.
+    `origin` describes the source file, and `labels` are its names of the nodes. Edges keep their
+    bandwidths and latencies even if the costs ignore them; a note then says how to use them.
 
     Raises `InputError` (`option-value`, `import-unsupported`) for options that cannot be used,
     costs that need lengths or rates which the file does not give, and a network without links.
     """
     costs = options.choice("costs", COSTS, "unit")
     objective = options.choice("objective", OBJECTIVES, "fewest_messages")
-    size = options.quantity("message_size", SIZE, "1 B") if "message_size" in options else None
-    rate = options.quantity("bandwidth", LINK_RATE, "1 B/s") if "bandwidth" in options else None
-    if costs == "time" and size is None:
+    message_bytes = None
+    if "message_size" in options:
+        message_bytes = options.quantity("message_size", SIZE, "1 B")
+    default_bandwidth = None
+    if "bandwidth" in options:
+        default_bandwidth = options.quantity("bandwidth", LINK_RATE, "1 B/s")
+    if costs == "time" and message_bytes is None:
         raise options.refuse("costs", "`time` needs the size of a message", "Give `message_size`.")
+
+    # Self-loops are dropped, and the header of the instance mentions them.
     names = usable_names(labels)
-    ends = [(link.a, link.b) for link in links]
+    given_ends = [(link.a, link.b) for link in links]
     links = [link for link in links if link.a != link.b]
     if not links:
         raise _missing("there is no link between two nodes", "Check that this is the whole file.")
+
     if costs == "time" and all(_latency(link) is None for link in links):
-        # Rates alone are enough to tell quick links from slow ones.
+        # Bandwidths alone are enough to tell quick links from slow ones.
         links = [replace(link, latency=0.0) for link in links]
-    edges = [_edge(link, names, options, costs=costs, size=size, rate=rate) for link in links]
+    edges = [
+        _edge_fields(link, names, options, costs, message_bytes, default_bandwidth)
+        for link in links
+    ]
+
     values = {
         "problem": "gossip_rates",
         "schema_version": 1,
@@ -86,88 +111,93 @@ def network(
         "source": origin,
         "topology": {"kind": "graph", "nodes": names, "edges": edges},
     }
-    if size is not None:
+    if message_bytes is not None:
         values["message_size"] = options.text("message_size", "")
     if objective != "fewest_messages":
         values["objective"] = objective
-    if "costs" not in options and (unused := _unused(links, rate, objective)) is not None:
-        note(unused)
+
+    if "costs" not in options:
+        _note_ignored_properties(links, default_bandwidth, objective)
     if costs != "unit" and any(link.cost is not None for link in links):
         note("The costs in the file are ignored; `costs=unit` uses them.", is_warning=False)
-    comments = {"topology": _COMMENTS[costs]}
-    return InstanceData(values, header=changed(labels, names, ends), comments=comments)
+    header = changed(labels, names, given_ends)
+    return InstanceData(values, header=header, comments={"topology": _COMMENTS[costs]})
 
 
-_COMMENTS = {
-    "unit": "Edges without a cost cost 1: the objective counts messages.",
-    "latency": "Costs are latencies: 0.0085 ms per km plus 4 ms.",
-    "time": "Costs are the duration of one exchange in ms: latency plus transfer.",
-}
-
-
-def _unused(links: Sequence[Link], rate: float | None, objective: str) -> str | None:
-    """Return what is known of the links although the objective does not count it, and what does."""
-    has_rate = rate is not None or any(link.bandwidth is not None for link in links)
-    known = {
-        "bandwidths": has_rate,
+def _note_ignored_properties(
+    links: Sequence[Link], default_bandwidth: float | None, objective: str
+) -> None:
+    """Warn that unit costs ignore what is known of the links, and name the options that use it."""
+    has_bandwidth = default_bandwidth is not None or any(
+        link.bandwidth is not None for link in links
+    )
+    is_known = {
+        "bandwidths": has_bandwidth,
         "latencies": any(link.latency is not None for link in links),
         "lengths": any(link.km is not None for link in links),
     }
-    found = [name for name, is_known in known.items() if is_known]
-    if not found:
-        return None
-    given = ["`costs=time`", "`message_size`"] if has_rate else ["`costs=latency`"]
+    ignored = [name for name in is_known if is_known[name]]
+    if not ignored:
+        return
+
+    suggested = ["`costs=time`", "`message_size`"] if has_bandwidth else ["`costs=latency`"]
     if objective in WITHOUT_COSTS:
-        given.insert(0, "`objective=fastest_mixing`")
-    return (
-        f"`{objective}` does not count the {' and '.join(found)} of links. With "
-        f"{' and '.join(given)} an exchange costs its duration."
+        suggested.insert(0, "`objective=fastest_mixing`")
+    note(
+        f"`{objective}` does not count the {' and '.join(ignored)} of links. With "
+        f"{' and '.join(suggested)} an exchange costs its duration."
     )
 
 
-def great_circle(one: tuple[float, float], other: tuple[float, float]) -> float:
-    """Return the distance in km of two places given by latitude and longitude in degrees."""
-    (p, q), (r, s) = ((math.radians(x), math.radians(y)) for x, y in (one, other))
-    half = math.sin((r - p) / 2) ** 2 + math.cos(p) * math.cos(r) * math.sin((s - q) / 2) ** 2
-    return 2 * EARTH * math.asin(math.sqrt(min(1.0, half)))
-
-
-def _edge(
+def _edge_fields(
     link: Link,
     names: Sequence[str],
     options: Options,
-    *,
     costs: str,
-    size: float | None,
-    rate: float | None,
+    message_bytes: float | None,
+    default_bandwidth: float | None,
 ) -> dict[str, object]:
-    row: dict[str, object] = {"a": names[link.a], "b": names[link.b]}
-    found = link.bandwidth if link.bandwidth is not None else rate
-    where = f"{row['a']} - {row['b']}"
+    """Return a link as an edge of the instance; raises `InputError` if it lacks a needed value."""
+    a, b = names[link.a], names[link.b]
+    bandwidth = link.bandwidth if link.bandwidth is not None else default_bandwidth
     latency = _latency(link)
     if costs != "unit" and latency is None:
-        raise _missing(f"the link {where} has no length", "Leave `costs` out: 1 for every message.")
-    if size is not None and found is None:
-        raise _missing(f"the link {where} has no rate", "Give the option `bandwidth`.")
-    if costs == "unit" and link.cost is not None and link.cost != 1:
-        row["cost"] = link.cost
+        fix = "Leave `costs` out: 1 for every message."
+        raise _missing(f"the link {a} - {b} has no length", fix)
+
+    transfer_time = None
+    if message_bytes is not None:
+        if bandwidth is None:
+            raise _missing(f"the link {a} - {b} has no rate", "Give the option `bandwidth`.")
+        if costs == "time":
+            transfer_time = message_bytes / bandwidth
+
+    # A cost of 1 is the default, and is not written.
+    fields: dict[str, object] = {"a": a, "b": b}
+    if costs == "unit" and link.cost not in (None, 1):
+        fields["cost"] = link.cost
     elif costs == "latency" and latency is not None:
-        row["cost"] = _rounded(latency * 1e3)
-    elif costs == "time" and latency is not None and size is not None and found is not None:
-        row["cost"] = _rounded((latency + size / found) * 1e3)
+        fields["cost"] = _rounded(latency * 1e3)
+    elif costs == "time" and latency is not None and transfer_time is not None:
+        fields["cost"] = _rounded((latency + transfer_time) * 1e3)
+
     if link.bandwidth is not None:
-        row["bandwidth"] = readable(link.bandwidth, link.dimension, DIGITS)
-    elif rate is not None:
-        row["bandwidth"] = options.text("bandwidth", "")
-    if latency and (size is not None or link.latency is not None):
-        row["latency"] = f"{latency * 1e3:.{DIGITS}g} ms"
-    return row
+        fields["bandwidth"] = readable(link.bandwidth, link.dimension, DIGITS)
+    elif default_bandwidth is not None:
+        fields["bandwidth"] = options.text("bandwidth", "")
+
+    # An estimated latency is written only if a message size makes durations count.
+    is_measured = link.latency is not None
+    if latency and (is_measured or message_bytes is not None):
+        fields["latency"] = f"{latency * 1e3:.{DIGITS}g} ms"
+    return fields
 
 
 def _latency(link: Link) -> float | None:
+    """Return the seconds that the file gives, or else those estimated from the length, if any."""
     if link.latency is not None:
         return link.latency
-    return None if link.km is None else (PER_KM * link.km + FIXED) / 1e3
+    return None if link.km is None else (MS_PER_KM * link.km + FIXED_MS) / 1e3
 
 
 def _rounded(value: float) -> float:

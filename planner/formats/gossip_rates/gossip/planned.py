@@ -1,4 +1,9 @@
-"""The rates of a plan with the names of the workers, for every format that writes them."""
+"""A gossip plan as a rate per edge between named workers, in the form that all writers read.
+
+A plan gives either a rate of exchanges per edge, or matchings with their shares of the rounds; both
+become rates here. Workers are numbered by their rank in a training job. Of the m edges of the
+network, the k edges with a non-zero rate are *in use*.
+"""
 
 import json
 from dataclasses import dataclass, replace
@@ -20,18 +25,23 @@ if TYPE_CHECKING:
     from planner.models.gossip_rates.view import NetworkView
     from planner.results.result import Result
 
+_MAX_INLINE_ITEMS = 8
+"""A longer list or object is written with one item per line."""
+
 
 @dataclass(frozen=True, slots=True)
-class Planned:
-    """A plan as rates between named workers; edges without a rate are left out."""
+class PlannedRates:
+    """A plan as rates between named workers."""
 
     view: "NetworkView"
+    """The network as arrays, with its workers renumbered by rank."""
     names: list[str]
+    """The workers, in the order of their ranks."""
     plan: RatesPlan | MatchingPlan
-    every: FloatArray
+    all_rates: FloatArray
     """Rate of each edge of the view, shape (m,)."""
     used: IntArray
-    """Edges with a rate, in the order of the view."""
+    """Indices of the edges in use, ascending, shape (k,)."""
 
     @property
     def ends(self) -> IntArray:
@@ -41,7 +51,7 @@ class Planned:
     @property
     def rate(self) -> FloatArray:
         """Rate of each edge in use, shape (k,)."""
-        return self.every[self.used]
+        return self.all_rates[self.used]
 
     @property
     def calls(self) -> FloatArray:
@@ -50,52 +60,65 @@ class Planned:
         Half of the rate where the instance gives workers no clocks.
         """
         plan = self.plan
-        called = isinstance(plan, RatesPlan) and plan.calls.shape == self.every.shape
-        if self.view.clock is None or not called or not isinstance(plan, RatesPlan):
-            return self.rate / 2
-        return np.clip(plan.calls[self.used], 0.0, self.rate)
+        if self.view.clock is not None and isinstance(plan, RatesPlan):
+            has_call_per_edge = plan.calls.shape == self.all_rates.shape
+            if has_call_per_edge:
+                return np.clip(plan.calls[self.used], 0.0, self.rate)
+        return self.rate / 2
 
     @property
     def is_synchronous(self) -> bool:
-        """Whether the figures are weights of an averaging matrix, not rates."""
+        """Whether the values are the weights of an averaging matrix, not rates."""
         return self.view.objective in SYNCHRONOUS
 
 
-def planned(result: "Result", instance: "GossipRates", *, rates: bool = False) -> Planned:
+def planned(
+    result: "Result", instance: "GossipRates", *, needs_rates: bool = False
+) -> PlannedRates:
     """Return the plan of a result, with its workers numbered by rank.
 
-    Raises `CapabilityError` where there is none, or (`rates`) where it holds weights, not rates.
+    Raises `CapabilityError` if there is none, or if the caller `needs_rates` and the plan has the
+    weights of an averaging matrix instead.
     """
     plan, view = result.plan, instance.view
     if not isinstance(plan, RatesPlan | MatchingPlan):
         raise CapabilityError("the result has no plan, so there is nothing to export")
-    if rates and view.objective in SYNCHRONOUS:
+    if needs_rates and view.objective in SYNCHRONOUS:
         raise CapabilityError(
             f"a plan for `{view.objective}` has weights, not rates; export `mixing-matrix`"
         )
-    every = matching_rates(view, plan) if isinstance(plan, MatchingPlan) else plan.rate
+    all_rates = matching_rates(view, plan) if isinstance(plan, MatchingPlan) else plan.rate
+
+    # Renumber the workers in the ends of the edges, and in every array with an entry per worker.
     names = instance.topology.names()
-    order = rank_order(names)
+    node_of_rank = rank_order(names)
+    rank_of_node = np.argsort(node_of_rank)
     limits = {name: getattr(view, name) for name in ("concurrency", "clock", "nic_time")}
-    by_rank = {name: values[order] for name, values in limits.items() if values is not None}
-    view = replace(view, ends=np.argsort(order)[view.ends], **by_rank)
-    return Planned(view, [names[node] for node in order], plan, every, np.flatnonzero(every))
+    by_rank = {name: limit[node_of_rank] for name, limit in limits.items() if limit is not None}
+
+    return PlannedRates(
+        view=replace(view, ends=rank_of_node[view.ends], **by_rank),
+        names=[names[node] for node in node_of_rank],
+        plan=plan,
+        all_rates=all_rates,
+        used=np.flatnonzero(all_rates),
+    )
 
 
 def write_json(path: Path, values: dict[str, Any]) -> list[Path]:
     """Write an object, long lists one entry per line; return the file written."""
-    rows = [f"{json.dumps(key)}: {_value(value)}" for key, value in values.items()]
-    return write_file(path, "{\n " + ",\n ".join(rows) + "\n}\n")
+    members = [f"{json.dumps(key)}: {_laid_out(value)}" for key, value in values.items()]
+    return write_file(path, "{\n " + ",\n ".join(members) + "\n}\n")
 
 
-def _value(value: Any) -> str:
-    if isinstance(value, list) and len(value) > 8:
-        return "[\n  " + ",\n  ".join(_plain(item) for item in value) + "\n ]"
-    if isinstance(value, dict) and len(value) > 8:
-        rows = [f"{json.dumps(key)}: {_plain(item)}" for key, item in value.items()]
-        return "{\n  " + ",\n  ".join(rows) + "\n }"
-    return _plain(value)
+def _laid_out(value: Any) -> str:
+    if isinstance(value, list) and len(value) > _MAX_INLINE_ITEMS:
+        return "[\n  " + ",\n  ".join(_inline(item) for item in value) + "\n ]"
+    if isinstance(value, dict) and len(value) > _MAX_INLINE_ITEMS:
+        members = [f"{json.dumps(key)}: {_inline(item)}" for key, item in value.items()]
+        return "{\n  " + ",\n  ".join(members) + "\n }"
+    return _inline(value)
 
 
-def _plain(value: Any) -> str:
+def _inline(value: Any) -> str:
     return json.dumps(value, ensure_ascii=False, allow_nan=False)

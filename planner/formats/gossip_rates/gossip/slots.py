@@ -1,56 +1,78 @@
-"""A schedule that repeats: which pairs exchange in which slot."""
+"""Rounds a gossip plan to a periodic schedule, and computes the averaging error of a schedule.
+
+A schedule is a list of slots. Each slot lists the edges whose two workers exchange in it, by their
+indices in the network. No worker takes part in two exchanges of one slot.
+"""
 
 from fractions import Fraction
 
 import numpy as np
 
-from planner.formats.gossip_rates.gossip.planned import Planned
+from planner.formats.gossip_rates.gossip.planned import PlannedRates
 from planner.models.gossip_rates.laplacian.matrices import laplacian
 from planner.models.gossip_rates.plan import MatchingPlan
 from planner.solvers.gossip_rates.common.matchings.edge_colouring import colour_copies
 
 GOLDEN = 0.6180339887498949
+"""The inverse of the golden ratio. Its multiples, modulo 1, spread evenly over [0, 1)."""
 
 
-def periodic(found: Planned, length: int) -> list[list[int]]:
-    """Return the edges (numbers of the view) of each slot; no worker meets two in one slot.
+def periodic(solution: PlannedRates, length: int) -> list[list[int]]:
+    """Return the edges of each slot of one period.
 
-    Rates are rounded so that the busiest worker has about `length` exchanges in a period, each edge
-    in use at least one. Rounds of matchings get slots by their shares.
+    Rates are rounded so that the busiest worker has about `length` exchanges in a period, and each
+    edge in use at least one. A plan of matchings gives them about `length` slots, by their shares.
     """
-    if isinstance(found.plan, MatchingPlan):
-        return _by_share(found.plan, length)
-    load = np.bincount(found.ends.ravel(), np.repeat(found.rate, 2), found.view.nodes)
-    copies = np.maximum(1, np.rint(found.rate * length / float(load.max()))).astype(np.int64)
-    rounds = colour_copies(found.view.nodes, found.ends, copies)
+    if isinstance(solution.plan, MatchingPlan):
+        return _slots_by_share(solution.plan, length)
+
+    nodes, ends, rate = solution.view.nodes, solution.ends, solution.rate
+    rate_of_worker = np.bincount(ends.ravel(), np.repeat(rate, 2), nodes)
+    rounded = np.rint(rate * length / float(rate_of_worker.max()))
+    copies = np.maximum(1, rounded).astype(np.int64)  # Exchanges per period on each edge in use.
+    matchings = colour_copies(nodes, ends, copies)
+
     # The colouring puts copies of an edge next to each other; this order spreads them.
-    order = np.argsort((np.arange(len(rounds)) * GOLDEN) % 1, kind="stable")
-    return [found.used[rounds[k]].tolist() for k in order.tolist()]
+    order = np.argsort((np.arange(len(matchings)) * GOLDEN) % 1, kind="stable")
+    return [solution.used[matchings[index]].tolist() for index in order.tolist()]
 
 
-def errors_after(found: Planned, slots: list[list[int]], weights: list[list[float]]) -> list[float]:
-    """Return |W_t ... W_1 - 11^T / n|_F^2 / (n - 1) for each slot t, with W_t = I - L(weights)."""
-    nodes = found.view.nodes
+def errors_after(
+    solution: PlannedRates, slots: list[list[int]], weights: list[list[float]]
+) -> list[float]:
+    """Return the relative mean squared error after each slot; `weights` is parallel to `slots`.
+
+    Slot t applies W_t = I - L_t, where L_t is the Laplacian of its weighted edges. The error is
+    |D_t|_F^2 / (n - 1), with the deviation D_t = W_t ... W_1 - 11^T / n from exact averaging.
+    """
+    nodes = solution.view.nodes
     deviation = np.eye(nodes) - 1 / nodes
-    squares = np.square(deviation).sum(axis=1)
+    squared_row_norms = np.square(deviation).sum(axis=1)
+
     errors = []
-    for slot, weight in zip(slots, weights, strict=True):
-        # Only the rows of active workers change; around a hub, there are few in each of many slots.
-        active, ends = np.unique(found.view.ends[slot], return_inverse=True)
+    for slot, slot_weights in zip(slots, weights, strict=True):
+        # Only the rows of active workers change, so build L_t on these workers alone. This saves
+        # most of the work around a hub, which has many slots with few active workers.
+        active, local_ends = np.unique(solution.view.ends[slot], return_inverse=True)
+        slot_laplacian = laplacian(len(active), local_ends.reshape(-1, 2), np.array(slot_weights))
         rows = deviation[active]
-        rows -= laplacian(len(active), ends.reshape(-1, 2), np.array(weight)) @ rows
-        deviation[active], squares[active] = rows, np.square(rows).sum(axis=1)
-        errors.append(float(squares.sum()) / (nodes - 1))
+        rows -= slot_laplacian @ rows
+
+        deviation[active] = rows
+        squared_row_norms[active] = np.square(rows).sum(axis=1)
+        errors.append(float(squared_row_norms.sum()) / (nodes - 1))
     return errors
 
 
-def _by_share(plan: MatchingPlan, length: int) -> list[list[int]]:
+def _slots_by_share(plan: MatchingPlan, length: int) -> list[list[int]]:
     """Give each matching its number of slots, evenly spread over the period."""
-    counts = np.maximum(np.rint(plan.share * length), plan.share > 0).astype(int).tolist()
-    turns = [
-        (Fraction(2 * turn + 1, 2 * count), number)
-        for number, count in enumerate(counts)
-        for turn in range(count)
-    ]
-    edges = np.split(plan.edge, plan.start[1:-1])
-    return [edges[number].tolist() for _, number in sorted(turns)]
+    min_slots = np.where(plan.share > 0, 1, 0)
+    slot_counts = np.maximum(np.rint(plan.share * length), min_slots).astype(int).tolist()
+
+    # A matching with three slots is due at 1/6, 3/6 and 5/6 of the period.
+    due_times = []
+    for matching, count in enumerate(slot_counts):
+        due_times += [(Fraction(2 * turn + 1, 2 * count), matching) for turn in range(count)]
+
+    edges_by_matching = np.split(plan.edge, plan.start[1:-1])
+    return [edges_by_matching[matching].tolist() for _, matching in sorted(due_times)]

@@ -1,37 +1,50 @@
-"""What `rocm-smi --showtopo` and `amd-smi topology` tell of a machine, as text, JSON or CSV.
+"""Parses the output of `rocm-smi --showtopo` and `amd-smi topology`, as text, JSON or CSV.
 
-All of them give the type of each link, XGMI or PCIE. `amd-smi` adds the bandwidth that the driver
-knows, in MB/s and one direction, as `50000-100000`: of a single XGMI link, and of all between the
-two GPUs. It is `0-0` where there is none without a third GPU, or where the driver does not know.
+    [{"gpu": 0, "bdf": "0000:0c:00.0", "links": [
+        {"gpu": 1, "link_type": "XGMI", "weight": 15, "bandwidth": "50000-100000"}, ...]}, ...]
 
-Type XGMI and one hop are printed for any two GPUs of a fabric. Only the weight counts the physical
-links between them (`kfd_fill_gpu_xgmi_link_to_gpu` in Linux's amdkfd/kfd_crat.c).
+For each ordered pair of GPUs, the output has up to three values:
+
+- The link type, XGMI or PCIE. Any two GPUs of one fabric have the type XGMI, even without a direct
+  link.
+- The weight, which alone counts the physical links between them
+  (`kfd_fill_gpu_xgmi_link_to_gpu` in Linux's amdkfd/kfd_crat.c).
+- The bandwidth in MB/s and one direction: that of a single XGMI link, and that of all parallel
+  ones. It is `0-0` if there is no direct link, or if the driver does not know.
 """
 
 import json
 import re
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, NamedTuple
 
 from pydantic_core import PydanticCustomError
 
 from planner.formats.accounting import note, note_unused_keys, unknown_keys
 from planner.formats.gossip_rates.gpus.matrices import find_matrices, only_matrix, read_entries
-from planner.formats.gossip_rates.gpus.tools import ROCM_LINK, refuse_known
+from planner.formats.gossip_rates.gpus.tools import ROCM_LINK, refuse_other_tool
 from planner.formats.source import Source, whole
 from planner.loading.documents.json_reader import unique_keys
 
 _AMD_TOOL, _ROCM_TOOL = "amd-smi topology", "rocm-smi --showtopo"
-_GIVE = f"Give the whole output of `{_AMD_TOOL}` or `{_ROCM_TOOL}`."
+_FIX = f"Give the whole output of `{_AMD_TOOL}` or `{_ROCM_TOOL}`."
 _RATES = re.compile(r"([0-9]{1,9})-([0-9]{1,9})")
-_ROCM = re.compile(rf'"{ROCM_LINK}"\s*:\s*"(\w+)"')
+_ROCM_TYPE = re.compile(rf'"{ROCM_LINK}"\s*:\s*"(\w+)"')
 _ROCM_WEIGHT = re.compile(r'Weight between DRM devices (\d{1,6}) and (\d{1,6})"\s*:\s*"?(\d+)')
-_COLUMN = re.compile(r"bdf$|link_type_|numa_bandwidth_|weight_")
+_USED_COLUMN = re.compile(r"bdf$|link_type_|numa_bandwidth_|weight_")
 _KEYS = ("gpu", "bdf", "links", "bandwidth")
 _BY_GPU = dict.fromkeys(("link_type", "numa_bandwidth", "weight"), 1)
+"""Keys of the JSON before ROCm 6.2, each with one level of keys such as `gpu_1` below it."""
 _LINK_WEIGHT = 15
 """Per XGMI link. Partitions of an MI300 have 13 within a socket and 41 across one link."""
+
+
+class Bandwidth(NamedTuple):
+    """MB/s in one direction between two GPUs."""
+
+    one_link: int
+    all_links: int
 
 
 @dataclass(slots=True)
@@ -43,8 +56,8 @@ class Machine:
     """The command that printed it."""
     types: dict[tuple[str, str], str] = field(default_factory=dict)
     """XGMI, PCIE, or something else where it is not known."""
-    rates: dict[tuple[str, str], tuple[int, int]] = field(default_factory=dict)
-    """MB/s of a single link and of all, where the driver knows them."""
+    rates: dict[tuple[str, str], Bandwidth] = field(default_factory=dict)
+    """Only of the pairs whose bandwidth the driver knows."""
     without_rate: set[tuple[str, str]] = field(default_factory=set)
     """Pairs whose bandwidth is `0-0`."""
     weights: dict[tuple[str, str], int] = field(default_factory=dict)
@@ -52,21 +65,30 @@ class Machine:
     def hops(self, one: str, other: str) -> int:
         """Return how many XGMI links at least lie between two GPUs of one fabric."""
         pairs = {(one, other), (other, one)}
-        if weight := max(self.weights.get(pair, 0) for pair in pairs):
-            return 1 if weight % _LINK_WEIGHT else weight // _LINK_WEIGHT
-        # Some drivers print `0-0` for every pair, which then says nothing.
-        return 2 if self.rates and pairs <= self.without_rate else 1
+        weight = max(self.weights.get(pair, 0) for pair in pairs)
+        if weight:
+            # A weight that is no multiple belongs to partitions, which count as directly linked.
+            hops, remainder = divmod(weight, _LINK_WEIGHT)
+            return 1 if remainder else hops
+
+        # `0-0` shows that there is no direct link, unless the driver prints it for every pair.
+        is_indirect = bool(self.rates) and pairs <= self.without_rate
+        return 2 if is_indirect else 1
 
     def set_weight(self, one: str, other: str, text: object) -> None:
-        """Note a weight as it is printed."""
+        """Store a printed weight, if it is a positive integer."""
         if weight := whole(str(text)):
             self.weights[one, other] = weight
 
     def set_rate(self, one: str, other: str, text: object) -> None:
-        """Note a bandwidth as it is printed."""
-        found = _RATES.fullmatch(str(text))
-        if found is not None and 0 < int(found[1]) <= int(found[2]):
-            self.rates[one, other] = (int(found[1]), int(found[2]))
+        """Store a printed bandwidth, if it is valid or `0-0`."""
+        match = _RATES.fullmatch(str(text))
+        if match is None:
+            return
+
+        one_link, all_links = map(int, match.groups())
+        if 0 < one_link <= all_links:
+            self.rates[one, other] = Bandwidth(one_link, all_links)
         elif text == "0-0":
             self.without_rate.add((one, other))
 
@@ -74,94 +96,132 @@ class Machine:
 def read_machine(source: Source) -> Machine:
     """Return the GPUs of a file and their links.
 
-    Raises `InputError` (`import-syntax`, `import-count`) where it is something else, or not whole.
+    Raises `InputError` (`import-syntax`, `import-count`) for other or incomplete output.
     """
-    if pairs := _ROCM.findall(source.text):
-        numbers = sorted({int(number) for a, b, _ in pairs for number in (a, b)})
-        types = {(f"GPU{int(a)}", f"GPU{int(b)}"): kind for a, b, kind in pairs}
-        weights = _ROCM_WEIGHT.findall(source.text)
-        if any(len({x[:2] for x in found}) < len(set(found)) for found in (pairs, weights)):
-            source.stop("duplicate-key", "a pair of GPUs has two link types or weights", _GIVE)
-        note("Only the link types and weights are used of the file's keys.", is_warning=False)
-        machine = Machine([f"GPU{number}" for number in numbers], _ROCM_TOOL, types)
-        for a, b, weight in weights:
-            machine.set_weight(f"GPU{int(a)}", f"GPU{int(b)}", weight)
-        return machine
-    if "link_type_gpu_" in source.text:
-        rows = source.table({}, needed=("gpu",), is_used=_COLUMN.match).records()
+    if _ROCM_TYPE.search(source.text):
+        return _from_rocm_json(source)
+
+    if "link_type_gpu_" in source.text:  # A column of the CSV of `amd-smi`.
+        rows = source.table({}, needed=("gpu",), is_used=_USED_COLUMN.match).records()
         return _from_records(source, [_unflatten(cells) for _, cells in rows])
-    if '"link_type"' in source.text:
+
+    if '"link_type"' in source.text:  # A key of the JSON of `amd-smi`.
         if re.search(r'"link_status"\s*:\s*"DISABLED"', source.text):
             note("`link_status` is not used: links that are `DISABLED` count like the others.")
         return _from_records(source, _json(source))
+
     return _from_matrices(source)
 
 
+def _from_rocm_json(source: Source) -> Machine:
+    """Read keys such as `(Topology) Link type between DRM devices 0 and 1` from the text."""
+    # Both are lists of (GPU number, GPU number, value), as texts.
+    link_types = _ROCM_TYPE.findall(source.text)
+    weights = _ROCM_WEIGHT.findall(source.text)
+    for entries in (link_types, weights):
+        pairs = {(a, b) for a, b, _ in entries}
+        if len(pairs) < len(set(entries)):
+            source.stop("duplicate-key", "a pair of GPUs has two link types or weights", _FIX)
+    note("Only the link types and weights are used of the file's keys.", is_warning=False)
+
+    numbers = sorted({int(number) for a, b, _ in link_types for number in (a, b)})
+    machine = Machine([f"GPU{number}" for number in numbers], _ROCM_TOOL)
+    for a, b, link_type in link_types:
+        machine.types[f"GPU{int(a)}", f"GPU{int(b)}"] = link_type
+    for a, b, weight in weights:
+        machine.set_weight(f"GPU{int(a)}", f"GPU{int(b)}", weight)
+    return machine
+
+
 def _from_matrices(source: Source) -> Machine:
+    """Read the plain text of either tool, which has one square table per value."""
     matrices = find_matrices(source.text)
-    types, rates = (only_matrix(source, matrices, kind) for kind in ("links", "rates"))
+    types = only_matrix(source, matrices, "links")
+    rates = only_matrix(source, matrices, "rates")
     if types is None:
-        refuse_known(source, matrices)
-        source.stop("import-syntax", "there is no table of link types", _GIVE)
-    entries = read_entries(source, types, _GIVE)
-    machine = Machine(types.names, _ROCM_TOOL if types.names[0].startswith("GPU") else _AMD_TOOL)
-    machine.types = {(a, b): entry.upper() for _, a, b, entry in entries if a != b}
-    for _, a, b, entry in [] if rates is None else read_entries(source, rates, _GIVE):
-        machine.set_rate(a, b, entry)
-    if "XGMI" in machine.types.values() and (weights := only_matrix(source, matrices, "weights")):
-        for _, a, b, entry in read_entries(source, weights, _GIVE):
-            machine.set_weight(a, b, entry)
+        refuse_other_tool(source, matrices)
+        source.stop("import-syntax", "there is no table of link types", _FIX)
+
+    # `rocm-smi` numbers the GPUs, and `amd-smi` gives their PCI addresses.
+    tool = _ROCM_TOOL if types.names[0].startswith("GPU") else _AMD_TOOL
+    machine = Machine(types.names, tool)
+    for _, a, b, entry in read_entries(source, types, _FIX):
+        if a != b:
+            machine.types[a, b] = entry.upper()
+
+    if rates is not None:
+        for _, a, b, entry in read_entries(source, rates, _FIX):
+            machine.set_rate(a, b, entry)
+
+    # Weights only serve to count XGMI hops.
+    if "XGMI" in machine.types.values():
+        weights = only_matrix(source, matrices, "weights")
+        if weights is not None:
+            for _, a, b, entry in read_entries(source, weights, _FIX):
+                machine.set_weight(a, b, entry)
+
     source.stop_if_faulty()
     return machine
 
 
 def _json(source: Source) -> Any:
     """Return the JSON in a text, which may begin with a command or a warning."""
-    start = re.search(r"^\s*[\[{]", source.text, re.MULTILINE)
+    opening_bracket = re.search(r"^\s*[\[{]", source.text, re.MULTILINE)
+    start = opening_bracket.end() - 1 if opening_bracket else 0
     try:
-        decoder = json.JSONDecoder(object_pairs_hook=unique_keys)
-        return decoder.raw_decode(source.text, start.end() - 1 if start else 0)[0]
+        value, _ = json.JSONDecoder(object_pairs_hook=unique_keys).raw_decode(source.text, start)
     except PydanticCustomError as error:
-        source.stop(error.type, error.message(), _GIVE)
+        source.stop(error.type, error.message(), _FIX)
     except (ValueError, RecursionError):
-        source.stop("import-syntax", "the JSON is incomplete", _GIVE)
+        source.stop("import-syntax", "the JSON is incomplete", _FIX)
+    return value
 
 
 def _unflatten(cells: Mapping[str, str]) -> dict[str, Any]:
     """Return a line of CSV in the form of the JSON before ROCm 6.2."""
     record: dict[str, Any] = {"gpu": cells["gpu"], "bdf": cells.get("bdf")}
     for key in _BY_GPU:
-        start = f"{key}_"
-        record[key] = {k.removeprefix(start): v for k, v in cells.items() if k.startswith(start)}
+        # The column `weight_gpu_1` becomes record["weight"]["gpu_1"].
+        prefix = f"{key}_"
+        columns = [column for column in cells if column.startswith(prefix)]
+        record[key] = {column.removeprefix(prefix): cells[column] for column in columns}
     return record
 
 
 def _from_records(source: Source, records: Any) -> Machine:
     """Return the machine that a list with an entry per GPU describes."""
-    if isinstance(records, Mapping):
-        records = next((each for each in records.values() if isinstance(each, list)), records)
+    if isinstance(records, Mapping):  # The list may be wrapped in an object.
+        records = next((value for value in records.values() if isinstance(value, list)), records)
     note_unused_keys(unknown_keys(records, _KEYS, _BY_GPU), is_warning=False)
+
     try:
-        names = {int(one["gpu"]): str(one.get("bdf") or f"GPU{one['gpu']}") for one in records}
+        # A GPU is named by its PCI address (`bdf`) if that is given.
+        names: dict[int, str] = {}
+        for record in records:
+            names[int(record["gpu"])] = str(record.get("bdf") or f"GPU{record['gpu']}")
+
         machine = Machine(list(names.values()), _AMD_TOOL)
-        for one in records:
-            for number, kind, rate, weight in _links(one):
-                if number in names and number != int(one["gpu"]):
-                    pair = (names[int(one["gpu"])], names[number])
-                    machine.types[pair] = str(kind).upper()
+        for record in records:
+            gpu = int(record["gpu"])
+            for peer, link_type, rate, weight in _links(record):
+                if peer in names and peer != gpu:
+                    pair = (names[gpu], names[peer])
+                    machine.types[pair] = str(link_type).upper()
                     machine.set_rate(*pair, rate)
                     machine.set_weight(*pair, weight)
     except (KeyError, TypeError, ValueError, OverflowError, AttributeError):
-        source.stop("import-syntax", "an entry is not as `amd-smi topology` writes it", _GIVE)
+        source.stop("import-syntax", "an entry is not as `amd-smi topology` writes it", _FIX)
     return machine
 
 
 def _links(record: Mapping[str, Any]) -> Iterator[tuple[int, object, object, object]]:
-    """Yield number, type, bandwidth and weight of each GPU that one GPU tells of."""
+    """Yield the number, link type, bandwidth and weight of each peer in one GPU's record."""
     if "links" in record:
         for link in record["links"]:
             yield int(link["gpu"]), link["link_type"], link.get("bandwidth"), link.get("weight")
         return
-    for key, kind in record["link_type"].items():
+
+    # The form before ROCm 6.2 has one object per value, with keys such as `gpu_1`.
+    for key, link_type in record["link_type"].items():
         rate = record.get("numa_bandwidth", {}).get(key)
-        yield int(key.removeprefix("gpu_")), kind, rate, record.get("weight", {}).get(key)
+        yield int(key.removeprefix("gpu_")), link_type, rate, record.get("weight", {}).get(key)

@@ -1,29 +1,45 @@
-"""Square tables of GPUs in a text: every GPU has a column and a line, tools print several."""
+"""Finds the square tables of GPUs that topology tools print, in a text that may be a pasted log.
+
+            GPU0  GPU1  NIC0  CPU Affinity
+    GPU0     X    NV18  SYS   0-55
+    GPU1    NV18   X    SYS   56-111
+
+A header names the GPUs, and each GPU then has a row with an entry per GPU; further columns are
+ignored. A text may have several tables, which are told apart by their entries. Lines may carry the
+prefixes of a log, and may have been wrapped by a terminal or an email program.
+"""
 
 import re
 from collections import Counter
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
+from typing import NamedTuple
 
 from planner.formats.pasted import Line, split_sources
 from planner.formats.source import Source
 
-NAME = r"GPU[0-9]{1,6}|[0-9A-Fa-f]{4,8}:[0-9A-Fa-f]{2}:[0-9A-Fa-f]{2}\.[0-7]"
-"""A number, or the address on the PCI bus."""
+_NAME_PATTERN = r"GPU[0-9]{1,6}|[0-9A-Fa-f]{4,8}:[0-9A-Fa-f]{2}:[0-9A-Fa-f]{2}\.[0-7]"
+"""A GPU is named by its number, or by its address on the PCI bus."""
 KINDS = {
-    "classes": re.compile(r"NV[0-9]{1,3}|PIX|PXB|PHB|NODE|SYS|SOC"),
-    "peers": re.compile(r"OK|CNS|GNS|TNS|NS|U"),
-    "links": re.compile(r"XGMI|PCIE|XXXX|UNKNOWN"),
+    "classes": re.compile(r"NV[0-9]{1,3}|PIX|PXB|PHB|NODE|SYS|SOC"),  # nvidia-smi topo -m
+    "peers": re.compile(r"OK|CNS|GNS|TNS|NS|U"),  # nvidia-smi topo -p2p
+    "links": re.compile(r"XGMI|PCIE|XXXX|UNKNOWN"),  # This and the rest: AMD's tools.
     "rates": re.compile(r"[0-9]{1,9}-[0-9]{1,9}"),
-    "weights": re.compile(r"[1-9][0-9]{1,2}"),  # Hop counts have one digit.
+    "weights": re.compile(r"[1-9][0-9]{1,2}"),  # One digit would be a count of hops.
 }
-"""What stands between two GPUs: of `nvidia-smi topo -m` and `-p2p`, and of AMD's tools."""
+"""The entries of each kind of table."""
 
-_NAME = re.compile(NAME)
-_FIRST = re.compile(rf"(?<![\w.-])(?:{NAME})(?![\w.:])")
-_SELF = re.compile(r"X|SELF|N/A|0")
-_FRAMES = str.maketrans("|*`", "   ")
-"""Tables that were set for a web page."""
+_NAME = re.compile(_NAME_PATTERN)
+_NAME_IN_LINE = re.compile(rf"(?<![\w.-])(?:{_NAME_PATTERN})(?![\w.:])")
+_DIAGONAL = re.compile(r"X|SELF|N/A|0")
+_MARKDOWN_TO_SPACES = str.maketrans("|*`", "   ")
+
+
+class MatrixRow(NamedTuple):
+    """The row of one GPU; it has an entry per column, unless the line is too short."""
+
+    line: int
+    entries: list[str]
 
 
 @dataclass(slots=True)
@@ -31,67 +47,46 @@ class Matrix:
     """One table."""
 
     line: int
-    """Line that names the columns."""
+    """Number of the line that names the columns."""
     names: list[str]
-    rows: dict[str, tuple[int, list[str]]] = field(default_factory=dict)
-    """Line and entries of each GPU, one per column unless the line is short."""
+    rows: dict[str, MatrixRow] = field(default_factory=dict)
     surplus: list[tuple[int, str]] = field(default_factory=list)
-    """Lines of GPUs that have no column, or had a line before."""
+    """Line and GPU of each row whose GPU has no column, or already has a row."""
 
     @property
     def kind(self) -> str | None:
-        """What most of its entries are, a key of `KINDS`."""
-        entries = [entry for _, row in self.rows.values() for entry in row]
-        found = Counter(
-            kind
-            for entry in entries
-            for kind, form in KINDS.items()
-            if form.fullmatch(entry.upper())
-        )
-        return found.most_common(1)[0][0] if found else None
+        """The key of `KINDS` that most of its entries match; `None` if none matches."""
+        entries = [entry.upper() for row in self.rows.values() for entry in row.entries]
+        votes: Counter[str] = Counter()
+        for entry in entries:
+            votes.update(kind for kind, pattern in KINDS.items() if pattern.fullmatch(entry))
+        return max(votes, key=lambda kind: votes[kind], default=None)
 
     @property
-    def is_whole(self) -> bool:
-        """Whether every GPU has a line, and every line an entry per GPU."""
-        widths = {len(row) for _, row in self.rows.values()}
-        return not self.surplus and {*self.names} == {*self.rows} and widths == {len(self.names)}
+    def is_complete(self) -> bool:
+        """Whether every GPU has exactly one row, and every row an entry per GPU."""
+        if self.surplus or set(self.names) != set(self.rows):
+            return False
+        return {len(row.entries) for row in self.rows.values()} == {len(self.names)}
+
+    def expects_row(self, name: str) -> bool:
+        """Return whether a GPU has a column, but no row yet."""
+        return name in self.names and name not in self.rows
 
 
 def find_matrices(text: str) -> list[Matrix]:
     """Return the tables of a text that say how GPUs are joined, of two GPUs or more."""
-    found = _find_all(text)
-    if not found and "#" in text:  # The table may be a comment inside a script.
+    matrices = _find_all(text)
+    if not matrices and "#" in text:  # The table may be a comment inside a script.
         return find_matrices(text.replace("#", " "))
-    if all(matrix.is_whole for matrix in found):
-        return found
-    joined = _find_all(_unwrap(text))
-    return joined if joined and all(matrix.is_whole for matrix in joined) else found
+    if all(matrix.is_complete for matrix in matrices):
+        return matrices
 
-
-def _find_all(text: str) -> list[Matrix]:
-    found = [matrix for lines in split_sources(text, _find) for matrix in _read(lines)]
-    found = [matrix for matrix in found if matrix.rows and matrix.kind is not None]
-    return sorted(found, key=lambda matrix: matrix.line)
-
-
-def _unwrap(text: str) -> str:
-    """Return a text whose longest lines go on in the next one, as a terminal breaks them.
-
-    Every line keeps its number: what was joined to the one above leaves a blank line.
-    """
-    lines = text.split("\n")
-    width = max(map(len, lines))
-    joined: list[str] = []
-    start, goes_on = 0, False
-    for line in lines:
-        if goes_on:
-            joined[start] += line
-            joined.append("")
-        else:
-            start = len(joined)
-            joined.append(line)
-        goes_on = len(line) == width
-    return "\n".join(joined)
+    # A terminal may have broken the lines. Undo that if it completes every table.
+    unwrapped = _find_all(_unwrap(text))
+    if unwrapped and all(matrix.is_complete for matrix in unwrapped):
+        return unwrapped
+    return matrices
 
 
 def only_matrix(source: Source, matrices: Iterable[Matrix], kind: str) -> Matrix | None:
@@ -99,19 +94,22 @@ def only_matrix(source: Source, matrices: Iterable[Matrix], kind: str) -> Matrix
 
     Raises `InputError` (`import-count`) where there are several that differ.
     """
-    found = [matrix for matrix in matrices if matrix.kind == kind]
-    for other in found[1:]:
-        if _entries(other) != _entries(found[0]):
-            message = f"the table differs from that in line {found[0].line}"
-            fix = "Import one machine at a time."
-            source.stop("import-count", message, fix, line=other.line)
-    return found[0] if found else None
+    of_kind = [matrix for matrix in matrices if matrix.kind == kind]
+    if not of_kind:
+        return None
+
+    first, *others = of_kind
+    for other in others:
+        if _entries_by_gpu(other) != _entries_by_gpu(first):
+            message = f"the table differs from that in line {first.line}"
+            source.stop("import-count", message, "Import one machine at a time.", line=other.line)
+    return first
 
 
 def read_entries(source: Source, matrix: Matrix, fix: str) -> Iterator[tuple[int, str, str, str]]:
-    """Yield every entry with its line and the two GPUs it stands between, line by line.
+    """Yield (line, GPU of the row, GPU of the column, entry) for every entry, row by row.
 
-    Lines that are missing, short or too many are noted in the source (`import-count`).
+    Rows that are missing, short or surplus add errors (`import-count`) to the source.
     """
     if len(set(matrix.names)) < len(matrix.names):
         source.stop("import-syntax", "a GPU is named twice", fix, line=matrix.line)
@@ -120,57 +118,112 @@ def read_entries(source: Source, matrix: Matrix, fix: str) -> Iterator[tuple[int
     if missing := [name for name in matrix.names if name not in matrix.rows]:
         message = f"there is no line of {', '.join(missing[:8])}"
         source.add_error("import-count", message, fix, line=matrix.line)
-    for name, (line, entries) in matrix.rows.items():
-        if len(entries) < len(matrix.names):
-            message = f"`{name}` has {len(entries)} entries for {len(matrix.names)} GPUs"
-            source.add_error("import-count", message, fix, line=line)
+    for name, row in matrix.rows.items():
+        if len(row.entries) < len(matrix.names):
+            message = f"`{name}` has {len(row.entries)} entries for {len(matrix.names)} GPUs"
+            source.add_error("import-count", message, fix, line=row.line)
+
     for name in matrix.names:
-        line, entries = matrix.rows.get(name, (0, []))
-        for other, entry in zip(matrix.names, entries, strict=False):
-            yield line, name, other, entry
+        if name in matrix.rows:
+            row = matrix.rows[name]
+            for other, entry in zip(matrix.names, row.entries, strict=False):
+                yield row.line, name, other, entry
 
 
-def _entries(matrix: Matrix) -> list[tuple[str, list[str]]]:
-    return [(name, row) for name, (_, row) in sorted(matrix.rows.items())]
+def _entries_by_gpu(matrix: Matrix) -> dict[str, list[str]]:
+    return {name: row.entries for name, row in matrix.rows.items()}
 
 
-def _find(line: str) -> int | None:
-    found = _FIRST.search(line)
-    return None if found is None else found.start()
+def _find_all(text: str) -> list[Matrix]:
+    # A log may interleave the lines of several hosts, so each host's lines are parsed apart.
+    lines_by_host = split_sources(text, _start_of_first_name)
+    candidates = [matrix for lines in lines_by_host for matrix in _parse(lines)]
+    matrices = [matrix for matrix in candidates if matrix.rows and matrix.kind is not None]
+    return sorted(matrices, key=lambda matrix: matrix.line)
 
 
-def _read(lines: Iterable[Line]) -> list[Matrix]:
-    """Return the tables that one source wrote."""
-    found: list[Matrix] = []
-    row: list[str] = []
+def _start_of_first_name(line: str) -> int | None:
+    match = _NAME_IN_LINE.search(line)
+    return None if match is None else match.start()
+
+
+def _unwrap(text: str) -> str:
+    """Append to each line of the greatest length the next one, as if a terminal had broken it.
+
+    Every line keeps its number: what was joined to the one above leaves a blank line.
+    """
+    lines = text.split("\n")
+    terminal_width = max(map(len, lines))
+
+    joined: list[str] = []
+    start = 0
+    is_continuation = False
     for line in lines:
-        words = line.text.translate(_FRAMES).split()
-        width = len(found[-1].names) if found else 0
+        if is_continuation:
+            joined[start] += line
+            joined.append("")
+        else:
+            start = len(joined)
+            joined.append(line)
+        is_continuation = len(line) == terminal_width
+    return "\n".join(joined)
+
+
+def _parse(lines: Iterable[Line]) -> list[Matrix]:
+    """Return the tables in one host's lines. A line `is_known` if it begins with a GPU's name."""
+    matrices: list[Matrix] = []
+    last_entries: list[str] = []  # Those of the latest row, which the next line may continue.
+    for line in lines:
+        words = line.text.translate(_MARKDOWN_TO_SPACES).split()
+        current = matrices[-1] if matrices else None
+        width = len(current.names) if current else 0
         if not line.is_known:
-            rest = words[: width - len(row)] if "=" not in words else []
-            if all(map(_is_entry, rest)) or all(map(_is_weight, [*row, *rest])):
-                row += rest  # the end of a line that was wrapped
+            last_entries += _wrapped_entries(words, last_entries, width)
             continue
+
+        # The line is a row, the rest of a wrapped header, or a new header.
+        gpu = words[0]
         names = [word for word in words if _NAME.fullmatch(word)]
-        is_due = bool(found) and words[0] in found[-1].names and words[0] not in found[-1].rows
-        if len(words) > 1 and (_is_entry(words[1]) or (is_due and _is_weight(words[1]))):
-            if is_due:
-                row = words[1 : width + 1]
-                found[-1].rows[words[0]] = (line.number, row)
-            elif found:
-                found[-1].surplus.append((line.number, words[0]))
-        elif found and not found[-1].rows and not set(names) & set(found[-1].names):
-            found[-1].names += names
+        is_expected = current is not None and current.expects_row(gpu)
+        if _is_row(words, is_expected):
+            if current and is_expected:
+                last_entries = words[1 : width + 1]
+                current.rows[gpu] = MatrixRow(line.number, last_entries)
+            elif current:
+                current.surplus.append((line.number, gpu))
+        elif current and not current.rows and set(names).isdisjoint(current.names):
+            current.names += names
         elif len(names) > 1:
-            found.append(Matrix(line.number, names))
-            row = []
-    return found
+            matrices.append(Matrix(line.number, names))
+            last_entries = []
+    return matrices
+
+
+def _is_row(words: list[str], is_expected: bool) -> bool:
+    """Return whether an entry follows a GPU's name; a number counts only if a row is expected."""
+    if len(words) < 2:
+        return False
+    return _is_entry(words[1]) or (is_expected and _is_weight(words[1]))
+
+
+def _wrapped_entries(words: list[str], entries: list[str], width: int) -> list[str]:
+    """Return the words with which a line continues a row that has fewer than `width` entries."""
+    if "=" in words:  # A legend, such as `X = Self`.
+        return []
+
+    rest = words[: width - len(entries)]
+    if all(map(_is_entry, rest)):
+        return rest
+    # Bare numbers may only continue a row of weights.
+    if all(map(_is_weight, [*entries, *rest])):
+        return rest
+    return []
 
 
 def _is_entry(word: str) -> bool:
-    """Return whether a word marks a row of a table; a bare number may be anything."""
-    forms = (_SELF, *(form for kind, form in KINDS.items() if kind != "weights"))
-    return any(form.fullmatch(word.upper()) for form in forms)
+    """Return whether a word is surely an entry. Weights are not, as a number may be anything."""
+    patterns = (_DIAGONAL, *(pattern for kind, pattern in KINDS.items() if kind != "weights"))
+    return any(pattern.fullmatch(word.upper()) for pattern in patterns)
 
 
 def _is_weight(word: str) -> bool:
