@@ -12,7 +12,7 @@ weights to `neighbor_allreduce`, give `self_weight=data["self_weight"][rank]` an
 #     {"self_weight": [0.5, 0.5],
 #      "neighbour_weights": {"0": {"1": 0.5}, "1": {"0": 0.5}},
 #      "topology": {"directed": true, ...,
-#                  "edges": [{"source": 0, "target": 1, "weight": 0.5}, ...]}}
+#                   "edges": [{"source": 0, "target": 1, "weight": 0.5}, ...]}}
 
 from pathlib import Path
 from typing import TYPE_CHECKING

@@ -1,13 +1,14 @@
-"""Builds an instance of entanglement scheduling from a topology file of the simulator SeQUeNCe.
+"""Builds an instance of entanglement scheduling from a topology file of SeQUeNCe."""
 
-    {"nodes": [{"name": "a", "type": "QuantumRouter", "memo_size": 4}, ...],
-     "qconnections": [{"node1": "a", "node2": "b", "distance": 1000, "attenuation": 0.0002}],
-     "templates": {"router": {"MemoryArray": {"fidelity": 0.95, "coherence_time": 1}}}}
-
-Routers become nodes, and their memories communication qubits. Links get the rate that SeQUeNCe
-would reach, and those too slow to be scheduled are left out. The file has no demands, so random
-ones are added. Notes in the header of the instance list everything that was assumed.
-"""
+# A topology file looks like this:
+#
+#     {"nodes": [{"name": "a", "type": "QuantumRouter", "memo_size": 4}, ...],
+#      "qconnections": [{"node1": "a", "node2": "b", "distance": 1000, "attenuation": 0.0002}],
+#      "templates": {"router": {"MemoryArray": {"fidelity": 0.95, "coherence_time": 1}}}}
+#
+# Routers become nodes, and their memories communication qubits. Links get the rate that SeQUeNCe
+# would reach, and those too slow to be scheduled are left out. The file has no demands, so random
+# ones are added. Notes in the header of the instance list everything that was assumed.
 
 import logging
 import math

@@ -5,7 +5,7 @@
     GPU1    NV18   X    SYS   56-111
 
 A header names the GPUs, and each GPU then has a row with an entry per GPU; further columns are
-ignored. A text may have several tables, which are told apart by their entries. Lines may carry the
+ignored. A text may have several tables, whose entries show their kind. Lines may carry the
 prefixes of a log, and may have been wrapped by a terminal or an email program.
 """
 
