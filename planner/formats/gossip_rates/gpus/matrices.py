@@ -172,7 +172,7 @@ def _unwrap(text: str) -> str:
 def _parse(lines: Iterable[Line]) -> list[Matrix]:
     """Return the tables in one host's lines. A line `is_known` if it begins with a GPU's name."""
     matrices: list[Matrix] = []
-    last_entries: list[str] = []  # Those of the latest row, which the next line may continue.
+    last_entries: list[str] = []  # The list that the latest row holds, extended in place.
     for line in lines:
         words = line.text.translate(_MARKDOWN_TO_SPACES).split()
         current = matrices[-1] if matrices else None
