@@ -30,9 +30,7 @@ MEAN_PASS_IN_FORWARDS = 1.5
 """The mean compute time of a forward and a backward pass, as a multiple of the forward pass."""
 
 FITTED_PAIRED_SHARE = 0.8
-"""A pass is paired if it runs beside a pass of another micro-batch, which hides its all-to-all. In
-the runs to which `experts_exposed` is fitted, at least this share of the passes was paired. That
-calibration constant is the share of an overlapped all-to-all that still causes a delay."""
+"""The share of paired passes that counts as full overlap; see `_overlapped_share`."""
 
 
 class Passes(NamedTuple):
@@ -49,8 +47,8 @@ class Passes(NamedTuple):
     """The same for the backward pass, with recomputation."""
 
 
-class _Waits(NamedTuple):
-    """Seconds of exposed communication in one pass, by parallel group."""
+class _PerGroup(NamedTuple):
+    """An amount of communication in one pass, by parallel group: seconds of waiting, or bytes."""
 
     tensor: Values
     context: Values
@@ -77,9 +75,8 @@ def layer_passes(setting: Setting, widths: Widths) -> Passes:
         repeated_wait = forward_wait
         recomputation = forward
     else:
-        repeated_compute, repeated_wait = _selective_recomputation(
-            setting, widths, kernels, forward_waits
-        )
+        repeated_compute = _repeated_compute(setting, widths, kernels)
+        repeated_wait = _repeated_communication(setting.layout, widths, forward_waits)
         recomputation = repeated_compute + repeated_wait
 
     return Passes(
@@ -93,7 +90,7 @@ def layer_passes(setting: Setting, widths: Widths) -> Passes:
 
 def _exposed_waits(
     setting: Setting, widths: Widths, kernels: Kernels, forward_compute: Values
-) -> tuple[_Waits, _Waits]:
+) -> tuple[_PerGroup, _PerGroup]:
     """Return the exposed communication of the forward pass and of the backward pass.
 
     Each part uses `groups.exposed(seconds, cover, share)`: the delay from `seconds` of
@@ -104,8 +101,8 @@ def _exposed_waits(
     context_forward, context_backward = _context_waits(setting, widths, kernels)
     experts = _expert_wait(setting, widths, forward_compute)
 
-    forward = _Waits(tensor_forward, context_forward, experts)
-    backward = _Waits(tensor_backward, context_backward, experts)
+    forward = _PerGroup(tensor_forward, context_forward, experts)
+    backward = _PerGroup(tensor_backward, context_backward, experts)
     return forward, backward
 
 
@@ -156,15 +153,16 @@ def _expert_wait(setting: Setting, widths: Widths, forward_compute: Values) -> V
 def _overlapped_share(layout: Layout) -> Values:
     """Return how much of the full overlap of expert exchanges a layout reaches, from 0 to 1.
 
-    It is 0 unless the layout enables this overlap: `only_if(c, x)` is x where c holds, and else 0.
+    A pass is *paired* if it runs beside a pass of another micro-batch, which hides its all-to-all.
+    The result is 0 unless the layout enables this: `only_if(c, x)` is x where c holds, and else 0.
     """
-    counts_unpaired_passes = layout.recipe.paired_passes
-    if not counts_unpaired_passes:
+    # The job's option `paired_passes` limits the overlap to paired passes. Without it, all count.
+    if not layout.recipe.paired_passes:
         return only_if(layout.overlaps_experts, 1)
 
     # A single stage runs each backward pass beside the next forward pass, so the first and the last
-    # pass have no partner. With 2 micro-batches, half of the passes are paired, which gives
-    # 0.5 / 0.8 of the full overlap. From 5 micro-batches on, or in a pipeline, all of it counts.
+    # pass have no partner. Full overlap is calibrated on runs with at least 0.8 of their passes
+    # paired. So 2 micro-batches, with half of the passes paired, reach 0.5 / 0.8 of it.
     paired_share = 1 - 1 / layout.micro_batches
     single_stage_share = np.minimum(paired_share / FITTED_PAIRED_SHARE, 1)
     share = np.where(layout.pipeline == 1, single_stage_share, 1)
@@ -186,35 +184,54 @@ def sent_in_passes(setting: Setting, widths: Widths, context: Values, experts: V
     if setting.layout.recompute == "full":
         return 2 * forward + backward
 
-    # Selective recomputation repeats a fixed share of each group's communication, so the function
-    # for seconds also works for bytes.
-    sent = _Waits(tensor=0.0, context=context, experts=experts)
-    _, repeated = _selective_recomputation(setting, widths, layer_kernels(setting, widths), sent)
-    return forward + backward + repeated
+    sent = _PerGroup(tensor=0.0, context=context, experts=experts)
+    return forward + backward + _repeated_communication(setting.layout, widths, sent)
 
 
-def _selective_recomputation(
-    setting: Setting, widths: Widths, kernels: Kernels, waits: _Waits
-) -> tuple[Values, Values]:
-    """Return the compute time and the exposed communication of recomputing part of a layer.
+def _repeated_communication(layout: Layout, widths: Widths, forward: _PerGroup) -> Values:
+    """Return how much of the `forward` communication selective recomputation repeats.
 
-    `kernels` and `waits` are those of the forward pass. Both results are 0 without recomputation.
+    The result has the unit of `forward`, and is 0 without recomputation.
     """
-    # TorchTitan selects operations to repeat, and the other frameworks select modules.
-    layout = setting.layout
-    if not layout.recomputes_operations:
-        return _repeated_modules(setting, widths, kernels, waits)
-    is_torchtitan_0_4 = layout.follows_torchtitan
-    if is_torchtitan_0_4:
-        return _repeated_operations(widths, kernels), 0.0
+    if layout.recomputes_operations:
+        if _is_torchtitan_0_4(layout):
+            return 0.0  # None of the operations that it repeats communicates.
+        return SELECTIVE_OPERATIONS_REDONE * (forward.tensor + forward.experts)
 
-    # Earlier versions are priced as a fixed share of the forward pass.
-    share = SELECTIVE_OPERATIONS_REDONE
-    return share * (kernels.total - kernels.core), share * (waits.tensor + waits.experts)
+    modules = layout.recomputed_modules
+    repeated: Values = 0.0
+    if "core_attn" in modules:
+        repeated = repeated + forward.context
+    if _feed_forward_module(widths) in modules:
+        # A dense block or the shared experts repeat one of the layer's all-reduces. A layer with
+        # only routed experts has no such block, and its `feed_forward` width is 0.
+        all_reduce = forward.tensor / widths.tensor_blocks if widths.feed_forward else 0.0
+        repeated = repeated + all_reduce + forward.experts
+    return repeated
+
+
+def _repeated_compute(setting: Setting, widths: Widths, kernels: Kernels) -> Values:
+    """Return the compute time of selective recomputation; 0 without recomputation."""
+    # TorchTitan selects operations to repeat, and the other frameworks select modules.
+    if not setting.layout.recomputes_operations:
+        return _repeated_modules(setting, widths, kernels)
+    if _is_torchtitan_0_4(setting.layout):
+        return _repeated_operations(widths, kernels)
+    return SELECTIVE_OPERATIONS_REDONE * (kernels.total - kernels.core)
+
+
+def _is_torchtitan_0_4(layout: Layout) -> bool:
+    """Return whether the job follows the exported recipe of TorchTitan 0.4, not an older one."""
+    return layout.follows_torchtitan
+
+
+def _feed_forward_module(widths: Widths) -> str:
+    """Return Megatron-LM's name for the layer's feed-forward module."""
+    return "moe" if widths.experts else "mlp"
 
 
 def _repeated_operations(widths: Widths, kernels: Kernels) -> Values:
-    """Return the compute time of the operations that TorchTitan 0.4 repeats; none communicates."""
+    """Return the compute time of the operations that TorchTitan 0.4 repeats."""
     norms = kernels.norms / 2  # The other half is residuals.
     rotary_and_activation = kernels.inner
     expert_activation = kernels.expert_inner
@@ -224,33 +241,24 @@ def _repeated_operations(widths: Widths, kernels: Kernels) -> Values:
     return norms + rotary_and_activation + first_expert_product + expert_activation
 
 
-def _repeated_modules(
-    setting: Setting, widths: Widths, kernels: Kernels, waits: _Waits
-) -> tuple[Values, Values]:
-    """Return the compute time and the wait of the recomputed modules, named as in Megatron-LM."""
+def _repeated_modules(setting: Setting, widths: Widths, kernels: Kernels) -> Values:
+    """Return the compute time of the recomputed modules, which are named as in Megatron-LM."""
     modules = setting.layout.recomputed_modules
     attention = widths.attention
-    compute = wait = 0.0
+    compute: Values = 0.0
     if "core_attn" in modules:
         compute = compute + kernels.core
-        wait = wait + waits.context
     if "layernorm" in modules:
         compute = compute + kernels.norms / 2  # The other half is residuals.
     # Multi-head latent attention (MLA) repeats the products that expand its compressed `latents`.
     if "mla_up_proj" in modules and attention and attention.latents:
         compute = compute + product_seconds(setting, widths.hidden, attention.up_parameters)
 
-    feed_forward_module = "moe" if widths.experts else "mlp"
-    if feed_forward_module in modules:
+    if _feed_forward_module(widths) in modules:
         matrices = 3 if widths.is_gated else 2
         dense_parameters = matrices * widths.hidden * widths.feed_forward
         routed = kernels.experts + kernels.expert_inner + kernels.routing
         compute = compute + product_seconds(setting, widths.hidden, dense_parameters) + routed
-
-        # A dense block or the shared experts repeat one of the layer's all-reduces. A layer with
-        # only routed experts has no such block, and its `feed_forward` width is 0.
-        block_wait = waits.tensor / widths.tensor_blocks if widths.feed_forward else 0.0
-        wait = wait + block_wait + waits.experts
     elif "moe_act" in modules:  # Only the activation function inside the routed experts.
         compute = compute + kernels.expert_inner
-    return compute, wait
+    return compute

@@ -4,8 +4,10 @@ A swap-only protocol generates one entangled pair on each of the h links of a re
 then swaps at all repeaters at once. A *layout* fixes everything about it but the durations of the
 generations. `layouts` lists V of them, by combining a few choices of each kind.
 
-The durations d are fitted later, by minimising the sum of d / w over the links, for the layout's
-*weights* w. A link with a higher weight thus gets a longer generation.
+The durations d are fitted later. A longer generation succeeds more often, and all links together
+must reach a given success probability. Subject to that, the fit minimises the sum of d / w, for the
+layout's *weights* w. A link with a higher weight thus runs for longer and fails less often, which
+lets the other links be shorter.
 
 The quality of a pair is measured by its Werner parameter, `parameter(F)` = (4 F - 1) / 3 for the
 fidelity F. A swap multiplies the parameters of its inputs.
@@ -29,7 +31,8 @@ RATE_POWERS = (0, 2)
 """Powers of a link's rate by which its weight is multiplied. With 0, the rate does not count. With
 2, fast links run for longer, so that the slow ones, which decide the length, can be shorter."""
 UPGRADES = sorted({round(1.25**power) - 1 for power in range(30)})
-"""Numbers of setting upgrades that are tried beyond those that the noiseless fidelity needs."""
+"""How many further setting upgrades are tried once the noiseless fidelity suffices. The numbers
+thin out geometrically (0, 1, 2, 3, 4, 5, 6, 8, 11, 14, ...), which limits the number of layouts."""
 
 LEFT, RIGHT = 0, 1
 """The two ends of a link, on the last axis of arrays of the shape (..., h, 2)."""
@@ -93,21 +96,37 @@ def layouts(chain: Chain, target: Target) -> Layouts:
 
 
 def _upgraded_settings(chain: Chain, weight: FloatArray, target: Target) -> list[tuple[int, ...]]:
-    """Return choices of one setting per link, by greedy upgrades from the fastest settings.
+    """Return the choices of one setting per link that are tried, as indices of the settings.
 
-    An upgrade gives one link a setting of higher fidelity. The result begins with the first choice
-    that would reach the target without noise. Noise may call for more, so it also has the choices
-    after 1, 2, 3, ... further upgrades (`UPGRADES`), and ends with the highest fidelities.
+    The first is the earliest greedy choice that would reach the target without noise. Noise may
+    call for more, so a sample of the later ones follows, and finally the highest fidelities.
+    """
+    sufficient = []  # The choices that reach the target without noise.
+    choices = _greedy_upgrades(chain, weight)
+    for indices, werner in choices:
+        if werner >= target.werner:
+            sufficient.append(indices)
+
+    sample = [sufficient[count] for count in UPGRADES if count < len(sufficient)]
+    highest_fidelities, _ = choices[-1]
+    return [*sample, highest_fidelities]
+
+
+def _greedy_upgrades(chain: Chain, weight: FloatArray) -> list[tuple[tuple[int, ...], float]]:
+    """Return the choices from the fastest settings to the highest fidelities, one upgrade apart.
+
+    An upgrade gives one link a setting of higher fidelity. Each choice has the index of every
+    link's setting, and the Werner parameter that the chain would reach without noise.
     """
     chosen = [
         max(settings, key=lambda setting: (setting.rate, setting.fidelity))
         for settings in chain.settings
     ]
-    sufficient = []  # The choices that reach the target without noise.
+    choices = []
     while True:
         indices = tuple(chain.settings[link].index(setting) for link, setting in enumerate(chosen))
-        if np.prod([parameter(setting.fidelity) for setting in chosen]) >= target.werner:
-            sufficient.append(indices)
+        werner = float(np.prod([parameter(setting.fidelity) for setting in chosen]))
+        choices.append((indices, werner))
 
         # Rank the upgrades by their cost per gain. The cost is the added time over the weight. The
         # links' Werner parameters W multiply, so the gain is the relative rise (W' - W) / W' of
@@ -120,7 +139,7 @@ def _upgraded_settings(chain: Chain, weight: FloatArray, target: Target) -> list
                     gain = (new.fidelity - old.fidelity) / parameter(new.fidelity)
                     cost_per_gain[link, new] = added_time_per_pair / weight[link] / gain
         if not cost_per_gain:  # Every link has its highest fidelity.
-            return [sufficient[count] for count in UPGRADES if count < len(sufficient)] + [indices]
+            return choices
 
         link, new = min(cost_per_gain, key=cost_per_gain.__getitem__)
         chosen[link] = new
@@ -162,23 +181,29 @@ def _generation_orders(chain: Chain) -> list[BoolArray]:
 def _storage_choices(chain: Chain, precedes: BoolArray, rate: FloatArray) -> list[BoolArray]:
     """Return three values of `Layouts.stored`, (h, 2), for one order of the links.
 
-    The first stores only the qubits that must make way for a late link. The second also stores
-    the other qubit of each early link, where storage allows. The third stores as many qubits as
-    possible. `rate` is the highest rate of each link.
+    `rate` is the highest rate of each link.
     """
-    node, is_repeater = _link_ends(chain)
-    storage = np.array(chain.storage)
-    links_at_node = np.where(is_repeater, 2, 1)
-    has_storage_for_all = storage[node] >= links_at_node  # (h, 2)
-
-    # If a repeater has just one storage qubit, a link that goes first there claims it. Otherwise
-    # the slower of its two links gets it.
-    unclaimed_storage = storage - sum_at_nodes(precedes)  # (h + 1,)
-    is_unclaimed = unclaimed_storage[node] > 0
-    can_store = has_storage_for_all | (is_unclaimed & _is_slower_than_neighbour(rate))
-
+    can_store = _can_store(chain, precedes, rate)
     is_early = precedes.any(axis=1, keepdims=True)
-    return [precedes, precedes | (can_store & is_early), precedes | can_store]
+
+    only_required = precedes  # These qubits must make way for a late link.
+    both_ends_of_early_links = only_required | (can_store & is_early)
+    as_many_as_possible = only_required | can_store
+    return [only_required, both_ends_of_early_links, as_many_as_possible]
+
+
+def _can_store(chain: Chain, precedes: BoolArray, rate: FloatArray) -> BoolArray:
+    """Return whether a storage qubit is left for each end of each link, (h, 2)."""
+    # Indexing an array over the nodes by `node` gives its value at each end of each link.
+    node, is_repeater = _link_ends(chain)
+    storage = np.array(chain.storage)[node]
+    claimed = sum_at_nodes(precedes)[node]  # A link that goes first at a node needs storage there.
+    links_at_node = np.where(is_repeater, 2, 1)
+
+    # Either the node has storage for all its links, or an unclaimed qubit goes to the slower link.
+    has_storage_for_all = storage >= links_at_node
+    gets_spare_qubit = (storage > claimed) & _is_slower_than_neighbour(rate)
+    return np.asarray(has_storage_for_all | gets_spare_qubit)
 
 
 def _is_slower_than_neighbour(rate: FloatArray) -> BoolArray:
@@ -192,8 +217,13 @@ def _is_slower_than_neighbour(rate: FloatArray) -> BoolArray:
 
 def _max_lanes(chain: Chain, precedes: BoolArray, stored: BoolArray) -> int:
     """Return how many copies of a layout the qubits of a chain can hold."""
-    # Both arrays are (2, h + 1), for communication and storage qubits. Each end of a link needs a
-    # communication qubit, unless it precedes the neighbour there, with which it then shares one.
-    available = np.array([chain.communication, chain.storage])
-    needed = sum_at_nodes(np.array([~precedes, stored]))
-    return int((available[needed > 0] // needed[needed > 0]).min())
+    # Each end of a link needs a communication qubit, unless it precedes the neighbour there, with
+    # which it then shares one.
+    communication_needed = sum_at_nodes(~precedes)
+    storage_needed = sum_at_nodes(stored)
+
+    # The scarcest kind of qubit at any node sets the limit.
+    needed = np.concatenate([communication_needed, storage_needed])
+    available = np.concatenate([chain.communication, chain.storage])
+    is_used = needed > 0
+    return int((available[is_used] // needed[is_used]).min())

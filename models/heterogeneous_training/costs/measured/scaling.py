@@ -27,6 +27,12 @@ LARGEST_NOISE = 2 * NOISE
 """A ratio that is further from the others shows an error of the prediction, and not noise."""
 
 
+def _factor_to_reach(trial: Trial, seconds: float) -> float:
+    """Return the factor that scales a trial's prediction, at the fitted speeds, to `seconds`."""
+    # The factor `ratio` gives the measured time, and other times need a proportional factor.
+    return trial.ratio * seconds / trial.seconds
+
+
 class Scaling:
     """The factors on predicted times that follow from some successful `trials`.
 
@@ -58,38 +64,42 @@ class Scaling:
 
         self.ran: dict[Hashable, list[Trial]] = defaultdict(list)
         self._kind_factors: dict[Kind, float] = {}
-        for kind, kind_trials in self._relevant_trials_by_kind(trials).items():
-            self._kind_factors[kind] = max(self._plan_ratios(kind_trials))
-            for trial in kind_trials:
+        for kind, of_kind in self._own_trials_by_kind(trials).items():
+            # A kind's runs on another number of GPUs count only if it has none on this number.
+            counted = self._at_this_size(of_kind) or of_kind
+            self._kind_factors[kind] = max(self._plan_ratios(counted))
+            for trial in counted:
                 self.ran[plan_key(view, trial.plan)].append(trial)
+        self.conditions = {trial.on.conditions for trial in self._counted_trials()}
 
-        relevant = [trial for repeats in self.ran.values() for trial in repeats]
-        self.conditions = {trial.on.conditions for trial in relevant}
-
-        at_this_size = self._at_this_size(relevant)
-        if at_this_size:
-            self.sample = at_this_size
-            self.margin = self._margin(at_this_size)
-        else:
-            # Runs on another number of GPUs, or else of other models, give a median but no margin.
-            self.sample = relevant or trials
-            self.margin = 0.0
+        # Only runs on this number of GPUs show how much the ratios scatter here.
+        self.sample, is_at_this_size = self._closest_trials(trials)
         self.median = median(self._plan_ratios(self.sample) or [1.0])
-
-        if is_fitted and at_this_size:
-            self._remove_noise(at_this_size)
+        self.margin = self._margin(self.sample) if is_at_this_size else 0.0
+        if is_fitted and is_at_this_size:
+            self._remove_noise(self.sample)
         self.least_factor = min([self.median, *self._kind_factors.values()])
 
-    def _relevant_trials_by_kind(self, trials: list[Trial]) -> dict[Kind, list[Trial]]:
-        """Group the trials of the instance's neural network by kind.
-
-        If a kind has trials on as many GPUs as the instance has, its other trials are dropped.
-        """
+    def _own_trials_by_kind(self, trials: list[Trial]) -> dict[Kind, list[Trial]]:
+        """Group the trials of the instance's own neural network by kind."""
         by_kind: dict[Kind, list[Trial]] = defaultdict(list)
         for trial in trials:
             if is_of_this_model(self.view, trial):
                 by_kind[kind_of_trial(self.view, trial)].append(trial)
-        return {kind: self._at_this_size(runs) or runs for kind, runs in by_kind.items()}
+        return by_kind
+
+    def _counted_trials(self) -> list[Trial]:
+        """Return all trials in `ran`."""
+        return [trial for repeats in self.ran.values() for trial in repeats]
+
+    def _closest_trials(self, all_trials: list[Trial]) -> tuple[list[Trial], bool]:
+        """Return the trials most like the instance, and whether they share its network and size."""
+        of_this_network = self._counted_trials()
+        if at_this_size := self._at_this_size(of_this_network):
+            return at_this_size, True
+        if of_this_network:
+            return of_this_network, False
+        return all_trials, False
 
     def _margin(self, trials: list[Trial]) -> float:
         """Return the relative spread of the ratios, from `NOISE` up to the user's limit.
@@ -103,8 +113,9 @@ class Scaling:
     def _remove_noise(self, trials: list[Trial]) -> None:
         """Give the median factor to the kinds that differ from it only by noise.
 
-        Otherwise noise would decide between these kinds. No factor is set below the kind's
-        break-even factor, so that no plan that ran is predicted to beat the best measured time.
+        Otherwise noise would decide between these kinds. A kind keeps at least its *break-even*
+        factor, at which the fastest prediction among its trials equals the best measured time. A
+        lower factor would promise a time that these trials have failed to reach.
         """
         for kind, break_even in self._break_even_factors(trials).items():
             distance_from_median = abs(math.log(self._kind_factors[kind] / self.median))
@@ -112,9 +123,10 @@ class Scaling:
                 self._kind_factors[kind] = max(break_even, self.median)
 
     def _break_even_factors(self, trials: list[Trial]) -> dict[Kind, float]:
-        """Return each kind's least factor at which none of its trials beats the best measured time.
+        """Return the factor that scales each kind's fastest prediction to the best measured time.
 
-        If the best plan took 10 s, a kind with trials predicted at 8 s and 9 s gets 10 / 8.
+        Suppose that the best plan took 10 s, and that a kind's trials are predicted at 8 s and 9 s.
+        They tie with the best plan at the factors 10 / 8 and 10 / 9. The kind gets the larger.
         """
         best_seconds = min(
             median(repeat.seconds for repeat in self.trials_of(trial.plan)) for trial in trials
@@ -123,9 +135,7 @@ class Scaling:
         factors: dict[Kind, float] = defaultdict(float)
         for trial in trials:
             kind = kind_of_trial(self.view, trial)
-            # This is `best_seconds` over the predicted time, which is `seconds / ratio`.
-            factor = trial.ratio * best_seconds / trial.seconds
-            factors[kind] = max(factors[kind], factor)
+            factors[kind] = max(factors[kind], _factor_to_reach(trial, best_seconds))
         return factors
 
     def _at_this_size(self, trials: list[Trial]) -> list[Trial]:
