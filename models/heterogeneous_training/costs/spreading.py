@@ -9,8 +9,10 @@ numbers lies on node k mod N. `Place.spread` is the number of GPUs in a block, o
 not spread. A spread stage has a single `Part`: its cluster, its first GPU number, and its number of
 data-parallel replicas, each of `Place.tensor` GPUs.
 
-Spread stages share their nodes with other stages, whose gradient rings run at the same time. Each
-GPU of such a ring therefore gets only its own share of the node's NICs.
+A node's NIC rate is divided by one of two rules:
+
+- The gradient rings of all stages on a node run at the same time, so each GPU gets an equal share.
+- A send divides the rate among its own GPUs, but each can use at most one NIC (`_nic_shares`).
 """
 
 import math
@@ -33,24 +35,28 @@ def spread_gpus(first: int, count: int, block: int, nodes: int, node_gpus: int) 
     """Return the physical GPU of each rank of a spread stage, counted node by node.
 
     The stage has `count` GPU numbers from `first` on, in blocks of `block` GPUs. The cluster has
-    `nodes` nodes of `node_gpus` GPUs.
+    `nodes` nodes of `node_gpus` GPUs. With 4 nodes of 8 GPUs and blocks of 2, block 6 is the second
+    block on node 2, and so has the physical GPUs 18 and 19.
     """
-    first_block = first // block
-    blocks = count // block
-    position = np.arange(blocks)  # Of each block in the rank order of the stage.
-
-    # A round is `nodes` consecutive blocks of the stage, one on every node. Each complete round is
-    # rotated so that it starts on node 0. With 4 nodes, a stage with the blocks 6 to 9 takes them
-    # in the order 8, 9, 6, 7. The same replica of every stage then lies on the same node, and
-    # sends over NVLink.
-    round_start = position - position % nodes
-    is_complete = round_start + nodes <= blocks
-    rotated = round_start + (position - first_block) % nodes
-    block_number = first_block + np.where(is_complete, rotated, position)
-
-    slot_in_node, node = np.divmod(block_number, nodes)
+    blocks = _blocks_in_rank_order(first // block, count // block, nodes)
+    slot_in_node, node = np.divmod(blocks, nodes)
     block_starts = node * node_gpus + slot_in_node * block
     return np.asarray((block_starts[:, None] + np.arange(block)).ravel())
+
+
+def _blocks_in_rank_order(first_block: int, block_count: int, nodes: int) -> IntArray:
+    """Return a stage's consecutive blocks in the order in which its ranks take them.
+
+    A *round* is `nodes` consecutive blocks, one on every node. Each complete round is rotated to
+    start on node 0, so that the same replica of every stage lies on one node and sends over NVLink.
+    With 4 nodes, the blocks 6 to 11 lie on the nodes 2, 3, 0, 1, 2, 3. They are taken in the order
+    8, 9, 6, 7 (a complete round), and then 10, 11.
+    """
+    blocks = np.arange(first_block, first_block + block_count)
+    in_complete_rounds = block_count - block_count % nodes
+    rounds = blocks[:in_complete_rounds].reshape(-1, nodes)
+    rotated = np.roll(rounds, first_block % nodes, axis=1)
+    return np.concatenate([rotated.ravel(), blocks[in_complete_rounds:]])
 
 
 def _most_gpus_on_a_node(count: int, block: int, nodes: int) -> int:
@@ -118,7 +124,11 @@ class SpreadNetwork(Network):
         return Ring((replicas - 1) * hop.latency, per_byte, hop.fabric)
 
     def _spread_ring_uplinks(self, place: Place, fabric: str) -> float:
-        """Return the s/B that the uplinks take for the rings, if equal stages fill the cluster."""
+        """Return the s/B that the links between a fabric's switches take for a stage's ring.
+
+        The rings of the other stages use these links at the same time. Only this stage is known
+        here, so copies of it stand in for the others, as many as the cluster holds.
+        """
         cluster, _, replicas = place.parts[0]
         stage_gpus = replicas * place.tensor
         stage_count = max(self.gpu_counts[cluster] // stage_gpus, 1)
@@ -128,8 +138,10 @@ class SpreadNetwork(Network):
         ]
 
         # NCCL orders a ring by node, whatever the order of the ranks.
-        groups = np.sort([self.global_gpus(stage, stage.parts[0]) for stage in stages])
-        return self.uplinks[fabric].rings(groups.reshape(stage_count, replicas, place.tensor))
+        gpus_by_stage = [self.global_gpus(stage, stage.parts[0]) for stage in stages]
+        in_node_order = np.sort(gpus_by_stage, axis=1)
+        ring_members = in_node_order.reshape(stage_count, replicas, place.tensor)
+        return self.uplinks[fabric].rings(ring_members)
 
     def send(self, sender: Place, receiver: Place, crossings: int) -> Send | None:
         """Return the cost of a send between two stages, which may be spread over the same nodes.
@@ -142,7 +154,11 @@ class SpreadNetwork(Network):
         return super().send(sender, receiver, crossings)
 
     def sharing_replicas(self, place: Place, cluster: int, fabric: str) -> float:
-        """Return among how many replicas of a stage the NICs of its fullest node are divided."""
+        """Return the divisor from a node's NIC rate to the rate at which one replica can send.
+
+        If the stage's fullest node splits its rate into 8 shares, a replica of 2 GPUs has two of
+        them, and the divisor is 4. It need not be an integer.
+        """
         if not place.spread:
             return super().sharing_replicas(place, cluster, fabric)
         replicas = sum(part.replicas for part in place.parts)

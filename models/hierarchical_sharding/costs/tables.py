@@ -31,6 +31,8 @@ from planner.models.hierarchical_sharding.view import View
 
 REPLICATED = 0
 """The index of the vector whose degrees are all 1."""
+UNSHARDED = 0
+"""The size class of a buffer that is not sharded; see `_size_classes`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,7 +76,8 @@ class CostTables:
     forward, backward, gradients
         Seconds by [bit width, group].
     sync, update
-        Seconds of the reduce-scatter and the all-gather, by [bit width, buffer, group].
+        Seconds of the reduce-scatter and the all-gather, by [bit width, size class, group]. The
+        buffer is one shard, and vectors whose shards cost the same have the same *size class*.
     all_reduce
         Seconds by [bit width, s_o], since s_o fixes both the buffer and the group.
     """
@@ -89,22 +92,26 @@ class CostTables:
         self.backward = self._tabulate("backward", "all_gather", unsharded)[:, 0]
         self.gradients = self._tabulate("gradients", "reduce_scatter", unsharded)[:, 0]
 
-        # The buffer of `sync` and `update` is one shard. `_buffer_of` numbers the distinct buffers,
-        # so that just one vector of each needs to be tabulated.
-        self._buffer_of = _buffer_numbers(view, vectors)
-        _, first_with_buffer = np.unique(self._buffer_of, return_index=True)
-        sharded = vectors.table[first_with_buffer]
-        self.sync = self._tabulate("sync", "reduce_scatter", sharded)
-        self.update = self._tabulate("update", "all_gather", sharded)
-
-        replica_group = vectors.indices(np.array(vectors.fanout) // vectors.table)  # n / s_o
-        all_reduce = self._tabulate("sync", "all_reduce", sharded)
-        # Both indices have one entry per s_o, and so select one (buffer, group) for each.
-        self.all_reduce = all_reduce[:, self._buffer_of, replica_group]
+        # One vector of each size class stands for all vectors of that class.
+        self._size_class = _size_classes(view, vectors)  # [vector]
+        _, first_of_class = np.unique(self._size_class, return_index=True)
+        representatives = vectors.table[first_of_class]
+        self.sync = self._tabulate("sync", "reduce_scatter", representatives)
+        self.update = self._tabulate("update", "all_gather", representatives)
+        self.all_reduce = self._all_reduce_table(representatives)
 
         # With `view.buckets`, the ZeRO stages below `view.bucket_stages` communicate in buckets
         # instead of layer by layer. That changes the latency, so they get tables of their own.
         self._bucket_tables = CostTables(view.in_buckets()) if view.buckets else None
+
+    def _all_reduce_table(self, representatives: IntArray) -> FloatArray:
+        """Return the seconds to all-reduce one shard among its replicas, by [bit width, s_o]."""
+        vectors = self.vectors
+        by_class_and_group = self._tabulate("sync", "all_reduce", representatives)
+        replica_group = vectors.indices(np.array(vectors.fanout) // vectors.table)  # n / s_o
+
+        # Entry i of the result has the size class of vector i, and the replica group of vector i.
+        return by_class_and_group[:, self._size_class, replica_group]
 
     def durations(self, plans: PlanBatch, keep: bool, bits: Precisions | None = None) -> Durations:
         """Return each collective's time at its width in `bits`, or else at its fastest width."""
@@ -129,27 +136,31 @@ class CostTables:
 
     def by_bit_width(self, plans: PlanBatch) -> dict[str, list[FloatArray]]:
         """Return the seconds of each collective, one array per allowed width in `view.bits`."""
-        p, q, g, o = plans.states  # The indices of s_p, s_q, s_g and s_o, by plan.
-        sync_buffer, sync_group = self._buffer_of[g], plans.optimizer_gradients  # s_o / s_g
-        update_buffer, update_group = self._buffer_of[p], plans.optimizer_parameters  # s_o / s_p
+        # Each of these arrays has one table index per plan.
+        s_p, s_q, s_g, s_o = plans.states
+        s_o_over_s_g = plans.optimizer_gradients
+        s_o_over_s_p = plans.optimizer_parameters
+        gradient_class = self._size_class[s_g]
+        parameter_class = self._size_class[s_p]
+
         seconds = {
-            "forward": [table[p] for table in self.forward],
-            "backward": [table[q] for table in self.backward],
-            "gradients": [table[g] for table in self.gradients],
+            "forward": [table[s_p] for table in self.forward],
+            "backward": [table[s_q] for table in self.backward],
+            "gradients": [table[s_g] for table in self.gradients],
             "sync": [
-                reduce_scatter[sync_buffer, sync_group] + all_reduce[o]
+                reduce_scatter[gradient_class, s_o_over_s_g] + all_reduce[s_o]
                 for reduce_scatter, all_reduce in zip(self.sync, self.all_reduce, strict=True)
             ],
-            "update": [table[update_buffer, update_group] for table in self.update],
+            "update": [table[parameter_class, s_o_over_s_p] for table in self.update],
         }
 
         if self.view.hybrid_rings:
             # As in HSDP, replicated parameters are updated by two separate all-gathers. These
             # retrace the gradients' reduce-scatters: first over s_o / s_g, and then over s_g.
-            between_groups = self.update[:, sync_buffer, sync_group]
-            inside_groups = self.update[:, 0, g]  # Buffer 0 is the unsharded one.
+            between_groups = self.update[:, gradient_class, s_o_over_s_g]
+            inside_groups = self.update[:, UNSHARDED, s_g]
             in_two_steps = between_groups + inside_groups
-            seconds["update"] = list(np.where(p == REPLICATED, in_two_steps, seconds["update"]))
+            seconds["update"] = list(np.where(s_p == REPLICATED, in_two_steps, seconds["update"]))
 
         if self._bucket_tables is not None:
             uses_buckets = plans.zero_stages < self.view.bucket_stages
@@ -177,9 +188,10 @@ class CostTables:
                 payload = element_bytes * layer.parameters / shard_counts
                 volumes = view.wire_share(bits) * payload  # The bytes after quantisation.
 
-                # The stride is the distance between a group's members at the outermost level. The
-                # holders of other shards and of other experts lie between them; `layer.experts` is
-                # the degree vector of expert parallelism.
+                # A group's members hold the same shard of the same experts. With 2 shards across
+                # nodes, they are on the nodes 0, 2, 4, ..., a stride of 2; expert parallelism
+                # across nodes multiplies it. The stride decides how much of a ring's traffic
+                # crosses oversubscribed switches.
                 strides = outermost_degrees * layer.experts[-1]
                 seconds = collective_times(
                     view.machine, vectors, volumes, layer.buckets, operation, strides
@@ -191,8 +203,8 @@ class CostTables:
         return tables
 
 
-def _buffer_numbers(view: View, vectors: DegreeVectors) -> IntArray:
-    """Return a number for each vector, which is shared by vectors whose shards cost the same."""
+def _size_classes(view: View, vectors: DegreeVectors) -> IntArray:
+    """Return the size class of each vector: a number shared by those whose shards cost the same."""
     if view.machine.uplinks:
         # Below oversubscribed switches, the position of a shard matters as well as its size.
         return np.arange(len(vectors))
@@ -242,9 +254,14 @@ def objective_time(view: View, schedule: Schedule, times: Durations) -> FloatArr
     # `training.overlap` has three modes.
     if not view.overlap:  # `none`
         return scale * without_overlap
-    if view.exposed is None:  # `prefetch`; only the mode `all` has an exposed fraction.
+    if _only_prefetches(view):  # `prefetch`
         return scale * _step_with_prefetch(schedule, times)
     return np.asarray(scale * (without_overlap - _saved_by_full_overlap(view, schedule, times)))
+
+
+def _only_prefetches(view: View) -> bool:
+    """Return whether the overlap is `prefetch`, which unlike `all` has no exposed fraction."""
+    return view.exposed is None
 
 
 def _step_with_prefetch(schedule: Schedule, times: Durations) -> FloatArray:
@@ -259,25 +276,35 @@ def _saved_by_full_overlap(view: View, schedule: Schedule, times: Durations) -> 
     """Return the seconds that `overlap: all` saves, which also hides `sync` and `update`."""
     microbatches = schedule.microbatches
 
-    # `hidden_seconds` returns the communication that passes hide. It takes one pass's compute, the
-    # number of passes, the collectives of every pass, and a collective that runs once per step.
     # The forward passes hide their all-gathers. The first one also hides `update`, if the
     # parameters are sharded or the framework overlaps it anyway.
     has_sharded_parameters = times.forward > 0
     hideable_update = np.where(has_sharded_parameters | times.overlaps_update, times.update, 0.0)
     hidden = view.hidden_seconds(
-        schedule.forward, microbatches, times.forward, hideable_update, times.rings_apart
+        compute=schedule.forward,
+        microbatches=microbatches,
+        per_microbatch=times.forward,
+        once=hideable_update,
+        rings_apart=times.rings_apart,
     )
 
     # The backward passes hide their own collectives, and the last one also hides `sync`.
     during_backward = times.backward + times.gradients
     hidden += view.hidden_seconds(
-        schedule.backward, microbatches, during_backward, times.sync, times.rings_apart
+        compute=schedule.backward,
+        microbatches=microbatches,
+        per_microbatch=during_backward,
+        once=times.sync,
+        rings_apart=times.rings_apart,
     )
+    return np.asarray((1 - _exposed_fraction(view, times.stage)) * hidden)
 
-    # A fraction of the hidden time still lengthens the step. Each of the lowest ZeRO stages that
-    # send buckets has its own fraction, and all higher stages share `view.exposed`.
-    bucket_fractions = view.buckets.exposed if view.buckets else ()
-    fraction_by_stage = np.array([*bucket_fractions, view.exposed])
-    exposed_fraction = fraction_by_stage[np.minimum(times.stage, len(bucket_fractions))]
-    return np.asarray((1 - exposed_fraction) * hidden)
+
+def _exposed_fraction(view: View, zero_stages: IntArray) -> FloatArray:
+    """Return the fraction of each plan's hidden communication that still lengthens the step."""
+    fraction = np.full(np.shape(zero_stages), view.exposed, dtype=float)
+    if view.buckets:
+        # The lowest ZeRO stages send buckets, and each has a fraction of its own.
+        for stage, bucket_fraction in enumerate(view.buckets.exposed):
+            fraction[zero_stages == stage] = bucket_fraction
+    return fraction

@@ -31,7 +31,7 @@ from planner.models.heterogeneous_training.proofs.profiles.pooled.transfers impo
 from planner.models.heterogeneous_training.view import Configuration
 
 _TAIL_INTERVALS = 12
-"""The number of boxes into which the range of the largest tail is divided; a tuning value."""
+"""The number of intervals into which `ScheduleBounds._split` divides a range; a tuning value."""
 _TINY = 1e-300
 """The smallest divisor, which avoids divisions by zero."""
 
@@ -65,13 +65,8 @@ class ScheduleBounds(PrefixBounds):
 
     These degrees are `data_degrees`, and `family` is the configuration with the smallest.
 
-    The base class bounds the stages before a suffix, from two times of each possible stage:
-
-    - The *load* is its part of the round trip of one micro-batch, with a send in each direction.
-    - The *tail* is the bound on the iteration time that follows from this stage alone.
-
-    It divides the plans into *boxes* by the range of their largest tail, and bounds each box. A box
-    also has a range for the largest load (`peaks`), which this class leaves unlimited.
+    This class bounds the chains through a suffix. The base class bounds the *prefix*, the stages
+    before the suffix, from the costs that `_with_costs` gives to each possible stage.
     """
 
     def __init__(
@@ -92,7 +87,8 @@ class ScheduleBounds(PrefixBounds):
         self._blocks_sends = pools.view.blocks_sends(interleave=1)
         """Whether both stages wait for each send; otherwise sends overlap with compute."""
 
-        # `_with_costs` sets the following two values, while the base class lists the stages.
+        # These two minima over all possible stages are placeholders until the base constructor has
+        # listed the stages. It passes them to `_with_costs`, which sets both.
         self._forward_share = 0.0
         """A lower bound on the share of any stage's load that lies in the forward direction."""
         self._first_closing = 0.0
@@ -122,7 +118,11 @@ class ScheduleBounds(PrefixBounds):
     def _with_costs(
         self, kind: IntArray, start: IntArray, end: IntArray, allowed_kinds: IntArray
     ) -> StageOptions:
-        """Return the stages with their loads and tails."""
+        """Return all possible stages with two costs each, and record two minima over them.
+
+        - The *load* is the stage's part of one micro-batch's round trip, with a send each way.
+        - The *tail* is the bound on the whole iteration that follows from this stage alone.
+        """
         tables = self.tables
         work = tables.work[kind, start, end]
         closing = self._closing(kind, start, end)
@@ -136,15 +136,23 @@ class ScheduleBounds(PrefixBounds):
         self._forward_share = forward_shares[work > 0].min(initial=0.5)
         self._first_closing = closing[start == 0].min(initial=np.inf)
 
-        # The tail is a chain that goes forward through the earlier layers, and then through this
-        # stage's passes of all micro-batches. From there, it either returns through the earlier
-        # layers and ends with the first stage's closing, or it ends with this stage's own closing.
         passes = self.batches * (work + to_next if self._blocks_sends else work)
         earlier_work = self._min_work_before_each_layer(allowed_kinds)[start]
-        via_first_closing = earlier_work + self._first_closing
-        via_own_closing = self._forward_share * earlier_work + closing
-        tail = passes + np.maximum(via_first_closing, via_own_closing)
+        tail = passes + self._time_around_passes(earlier_work, closing)
         return StageOptions(kind, start, end, load=work + 2 * to_next, tail=tail)
+
+    def _time_around_passes(self, earlier_work: FloatArray, closing: FloatArray) -> FloatArray:
+        """Return the least time of an iteration before a stage's first pass and after its last.
+
+        `earlier_work` is the time of both passes through the earlier layers. There are two chains:
+
+        1. earlier layers forward -> (the stage) -> earlier layers backward -> first stage closes
+        2. earlier layers forward -> (the stage) -> the stage itself closes
+        """
+        via_first_closing = earlier_work + self._first_closing
+        earlier_forward = self._forward_share * earlier_work
+        via_own_closing = earlier_forward + closing
+        return np.asarray(np.maximum(via_first_closing, via_own_closing))
 
     def _min_work_before_each_layer(self, allowed_kinds: IntArray) -> FloatArray:
         """Return the time of both passes through all earlier layers, each on its fastest kind."""
@@ -154,20 +162,32 @@ class ScheduleBounds(PrefixBounds):
         return np.append(0, fastest_layers.cumsum())
 
     def _first_box(self) -> tuple[float, Boxes]:
-        """Return a bound on all plans, and one box that contains them."""
-        # `options` are all possible stages, and `shares` their weighted fractions of all GPUs. The
-        # shares of a plan's stages add up to at most 1, so max(tail) >= sum(share * tail).
-        # `min_sums` minimises such a sum over all plans; `min_load_sum` is that of the loads.
-        tails = self.options.tail
-        min_tail = float(self.min_sums((self.shares * tails)[None])[0])
+        """Return a bound on all plans, and one box that contains them.
 
-        box = Boxes.grid(peaks=np.array([0, np.inf]), tails=np.array([min_tail, tails.max()]))
+        A *box* holds the plans whose largest tail lies in a range. Narrow ranges tighten the bound:
+        the lower end is itself a bound, and the upper end rules out stages for the prefix.
+        """
+        min_tail = self._min_largest_tail()
+        box = _boxes_by_tail(np.array([min_tail, self.options.tail.max()]))
+
+        # An iteration also lasts at least one round trip, which is the sum of the loads.
         return max(min_tail, self.min_load_sum), box
+
+    def _min_largest_tail(self) -> float:
+        """Return a lower bound on the largest tail of any plan.
+
+        1. Weight each stage by its share of all GPUs. A plan's weights add up to at most 1.
+        2. So the weighted sum of its tails is at most the largest: 0.5 x 4 s + 0.5 x 6 s <= 6 s.
+        3. The least such sum over all plans, a shortest path, is therefore a bound.
+        """
+        weighted_tails = self.shares * self.options.tail  # One for each possible stage.
+        (least_sum,) = self.min_sums(weighted_tails[None])
+        return float(least_sum)
 
     def _split(self, hull: Boxes, cutoff: float) -> Boxes:
         """Divide the single box `hull` by the largest tail, leaving out tails beyond `cutoff`."""
         tails = geometric_edges(hull.low_tail[0], min(hull.high_tail[0], cutoff), _TAIL_INTERVALS)
-        return Boxes.grid(peaks=np.array([0, np.inf]), tails=tails)
+        return _boxes_by_tail(tails)
 
     def empty_label(self) -> FloatArray:
         """Return the label of the empty suffix."""
@@ -214,8 +234,7 @@ class ScheduleBounds(PrefixBounds):
             *self._round_trip_chains(stage, round_trip, depth=stage_count + extra_warmup),
         ]
         if self._blocks_sends:
-            # The next stage also waits for its exchanges with this one.
-            chains.append(stage.load + (self.batches - 1) * send + self.batches * suffix.front_time)
+            chains.append(self._blocked_neighbour_chain(stage, send, suffix))
         elif extra_warmup == 0 and self.batches > stage_count:  # There are steady micro-batches.
             chains.append(self._zigzag_chain(stage, round_trip, suffix, depth=stage_count))
         passes_end = np.max(chains, axis=0)
@@ -224,6 +243,19 @@ class ScheduleBounds(PrefixBounds):
         end = np.maximum(passes_end + self._closing(*table_index), forward + send + suffix.end)
         end = np.where(is_disconnected, np.inf, end)
         return np.array(_SuffixTimes(front_time, round_trip, passes_end, end))
+
+    def _blocked_neighbour_chain(
+        self, stage: _StageTimes, send: FloatArray, suffix: _SuffixTimes
+    ) -> FloatArray:
+        """Return the chain through all passes of the next stage, which waits for each send.
+
+        The first micro-batch must reach the next stage, and the last must return from it. Between
+        them, that stage handles every micro-batch, with an exchange between each two.
+        """
+        there_and_back = stage.load
+        exchanges = (self.batches - 1) * send
+        next_stage_time = self.batches * suffix.front_time
+        return there_and_back + exchanges + next_stage_time
 
     def _round_trip_chains(
         self, stage: _StageTimes, round_trip: FloatArray, depth: int
@@ -255,8 +287,13 @@ class ScheduleBounds(PrefixBounds):
     ) -> FloatArray:
         """Return chain 3 above, with detours to the next stage between its two round trips.
 
-        In that example, this stage sends F3 to the next one, which runs F3 and B3 and sends B3
-        back. This stage then runs B3. So a detour takes the place of two pairs, F3 B2 F4 B3.
+        In that example, there are two ways from the start of F3 to the end of B3:
+
+        - Chain 3 stays on this stage, for the two pairs F3 B2 and F4 B3.
+        - A *detour* runs F3, a send, both passes on the next stage, a send back, and B3. That is
+          this stage's load plus the next stage's `front_time`.
+
+        This chain takes a detour for every two pairs.
         """
         pairs_between_trips = self.batches - depth - 1
         detours, leftover_pairs = divmod(pairs_between_trips, 2)
@@ -279,3 +316,8 @@ class ScheduleBounds(PrefixBounds):
     def dominates(self, times: FloatArray, others: FloatArray) -> NDArray[np.bool_]:
         """Return where none of the lengths in `times` exceeds that in `others`."""
         return np.asarray((times <= others).all(axis=0))
+
+
+def _boxes_by_tail(edges: FloatArray) -> Boxes:
+    """Return a box between each two consecutive `edges` of the tail, with no limit on the loads."""
+    return Boxes.grid(peaks=np.array([0, np.inf]), tails=edges)
