@@ -4,10 +4,9 @@ Demands for entangled pairs are served in one of two *modes*. A timetable shares
 whereas standing reservations give each demand memories of its own. *Plain reservations* take
 shortest routes in order of arrival, which is what a user gets without planning.
 
-The comparisons extend `parts`, the `Headline` from which the answer's text is assembled, by
-baselines for its table and by remarks. `outcome.baselines` has the other mode's objective value if
-that mode was solved too, and `outcome.value` is that of the plan. All objectives here are
-maximised. `COMBINATORIAL` is a relative tolerance for rounding errors.
+The comparisons add rows of baselines, and remarks, to the `Headline` from which the answer's text
+is assembled. All objectives here are maximised, and `outcome.value` is that of the plan.
+`COMBINATORIAL` is a relative tolerance for rounding errors.
 """
 
 from dataclasses import replace
@@ -39,13 +38,7 @@ def with_reservations(view: View, parts: Headline, outcome: Outcome, other_mode:
     plain = plain_plan(_view_for_reservations(view), demands)
     parts = _with_plain(view, parts, outcome, plain)
 
-    # If reservations were not solved as well, estimate their value greedily: `best_answer` extends
-    # the empty plan and the plain one by first fit, and takes the better.
-    other_value = outcome.baselines.get(other_mode)
-    if other_value is None and other_mode == "reservations":
-        for demand in demands:
-            candidates_of(view, demand)  # Fills the cache that `best_answer` reads.
-        other_value = best_answer(view, EMPTY, plain_plan(view, demands)).objective
+    other_value = _other_mode_value(view, outcome, other_mode)
     if other_value:
         parts = _with_other_mode(parts, outcome, other_mode, other_value)
 
@@ -53,20 +46,51 @@ def with_reservations(view: View, parts: Headline, outcome: Outcome, other_mode:
     if other_mode == "timetable" and outcome.metrics["admitted"] < len(demands):
         parts = with_remark(parts, timetable_remark(view, outcome))
 
-    # A reservation promises only RATE_SHARE of its predicted rate. Asking for only that share of
-    # each demand's rate cancels this safety margin. Say so if the result would beat both modes.
-    no_margin = plain_plan(view, demands, share=RATE_SHARE)
+    best_of_both_modes = max(outcome.value, other_value or 0)
+    return _with_margin_warning(view, parts, outcome, plain, best_of_both_modes)
+
+
+def _solved_value(outcome: Outcome, mode: str) -> float | None:
+    """Return the objective value of the mode that the plan does not use, if it was solved too."""
+    return outcome.baselines.get(mode)
+
+
+def _other_mode_value(view: View, outcome: Outcome, mode: str) -> float | None:
+    """Return the other mode's objective value; for unsolved reservations, a greedy estimate."""
+    solved = _solved_value(outcome, mode)
+    if solved is not None or mode != "reservations":
+        return solved
+
+    demands = range(len(view.demands))
+    for demand in demands:
+        candidates_of(view, demand)  # Fills the cache that `best_answer` reads.
+
+    # `best_answer` extends both plans by first fit, and takes the better. The table's plain plan
+    # may assume another swap time than `view`, so it cannot serve as a start.
+    return best_answer(view, EMPTY, plain_plan(view, demands)).objective
+
+
+def _with_margin_warning(
+    view: View, parts: Headline, outcome: Outcome, plain: ReservationPlan, best_value: float
+) -> Headline:
+    """Add a remark if plain reservations would beat `best_value` without their safety margin.
+
+    A reservation promises only `RATE_SHARE` of its predicted rate. If it is asked for that share of
+    a demand's rate, its predicted rate need only equal the demand's, which leaves no margin.
+    """
+    no_margin = plain_plan(view, range(len(view.demands)), share=RATE_SHARE)
     no_margin_value = value_of(view, no_margin)
-    beats_both = no_margin_value > max(outcome.value, other_value or 0) * (1 + COMBINATORIAL)
-    if beats_both and admits_mandatory(view, no_margin.demand):
-        reached = _amount(outcome, no_margin_value)
-        remark = f"With no margin on their rates, plain reservations may reach {reached}."
-        parts = with_remark(parts, remark)
-        # If the plan matches or beats plain reservations only because of their safety margin,
-        # a table of gains would mislead, so it is dropped.
-        if value_of(view, plain) <= outcome.value:
-            parts = replace(parts, baselines=())
-    return parts
+    is_better = no_margin_value > best_value * (1 + COMBINATORIAL)
+    if not (is_better and admits_mandatory(view, no_margin.demand)):
+        return parts
+
+    reached = _amount(outcome, no_margin_value)
+    remark = f"With no margin on their rates, plain reservations may reach {reached}."
+    parts = with_remark(parts, remark)
+
+    # A table of gains would mislead if the plan owes its lead to the margin, so it is dropped.
+    leads_only_by_margin = value_of(view, plain) <= outcome.value
+    return replace(parts, baselines=()) if leads_only_by_margin else parts
 
 
 def _with_plain(view: View, parts: Headline, outcome: Outcome, plain: ReservationPlan) -> Headline:
@@ -87,14 +111,8 @@ def _with_plain(view: View, parts: Headline, outcome: Outcome, plain: Reservatio
         second=len(plain.demand),  # The second figure of its row: the demands served.
     )
 
-    # A baseline that serves nothing is listed only after another one.
     if not plain.reservations:
-        cause = "each demand would need communication qubits of its own"
-        if parts.baselines:
-            return replace(parts, baselines=[*parts.baselines, replace(baseline, note=cause)])
-        if outcome.value:
-            return with_remark(parts, f"Plain reservations serve none: {cause}.")
-        return parts
+        return _with_empty_baseline(parts, outcome, baseline)
 
     # A large instance lacks the baseline of an earliest-deadline-first (EDF) timetable. That is
     # usually far better than plain reservations, so a gain over these alone would mislead.
@@ -102,10 +120,27 @@ def _with_plain(view: View, parts: Headline, outcome: Outcome, plain: Reservatio
         reached = _amount(outcome, value_of(view, plain))
         return with_remark(parts, f"Plain reservations reach {reached}.")
 
-    # An earlier baseline is either EDF, which has a function `plan` to compute it, or a timetable
-    # on an even allocation of qubits, which has only a value. Only EDF is kept.
-    edf_baselines = [other for other in parts.baselines if other.plan]
+    # Of the earlier rows, EDF stays, and a timetable on an even allocation of qubits is dropped.
+    edf_baselines = [other for other in parts.baselines if _is_edf(other)]
     return replace(parts, baselines=[baseline, *edf_baselines])
+
+
+def _is_edf(baseline: Baseline) -> bool:
+    """Return whether an earlier row is EDF, the only one with a function that computes its plan."""
+    return bool(baseline.plan)
+
+
+def _with_empty_baseline(parts: Headline, outcome: Outcome, baseline: Baseline) -> Headline:
+    """Report that plain reservations serve no demand.
+
+    A gain over zero is undefined, so this baseline can only follow another one in the table.
+    """
+    cause = "each demand would need communication qubits of its own"
+    if parts.baselines:
+        return replace(parts, baselines=[*parts.baselines, replace(baseline, note=cause)])
+    if not outcome.value:  # The plan achieves nothing either, so there is nothing to compare.
+        return parts
+    return with_remark(parts, f"Plain reservations serve none: {cause}.")
 
 
 def _with_other_mode(parts: Headline, outcome: Outcome, mode: str, value: float) -> Headline:
@@ -113,7 +148,8 @@ def _with_other_mode(parts: Headline, outcome: Outcome, mode: str, value: float)
     reached = _amount(outcome, value)
     if value > outcome.value * (1 + COMBINATORIAL):
         return replace(parts, reason=f"`--set mode={mode}` does better, with at least {reached}")
-    if mode in outcome.baselines:
+    was_solved = mode in outcome.baselines
+    if was_solved:
         aside = Aside(f"The best plan found with `mode: {mode}` has {reached}.")
         return replace(parts, details=[*parts.details, ("other mode", aside)])
 
@@ -131,7 +167,7 @@ def timetable_remark(view: View, outcome: Outcome) -> str:
         requested = counted(len(view.demands), "demand")
 
     remark = f"A timetable (time slots) might serve more, at most what was requested: {requested}."
-    if tried := outcome.baselines.get("timetable"):
+    if tried := _solved_value(outcome, "timetable"):
         best = f"The best timetable (time slots) that was found reaches {_amount(outcome, tried)}"
         remark = f"{best}; none can exceed what was requested, {requested}."
 

@@ -78,21 +78,27 @@ class MessagesReweighting(Reweighting):
 
     def step(self) -> None:
         """Take a step along the gradient of log sqrt(lambda_2 / R)."""
-        view, rate, theta = self.view, self.rate, self._theta
+        stretch, sensitivity, resistance = self._edge_values()
+        self._try_tilted_bounds(stretch, sensitivity, resistance)
+        self._unevaluated = _Iterate(self.rate, resistance, self.allocator.call_share)
+        self._update_rates_and_theta(stretch, sensitivity, resistance)
 
-        # One sparse factorisation serves the embedding, the resistances and their sensitivities.
-        # It needs rates of at most 1. Dividing the rates by `scale` multiplies the resistances by
-        # `scale` and their derivatives by its square, which is undone afterwards.
+    def _edge_values(self) -> tuple[FloatArray, FloatArray, FloatArray]:
+        """Return each edge's stretch, sensitivity and resistance, from one sparse factorisation.
+
+        This is complex-step differentiation: the Laplacian is factorised with the rates
+        rate + i h theta, for a tiny h. The real parts of its inverse then give the resistances, and
+        the imaginary parts the sensitivities, which `selected_coupling` calls couplings.
+        """
+        view, rate = self.view, self.rate
+
+        # The factorisation needs rates of at most 1. Dividing them by `scale` multiplies the
+        # resistances by `scale` and the sensitivities by its square, which is undone at the end.
         scale = float(rate.max())
-        factors = complex_step_factors(view.nodes, view.ends, rate / scale, theta)
+        factors = complex_step_factors(view.nodes, view.ends, rate / scale, self._theta)
         stretch = self._embedding.iterate(rate, grounded_solver(factors))
         sensitivity, resistance = selected_coupling(factors, view.ends, rate / scale)
-        sensitivity = sensitivity / scale**2
-        resistance = resistance / scale
-
-        self._try_tilted_bounds(stretch, sensitivity, resistance)
-        self._unevaluated = _Iterate(rate, resistance, self.allocator.call_share)
-        self._update_rates_and_theta(stretch, sensitivity, resistance)
+        return stretch, sensitivity / scale**2, resistance / scale
 
     def _try_tilted_bounds(
         self, stretch: FloatArray, sensitivity: FloatArray, resistance: FloatArray
@@ -118,10 +124,11 @@ class MessagesReweighting(Reweighting):
         for tilt in TILTS:
             gradient = (tilt * stretch / connectivity + sensitivity / mean_resistance / tilt) / 2
 
-            # A certificate writes the linear function as stretch + beta^2 sensitivity. With these
-            # two values, that is equal to dual_scale * gradient.
-            beta = merit / tilt
+            # A certificate needs the function scaled so that stretch has the coefficient 1:
+            #   dual_scale * gradient = stretch + connectivity / (R tilt^2) * sensitivity.
+            # It stores the root of the other coefficient, as beta.
             dual_scale = 2 * connectivity / tilt
+            beta = merit / tilt
 
             # This maximises `gradient @ w` within the budgets. It returns the certificate's dual
             # variables if the bound is the best so far, and otherwise `None`.
@@ -147,14 +154,15 @@ class MessagesReweighting(Reweighting):
         additive = self._additive_step(rise_factor, resistance, mean_resistance)
         new_theta = self._next_theta(rise_factor, resistance, mean_resistance)
 
-        # An edge's own term in its sensitivity is theta_e R_e^2. Its change under the new theta is
-        # passed on to the gain, by the formulas for `gradient` and `gain` above.
+        # The gain was computed with the old theta, but the new rates should suit the new one. So
+        # the edge's own term in its sensitivity, theta_e R_e^2, is brought up to date.
         sensitivity_change = (new_theta - self._theta) * resistance**2
-        gain_change = sensitivity_change / (2 * mean_resistance * dual_cost)
+        updated_gain = gain + sensitivity_change / (2 * mean_resistance * dual_cost)
 
-        # Momentum applies only to the share of the gradient that comes from lambda_2.
+        # The base class adds momentum: a rate that keeps moving one way repeats part of its change.
+        # Each edge gets it in proportion to the share of its gradient that comes from lambda_2.
         stretch_share = stretch / connectivity / 2 / gradient
-        self._update_rates(gain + gain_change, stretch_share, additive)
+        self._update_rates(updated_gain, momentum_share=stretch_share, additive=additive)
         self._theta = new_theta
 
     def _next_theta(
@@ -186,14 +194,24 @@ class MessagesReweighting(Reweighting):
         to_reach_mean = np.maximum(1 / mean_resistance - 1 / resistance, 0.0)
         additive: FloatArray = for_rise + to_reach_mean
 
-        # Parallel weak edges would each make the full correction, and together overshoot. So the
-        # step may cost at most twice as much as applying both factors to the edges' own rates.
+        # Parallel weak edges would each make the full correction, and together overshoot. So only a
+        # share of it is taken: `ADDITIVE_DAMPING`, or less if that would cost too much.
+        max_cost = 2 * self._multiplicative_cost(rise_factor, resistance, mean_resistance)
+        full_cost = max(float(additive @ self.allocator.dual_cost), 1e-300)
+        affordable_share = max_cost / full_cost
+        return additive * min(ADDITIVE_DAMPING, affordable_share)
+
+    def _multiplicative_cost(
+        self, rise_factor: FloatArray, resistance: FloatArray, mean_resistance: float
+    ) -> float:
+        """Return the dual cost of both corrections of `_additive_step`, if they only scaled rates.
+
+        One multiplies a rate by `rise_factor`, and the other by R_e / R where that exceeds 1. Their
+        rises are added: the factors 1.2 and 1.1 cost 0.3 of what the edge costs now.
+        """
         factor_to_mean = np.maximum(resistance / mean_resistance, 1.0)
-        relative_rise = rise_factor + factor_to_mean - 2  # Each factor less 1.
-        dual_cost = self.allocator.dual_cost
-        max_cost = 2 * float((self.rate * dual_cost) @ relative_rise)
-        full_cost = max(float(additive @ dual_cost), 1e-300)
-        return additive * min(ADDITIVE_DAMPING, max_cost / full_cost)
+        relative_rise = rise_factor + factor_to_mean - 2
+        return float((self.rate * self.allocator.dual_cost) @ relative_rise)
 
     def update_best(self) -> None:
         """Submit the last step's rates, and variants whose resistances are clipped to a level.
