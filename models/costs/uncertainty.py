@@ -5,6 +5,10 @@ error on held-out runs, it goes from exp(-ERRORS_BELOW e) to exp(ERRORS_ABOVE e)
 made a trial run, its slow end is widened.
 
 `benchmarks/support/training_ranges.py` derives the constants and measures their coverage.
+
+Known errors of `training_constants.toml`: two Megatron-LM runs with FlashAttention on A100 took 10
+and 12 % longer than predicted, and times on RTX 4090 were predicted 12 to 25 % too long.
+Megatron-LM's memory was measured only in bf16.
 """
 
 import math
@@ -21,7 +25,7 @@ SLOWEST_UNTUNED = 1.45
 """The slow end of measured / predicted before a trial. The constants are fitted to tuned
 benchmarks, which most jobs of users do not reach."""
 SLOWEST_ON_SLOW_HARDWARE = 1.73
-"""The same for older GPUs and slow links."""
+"""The same for older GPUs and slow links. Both were chosen with the benchmark's runs in view."""
 MEASURED_ERROR, SCALED_ERROR = 0.015, 0.075
 """The least expected errors after trial runs. The first is for a plan that has itself been run. The
 second is for another plan, whose predicted time is scaled by the measured / predicted time of

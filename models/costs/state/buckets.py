@@ -3,6 +3,8 @@
 A bucket is a group of gradients that one collective reduces. Each bucket pays the latency of the
 ring, and its gradients stay unsharded until it has been reduced. Values may be arrays, with one
 entry per layout.
+
+On four CPU ranks, Megatron-FSDP's measured peak memory was 0.82 to 0.94 times the prediction.
 """
 
 from types import SimpleNamespace

@@ -174,6 +174,7 @@ def _setting(capability: Capability, length: float, hardware: Hardware) -> LinkS
         given = hardware.link_success
         # The keywords `auto` and `uniform` mean that the planner has not chosen a probability yet.
         target = LINK_SUCCESSES[0] if isinstance(given, str) else given
+        # Rounding up to slots overshoots the target unevenly: a faster link can succeed less often.
         slots = math.ceil(-math.log1p(-target) / (rate * slot))
 
     success = -math.expm1(-rate * slots * slot)

@@ -9,6 +9,9 @@ estimates the mean time of each layer by sampling:
    pass waits for the slowest GPU.
 4. The busiest GPU sets the time of the all-to-all dispatch and combine (`exchange_time`).
 
+The estimate ignores the traffic that nearby replicas save, and overstates the time of the slower
+GPUs in a mixed cluster.
+
 Verification recomputes the times in saved results, so the constants and random streams here must
 not change. Optional fields that `missing_fields` demands get a placeholder, as in `or 0`.
 """

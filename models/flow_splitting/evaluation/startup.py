@@ -7,6 +7,13 @@ routing changes. There are two estimates of the start-up time, and a collective 
 - `nccl_startup` models NCCL's algorithms from the time of a ring step and of a network step.
 
 All times are in seconds. A normalised instance, which has no units, has no start-up time.
+
+Known limits:
+
+- A large all-reduce on two nodes is faster than predicted, since NCCL takes a tree or NVLS there.
+- No published time checks the formula for `halving_doubling`.
+- Many NVL72 racks are slower than predicted. A ring all-reduce of 8 GiB gets about 19 ms without
+  start-up; coreweave/nccl-tests measured 20.3 ms on one rack, 21.5 ms on two and 45.0 ms on twenty.
 """
 
 import math

@@ -34,7 +34,7 @@ from planner.models.topologies.fabrics.leaf_spine import LeafSpine
 from planner.models.topologies.fabrics.servers import scale_up_rate
 
 RING_CONNECTIONS = 2
-"""The connections of a flow in a ring, since NCCL duplicates every ring."""
+"""The connections of a flow in a ring, since NCCL 2.30.7 duplicates every ring."""
 
 
 def collective_steps(

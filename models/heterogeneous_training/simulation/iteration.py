@@ -94,6 +94,9 @@ class Iteration(PlacedPlan):
             return self._sailor_time()
         if self.view.blocks_sends(self.plan.interleave):
             return self.simulate_blocking()
+
+        # All sends of an interleaved pipeline count as overlapped, although Megatron-LM waits for
+        # them in warm-up and cool-down.
         return overlapping_time(self.stages, self.boundaries, self.batches, self.plan.interleave)
 
     def simulate_blocking(self) -> float:

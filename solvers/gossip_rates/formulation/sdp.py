@@ -42,6 +42,8 @@ Constraints, where A >> B means that A - B is positive semidefinite
 
 Constraints 3, 8 to 12 and 14 exist only where the instance has such a limit. `scaling` gives the
 unit of the variables and the basis of the matrices; `decoding` reads the solution.
+
+Long rings are ill-conditioned, so Clarabel may report no bound for them.
 """
 
 from collections.abc import Iterable

@@ -9,6 +9,9 @@ GPUs. Each of these functions builds on the one before:
    It then strengthens that bound for groups and pins.
 2. `layer_bounds` applies that to each recorded batch, if the objective sums their peaks.
 3. `load_bound` adds up the layers, and accounts for the cost of changing the current placement.
+
+The bounds are loose for large layers with two to four slots per GPU, very long recordings, tight
+move limits, or one very slow GPU.
 """
 
 import math

@@ -9,7 +9,8 @@ rate |x_i - x_j|^2 / |x|^2, so any embedding gives an upper bound. The method ha
 3. Otherwise, or if that is cut short, general branch and bound runs. Its certificate is the search
    tree, with an embedding at each leaf.
 
-Large graphs get only the heuristics, and the best of a few root embeddings.
+Large graphs get only the heuristics, and the best of a few root embeddings. The bound is weak
+if the selection must be a spanning tree of a large graph.
 """
 
 from dataclasses import dataclass
