@@ -98,7 +98,8 @@ def write(result: "Result", instance: "GossipRates", path: Path, options: Option
             _suggest_greedy_pairs(result, view)
         weights = [[0.5] * len(slot) for slot in slots]  # Two workers average their models.
 
-    pairs = [[[names[a], names[b]] for a, b in view.ends[slot].tolist()] for slot in slots]
+    ranks_of_edge = solution.view.ends  # `names` is in the order of ranks, unlike `view`.
+    pairs = [[[names[a], names[b]] for a, b in ranks_of_edge[slot].tolist()] for slot in slots]
     exchanges = np.bincount([edge for slot in slots for edge in slot], minlength=view.edges)
     # In lockstep, every slot lasts until its busiest worker has finished.
     period = sum(
