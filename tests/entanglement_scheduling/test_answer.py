@@ -6,6 +6,7 @@ import planner as pl
 from planner.api.answer import answer_of
 from planner.models.entanglement_scheduling.proofs.certificate import UtilisationCertificate
 from planner.models.entanglement_scheduling.reporting.explain import _binding_constraints, explain
+from planner.models.entanglement_scheduling.reporting.question import question
 from planner.solvers.entanglement_scheduling.reporting.against_reservations import timetable_remark
 from planner.solvers.headline import Outcome
 
@@ -120,3 +121,9 @@ def test_explain_names_the_qubits_with_the_largest_dual_variable_first():
 
     (reason,) = _binding_constraints(view, certificate)
     assert reason.where == f"{view.pools[2]}, {view.pools[0]}"
+
+
+@pytest.mark.parametrize(("schemes", "is_named"), [(["bbpssw"], True), ([], False)])
+def test_the_question_names_distillation_only_where_it_is_allowed(schemes, is_named):
+    instance = pl.load(STAR | {"mode": "timetable", "protocols": {"distillation": schemes}})
+    assert ("distillation where it helps" in str(list(question(instance)))) == is_named

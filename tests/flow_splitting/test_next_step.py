@@ -12,6 +12,7 @@ from planner.api.answer import answer_html
 from planner.api.next_steps import next_commands
 from planner.cli.main import main
 from planner.formats.applicable import main_export
+from planner.results.performance import headline_parts
 
 SPINES = "cluster.fabrics.eth.spines"
 
@@ -97,3 +98,15 @@ def test_the_decision_counts_only_the_flows_between_leaves(operation, count):
         }
     )
     assert f" the {count} flows between leaves" in result.headline
+
+
+def test_the_subflows_are_those_of_the_flows_between_leaves():
+    """One flow fills two spines in halves; the other stays in its leaf, and needs no path."""
+    topology = {"kind": "leaf_spine", "leaves": 2, "spines": 2, "hosts_per_leaf": 3}
+    topology |= {"link_rate": "100 Gbit/s", "nic_rate": "400 Gbit/s"}
+    ends = [("host0", "host3"), ("host1", "host2")]
+    flows = [{"from": source, "to": target, "size": "1 GB"} for source, target in ends]
+    result = pl.solve(
+        {"problem": "flow_splitting", "topology": topology, "workload": {"flows": flows}}
+    )
+    assert dict(headline_parts(result).overview)["subflows"].startswith("2 in all")

@@ -10,6 +10,7 @@ import planner as pl
 from planner.models.expert_placement.costs.layer_time import layer_times
 from planner.models.expert_placement.proofs.figure_bounds import min_layer_time, min_max_to_mean
 from planner.results.comparison import comparison_table
+from planner.solvers.expert_placement.reporting import figures
 
 MODEL = {"hidden": 1000, "intermediate": 1000, "experts_per_token": 1}
 RATES = {"gpu_compute": "6 TFLOP/s", "gpu_memory_bandwidth": "600 GB/s", "gpu_bandwidth": "4 GB/s"}
@@ -39,6 +40,22 @@ def test_bounds_by_hand(make, loads, peak, kernel_microseconds):
     expected = 22 + kernel_microseconds + 26 + peak / 2 / 0.485
     assert 1e6 * min_layer_time(view, view.profile) == pytest.approx(expected)
     assert min_max_to_mean(view, view.profile) == pytest.approx(2 * peak / sum(loads))
+
+
+def test_shared_experts_and_a_slow_gpu_raise_the_mean_time(make):
+    """A GPU reads 1.5 routed experts and the shared one, and computes 16.5 tokens on each kind."""
+    workload = {"loads": [[18, 0, 10, 5]], "tokens_per_pass": 33, "held_back": 0}
+    topology = {"gpus": 2, "speeds": [1, 0.5]} | RATES
+    view = make(topology, workload, model=MODEL | {"shared_experts": 1}).view
+    expected = (22 + math.hypot(25, 33)) / 0.75 + 26 + 16.5 / 2 / 0.485
+    assert 1e6 * min_layer_time(view, view.profile) == pytest.approx(expected)
+
+
+def test_a_bound_that_sampling_noise_puts_above_the_plan_is_shown_as_the_plan(make, monkeypatch):
+    monkeypatch.setattr(figures, "min_layer_time", lambda *_: 1.0)
+    plan = {"kind": "placement", "experts": [[0, 2, 1, 3]]}
+    rows = rows_of(pl.evaluate(one_pass(make, [18, 0, 10, 5]), plan))
+    assert rows["best possible"][0] == rows["this plan"][0]
 
 
 def test_the_table_shows_the_bounds_unless_the_plan_is_optimal(make):
