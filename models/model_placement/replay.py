@@ -9,7 +9,8 @@ copies. Models that require `replicas` are *pinned*, and never evicted. The rule
 - `belady`: the copy whose next use is furthest away (Belady 1966).
 
 One simulation serves all three. Every access gives its copy a priority, and the copy with the
-lowest priority is evicted.
+lowest priority is evicted. The fields of `plan` are arrays by copy, and `view` is the instance as
+arrays by model or by node.
 """
 
 import heapq
@@ -30,7 +31,7 @@ MAX_DRAWS = 50_000
 def route_requests(view: View, plan: Placement) -> IntArray:
     """Return the copy that serves each request of the trace, or of a sample drawn by rate."""
     rng = np.random.RandomState(0)  # Its stream is the same in every version of numpy.
-    requested_models = view.trace
+    requested_models = view.trace  # The model of each request; `None` without a trace.
     if requested_models is None:
         models = len(view.rate)
         draws = min(max(MIN_DRAWS, DRAWS_PER_MODEL * models), MAX_DRAWS)
@@ -45,20 +46,25 @@ def route_requests(view: View, plan: Placement) -> IntArray:
 
 
 def replay(view: View, plan: Placement, requests: IntArray) -> dict[str, list[int]]:
-    """Return for each eviction rule the copy of every load; `requests` has the copy of each."""
+    """Simulate the requests, and return for each eviction rule the copies loaded, one per miss.
+
+    `requests` has the copy that serves each request, in the order of time.
+    """
     # One access to each resident copy warms the caches up.
     residents = np.flatnonzero(plan.resident)
     accesses = np.r_[residents, requests]
     clock = np.arange(len(accesses), dtype=float)
 
-    # Sorting by copy makes each access the neighbour of the next access to the same copy. A last
-    # access gets a time beyond the end.
+    # Find for each access the time of the next access to the same copy, which is its neighbour after
+    # a stable sort by copy. The last access to a copy keeps a time beyond the end.
     by_copy = np.argsort(accesses, kind="stable")
     is_used_again = np.diff(accesses[by_copy]) == 0
     next_use = clock + len(accesses)
-    next_use[by_copy[:-1][is_used_again]] = by_copy[1:][is_used_again]
+    earlier, later = by_copy[:-1], by_copy[1:]
+    next_use[earlier[is_used_again]] = later[is_used_again]
 
-    # This priority exceeds every time on the clock, so that residents are evicted last.
+    # This priority exceeds every time on the clock, so that residents are evicted last. Among them,
+    # `traffic`, a copy's share of all requests, decides.
     resident_priority = len(accesses) + plan.traffic(view)[accesses]
     priorities = {
         "plan": np.where(plan.resident[accesses], resident_priority, clock),
@@ -74,6 +80,9 @@ def replay(view: View, plan: Placement, requests: IntArray) -> dict[str, list[in
 def beside_pinned(view: View, plan: Placement) -> tuple[FloatArray, NDArray[np.bool_]]:
     """Return the memory and slots [nodes, 2] left by pinned models, and which copies fit there."""
     is_pinned = view.replicas[plan.model] > 0
+
+    # `need` [copies, 2] is what each copy takes while it is loaded: `ON_GPU` selects the columns of
+    # memory and slots. The factor `SLACK`, just above 1, allows for rounding.
     need = view.uses(plan.model, plan.share, resident=1)[:, ON_GPU]
     available = view.available * SLACK
     np.subtract.at(available, plan.node[is_pinned], need[is_pinned])
@@ -83,7 +92,10 @@ def beside_pinned(view: View, plan: Placement) -> tuple[FloatArray, NDArray[np.b
 def _simulate_caches(
     view: View, plan: Placement, accesses: IntArray, priorities: FloatArray, warm_up: int
 ) -> list[int]:
-    """Return the copy of every load, except during the first `warm_up` accesses."""
+    """Return the copy that each miss loads, except during the first `warm_up` accesses.
+
+    `accesses` has the copy of each access, and `priorities` the priority that it gives this copy.
+    """
     available, fits = beside_pinned(view, plan)
     free_memory, free_slots = available.T.tolist()
     size = view.size[plan.model].tolist()

@@ -31,7 +31,7 @@ Layout = tuple[tuple[str, int], ...]
 B = ("B", 0)
 P = ("P", 0)
 ANY = ("*", 0)
-"""The entry of a pin that leaves its mesh dimension to the planner."""
+"""In a *pin*, a layout that the user prescribes, this leaves a mesh dimension to the planner."""
 
 OUTPUT = -1
 """The slot of an operator's output. Its operands have the slots 0, 1, ..."""
@@ -39,7 +39,8 @@ OUTPUT = -1
 _SYNONYMS = {"R": "B", "Replicate": "B", "repeat": "B", "broadcast": "B", "Partial": "P"}
 _ORDER_SUFFIXES = ("1", "2", "3", "4")
 _NO_SUFFIX = 5
-"""The rank of an entry without a suffix: it splits after all entries that have one."""
+"""In a written layout, the suffix `.1` of `S0.1` says that this entry splits its axis first. An
+entry without a suffix counts as `.5`, so it splits after all entries that have one."""
 
 
 def symbols(layout: Layout) -> list[str]:
@@ -94,10 +95,13 @@ def placement_symbols(shape: Shape) -> dict[str, int]:
 
 def signature_symbols(form: Form) -> dict[str, int]:
     """Map each symbol that an operator may have to the length that it splits, or to 0."""
+    # `form` describes an operator. It has the axis letters and the shape of each operand, and last
+    # those of the output.
     tensors = list(zip(form.letters, form.shapes, strict=True))
     lengths = {}
     for letter in form.splittable:
-        # A dispatch or combine changes the length of the token axis, and both must split evenly.
+        # An axis must split evenly in every tensor that has it. Its length can differ between them,
+        # as that of the token axis does in the dispatch or combine of an expert layer.
         in_tensors = [shape[axes.index(letter)] for axes, shape in tensors if letter in axes]
         lengths[letter] = math.gcd(*in_tensors)
     lengths["B"] = 0
@@ -112,22 +116,25 @@ def signature_symbols(form: Form) -> dict[str, int]:
 
 def every_layout(lengths: dict[str, int], mesh_sizes: Shape) -> Iterator[Layout]:
     """Yield all layouts with even shards, given the allowed symbols and the lengths they split."""
+    # A mesh dimension of one device splits nothing, so `B` stands for all its symbols.
     options = [list(lengths) if size > 1 else ["B"] for size in mesh_sizes]
     for chosen in itertools.product(*options):
-        splitters: dict[str, list[int]] = {}
+        dimensions_by_symbol: dict[str, list[int]] = {}
         for dimension, symbol in enumerate(chosen):
             if is_split(symbol):
-                splitters.setdefault(symbol, []).append(dimension)
+                dimensions_by_symbol.setdefault(symbol, []).append(dimension)
 
         is_uneven = any(
             lengths[symbol] % math.prod(mesh_sizes[dimension] for dimension in dimensions)
-            for symbol, dimensions in splitters.items()
+            for symbol, dimensions in dimensions_by_symbol.items()
         )
         if is_uneven:
             continue
 
         # The mesh dimensions that split the same axis can do so in any order.
-        for permutations in itertools.product(*map(itertools.permutations, splitters.values())):
+        for permutations in itertools.product(
+            *map(itertools.permutations, dimensions_by_symbol.values())
+        ):
             orders = [0] * len(chosen)
             for dimensions in permutations:
                 for order, dimension in enumerate(dimensions):
@@ -190,7 +197,7 @@ def parse(written: str, lengths: dict[str, int], letters: str, mesh_sizes: Shape
     its number or by its letter in `letters`. A single entry applies to every mesh dimension.
     Raises `ValueError` with a message for the user.
     """
-    # Remove the punctuation of lists and of DTensor's notation.
+    # Remove the punctuation: `(Shard(dim=0), Partial(sum))` gives `Shard0` and `Partial`.
     entries = re.sub(r"\(dim=|\(sum\)|[()\[\]]", "", written).replace(",", " ").split()
     if len(entries) == 1:
         entries *= len(mesh_sizes)
@@ -199,23 +206,25 @@ def parse(written: str, lengths: dict[str, int], letters: str, mesh_sizes: Shape
             f"`{written}` has {len(entries)} entries, but the mesh has {len(mesh_sizes)} dimensions"
         )
 
+    # A placement names an axis by number and a signature by letter, so translate both ways.
     synonyms = dict(_SYNONYMS)
     for axis, letter in enumerate(letters):
         synonyms |= {letter: f"S{axis}", f"S{axis}": letter}
 
-    ranked = []
+    # For each mesh dimension, read its symbol and the number of its suffix.
+    with_suffixes = []
     for entry, size in zip(entries, mesh_sizes, strict=True):
         # `Shard0` becomes `S0`, and `Sh` becomes the letter `h`.
         name, _, suffix = re.sub("^S(?=[a-z]$)", "", entry.replace("Shard", "S")).partition(".")
         symbol = name if name in lengths else synonyms.get(name, name)
         if symbol not in lengths or suffix not in ("", *_ORDER_SUFFIXES):
             raise ValueError(f"`{entry}` is not one of {', '.join(lengths)}")
-        ranked.append((symbol if size > 1 else "B", int(suffix or _NO_SUFFIX)))
+        with_suffixes.append((symbol if size > 1 else "B", int(suffix or _NO_SUFFIX)))
 
-    # Turn the ranks into the orders 0, 1, ... of each axis, and check that shards are even.
+    # Turn the suffixes into the orders 0, 1, ... of each axis, and check that shards are even.
     layout = []
-    for dimension, (symbol, _) in enumerate(ranked):
-        splitters = dimensions_with(tuple(ranked), symbol)
+    for dimension, (symbol, _) in enumerate(with_suffixes):
+        splitters = dimensions_with(tuple(with_suffixes), symbol)
         shards = math.prod(mesh_sizes[splitter] for splitter in splitters)
         if lengths[symbol] % shards:
             raise ValueError(

@@ -52,7 +52,7 @@ def command(
     if format is None:
         from planner.cli.format_list import list_formats
 
-        list_formats("reads", as_json=as_json)
+        list_formats("reads", as_json=as_json)  # The formats that can be imported.
         return
 
     # In `planner import FILE`, click assigns the only argument to `format`.
@@ -72,12 +72,14 @@ def command(
     if output is not None and output.suffix.lower() == ".json":
         text = json.dumps(data, indent=1, ensure_ascii=False, default=str) + "\n"
 
+    # `data.plan` is the plan that the source describes, if any.
     if data.plan and output is not None and not _is_special_file(output):
         plan_file = output.with_suffix(".plan.json")
         _check_writable(plan_file, Path(source), force=force)
         extra_files[plan_file] = json.dumps(data.plan, indent=1) + "\n"
         show.note(f"the file's own plan: {show.command('evaluate', output, plan_file)}")
 
+    # Save the files, or print the instance. With `--json`, print `document` instead of any text.
     file = None if output is None else str(output)
     document = {"format": format, "file": file, "data": data} if as_json else None
     files.hand_over(text, output, document, next_subcommand="check", beside=extra_files)
@@ -101,14 +103,15 @@ def _recognised(argument: str) -> str:
     from planner.formats import formats
     from planner.formats.recognition import format_of
 
-    is_format = any(kind.name == argument for kind in formats())
-    # A bare word that names no file is more likely a mistyped format.
+    # If the argument is a format, the source is missing. A word that does not look like a path is
+    # taken for a mistyped format.
+    is_format = any(known.name == argument for known in formats())
     if is_format or not _looks_like_path(argument):
         raise missing("argument 'SOURCE'", argument)
 
-    kind = format_of(argument)
-    show.note(f"recognised the format {kind.name}: {kind.summary}")
-    return kind.name
+    file_format = format_of(argument)
+    show.note(f"recognised the format {file_format.name}: {file_format.summary}")
+    return file_format.name
 
 
 def _looks_like_path(argument: str) -> bool:
@@ -122,7 +125,10 @@ def _read(
     overrides: tuple[str, ...],
     output: Path | None,
 ) -> "tuple[str, InstanceData, dict[str, Any]]":
-    """Return the instance as YAML text and as data, the overrides applied, and its long arrays."""
+    """Import the source, and return the instance's YAML text, its data, and its long arrays.
+
+    `options` are those of the format. `overrides` come from `--set`, and change the instance.
+    """
     import planner as pl
     from planner.formats.yaml_writer import InstanceData, arrays_file, instance_text, split_arrays
     from planner.loading import override

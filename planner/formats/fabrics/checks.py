@@ -1,7 +1,8 @@
 """Finds the irregularities of an imported fabric: slow links, and missing or misplugged cables.
 
-A dump comes without a cabling plan, so the majority serves as one: whatever differs from most
-links, servers or leaves is reported. An *end port* is a port of a server.
+The imported file lists the cables, but not the intended cabling. So whatever differs from most
+links, servers or leaves is reported. A *host* is one port of a server's adapter; messages call it
+an *end port*. Hosts and switches are numbered, and `fabric.wiring.names` has the name of each.
 """
 
 from collections import Counter, defaultdict
@@ -18,7 +19,8 @@ from planner.models.descriptions.hostlist import hostlist
 from planner.models.topologies.fabrics.servers import usual_ports
 
 MOST_CROSSED = 0.25
-"""If a larger share of the ports is on the leaf of another rail, the fabric has no rails at all."""
+"""The largest share of misplugged ports that `_crossed_rails` reports. With more, the fabric is
+taken not to be rail-optimised."""
 
 _LEFT_OUT_TITLES = {
     "loopback": "Loopback cables, left out",
@@ -37,6 +39,7 @@ def check_fabric(fabric: Inventory) -> list[Finding]:
         Finding("Ports on the leaf of another rail", _crossed_rails(fabric)),
         Finding("Ports without a unique server name, kept as hosts `port-GUID`", _unnamed(fabric)),
     ]
+    # `left_out` has the cables that the import has dropped, by cause.
     for cause, title in _LEFT_OUT_TITLES.items():
         links = fabric.left_out.get(cause, ())
         findings.append(Finding(title, [f"{link.near} to {link.far}" for link in links]))
@@ -51,6 +54,9 @@ def _slow_links(fabric: Inventory) -> list[Finding]:
     findings = []
     narrow = []
     for kind, title in (("adapter", "End ports"), ("switch", "Cables between switches")):
+        # Each cable has two records: `cable` has its rate and the numbers `a` and `b` of its
+        # devices, and `link` its speed and its ends `near` and `far` as written. A host is always
+        # the end `a`, or `near`.
         pairs = zip(fabric.wiring.cables, fabric.links, strict=True)
         cables = [(cable, link) for cable, link in pairs if link.near.kind == kind]
         if not cables:
@@ -61,7 +67,7 @@ def _slow_links(fabric: Inventory) -> list[Finding]:
         usual_rate = _usual_rate(count_by_speed, rate_by_speed)
         slow_speeds = {speed for speed, rate in rate_by_speed.items() if rate < usual_rate}
 
-        # Where most cables are split into 2x, listing them all would hide one that lost a lane.
+        # A link normally has 4 lanes. If most have 2, they are split cables, so report only 1x.
         usual_speed, _ = count_by_speed.most_common(1)[0]
         narrow_widths = ("1x",) if usual_speed.startswith("2x") else ("1x", "2x")
 
@@ -96,7 +102,7 @@ def _link_text(cable: Cable, link: Link, names: Sequence[str]) -> str:
 
 def _incomplete_servers(fabric: Inventory) -> list[Finding]:
     """Return the servers with fewer ports than usual, in one finding per number of ports."""
-    servers = fabric.named_servers()
+    servers = fabric.named_servers()  # The hosts of each server, by its name.
     usual = usual_ports(servers)
     names_by_port_count: defaultdict[int, list[str]] = defaultdict(list)
     for name, ports in servers.items():
@@ -118,10 +124,10 @@ def _crossed_rails(fabric: Inventory) -> list[str]:
     """
     # Only in a complete server does the position of a port tell its rail.
     servers = fabric.named_servers()
-    usual = usual_ports(servers)
+    usual_port_count = usual_ports(servers)
     rail_of_host: dict[int, int] = {}
     for hosts in servers.values():
-        if len(hosts) == usual:
+        if len(hosts) == usual_port_count:
             rail_of_host.update({host: rail for rail, host in enumerate(hosts)})
 
     ports = fabric.host_ports()
@@ -151,7 +157,7 @@ def _unnamed(fabric: Inventory) -> list[str]:
     ports = fabric.host_ports()
     items = []
     for name in sorted(fabric.unnamed):
-        (host,) = fabric.wiring.servers[name]
+        (host,) = fabric.wiring.servers[name]  # Such a port is kept as a server of its own.
         port = ports[host]
         switch = fabric.wiring.names[port.switch]
         items.append(f"`{port.adapter.description}` on {switch} port {port.switch_port}")

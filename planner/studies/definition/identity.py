@@ -41,6 +41,7 @@ def identify(
 ) -> Identified:
     """Load every variant (an instance with one value of each axis), and identify the cases.
 
+    `document` is the study file, and `bases` are its instances before any axis changes them.
     `setting` returns the solver settings of a case, such as its method and seed. Raises
     `InputError` for axis values that are valid in no combination, and for axes in conflict.
     """
@@ -65,11 +66,12 @@ def identify(
 
 
 def canonical(instance: Instance) -> tuple[str | None, Any]:
-    """Return a key that instances share which are equal up to names, and a canonical numbering.
+    """Return the canonical form of an instance, as a key and a numbering of its named items.
 
-    The numberings of two such instances map a plan of one to the other. Both values are `None` if
-    the problem has no canonical form for this instance.
+    Instances that differ only in names have the same key, and their numberings map a plan of one to
+    the other. Both values are `None` if the problem has no canonical form for this instance.
     """
+    # A problem may name a function, as `module:function`, that computes the form.
     entry_point = get(instance.problem).canonical
     if not entry_point:
         return None, None
@@ -79,6 +81,9 @@ def canonical(instance: Instance) -> tuple[str | None, Any]:
 def _content_digest(instance: Instance, base: Base) -> str:
     """Return the digest of an instance and its data files, without fields that change no plan."""
     data = _identifying_data(instance, base)
+
+    # Leave out the name, description and source (`ABOUT`), and the nested fields that the instance
+    # declares irrelevant, such as `topology.protocol`.
     data = {key: value for key, value in data.items() if key not in ABOUT}
     for section, name in instance._outside_identity():
         if isinstance(data.get(section), dict):
@@ -91,18 +96,21 @@ def _identifying_data(instance: Instance, base: Base) -> dict[str, Any]:
 
     An instance may name a catalog entry, such as `gpu: H100-80G`, whose values a later release may
     correct. The data therefore has the values in place of the name. Older stores, however, hashed
-    the name. So the name is kept if it has the same values now as in the frozen edition of the
-    catalogs, which those stores used.
+    the name. To keep their results usable, the name stays if its values are still those of the
+    *frozen* catalogs, a copy of the edition that those stores used.
     """
+    # If a problem needs no conversion (`migrations`) between the versions of its file format, then
+    # version 2 only writes out the defaults of version 1. Hash it as version 1, so that the results
+    # stored under that version are still found.
     if instance.schema_version == 2 and not get(instance.problem).migrations:
-        # Version 2 is then version 1 with its defaults written out, and keeps its identities.
         instance = instance.model_copy(update={"schema_version": 1})
 
     with_values = instance.expanded_data()
-    names_catalog_entries = bool(instance._named_figures())
+    names_catalog_entries = bool(instance._named_figures())  # The fields with such names.
     if not names_catalog_entries:
         return with_values
 
+    # Load the instance again as it was written, with the same data files but the frozen catalogs.
     with_names = instance.data()
     context = {"normalised": instance.is_normalised, "sidecars": base.read}
     # These errors mean that the frozen catalogs lack one of the names.
