@@ -110,17 +110,19 @@ class Fields(Instance):
         return by_batch
 
     def loads(self) -> dict[Split, float]:
-        """Return for every split a lower bound on its period in seconds, equal to `Layer.load`.
+        """Return for every split a lower bound on its period in seconds.
 
         The bound is the work of the busiest resource, or the longest chain of operations in a part.
         """
-        # There are far fewer part sizes than splits, so each size is timed once. Its layer has two
-        # parts, because `slowdown` applies only to a split batch, and so has twice the work.
+        # `self.layer(split).load` is this bound, but there are far fewer part sizes than splits, so
+        # each size is timed once. It is timed as one of two equal parts, because `slowdown` applies
+        # only to a split batch.
         two_parts_of = cache(lambda size: self.layer((size, size)))
 
         def load(split: Split) -> float:
             if len(split) == 1:
                 return self.layer(split).load
+            # Seconds of work [resources]. Each layer of two parts has twice the work of one.
             busy = np.sum([two_parts_of(size).busy for size in split], axis=0) / 2
             critical_paths = [two_parts_of(size).critical_path for size in split]
             return max(float(busy.max()), *critical_paths)
@@ -144,19 +146,20 @@ class Fields(Instance):
             split: Split = (batch,)
             if threshold is not None and batch >= threshold:
                 split = self.halves(batch) or split
-            periods.append(self.layer(split).in_turns().period)
+            round_robin = self.layer(split).in_turns()
+            periods.append(round_robin.period)
         return float(np.mean(periods))
 
     def layer(self, split: Split) -> Layer:
         """Return the scheduling problem of a split; `slowdown` applies if it has several parts."""
         is_split = len(split) > 1
         slowdown = self.slowdown if is_split else {}
-        times = []
+        times = []  # Seconds [parts, operations].
         for tokens in split:
             operations = self._timed_operations(tokens, is_part=is_split)
             times.append([time * slowdown.get(resource, 1) for _, resource, time in operations])
 
-        # Operations use the same resources in every part.
+        # Operations use the same resources in every part, so those of the last part serve for all.
         resource_indices = [self.resources.index(resource) for _, resource, _ in operations]
 
         # An operation waits for the previous one, unless it names its predecessors.
@@ -170,7 +173,10 @@ class Fields(Instance):
     def _timed_operations(
         self, tokens: int, *, is_part: bool = False
     ) -> list[tuple[str, str, float]]:
-        """Return the name, resource and seconds of each operation of a batch, or of a part."""
+        """Return the name, resource and seconds of each operation for a number of tokens.
+
+        `is_part` tells the roofline that other parts run concurrently and share memory bandwidth.
+        """
         if self.estimate is not None:
             return self.estimate.operations(tokens, is_part=is_part)
         return [(op.name, op.resource, op.times[tokens]) for op in self.operations]
@@ -202,7 +208,7 @@ class _MeasuredSplits:
             self.reachable.append(totals)
 
     def splits(self, tokens: int, parts: int, max_size: int) -> Iterator[Split]:
-        """Yield the splits of `tokens` into `parts` sizes of at most `max_size`, largest first."""
+        """Yield the splits of `tokens` into `parts` descending sizes of at most `max_size`."""
         if not parts:
             yield ()
             return
@@ -220,6 +226,7 @@ class _MeasuredSplits:
 def _estimated_splits(batch: int, parts: int) -> Iterator[Split]:
     """Yield a selection of splits: the roofline can time any size, and all would be too many."""
     if parts == 2:
+        # The smaller part has one to four eighths of the batch.
         smaller_sizes = {batch * eighths // 8 for eighths in (1, 2, 3, 4)} - {0}
         for size in sorted(smaller_sizes, reverse=True):
             yield (batch - size, size)

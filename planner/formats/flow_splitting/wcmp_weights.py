@@ -55,14 +55,15 @@ def write(result: "Result", instance: "FlowSplitting", path: Path, options: Opti
     if instance.is_infiniband:
         raise CapabilityError("InfiniBand has no weighted multipath groups")
     table_size = options.whole("table", 4_096, least=1, most=10**6)
-    labels = Labels(instance)
+    labels = Labels(instance)  # `labels.ends` has the name of each leaf.
 
     # Add the traffic up as size[step, leaf, target leaf][spine].
     sizes = defaultdict[tuple[int, int, int], dict[int, float]](lambda: defaultdict(float))
     for step, leaf, target, spine, size in _amounts(instance, result):
         sizes[step, leaf, target][spine] += size
 
-    # Each leaf has a table for each step.
+    # A step is a set of concurrent flows, and each leaf has a separate table for each step. Both
+    # mappings are keyed by (step, leaf).
     group_ids: defaultdict[tuple[int, int], dict[Group, int]] = defaultdict(dict)
     used_entries: defaultdict[tuple[int, int], int] = defaultdict(int)
     rows = []
@@ -90,6 +91,7 @@ def _integer_weights(size_by_spine: dict[int, float], table_size: int) -> tuple[
     fractions = {spine: Fraction(shares[spine]).limit_denominator(table_size) for spine in shares}
     is_exact = all(abs(fractions[spine] - shares[spine]) <= SHARE_TOLERANCE for spine in shares)
 
+    # The common denominator makes all weights integers: 1/3 and 2/3 take 3 entries.
     entries = math.lcm(*(fraction.denominator for fraction in fractions.values()))
     group = tuple(
         (spine, int(fraction * entries)) for spine, fraction in fractions.items() if fraction
@@ -105,14 +107,17 @@ def _amounts(
     from planner.models.flow_splitting.plans.listing import FabricPlan, list_subflows
 
     plan = result.plan
+    # A `FabricPlan` routes over spines. A `TieredPlan` is one for a fat-tree or several planes.
     if not isinstance(plan, FabricPlan) or isinstance(plan, TieredPlan):
         raise CapabilityError("WCMP weights need a two-tier fabric without planes")
 
-    if isinstance(plan, AggregatedPlan):  # It has these columns already.
+    if isinstance(plan, AggregatedPlan):  # It lists traffic by pair of leaves and spine.
         columns = (plan.step, plan.source, plan.target, plan.spine, plan.size)
         yield from zip(*(column.tolist() for column in columns), strict=True)
         return
 
+    # `subflows.flows` has all flows of the step, and `subflows.flow` the index of each subflow's
+    # flow among them.
     for step, subflows in enumerate(list_subflows(instance.view, plan)):
         sources = subflows.flows.source[subflows.flow].tolist()
         targets = subflows.flows.target[subflows.flow].tolist()

@@ -1,13 +1,13 @@
-"""The conclusion of a study without `choose`: its values along an axis, or its extremes.
+"""The conclusion of a study that selects no case: its values along an axis, or its extremes.
 
 For example: `Bus bandwidth: 167 GB/s with 4 spines; 311 GB/s (+86 %) with 8 or 16 spines.`
 
-Only the user knows whether an axis is a purchase, a workload or a risk. So no case is recommended,
-and a case without a plan keeps its place among the others. The text is built in three steps:
+A *series* is one metric over all cases. An axis either lists failures, beside the *intact* system,
+or is a *design* axis, such as the number of spines. The text is built in three steps:
 
 1. The `Outline` divides the cases into *sweeps*, one for each sentence.
 2. Each sweep gets a *point* for each value of the axis that the sentence follows.
-3. Neighbouring points with nearly equal values merge into *levels*, and each level gets a clause.
+3. Neighbouring points within the share `NEAR` merge into *levels*, and each level gets a clause.
 """
 
 import math
@@ -27,7 +27,7 @@ from planner.studies.presentation.series import Series
 from planner.studies.presentation.table import CaseTable
 
 NOTABLE = 0.05
-"""Relative change of a second series, or optimality gap, from which it is stated."""
+"""The relative change from which a second series, or an optimality gap, is worth stating."""
 MOST_SENTENCES = 3
 """Up to this many sweeps all get a sentence."""
 MANY_LEVELS = 5
@@ -37,14 +37,17 @@ FEW_LEVELS = 3
 
 
 class Conclusion:
-    """The sentences on a series in `text`, and in `case` an example to describe and export."""
+    """The conclusion on one series: `text` has the sentences, `case` an example case to export."""
 
     def __init__(self, table: CaseTable, series: Series) -> None:
         self._table = table
         self.series = series
         self.running = table.running(series)
-        """The series if the intact system's plan stays in place after each failure."""
+        """The series if the intact system's plan stays in place after each failure, or `None`."""
 
+        # Sentences follow the axes `outline.along`: design axes, or else those of failures. With
+        # both kinds, one sentence is on the intact system, and one on the worst case over the
+        # failure axes `outline.worst_over`. That list is otherwise empty.
         self._outline = outline = Outline(table)
         self.axes = outline.axes
         self.is_summary = bool(outline.design_axes) and len(outline.along) > 1
@@ -63,9 +66,10 @@ class Conclusion:
         for sweep, levels in zip(self._sweeps, self.levels, strict=True):
             sentences.append(self._sentence(series, sweep, levels))
         sentences += self._without_replanning()
-        if self.is_summary:
+        if self.is_summary:  # Name the axes that matter most.
             sentences += leading_axes(table, series, outline.along, self._points[0])
         if omitted_count := len(all_sweeps) - len(self._sweeps):
+            # There are many sweeps only if one further axis has a sweep for each of its values.
             (other_axis,) = set(self.axes) - set(outline.along)
             omitted = counted(omitted_count, "more value")
             sentences.append(f"The table has {omitted} of {table.titles[other_axis]}.")
@@ -73,12 +77,13 @@ class Conclusion:
         self.text = " ".join(sentences)
 
     def contrast(self, other: Series) -> str:
-        """Return a sentence on a series that moves where this one is level, or against it."""
+        """Return a sentence on `other` if it changes where this series is flat, or opposes it."""
         for sweep, points in zip(self._sweeps, self._points, strict=True):
             other_points = self._outline.points(other, sweep)
             other_points = [point for point in other_points if point.value is not None]
             other_values = {self._labels(point): point.value for point in other_points}
 
+            # A cost is a value times `sign`, which is -1 where more is better.
             cost_pairs = []
             for point in points:
                 other_value = other_values.get(self._labels(point))
@@ -96,6 +101,7 @@ class Conclusion:
     def _levels(
         self, series: Series, points: Sequence[Point], max_levels: int | None = None
     ) -> list[Level | None]:
+        """Merge the points into levels, and return those that the sentence states."""
         if self.is_summary:
             return extremes(levels_of(points), series)
         if max_levels is None:
@@ -115,6 +121,8 @@ class Conclusion:
             is_titled=is_opening,
             are_extremes=self.is_summary,
         )
+
+        # `sweep.setting` is what the sweep's cases have in common, as in ` with 8 nodes`.
         if is_opening:
             return f"{self._subject(series)}{sweep.setting}: {values}."
 
@@ -130,7 +138,7 @@ class Conclusion:
     def _subject(self, series: Series) -> str:
         subject = series.label
         if series is self.series:
-            if series.errors:
+            if series.errors:  # Only the predictions of a cost model have expected errors.
                 subject = f"predicted {subject}"
             ranks_failures = self._outline.along and not self._outline.design_axes
             if ranks_failures:
@@ -140,7 +148,10 @@ class Conclusion:
         return capitalised(subject)
 
     def _without_labels(self, series: Series, levels: Sequence[Level | None]) -> str:
-        """Return `138 and 230 GB/s respectively` if all main sentences have these same levels."""
+        """Return the values alone, as in `138 and 230 GB/s respectively`, or else an empty text.
+
+        That is clear only if every sentence on the main series has levels with the same labels.
+        """
 
         def label_sets(sentence: Sequence[Level | None]) -> list[set[tuple[str, ...]]]:
             return [set(map(self._labels, level or ())) for level in sentence]
@@ -176,16 +187,18 @@ class Conclusion:
 
     def _on_unnamed_cases(self) -> Iterator[str]:
         """Yield sentences on the cases without a valid plan that no earlier sentence names."""
-        stated_cases: set[int] = set()
+        stated_cases: set[int] = set()  # By case number.
         for levels in self.levels:
             for level in filter(None, levels):
                 stated_cases.update(point.case for point in level)
 
         by_reason: dict[str, list[int]] = {}
+        # The cases of a group differ only in their seed. A case `holds` if it has a feasible plan.
+        # A `shortfall` is a requirement that this plan misses, as in `overloads a link`.
         for seeds in grouped(self._table, self.axes).values():
             first = seeds[0]
             is_stated = any(entry.number in stated_cases for entry in seeds)
-            # A sentence on the worst failure states a value, but does not name that failure.
+            # Only intact cases count as named: the sentence on the worst failure gives just a value.
             if is_stated and self._outline.is_intact(first, self._outline.worst_over):
                 continue
             if not any(entry.holds for entry in seeds):
@@ -210,6 +223,7 @@ def _stated_sweeps(sweeps: list[Sweep], example: int | None) -> list[Sweep]:
 
 def _example_case(table: CaseTable, series: Series, outline: Outline) -> int | None:
     """Return the first intact case near the best value; if only failures vary, the worst one."""
+    # The cost of each case: less is better, and a case without a valid plan has infinity.
     costs = ranking.eligible_costs(table, series)
     valid = [case for case, cost in enumerate(costs) if cost < math.inf]
     if not outline.design_axes:
@@ -227,7 +241,9 @@ def _example_case(table: CaseTable, series: Series, outline: Outline) -> int | N
 
 
 def _worst_failure(table: CaseTable, cases: Sequence[int], costs: Sequence[float]) -> int | None:
+    """Return the case with the highest cost; `None` if there are no cases."""
     worst = max(cases, key=costs.__getitem__, default=None)
+    # Only a sampled metric comes with a standard error.
     is_sampled = any(name.endswith("_stderr") for name in table.metrics)
     if worst is None or not is_sampled:
         return worst
@@ -247,9 +263,9 @@ def _diverge(cost_pairs: Sequence[tuple[float, float]]) -> bool:
     # Check each step between neighbours, and that from the first point to the last.
     steps = [*pairwise(cost_pairs), (cost_pairs[0], cost_pairs[-1])]
     for (main, other), (next_main, next_other) in steps:
-        is_level = math.isclose(main, next_main, rel_tol=NEAR)
+        is_flat = math.isclose(main, next_main, rel_tol=NEAR)
         is_opposite = (next_main > main) != (next_other > other)
         is_notable = not math.isclose(other, next_other, rel_tol=NOTABLE)
-        if is_notable and (is_level or is_opposite):
+        if is_notable and (is_flat or is_opposite):
             return True
     return False

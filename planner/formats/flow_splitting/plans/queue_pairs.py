@@ -6,8 +6,9 @@
 #     step,flow,name,qp,bytes,source,target,leaf,spine,target_leaf,up_lane,down_lane
 #     0,0,,0,500000,host0,host4,leaf0,spine0,leaf1,0,0
 #
-# A lane is one of the parallel links between a leaf and a spine. If the NICs have several ports
-# (`Fabric.port`), a lane is instead a plane: a copy of the fabric with one port of every NIC.
+# A lane is one of the parallel links between a leaf and a spine. If the NICs have several ports,
+# the fabric has *planes*: copies of it, each with one port of every NIC. The lane columns then give
+# the plane. `row.nics` has the numbers of the sending and the receiving host, or -1 for none.
 
 from collections.abc import Callable, Iterable
 from ipaddress import IPv4Address
@@ -51,6 +52,7 @@ def write_qp_table(
         if fabric is not None:
             values += row.lanes
         if base_port is not None:
+            # `path_number` is the index of the leaf's uplink.
             values.append(base_port + row.path_number)
         return values
 
@@ -87,14 +89,17 @@ def write_source_routes(
     if fabric is None:
         raise CapabilityError("a graph has no numbered ports; `qp-table` lists its paths")
     rows = queue_pairs(instance, result.plan)
-    planes = 1 if fabric.port is None else fabric.lanes
+    has_planes = fabric.port is not None
+    planes = fabric.lanes if has_planes else 1
     nic_count = len(instance.topology.host_names())
 
     def cells(row: PartRow) -> tuple[object, ...]:
-        # `path_number` is spine * lanes + lane. With planes, the lane is the port of the NIC.
+        # `path_number` is spine * lanes + lane. Without planes, that is the leaf's uplink. With
+        # planes, the spine is the uplink and the lane is the port of the NIC.
         uplink, nic_port = divmod(row.path_number, planes)
         if instance.view.is_striped:
-            # Each port is then a host, numbered port * `nic_count` + NIC; -1 stands for no host.
+            # Striping divides every flow equally among the planes. Each port of a NIC then counts as
+            # a host, with the number port * `nic_count` + NIC.
             sender, _ = row.nics
             nic_port = max(sender, 0) // nic_count
 
@@ -122,6 +127,7 @@ def _joins_hosts(step: Step) -> bool:
     traffic = step.traffic
     if isinstance(traffic, AllPairs):  # Its ranks are hosts, and its flows may be too many to list.
         return True
+    # A flow that starts or ends at a leaf has the host -1 there.
     return bool(min(traffic.source_host.min(), traffic.target_host.min()) >= 0)
 
 
@@ -130,6 +136,9 @@ def write_source_ports(
 ) -> list[Path]:
     """Write `source-ports`, or the probes that it needs."""
     rows = list(host_queue_pairs(result, instance))
+    # The switches hash a UDP source port to a path. Ports for the planned paths are either
+    # observed, or computed from an assumed CRC hash. To observe them, `probe` writes a form of
+    # ports to try, which the user fills in and gives back as `observations`.
     if options.flag("probe") or "observations" in options:
         for name in ("hash", "seed", "rotate"):
             if name in options:
@@ -163,7 +172,8 @@ def _given_or_assumed_addresses(
     if "addresses" not in options:
         return {host: FIRST_ASSUMED_ADDRESS + host for host in hosts}
 
-    # A host may be a port of a NIC. If only the NICs have addresses, the modulo maps it to its NIC.
+    # With striping, a host is one port of a NIC, with the number port * NICs + NIC. The user may
+    # give addresses to these ports or only to the NICs, in which case the modulo gives the NIC.
     names = addressed_names(options, Labels(instance).hosts, instance.topology.host_names())
     address_of_name = read_addresses(options, names, {host % len(names) for host in hosts})
     return {host: address_of_name[host % len(names)] for host in hosts}

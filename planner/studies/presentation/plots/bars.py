@@ -3,6 +3,9 @@
 Cases of one method with the same value, or without a plan for the same reason, form a *tie* and
 share a bar. Each method's bars run from the worst to the best. If there are too many, those just
 before the best are left out. The sizes of the layout are tuning values.
+
+An `Entry` is one case, which `holds` if it has a feasible plan. `metric.values` has the value of
+each case by its number, or NaN. A *scale* is the label and the unit of a plot's axis.
 """
 
 import textwrap
@@ -36,7 +39,7 @@ def ranking(metric: PlottedMetric) -> Picture:
     ties_by_method = _ties_by_method(metric, metric.values)
     shown_ties = _ties_with_bars(ties_by_method)
     tie_count = sum(map(len, ties_by_method.values()))
-    if len(shown_ties) == tie_count:
+    if len(shown_ties) == tie_count:  # Every tie gets a bar.
         return _bars("ranking", title, metric.caption("bar"), metric, metric.values, metric.scale)
 
     values_by_method = {
@@ -45,7 +48,7 @@ def ranking(metric: PlottedMetric) -> Picture:
     }
     figure, (axes,) = canvas()
     charts.sorted_curves(axes, values_by_method, "cases, sorted", metric.scale)
-    metric.mark_limit(axes.axhline)
+    metric.mark_limit(axes.axhline)  # The 100 % line, if the metric is a utilisation.
     rows = _table_rows(metric, shown_ties, metric.values, metric.scale)
     return Picture("ranking", title, metric.caption("step"), figure, rows)
 
@@ -53,19 +56,22 @@ def ranking(metric: PlottedMetric) -> Picture:
 @guarded
 def difference(metric: PlottedMetric) -> Picture | None:
     """Plot the change of each case from its reference; `None` if no case has one with a value."""
+    # `references` has for each case the number of the case to compare it with, or `None`.
     reference_name, references = reference_cases(metric.table, None)
-    before = np.array([np.nan if case is None else metric.values[case] for case in references])
-    is_unchanged = np.isclose(metric.values, before, rtol=1e-9, atol=0)
-    change = np.where(is_unchanged, 0, metric.values - before)
+    reference_values = np.array(
+        [np.nan if case is None else metric.values[case] for case in references]
+    )
+    is_unchanged = np.isclose(metric.values, reference_values, rtol=1e-9, atol=0)
+    change = np.where(is_unchanged, 0, metric.values - reference_values)
     if np.isnan(change).all():
         return None
 
     label, unit = metric.scale
-    if (before != 0).all():  # Relative changes are preferred wherever they exist.
-        change = change / abs(before)
+    if (reference_values != 0).all():  # Show relative changes, unless a reference is zero.
+        change = change / abs(reference_values)
         unit = SHARE
 
-    loss = metric.series.sign * change
+    loss = metric.series.sign * change  # `sign` is -1 where more is better.
     caption = (
         f"Compared with {reference_name}: {(loss > 0).sum():,} worse, "
         f"{(loss == 0).sum():,} the same, {(loss < 0).sum():,} better{caveats(metric.table)}."
@@ -77,6 +83,7 @@ def difference(metric: PlottedMetric) -> Picture | None:
 def _ties_by_method(metric: PlottedMetric, values: FloatArray) -> dict[str, list[Tie]]:
     """Return the ties of each method, from the worst. A case without a value is the worst."""
     costs = np.nan_to_num(metric.series.sign * values, nan=np.inf)
+    # A case has no `row` before it has run. The `omitted` cases optimise another objective.
     drawn = (entry for entry in metric.table if entry.row and entry.number not in metric.omitted)
 
     ties_by_method = {}
@@ -146,9 +153,10 @@ def _bars(
     axes.set_yticks(range(len(ties)), wrapped_names)
 
     if kind == "ranking":
+        # `baseline` has the value of each case under current practice, such as ECMP.
         if baseline := metric.baseline():
             _mark_baseline(axes, baseline.values[first_cases], baseline.series.label, lengths)
-        metric.mark_limit(axes.axvline)
+        metric.mark_limit(axes.axvline)  # The 100 % line, if the metric is a utilisation.
     value_heading, _ = scale
     _label_bars(axes, [row[value_heading] for row in rows], ties)
 
@@ -162,7 +170,8 @@ def _mark_baseline(axes: Axes, values: FloatArray, label: str, bar_lengths: Floa
     """Draw a diamond at the baseline's value in the row of each bar."""
     axes.plot(values, range(len(values)), "D", color=INK, fillstyle="none", label=label)
 
-    # Move each bar's text behind both the bar and the diamond, and widen the panel for it.
+    # `axes.texts` has the text of each bar. Move it to the right of both the bar and the diamond,
+    # and widen the panel for it.
     text_starts = np.fmax(bar_lengths, 1.02 * values)
     for row, annotation in enumerate(cast("list[Annotation]", axes.texts)):
         annotation.xy = (np.nan_to_num(text_starts[row]), row)
