@@ -1,9 +1,9 @@
-"""Derives the roofline input `estimate` from the shared `cluster`, `model` and `job`.
+"""Derives the roofline input `estimate` from an instance's sections `cluster`, `model` and `job`.
 
 The cluster gives the tensor-parallel group of GPUs, the model its dimensions and KV cache, and the
 job the lengths of a request. `given` holds the fields that the user wrote, which take precedence.
-The returned `Expansion` has the derived fields, the descriptions that they come from (`sources`,
-`uses`), and notes for the user on every approximation.
+The returned `Expansion` has the derived `fields`, the section behind each (`sources`), the inputs
+that had an effect (`uses`), and `notes` for the user on every approximation.
 """
 
 from collections.abc import Mapping
@@ -49,7 +49,9 @@ def expand(
     if job is not None or model is not None:
         estimate["workload"] = _workload(expansion, job, given)
 
-    job = job or Job()
+    job = job or Job()  # From here on, the defaults of a job suffice.
+
+    # A `preset` is the name of a GPU, which takes the place of the cluster.
     if cluster is not None and given_at(given, "estimate.gpu.preset") is None:
         estimate["gpu"] = _gpus(expansion, cluster, model, job, given)
 
@@ -86,20 +88,20 @@ def _gpus(
     given: Mapping[str, Any],
 ) -> dict[str, Any]:
     """Return `estimate.gpu`: at most one NVLink domain, with the rates of the data sheet."""
-    pool = single_pool(cluster)
+    pool = single_pool(cluster)  # The cluster's identical nodes; a mixed cluster is refused.
     count = pool.gpus_per_domain
-    group = "one NVLink domain"
+    group_description = "one NVLink domain"
 
     # Tensor parallelism must divide the heads evenly. That does not restrict MoE models, which
     # engines serve with data-parallel attention.
     if model is not None and not model.moe_layers and model.heads % count:
         count = _largest_tensor_group(model, count)
-        group = f"the largest part of an NVLink domain that divides {model.heads} heads"
+        group_description = f"the largest part of an NVLink domain that divides {model.heads} heads"
 
     given_count = given_at(given, "estimate.gpu.count")
     if pool.gpus > count and given_count is None:
         expansion.notes.append(
-            f"The estimate is for one replica on {count} of the {pool.gpus:,} GPUs: {group}."
+            f"The estimate is for one replica on {count} of the {pool.gpus:,} GPUs: {group_description}."
         )
     if isinstance(given_count, int) and given_count > pool.gpus_per_domain:
         expansion.notes.append(
@@ -113,6 +115,9 @@ def _gpus(
     memory_bandwidth = gpu_value(pool, "memory_bandwidth")
     # A single GPU may have no link. It sends nothing, so any rate gives the same times.
     link_bandwidth = pool.gpu.link_bandwidth or memory_bandwidth
+
+    # `speed` is relative to the data sheet, such as 0.8 for stragglers. `memory_share` is the
+    # fraction of a GPU's memory that a plan may use.
     return {
         "count": count,
         "peak": quantity(gpu_value(pool, "peak") * pool.speed, COMPUTE),
@@ -139,8 +144,9 @@ def _served_model(expansion: Expansion, model: Transformer, job: Job) -> dict[st
         raise ExpansionError("model", message, "Give measured `operations`.")
 
     # The KV cache per token is the same for any context, unless a sliding window caps the cache.
-    context = 1.0
+    context = 1.0  # In tokens.
     if model.window_layers:
+        # On average, a decoding request has its prompt and half of its output in the cache.
         prompt = job_value(job, "prompt", _EXAMPLE_LENGTHS["prompt"])
         context = prompt + job_value(job, "output", _EXAMPLE_LENGTHS["output"]) / 2
         expansion.notes.append(

@@ -1,9 +1,11 @@
 """Converts a transformer's tensors to the field `state`, by finding its repeating block of layers.
 
-A `state` consists of tensors at three places: `first` occurs once, `layer` repeats `layers` times,
-and `last` occurs once. A real model may have unequal layers, for example three dense ones before
-its expert layers. So the block of layers that repeats most often becomes the state's `layer`. The
-layers before it join the embedding in `first`, and those after it join the output in `last`.
+A `state` lists the tensors of a checkpoint, each at one of three places. Those at `first` and at
+`last` occur once, and those at `layer` form a block that occurs `state.layers` times.
+
+A real model may have unequal layers, for example three dense ones before its expert layers. So the
+block is the run of the model's layers that repeats most often. The layers before it join the
+embedding in `first`, and those after it join the output in `last`.
 """
 
 import math
@@ -39,12 +41,12 @@ def state_of(
 ) -> tuple[dict[str, Any], list[str]]:
     """Return the fields `tensors` and `layers` of a state, and notes on what they leave out.
 
-    `layouts` are those of the old and the new layout that are of the kind `parallel`.
+    `layouts` has the old and the new layout of the checkpoint, without any that is flat (ZeRO).
     """
     tensors = model.tensors()
     by_layer: list[list[Tensor]] = [[] for _ in range(model.layers)]
     for tensor in tensors:
-        for layer in tensor.layers:
+        for layer in tensor.layers:  # The indices of the layers that have such a tensor.
             by_layer[layer].append(tensor)
 
     # Two layers are equal if their tensors have the same names.
@@ -59,7 +61,7 @@ def state_of(
     entries = [_entry(tensor, "first") for tensor in tensors if tensor.kind == "embedding"]
     for place, layers in layers_by_place.items():
         for layer in layers:
-            # If several layers are listed, a prefix tells their tensors apart.
+            # Unless all layers are equal, several may be listed; a prefix tells them apart.
             prefix = "" if is_uniform else f"layer{layer}."
             entries += [_entry(tensor, place, prefix) for tensor in by_layer[layer]]
     entries += [_entry(tensor, "last") for tensor in tensors if tensor.kind == "output"]
@@ -71,7 +73,10 @@ def state_of(
 
 
 def _find_pattern(layers: list[tuple[str, ...]]) -> _Pattern:
-    """Return the pattern with the most repeats; all layers are one block if none repeats."""
+    """Return the pattern with the most repeats; all layers are one block if none repeats.
+
+    `layers` has the names of each layer's tensors.
+    """
     best = _Pattern(leading=0, period=len(layers), repeats=1)
     for leading in range(min(MAX_PATTERN_LAYERS, len(layers))):
         for period in range(1, MAX_PATTERN_LAYERS + 1):
@@ -89,10 +94,11 @@ def _find_pattern(layers: list[tuple[str, ...]]) -> _Pattern:
 def _entry(tensor: Tensor, place: str, prefix: str = "") -> dict[str, Any]:
     """Return the entry of `state.tensors` for a tensor of the model."""
     shape = list(tensor.shape)
-    split_axis = tensor.cut  # `None` if tensor parallelism replicates the tensor
+    split_axis = tensor.cut  # The axis that tensor parallelism splits; `None` if it replicates.
     experts = 1
     if tensor.kind == "experts":
-        # A state's tensors have at most two axes, so the experts' matrices lie one below the other.
+        # A state's tensors have at most two axes, so [experts, outputs, inputs] becomes
+        # [experts * outputs, inputs].
         experts = shape[0]
         shape = [math.prod(shape[:2]), *shape[2:]]
         if split_axis is not None:
@@ -107,7 +113,7 @@ def _entry(tensor: Tensor, place: str, prefix: str = "") -> dict[str, Any]:
         return entry | {"split": "vocabulary"}
 
     # Megatron's column-parallel layers split the outputs, which are the first axis in storage.
-    # Each expert is split separately.
+    # That axis has `parts` equal pieces, one per expert, and each is split separately.
     if split_axis == 0:
         return entry | {"split": "column", "parts": experts}
     return entry | {"split": "row"}

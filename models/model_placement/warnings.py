@@ -2,7 +2,12 @@
 
 A plan lists *copies* of models on nodes. The objective assumes that a resident copy always stays in
 GPU memory, and that an on-demand copy is loaded for each request. Several warnings compare this
-with the *replay*, which simulates each node as a cache. `SLACK` is the tolerance for rounding.
+with the *replay*, which simulates each node as a cache.
+
+The fields of `plan` are arrays by copy: its `model`, its `node`, its `share` of the model's
+requests, and `resident` (1 or 0). `view` is the instance as arrays. The limits `view.available` and
+the usage `plan.used(view)` are [node, resource], with columns such as `MEMORY` and `SLOTS`, the
+number of loaded models. The factor `SLACK`, just above 1, allows for rounding.
 """
 
 import math
@@ -68,7 +73,7 @@ def warnings(
 ) -> Iterator[PlanWarning]:
     """Yield the warnings of a well-formed plan.
 
-    `loads` holds the copy of every load when `requests` requests are replayed under its policy.
+    The replay had `requests` requests, and `loads` lists the copy that each of its misses loaded.
     """
     view = instance.view
     yield from _streamed_models(view)
@@ -77,6 +82,9 @@ def warnings(
     # Each copy's part of the mean waiting time in the replay, in seconds.
     load_counts = np.bincount(loads, minlength=len(plan.model))
     replayed_waiting = load_counts * plan.load_times(view) / requests
+
+    # `plan.waiting` is the same as the objective predicts it, with residents that are never
+    # evicted. Only the `static` policy intends that; under `lru` they are just the initial state.
     if plan.policy == "static" and replayed_waiting.sum() > plan.waiting(view).sum() * SLACK:
         yield from _evictions(instance, plan, replayed_waiting)
         yield from _contradicted_rates(instance, plan)
@@ -102,7 +110,10 @@ def _entry_of_node(instance: ModelPlacement) -> IntArray:
 def _suggested_spare(
     instance: ModelPlacement, plan: Placement, node: int, free_slots: float
 ) -> tuple[str, str]:
-    """Return the field, and its value, that would keep a slot or memory free for a node's loads."""
+    """Return the field, and its value, that would keep a slot or memory free for a node's loads.
+
+    That is one spare slot if none is free, and otherwise memory for the largest on-demand model.
+    """
     entry = f"nodes[{_entry_of_node(instance)[node]}]"
     if free_slots < 1:
         return f"{entry}.spare_slots", "1"
@@ -110,7 +121,7 @@ def _suggested_spare(
     view = instance.view
     on_demand_sizes = view.size[plan.model[(plan.node == node) & (plan.resident == 0)]]
     loadable_sizes = on_demand_sizes[on_demand_sizes <= view.available[node, MEMORY] * SLACK]
-    largest = float(loadable_sizes.max(initial=1))
+    largest = float(loadable_sizes.max(initial=1))  # At least a byte, for the logarithm.
 
     # The message shows three digits, which are rounded up so that the value is enough.
     last_digit = 10 ** (math.floor(math.log10(largest)) - 2)
@@ -132,11 +143,12 @@ def _streamed_models(view: View) -> Iterator[PlanWarning]:
 
 
 def _blocked_loads(instance: ModelPlacement, plan: Placement) -> Iterator[PlanWarning]:
-    """Warn of on-demand copies that do not fit beside their node's pinned models."""
+    """Warn of on-demand copies that do not fit beside the pinned (never evicted) models."""
     view = instance.view
     is_streamed = view.size[plan.model] > view.available[:, MEMORY].max() * SLACK
     needs_loading = (plan.resident == 0) & (plan.traffic(view) > 0) & ~is_streamed
 
+    # What the pinned models leave [node, resource], and whether each copy fits into that.
     available, fits = beside_pinned(view, plan)
     blocked = np.flatnonzero(needs_loading & ~fits)
     if len(blocked):
@@ -205,7 +217,8 @@ def _saturation(
     instance: ModelPlacement, plan: Placement, replayed_waiting: FloatArray
 ) -> Iterator[PlanWarning]:
     """Warn if loading, which the limit on busy time ignores, overloads the busiest node."""
-    # The fractions of time that each node spends on loading models and on running requests.
+    # The fractions of time that each node spends on loading models and on running requests. The
+    # first is (seconds of loading per request) * (requests per second).
     view = instance.view
     waiting_by_node = np.bincount(plan.node, weights=replayed_waiting, minlength=len(view.nodes))
     loading = waiting_by_node * view.rate.sum()
@@ -250,6 +263,7 @@ def _unreserved_cache(instance: ModelPlacement, plan: Placement) -> Iterator[Pla
 
 def _missing_run_times(view: View) -> Iterator[PlanWarning]:
     """Warn of models without a run time, which is needed to balance several nodes."""
+    # A model's `work` is its request rate times its run time.
     untimed = np.flatnonzero((view.rate > 0) & (view.work == 0))
     if len(untimed) and len(view.nodes) > 1:
         field = f"models[{untimed[0]}].run_time"

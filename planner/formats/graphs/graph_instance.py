@@ -3,6 +3,9 @@
 The graph becomes a network of workers (`gossip_rates`), a quantum network
 (`entanglement_scheduling`), or a network that carries traffic (`flow_splitting`). This module
 chooses the problem, names the attributes that are not used, and calls the problem's own builder.
+
+A node of a `GraphFile` is a mapping of attributes, and an edge is (node number, node number,
+attributes). An attribute has a list of values, since a file may repeat it; only the first is used.
 """
 
 from planner.formats.accounting import note_unused_keys, unknown_keys
@@ -45,6 +48,7 @@ _NODE_KEYS_OF = {
     "gossip_rates": ("Latitude", "Longitude"),
     "entanglement_scheduling": (*QUBITS, "storage_qs", "storage_qubits", "end_node"),
 }
+"""The node attributes that each problem reads besides the name."""
 
 
 def instance_data(graph: GraphFile, options: Options) -> InstanceData:
@@ -59,12 +63,14 @@ def instance_data(graph: GraphFile, options: Options) -> InstanceData:
 
     _note_unused_edge_attributes(graph)
     node_keys = (*_NAME_KEYS, *_NODE_KEYS_OF.get(problem, ()))
+    # Unused node attributes give a warning in a quantum network, and otherwise a plain note.
     note_unused_keys(unknown_keys(graph.nodes, node_keys), "Node attributes", is_warning=has_qubits)
 
     if problem == "flow_splitting":
         return flow_network(graph, options)
 
-    # In the other two problems, every link works in both directions.
+    # In the other two problems every link works in both directions, so tell the user of edges that
+    # the file has in only one.
     if graph.is_directed:
         note_one_way(graph.labels, ((a, b) for a, b, _ in graph.edges))
     if problem == "entanglement_scheduling":
@@ -99,12 +105,13 @@ def _note_unused_edge_attributes(graph: GraphFile) -> None:
 
 
 def _worker_network(graph: GraphFile, options: Options) -> InstanceData:
+    """Return the instance data for `gossip_rates`."""
     from planner.formats.gossip_rates.gossip.attributes import links_of, place_of
     from planner.formats.gossip_rates.gossip.links import network
 
     coordinates = {}
     for node, attributes in enumerate(graph.nodes):
-        place = place_of(first_values(attributes))
+        place = place_of(first_values(attributes))  # Latitude and longitude, if given.
         if place is not None:
             coordinates[node] = place
 

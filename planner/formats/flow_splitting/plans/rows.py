@@ -3,7 +3,10 @@
 A workload has steps of concurrent flows, and a plan splits each flow into subflows, or *parts*,
 which take one path each. The network is a general graph or a Clos fabric. On a fabric, a path
 chooses a spine, in a fat-tree a core switch, and a *lane* up and down, which is one of the parallel
-links between a leaf and a spine. A *route* is one number for all these choices.
+links between a leaf and a spine. A *route* is one number for all these choices. A plan may also
+leave a flow *hashed*, so that ECMP in the switches chooses its paths.
+
+`Labels` names the indices: `ends` has the leaves, or a graph's nodes, and `hosts` the hosts.
 """
 
 import itertools
@@ -55,9 +58,9 @@ class PartRow(NamedTuple):
     lanes: tuple[int, int]
     """Which of the parallel links are taken up and down."""
     core: int = 0
-    """Which core switch of the spine."""
+    """The index of the core switch among those above the spine; 0 on two tiers."""
     route: int = 0
-    """As numbered by `Routes`."""
+    """The number that encodes the spine, the core and both lanes; 0 on a graph."""
     nics: tuple[int, int] = (-1, -1)
     """The hosts whose NICs send and receive; -1 for none."""
 
@@ -69,16 +72,19 @@ def part_rows(instance: FlowSplitting, plan: Plan | None) -> Iterator[PartRow]:
     the first row.
     """
     view = instance.view
-    if isinstance(plan, ExplicitPlan | AggregatedPlan | RulePlan):
+    if isinstance(plan, ExplicitPlan | AggregatedPlan | RulePlan):  # Plans for a fabric.
         return _all_steps(_fabric_rows, instance, list_subflows(view, plan))
-    if isinstance(plan, ExplicitPathsPlan | AggregatedArcsPlan):
+    if isinstance(plan, ExplicitPathsPlan | AggregatedArcsPlan):  # Plans for a graph.
         paths = [list_paths(view, plan, step) for step in range(len(view.steps))]
         return _all_steps(_graph_rows, instance, paths)
     raise CapabilityError("the result has no plan, so there is nothing to export")
 
 
 def traffic_rows(instance: FlowSplitting, plan: Plan | None) -> Iterator[PartRow]:
-    """Return `part_rows`, with a row via `ECMP` for each queue pair of a hashed flow."""
+    """Return rows as `part_rows` does, but also for a plan that leaves flows to ECMP.
+
+    A hashed flow gets a row for each of its queue pairs, with `ECMP` in place of the spine.
+    """
     if not uses_ecmp(plan):
         return part_rows(instance, plan)
     return _all_steps(_ecmp_rows, instance, list(forwarding(instance.view, plan)))
@@ -128,12 +134,15 @@ def _fabric_rows(instance: FlowSplitting, step: int, subflows: ListedSubflows) -
     """Yield the rows of one step on a fabric."""
     fabric = instance.view.fabric
     assert fabric is not None
+
+    # `flows` has arrays by flow. Those of `subflows` are by subflow, and its `flow` indexes them.
     flows = subflows.flows
     labels = Labels(instance)
     routes = Routes(fabric, flows)
     route_numbers = subflows.routed(routes).route
 
-    # Without core switches and planes, a path is simply a leaf, a spine and a leaf.
+    # A *tiered* fabric has core switches or parallel planes. `tiered_paths` then yields the switches
+    # of each subflow in turn. Any other path is simply a leaf, a spine and a leaf.
     tiered_paths = labels.paths(routes, subflows.flow, route_numbers) if fabric.is_tiered else None
 
     columns = (subflows.flow, subflows.number_in_flow(), subflows.size, route_numbers)
@@ -167,14 +176,17 @@ def _fabric_rows(instance: FlowSplitting, step: int, subflows: ListedSubflows) -
 
 def _ecmp_rows(instance: FlowSplitting, step: int, routing: Forwarding) -> Iterator[PartRow]:
     """Yield the rows of a step in which each flow is pinned to one route, or hashed by ECMP."""
-    # List every flow that uses a link as a single subflow. Hashed flows get route 0 for now.
-    flows, listed = routing.routes.flows, routing.routes.routed
+    # List every flow that uses a link as a single subflow. A hashed flow gets route 0 as a
+    # placeholder, whose spine is replaced in the path below.
+    flows = routing.routes.flows
+    listed = routing.routes.routed  # The indices of the flows that use a link.
     route = np.zeros(len(flows), dtype=np.int64)
     route[routing.pinned.flow] = routing.pinned.route
     up_lane, spine, _, down_lane = routing.routes.choices(route[listed])
     unsplit = ListedSubflows(flows, listed, spine, flows.size[listed], up_lane, down_lane)
 
     # Split each hashed flow equally over its queue pairs, whose spines are not known.
+    # `routing.hashed` lists these flows, and `routing.subflows` the queue pairs of each.
     queue_pair_counts = dict(zip(routing.hashed.tolist(), routing.subflows.tolist(), strict=True))
     for row in _fabric_rows(instance, step, unsplit):
         count = 1
@@ -196,6 +208,7 @@ def _graph_rows(instance: FlowSplitting, step: int, subflows: list[PathPart]) ->
     for flow, subflows_of_flow in itertools.groupby(subflows, key=lambda subflow: subflow.flow):
         for part, subflow in enumerate(subflows_of_flow):
             arcs = list(subflow.arcs)
+            # A path visits the start (tail) of its first arc, and then the end (head) of each arc.
             nodes = (*network.tail[arcs[:1]], *network.head[arcs])
             path = tuple(labels.ends[int(node)] for node in nodes)
             yield PartRow(
