@@ -90,18 +90,18 @@ def _gpus(
     """Return `estimate.gpu`: at most one NVLink domain, with the rates of the data sheet."""
     pool = single_pool(cluster)  # The cluster's identical nodes; a mixed cluster is refused.
     count = pool.gpus_per_domain
-    group_description = "one NVLink domain"
+    which_gpus = "one NVLink domain"
 
     # Tensor parallelism must divide the heads evenly. That does not restrict MoE models, which
     # engines serve with data-parallel attention.
     if model is not None and not model.moe_layers and model.heads % count:
         count = _largest_tensor_group(model, count)
-        group_description = f"the largest part of an NVLink domain that divides {model.heads} heads"
+        which_gpus = f"the largest part of an NVLink domain that divides {model.heads} heads"
 
     given_count = given_at(given, "estimate.gpu.count")
     if pool.gpus > count and given_count is None:
         expansion.notes.append(
-            f"The estimate is for one replica on {count} of the {pool.gpus:,} GPUs: {group_description}."
+            f"The estimate is for one replica on {count} of the {pool.gpus:,} GPUs: {which_gpus}."
         )
     if isinstance(given_count, int) and given_count > pool.gpus_per_domain:
         expansion.notes.append(

@@ -55,7 +55,7 @@ def replay(view: View, plan: Placement, requests: IntArray) -> dict[str, list[in
     accesses = np.r_[residents, requests]
     clock = np.arange(len(accesses), dtype=float)
 
-    # Find for each access the time of the next access to the same copy, which is its neighbour after
+    # Find for each access the time of the next access to the same copy, which follows it after
     # a stable sort by copy. The last access to a copy keeps a time beyond the end.
     by_copy = np.argsort(accesses, kind="stable")
     is_used_again = np.diff(accesses[by_copy]) == 0

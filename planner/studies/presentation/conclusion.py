@@ -198,7 +198,7 @@ class Conclusion:
         for seeds in grouped(self._table, self.axes).values():
             first = seeds[0]
             is_stated = any(entry.number in stated_cases for entry in seeds)
-            # Only intact cases count as named: the sentence on the worst failure gives just a value.
+            # Only intact cases count as named: the worst failure is stated only by its value.
             if is_stated and self._outline.is_intact(first, self._outline.worst_over):
                 continue
             if not any(entry.holds for entry in seeds):

@@ -98,7 +98,7 @@ def write_source_routes(
         # planes, the spine is the uplink and the lane is the port of the NIC.
         uplink, nic_port = divmod(row.path_number, planes)
         if instance.view.is_striped:
-            # Striping divides every flow equally among the planes. Each port of a NIC then counts as
+            # Striping divides every flow equally among the planes. Each port of a NIC is then
             # a host, with the number port * `nic_count` + NIC.
             sender, _ = row.nics
             nic_port = max(sender, 0) // nic_count

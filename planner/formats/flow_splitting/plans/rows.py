@@ -141,7 +141,7 @@ def _fabric_rows(instance: FlowSplitting, step: int, subflows: ListedSubflows) -
     routes = Routes(fabric, flows)
     route_numbers = subflows.routed(routes).route
 
-    # A *tiered* fabric has core switches or parallel planes. `tiered_paths` then yields the switches
+    # A *tiered* fabric has core switches or parallel planes. `tiered_paths` then yields the path
     # of each subflow in turn. Any other path is simply a leaf, a spine and a leaf.
     tiered_paths = labels.paths(routes, subflows.flow, route_numbers) if fabric.is_tiered else None
 
