@@ -8,7 +8,9 @@ is refuted once some activity has no open mode. Otherwise the next stored branch
     (BY_MODE, i, k)    activity i takes its k-th mode, or another one
     (BY_START, i, t)   activity i starts by time t, or later
 
-The verification only follows the stored branches; it does not search.
+The verification only follows the stored branches; it does not search. In a `Project`, `owner` (M,)
+is each mode's activity, and `first` and `count` (n,) are each activity's first mode and number of
+modes. `least` and `most` reduce (M, ...) to (n, ...) by the minimum or maximum over these modes.
 """
 
 from typing import NamedTuple
@@ -73,6 +75,7 @@ def is_shaped(project: Project, horizon: int, branches: IntArray) -> bool:
         return False
 
     for kind, activity, operand in branches.tolist():
+        # The operand is the time t or the mode k of the branch.
         if kind > BY_START or activity >= len(project.first):
             return False
         operand_limit = horizon if kind == BY_START else project.count[activity]
@@ -84,8 +87,8 @@ def is_shaped(project: Project, horizon: int, branches: IntArray) -> bool:
 class Rules:
     """Propagation and branching for plans that end by a horizon.
 
-    `fits` must hold, and the lags must have no positive cycle. `prices` are the multipliers of one
-    extra knapsack constraint on the modes.
+    `fits` must hold, and the time lags between activities must have no positive cycle. `prices` are
+    the multipliers with which `_knapsacks` combines the constraints into one more.
     """
 
     def __init__(self, project: Project, horizon: int, prices: PricesProof) -> None:
@@ -95,7 +98,9 @@ class Rules:
         self._times = np.arange(horizon + 1)
         self._modes = np.arange(len(project.owner))
 
-        # The root holds the starts that the horizon, the breaks and the time windows allow.
+        # The root holds the starts that the horizon, the resources' breaks and the time windows
+        # allow. `missed` counts the periods of break that forbid a start, and `usable` (M,) says
+        # whether capacities and breaks allow a mode at all.
         modes = self._modes.tolist()
         end = np.array([project.end(mode, self._times) for mode in modes])
         avoids_breaks = np.array([project.missed(mode, self._times) for mode in modes]) == 0
@@ -108,8 +113,9 @@ class Rules:
         self._end_cell = self._end + (horizon + 1) * self._modes[:, None]
         """The same ends as indices into a flattened table (M, T + 1)."""
 
-        # The least time (n, n) from the start, or the end, of activity i to the start of j. A path
-        # from an end begins with a precedence, which has no lag.
+        # The least time (n, n) from the start, or the end, of activity i to the start of j; it is
+        # hugely negative (`NEVER`) without a path of lags. `relaxed` gives each activity its
+        # shortest duration. A path from an end begins with a precedence, which has no lag.
         self._from_start = distances(project.relaxed)
         self._from_end = np.full_like(self._from_start, NEVER)
         for source, target, _, is_precedence in project.arcs.tolist():
@@ -117,12 +123,15 @@ class Rules:
                 via_successor = self._from_start[target]
                 self._from_end[source] = np.maximum(self._from_end[source], via_successor)
 
+        # For the R renewable resources: the units in use while a mode runs (M, R), and their limits
+        # (R,).
         self._demand = project.held[:, project.renewable]
         self._capacity = project.capacity[project.renewable]
         self._cost, self._limit = _knapsacks(project, horizon, prices)
 
         self._conflicts = None
-        """(M, M): whether modes of two different activities together exceed a capacity."""
+        """(M, M): whether modes of two different activities together exceed a capacity. `None` if
+        the tables would be too large."""
         pair_cells = max(self.root.size * len(project.first), len(modes) ** 2)
         if pair_cells <= MAX_PAIR_CELLS:
             self._conflicts = (self._demand[:, None] + self._demand > self._capacity).any(axis=2)
@@ -168,7 +177,9 @@ class Rules:
                 return case
 
     def _affordable_modes(self, is_open: Case) -> Case:
-        """Return the modes (M,) that fit every knapsack beside the cheapest of the others."""
+        """Return which modes (M,) fit every knapsack if all other activities take the cheapest."""
+        # The last axis is the knapsack: `least_cost` is (n, k), `slack` (k,) and `extra_cost` (M,
+        # k).
         least_cost = self.project.least(np.where(is_open[:, None], self._cost, _HUGE))
         slack = self._limit - least_cost.sum(axis=0)
         extra_cost = self._cost - least_cost[self.project.owner]
@@ -203,10 +214,12 @@ class Rules:
         earliest_start, earliest_end, latest_start = windows
         owner = self.project.owner
 
+        # These tables are (i, j). Activity j must start late enough for every i.
         via_start = earliest_start[:, None] + self._from_start
         via_end = earliest_end[:, None] + self._from_end
         case &= self._times >= np.maximum(via_start, via_end).max(axis=0)[owner, None]
 
+        # Activity i must start and end early enough for the latest start of every j.
         case &= self._times <= (latest_start - self._from_start).min(axis=1)[owner, None]
         case &= self._end <= (latest_start - self._from_end).min(axis=1)[owner, None]
 
@@ -221,7 +234,8 @@ class Rules:
             times < windows.earliest_end[:, None]
         )
 
-        # These have the axes (resource, activity, time). An activity does not block itself.
+        # `certain_use` and `available` are (resource, activity, time). An activity does not block
+        # itself, so its own use is added back. `is_blocked` is (mode, time).
         certain_use = least_demand.T[:, :, None] * must_run
         available = (self._capacity[:, None] - certain_use.sum(axis=1))[:, None] + certain_use
         is_blocked = (self._demand.T[:, :, None] > available[:, self.project.owner]).any(axis=0)
@@ -235,10 +249,12 @@ class Rules:
         if self._conflicts is None:
             return
 
-        # Over booleans, the minimum asks whether this holds for all modes of the other activity.
+        # (n, M): whether every mode of an activity is closed or conflicts with a given mode. Over
+        # booleans, `least` means "all".
         always_conflicts = self.project.least(self._conflicts | ~is_open[:, None])
         other, mode = np.nonzero(always_conflicts & is_open)
 
+        # These are (pair, start), for each such pair of an activity `other` and an open `mode`.
         too_early_to_follow = self._times < windows.earliest_end[other, None]
         too_late_to_precede = self._end[mode] > windows.latest_start[other, None]
         pair, start = np.nonzero(too_early_to_follow & too_late_to_precede)
@@ -247,13 +263,16 @@ class Rules:
 
 def _knapsacks(project: Project, horizon: int, prices: PricesProof) -> tuple[IntArray, IntArray]:
     """Return costs (M, k) and limits (k,) that the sum over the chosen modes must respect."""
-    # The total load must fit each resource until the horizon, and all budgets taken together.
+    # There is one knapsack per resource, and one for the sum of all budgets (non-renewable
+    # resources). A mode's `load` is its demand, times its duration if the resource is renewable.
+    # `supply` is the most load that each resource can take until the horizon.
     supply = np.array(project.supply(horizon), np.int64)
     is_budget = ~project.renewable
     costs = [project.load, project.load[:, is_budget].sum(axis=1)]
     limits = [*supply, supply[is_budget].sum()]
 
-    # The prices combine lags and resources into one more knapsack, unless it would overflow.
+    # The sum of the lag and resource constraints, weighted by the prices, is one more knapsack. It
+    # is left out if it could overflow.
     priced = Priced(project, prices)
     if max(priced.cost.sum(), abs(priced.limit(horizon))) < _HUGE:
         costs.append(priced.cost.astype(np.int64))

@@ -28,7 +28,7 @@ _TOP_LEVEL_KEYS = {"method": "methods", "seed": "seeds"}
 
 
 def varied(file: Path, options: Sequence[str], fixed: Sequence[str] = ()) -> Study:
-    """Validate and save the study of an instance, a result or a study with further axes.
+    """Validate, save and return a study that adds axes to `file`: an instance, result or study.
 
     `options` are those of `--vary`. Each of `fixed`, from `--set`, is an axis with one value.
     The study gets the first name `NAME.study-N.yaml` that is free or holds the same text. All
@@ -37,6 +37,7 @@ def varied(file: Path, options: Sequence[str], fixed: Sequence[str] = ()) -> Stu
     document = load_document(file)
     folder = file.parent
     stem = file.stem
+    # Instances and results have the key `problem`.
     is_study = isinstance(document.data, dict) and "problem" not in document.data
     if not is_study:
         # The new study goes into the working directory, to which the path `file` is relative.
@@ -46,6 +47,7 @@ def varied(file: Path, options: Sequence[str], fixed: Sequence[str] = ()) -> Stu
 
     data, touched = _with_axes(document.data, _set_and_varied_axes(options, fixed))
     data.setdefault("store", f"{stem}.results.db")
+    # Write the study as YAML, one top-level key at a time.
     text = "".join(instance_text({key: value}) for key, value in data.items())
     path = _study_path(folder, stem, text)
 
@@ -81,17 +83,18 @@ def _with_axes(
     data: dict[str, Any], given: dict[str, Any]
 ) -> tuple[dict[str, Any], tuple[tuple[str, ...], ...]]:
     """Return the data of a study with the `given` axes, and the paths that these have changed."""
-    keys = {key: given[name] for name, key in _TOP_LEVEL_KEYS.items() if name in given}
+    top_level = {key: given[name] for name, key in _TOP_LEVEL_KEYS.items() if name in given}
     axes = {name: values for name, values in given.items() if name not in _TOP_LEVEL_KEYS}
-    touched = (*((key,) for key in keys), *(("axes", name) for name in axes))
+    touched = (*((key,) for key in top_level), *(("axes", name) for name in axes))
 
     old_axes = data.get("axes") or {}
     if isinstance(old_axes, dict):  # Anything else is left for validation to report.
-        # New axes come first, because a scenario sees only what the axes before it change.
-        # An axis that the study has already keeps its position, and gets the given values.
+        # A *scenario* axis generates its values, such as link failures, from the instance as the
+        # axes before it have changed it. So new axes come first. An axis that the study has already
+        # keeps its position, and gets the given values.
         new_axes = {name: values for name, values in axes.items() if name not in old_axes}
-        keys["axes"] = new_axes | old_axes | axes
-    return data | keys, touched
+        top_level["axes"] = new_axes | old_axes | axes
+    return data | top_level, touched
 
 
 def _study_path(folder: Path, stem: str, text: str) -> Path:
@@ -110,7 +113,7 @@ def _axes(options: Sequence[str]) -> dict[str, Any]:
     """Parse the options of `--vary`: `a.b=2,4` gives the axis `{"a.b": [2, 4]}`."""
     axes: dict[str, Any] = {}
     for option in options:
-        path, rest = parse_path(option)
+        path, rest = parse_path(option)  # `rest` is the text after the path, such as `=2,4`.
         name = format_path(path)
         texts = _split(rest.removeprefix("="))
 
@@ -122,7 +125,7 @@ def _axes(options: Sequence[str]) -> dict[str, Any]:
 
         assignments = [f"{name}={text}" for text in texts]
         values = [value for _, value in parse_overrides(assignments, "--vary")]
-        # A single list, range or scenario is the whole axis, as in a study file.
+        # A single list or mapping, such as `{scenario: ...}`, is the whole axis, as in a study.
         is_whole_axis = len(values) == 1 and isinstance(values[0], list | dict)
         axes[name] = values[0] if is_whole_axis else values
     return axes

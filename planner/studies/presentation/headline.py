@@ -5,8 +5,9 @@ else how a metric varies over the cases (a conclusion). The `remarks` keep the r
 wrong lesson. They name axes without an effect, cases without a plan, baselines that beat the plan,
 and differences that may not be real.
 
-`Entry.holds` says that a case has a feasible plan. An *incomparable* axis changes the conditions so
-much that the metric cannot rank its cases.
+`choose` has a goal and limits, such as the lowest cost within 30 days. An `Entry` is one case: it
+`holds` if it has a feasible plan, and its `row` is the stored outcome, or `None` before it has run.
+An *incomparable* axis changes the conditions so much that the metric cannot rank its cases.
 """
 
 import math
@@ -27,7 +28,7 @@ from planner.studies.presentation.series import Series
 from planner.studies.presentation.table import CaseTable
 
 NOTABLY_MORE = 0.25
-"""Share of a compared metric from which the part that it leaves out is stated."""
+"""A part that a metric leaves out is mentioned if it adds more than this share to the metric."""
 
 
 def headline(answer: Answer) -> str:
@@ -56,7 +57,8 @@ def lead(answer: Answer) -> str:
     elif answer.conclusion:
         # These come first, since an ignored or incomparable axis may be the very question.
         sentences += _ignored(table)
-        sentences += dict.fromkeys(table.performances.incomparable.values())
+        reason_by_axis = table.performances.incomparable
+        sentences += dict.fromkeys(reason_by_axis.values())
         sentences.append(answer.conclusion.text)
     else:
         sentences.append("The cases have different objectives, so they are not ranked.")
@@ -81,11 +83,13 @@ def remarks(answer: Answer) -> list[str]:
     table = answer.table
     sentences = []
     if answer.decision:
-        # If the goal is the incomparable axis itself, no metric ranks the cases along it.
+        # Say why axes are incomparable. An axis that is itself the goal needs no such remark, since
+        # its own values rank the cases.
         goal = answer.decision.goal.name
         sentences += [why for axis, why in table.performances.incomparable.items() if axis != goal]
         sentences += _on_decision(answer.decision)
     elif answer.conclusion and any(entry.holds for entry in table):
+        # `contrasts` are further metrics that behave differently from the main one.
         sentences += map(answer.conclusion.contrast, answer.contrasts)
         sentences += reservations(table, answer.conclusion)
     else:
@@ -98,6 +102,8 @@ def remarks(answer: Answer) -> list[str]:
 
 def _limitations(table: CaseTable) -> Iterator[str]:
     """Yield what the searches did not try, so that a poor case does not seem the best possible."""
+    # A problem may supply a function that returns this sentence for a case. It takes the name of
+    # the objective, or `None` if the study varies that, and the case's metrics.
     limitation = table.study.problem.model.limitation
     if limitation is None:
         return
@@ -109,10 +115,13 @@ def _limitations(table: CaseTable) -> Iterator[str]:
 
 
 def _omitted_parts(table: CaseTable, compared: Sequence[Series]) -> Iterator[str]:
-    """Yield a sentence for each metric that adds much to a compared one, as start-up to a time."""
+    """Yield a sentence for each `compared` metric that leaves out a notable part.
+
+    For example, a time may leave out the start-up, which another metric includes.
+    """
     by_name = {series.name: series for series in compared}
     for name, measure in shown.measures_of(table.study.problem.name).items():
-        # `measure.extends` names the metric to which this one adds a part.
+        # The metric `name` is the total, and `measure.extends` names the partial one, if any.
         is_unused = name in table.metrics and name not in by_name
         if not is_unused or measure.extends not in by_name:
             continue
@@ -152,8 +161,10 @@ def _on_indifferent_axes(decision: Decision, axes: Sequence[str]) -> Iterator[st
     table = decision.cases
     names = [series.name for series in decision.compared if series.name in table.metrics]
     metrics = [table.series(name) for name in names]
+    # `known` lists the cases that have a value in the goal and in every limited metric.
     if not metrics or not decision.known:  # Fall back on the study's main metric.
         metrics = table.performances.figures[:1]
+    # A cost is a value signed so that less is better; a case without a value has infinity.
     costs_by_metric = [ranking.costs(table, metric) for metric in metrics]
 
     for axis in axes:
@@ -171,7 +182,7 @@ def _on_indifferent_axes(decision: Decision, axes: Sequence[str]) -> Iterator[st
 
 
 def _on_infeasible_cases(decision: Decision, axes: Sequence[str]) -> Iterator[str]:
-    """Yield the cases without a plan; a limit of `choose` is named only where the solver had it."""
+    """Yield sentences on the infeasible cases, with any limits of `choose` that the solver had."""
     table = decision.cases
     limited = _infeasible_under_limits(table)
     if limited:
@@ -180,12 +191,16 @@ def _on_infeasible_cases(decision: Decision, axes: Sequence[str]) -> Iterator[st
 
     infeasible = [entry.number for entry in table if entry.status == "infeasible"]
     others = [case for case in infeasible if case not in limited]
-    if others and table.intact:  # The table of a decision has no row for a single failure.
+    # The table of a decision has no row for a single failure, so the text must name such cases.
+    varies_failures = bool(table.intact)
+    if others and varies_failures:
         yield f"No plan with {named(table, others, axes)}."
 
 
 def _infeasible_under_limits(table: CaseTable) -> list[int]:
-    """Return the cases without a plan whose solver was given a limit of `choose`."""
+    """Return the numbers of the infeasible cases whose solver was given a limit of `choose`."""
+    # `lacks_limits` marks a stored case that was solved without the present limits. `_is_limited`
+    # says whether a limit tightens a field of the case's instance.
     return [
         entry.number
         for entry in table
@@ -197,6 +212,8 @@ def _infeasible_under_limits(table: CaseTable) -> list[int]:
 
 def _solver_limits_clause(decision: Decision) -> str:
     """Return the limits that the solver was given, as in ` that would finish within 30 days`."""
+    # The solver enforces limits only on the metrics in `solver_limits`. A relative limit derives
+    # from the best case, and so only ranks the plans that were found.
     solver_limits = decision.cases.study.solver_limits
     absolute_limits = [limit for limit in decision.limits if not limit.is_relative]
     texts = [limit.text for limit in absolute_limits if limit.series.name in solver_limits]

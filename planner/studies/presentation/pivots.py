@@ -7,7 +7,8 @@ For example:
     16      167 (138)    311 (230)
 
 A cell holds one case, or the mean over the cases that differ only in their seed. Only cases with a
-feasible plan (`Entry.holds`) count; a cell without one shows the status instead.
+feasible plan (`Entry.holds`) count; a cell without one shows the status instead. A *series* is one
+metric over all cases. The *baseline* is that metric under current practice, such as tuned ECMP.
 """
 
 from collections.abc import Sequence
@@ -33,24 +34,28 @@ def grid(
 ) -> Sheet:
     """Return a pivot table for people, with the baseline in brackets if the cases are few.
 
-    The default `metric` is the figure by which practitioners compare plans.
+    The default `metric` is the one by which practitioners compare plans, such as bus bandwidth.
     """
     performances = table.performances
     series = table.series(metric) if metric else performances.figures[0]
+    # Baselines take time. `compare_if_few` runs them only for few cases, and says whether it did.
     is_compared = performances.has_baseline(series) and performances.compare_if_few()
     baseline = performances.baseline(series) if is_compared else None
     sheet = pivot_sheet(table, row_axis, column_axis, series, baseline)
 
-    # After failures, further columns give the values if the running plan stays in place. For the
-    # intact system, such a column would repeat the planned values.
+    # If an axis lists failures, `series` has the values after replanning. Further columns give the
+    # *running* values, which the intact system's plan achieves after each failure.
     columns = list(sheet.columns)
     if running := table.running(series):
+        # Skip the columns that name the rows (role `key`) and that of the intact system, which
+        # would be repeated. `table.intact` has the intact label of each axis of failures.
         intact_label = table.intact.get(column_axis or "")
         for column in pivot_sheet(table, row_axis, column_axis, running).columns:
             if column.role != "key" and column.name != intact_label:
                 name = f"{column.name}, running"
                 columns.append(replace(column, name=name, label=f"{column.title}, running routes"))
 
+    # The `facts` are notes that accompany the table and qualify its values.
     compared_cases = range(len(table)) if is_compared else ()
     return replace(sheet, columns=columns, facts=qualifications(table, [series], compared_cases))
 
@@ -75,10 +80,11 @@ def pivot_sheet(
     first_cases = [entries[0].number for entries in cases_by_row]
     columns = [axis_column(table, axis).picked(first_cases) for axis in side_axes]
 
-    # Unproved cells are marked only if some others are proved.
+    # Cells whose optimality is not proved get a star, but only if that of some others is.
     marks_unproved = len({is_proved(entry) for entry in table if entry.holds}) > 1
 
     def value_column(name: str, label: str, cells: Sequence[Sequence[Entry]]) -> Column:
+        """Return a column of values; `cells` has the cases of each row."""
         contents = [
             _cell(table, seeds, series, baseline, marks_unproved=marks_unproved) for seeds in cells
         ]
@@ -136,7 +142,8 @@ def _cell(
 
     if marks_unproved and not all(map(is_proved, usable)):
         text += "*"
-    # One caveat stands for all seeds. The maximum of the texts is empty only if all are.
+    # A caveat is what a value hides, as in `3 of 7 demands rejected`, or empty. `max` picks one to
+    # stand for all seeds, and is empty only if all are.
     if caveat := max(table.caveat(entry.number) for entry in usable):
         text += f", {caveat}"
     if any(entry.warnings for entry in usable):

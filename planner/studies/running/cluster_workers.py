@@ -1,7 +1,7 @@
 """Tracks which workers of a Dask cluster are usable.
 
 A worker is usable if it has the same versions of Python, the planner and the numerical packages as
-this process, since other versions could give other answers. Workers are known by their address.
+this process, since other versions could give other answers. A worker's name is its address.
 """
 
 import contextlib
@@ -28,15 +28,19 @@ class Workers:
         self.threads = 0
         """The total number of threads of the usable workers."""
         self._client = client
-        self._address = address
+        self._scheduler_address = address
         self._mismatches: dict[str, str | None] = {}
         """For each worker that was checked: why it cannot be used, or `None`."""
         self._has_had_usable = False
         self._is_waiting = False
+        """Whether the user has been told that the study waits for workers."""
 
     @property
     def restriction(self) -> set[str] | None:
-        """The workers that may run a task; `None` lets Dask choose, also among future ones."""
+        """The workers to which a task must be confined, if some are unusable.
+
+        Otherwise it is `None`, which lets Dask choose any worker, even one that joins later.
+        """
         return self.usable if any(self._mismatches.values()) else None
 
     def check(self) -> None:
@@ -44,17 +48,17 @@ class Workers:
 
         Raises `InputError` if a worker is unusable and there has never been a usable one.
         """
-        threads_of = self._client.nthreads()
+        threads_of = self._client.nthreads()  # By name, for every worker that is now present.
         self._mismatches = {
             name: mismatch for name, mismatch in self._mismatches.items() if name in threads_of
         }
-        new_workers = self._compare_versions(threads_of.keys() - self._mismatches.keys())
-        self._mismatches |= new_workers
+        new_mismatches = self._compare_versions(threads_of.keys() - self._mismatches.keys())
+        self._mismatches |= new_mismatches
         usable = {name for name, mismatch in self._mismatches.items() if mismatch is None}
         if usable:
             self._has_had_usable = True
 
-        for mismatch in filter(None, new_workers.values()):
+        for mismatch in filter(None, new_mismatches.values()):
             # Waiting would not help: an adaptive cluster would start more workers like this one.
             if not self._has_had_usable:
                 raise refuse("cluster-unusable", mismatch, _SAME)
@@ -69,14 +73,17 @@ class Workers:
         self.threads = sum(threads_of[name] for name in usable)
 
     def distrust(self) -> None:
-        """Check the usable workers again next time: another may have taken over an address."""
+        """Forget which workers passed the comparison, so that the next `check` repeats it.
+
+        This is needed if a worker with other versions has taken over the address of a usable one.
+        """
         self._mismatches = {name: why for name, why in self._mismatches.items() if why}
 
     def warn_if_waiting(self) -> None:
         """Say once that there is work, but no worker."""
         if not self.usable and not self._is_waiting:
             message = "waiting for workers; unless the cluster starts them, run `dask worker %s`."
-            log.warning(message, self._address)
+            log.warning(message, self._scheduler_address)
             self._is_waiting = True
 
     def _compare_versions(self, names: set[str]) -> dict[str, str | None]:
@@ -95,7 +102,8 @@ class Workers:
 
 @functools.cache
 def versions() -> dict[str, str]:
-    """Return the versions of all that decides an answer."""
+    """Return the versions of Python, the planner and the numerical packages, by name."""
+    # `build` is the planner's version with a digest of its code and data.
     found = {"python": f"{sys.version_info.major}.{sys.version_info.minor}", "topoplan": build()}
     for name in _PACKAGES:
         with contextlib.suppress(importlib.metadata.PackageNotFoundError):
