@@ -1,9 +1,12 @@
 """The split with the lowest latency, as a minimum cut, at one bandwidth or at all bandwidths.
 
-A split is a mask [n] of the nodes on the device. `network` builds a flow network with the source 0
-and the sink 2n, whose first n nodes are the input and the layers. A cut puts those on the source's
-side on the device, and its capacity is the time on device, link and cloud. It leaves out the link's
-fixed latency, which every split pays unless all layers are on the device.
+A neural network runs partly on a device and partly in the cloud. Its n nodes are the input and the
+layers, and a split is a mask [n], often called `local`, of those on the device.
+
+`network` builds a flow network of these n nodes, their n output tensors and a sink. The input, node
+0, is the source. The source's side of a cut runs on the device, and the cut's capacity is the time
+on device, link and cloud. That leaves out the link's fixed latency, which every split pays unless
+all layers are on the device.
 """
 
 from dataclasses import replace
@@ -20,17 +23,18 @@ from planner.solvers.contract import Answer, Run
 from planner.solvers.network_split.baselines import answer
 
 MOST_EDGES = 3_000
-"""Up to this many edges, `by_bandwidth` takes only seconds."""
+"""Up to this many edges between layers, `by_bandwidth` takes only seconds."""
 _FLOW_BITS = 28
 """A round of `minimum_cut` sends at most 2 ** `_FLOW_BITS` units, which is safe in 32 bits."""
 
 
 def solve(instance: NetworkSplit, run: Run) -> Answer:
     """Return the minimum cut, or all layers on the device if that saves enough link latency."""
-    local, flow = minimum_cut(instance.view, instance.stays, instance.pace)
+    local, flow = minimum_cut(instance.view, must_stay=instance.stays, prices=instance.pace)
     all_on_device = np.ones_like(local)
+    better_answer = answer(instance, all_on_device, local)
     return replace(
-        answer(instance, all_on_device, local),
+        better_answer,
         certificate=FlowCertificate(flow=flow),
         backends={"scipy": scipy.__version__},
     )
@@ -57,21 +61,23 @@ def minimum_cut(view: View, must_stay: Mask, prices: FloatArray) -> tuple[Mask, 
     flow = np.zeros(len(tail))
     source_side = nodes != sink
     while True:
-        # No more flow can be added than the residual capacity of the current cut.
+        # `gap` is the residual capacity of the current cut, which bounds the flow still to be added.
         residual = np.r_[capacity - flow, flow]
         gap = residual[source_side[residual_tail] & ~source_side[residual_head]].sum()
         if gap <= 1e-10 * flow[head == sink].sum():
             return source_side[:n], flow
 
-        # An arc with twice the gap is never saturated, so larger capacities can be clipped.
+        # The unit is a power of two in which the gap is at most 2 ** `_FLOW_BITS`. An arc with twice
+        # that capacity is never saturated, so larger capacities can be clipped.
         unit = 2 ** np.ceil(np.log2(gap) - _FLOW_BITS)
         units = np.minimum(residual / unit, 2 ** (_FLOW_BITS + 1)).astype(np.int32)
         graph = sparse.csr_array(
             (units, (residual_tail, residual_head)), shape=(sink + 1, sink + 1)
         )
-        added = csgraph.maximum_flow(graph, source, sink).flow
+        added = csgraph.maximum_flow(graph, source, sink).flow  # Units [from node, to node].
         flow = (flow + unit * np.asarray(added[tail, head]).ravel()).clip(0, capacity)
 
+        # The next cut separates the nodes that the source still reaches from the others.
         unsaturated = graph > added
         reached = csgraph.breadth_first_order(unsaturated, source, return_predecessors=False)
         source_side = np.isin(nodes, reached)
@@ -92,6 +98,7 @@ def by_bandwidth(instance: NetworkSplit) -> list[tuple[float, Mask]]:
         return device_time + cloud_time + link_latency, bytes_sent
 
     def best_split(seconds_per_byte: float) -> Mask:
+        # `pinned` marks the input and the layers that the user keeps on the device.
         local, _ = minimum_cut(view, view.pinned, np.array([1, seconds_per_byte, 1]))
         return local
 
@@ -107,6 +114,8 @@ def by_bandwidth(instance: NetworkSplit) -> list[tuple[float, Mask]]:
             pending.pop()
             continue
 
+        # The lines cross at the bandwidth b with last_time + last_bytes / b = next_time +
+        # next_bytes / b. If a third split is faster there, handle it first.
         crossing = max(last_bandwidth, (next_bytes - last_bytes) / (last_time - next_time))
         if crossing:
             between = best_split(1 / crossing)

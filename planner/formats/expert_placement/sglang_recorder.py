@@ -8,7 +8,8 @@ of a folder are successive windows, in the natural order of their names; equal o
 (chunked prefill) count only for `all`; a note says how many were left out.
 """
 
-# The three kinds of dump. A slot is *physical* and an expert *logical* in SGLang's terms.
+# The three kinds of dump follow. A *slot* on a GPU holds one replica of an expert; SGLang calls
+# slots physical and experts logical. Each token chooses k experts in a layer.
 #
 #     stat        {"rank": 0, "logical_count": [steps, layers, experts]}
 #     per_pass    {"last_physical_to_logical_map": [layers, slots], "records": [
@@ -58,7 +59,8 @@ FORMAT = Format(
 
 _EXPECTED = "a `stat`, `per_pass` or `per_token` dump of SGLang's recorder"
 _MODES_OF_PHASE = {"prefill": (1,), "decode": (2, 5)}
-"""SGLang's `ForwardMode.EXTEND`; `DECODE` and `TARGET_VERIFY`. Those above 5 vary by release."""
+"""The values of SGLang's `ForwardMode` in each phase: `EXTEND` is 1, `DECODE` 2 and `TARGET_VERIFY`
+5. The modes above 5 vary between SGLang's releases."""
 _MIXED_MODE = 3
 _KEYS = ("logical_count", "last_physical_to_logical_map", "forward_pass_id")
 _RECORD_KEYS = ("rank", "records", "forward_mode", "topk_ids_of_layer", "global_physical_count")
@@ -67,6 +69,7 @@ _RECORD_KEYS = ("rank", "records", "forward_mode", "topk_ids_of_layer", "global_
 def signature(sample: Sample) -> Match:
     """Match the recorder's keys, in JSON or in the raw bytes of a PyTorch file."""
     dump = sample.inside("*.pt", "*.json")
+    # A PyTorch file is a zip archive, so it has `members`. `head` is its first bytes.
     in_archive = dump.members and any(key.encode() in dump.head for key in _KEYS)
     return Match.of(in_archive or dump.has_keys("|".join(_KEYS)))
 
@@ -104,8 +107,9 @@ class _Recording:
         self.placement: NDArray[Any] | None = None
         """[layers, slots]: the expert in each slot, in the latest dump that has records."""
         self.windows: dict[int, NDArray[Any]] = {}
-        """The loads [steps, layers, experts] of each `stat` dump, by their hash."""
+        """The loads [steps, layers, experts] of each `stat` dump (a window), by their hash."""
         self.windows_of_rank: dict[str, set[int]] = defaultdict(set)
+        """For each rank, the hashes of the windows that it has dumped."""
         self.pass_loads: dict[int, NDArray[Any]] = {}
         """The loads [layers, experts] of each pass in `per_pass` dumps, summed over the ranks."""
         self.pass_traces: dict[int, list[NDArray[Any]]] = defaultdict(list)
@@ -122,6 +126,7 @@ class _Recording:
             return
 
         expert_ids = np.asarray(dump["last_physical_to_logical_map"])
+        # `ids_of` checks that all values are valid ids, and converts them to integers.
         self.placement = ids_of(expert_ids, "map", MAX_SIZE, least=0)
         for record in records:
             if self.modes is not None and record["forward_mode"] not in self.modes:
@@ -161,7 +166,7 @@ class _Recording:
         if slots.ndim != 3 or len(slots) != len(placement) or slots.max() >= placement.shape[1]:
             raise ValueError(f"the ids of pass {number} do not fit the map of the dump")
 
-        # Negative ids are padding, and become -1.
+        # Look up the expert [layers, tokens, k] in each slot. Negative ids are padding, and give -1.
         layer = np.arange(len(placement))[:, None, None]
         experts = np.where(slots < 0, -1, placement[layer, np.maximum(slots, 0)])
         self.pass_traces[number].append(experts.swapaxes(0, 1))
@@ -171,6 +176,7 @@ class _Recording:
         if slot_loads.shape != placement.shape:
             raise ValueError(f"the counts of pass {number} do not fit the map of the dump")
 
+        # Add up the slots of each expert: [layers, slots] becomes [layers, experts].
         loads = by_expert(placement, int(placement.max()) + 1, slot_loads).astype(np.int64)
         self.pass_loads[number] = self.pass_loads.get(number, 0) + loads
 
@@ -185,7 +191,10 @@ class _Recording:
         return f"Passes of neither phase are left out: {', '.join(counts)}."
 
     def workload(self) -> tuple[str, NDArray[Any]]:
-        """Return `trace` or `loads`, with the array of the whole recording."""
+        """Return the kind of recording and its array.
+
+        A `trace` has expert ids [tokens, layers, k], and `loads` counts [steps, layers, experts].
+        """
         kinds_read = [dumps for dumps in (self.windows, self.pass_loads, self.pass_traces) if dumps]
         if not kinds_read:
             raise ValueError("no token was recorded")
@@ -199,6 +208,7 @@ class _Recording:
             return "trace", trace[:, :, is_choice_used]
 
         if self.windows:
+            # A `stat` dump counts all ranks, so every rank must have dumped the same windows.
             if any(len(keys) < len(self.windows) for keys in self.windows_of_rank.values()):
                 message = "the ranks' `logical_count` differ, but each must be the sum of all"
                 raise ValueError(message)
@@ -221,16 +231,19 @@ def _instance(source: Path, options: Options, recording: _Recording) -> Instance
         note("Valid only if no expert moved during the recording.", is_warning=False)
     if left_out:
         note(left_out)
+    # With `nearest`, a rank prefers an expert's replica on its own GPU, and then on its node.
     data = instance_of(source, options, kind, array, current=recording.placement, split="nearest")
 
-    # The size of a pass is taken from its busiest layer, since dense layers route nothing.
+    # Estimate the tokens per pass as (expert choices in a layer) / k. The busiest layer counts,
+    # since dense layers route nothing.
     if recording.pass_traces:
         _, _, top_k = array.shape
-        routed = []
+        choices_by_pass = []
         for traces in recording.pass_traces.values():
-            routed_by_layer = (np.concatenate(traces) >= 0).sum(axis=(0, 2))
-            routed.append(routed_by_layer.max())
-        add_pass_size(data, routed, top_k)
+            choices_by_layer = (np.concatenate(traces) >= 0).sum(axis=(0, 2))
+            choices_by_pass.append(choices_by_layer.max())
+        add_pass_size(data, choices_by_pass, top_k)
     elif recording.pass_loads:
         add_pass_size(data, array.sum(axis=2).max(axis=1), named_model(options).experts_per_token)
+    # The recording covers every layer, so the model has no dense layers beyond these.
     return of_whole_decoder(data)

@@ -4,10 +4,14 @@
                                     A,B,100
 
 Wherever the instance's types expect a list of records, `{file: NAME}` is replaced by the file's
-table in the layout of a DataFrame. A later step turns each row into a record.
+table, a mapping with `columns` (the headings), `data` (the rows) and their `lines` in the file.
 
 The *array fields* `flow_table`, `demands.table` and `edge_table` also name files, which may be much
 longer. These normally stay references, and their problems read them as arrays.
+
+A `Form` describes the type expected at one place. It has the record's `fields`; `at(name)` is the
+form of a field, `entry` that of a list's entries, and `field_for(key)` the field that a key means,
+or `None`. A file's `SidecarContent` has its columns as `arrays`, by heading.
 """
 
 import contextlib
@@ -81,7 +85,8 @@ class _FileInliner:
     def visit(self, data: Any, form: Form, path: Path, field: Path) -> None:
         """Inline the files in a value, whose type `form` describes."""
         if isinstance(data, list):
-            # Entries whose fields are all plain numbers or texts cannot name a file.
+            # Only a choice, a list or a mapping is *respellable*. Entries without such a field hold
+            # plain numbers or texts, and cannot name a file.
             if form.entry.respellable_fields:
                 for position, entry in enumerate(data):
                     self.visit(entry, form.entry, (*path, position), (*field, position))
@@ -90,9 +95,10 @@ class _FileInliner:
             return
 
         # If the type has a field `file` itself, the mapping is an ordinary record.
-        if names_file(data) and form.entry.fields and "file" not in form.fields:
+        expects_records = bool(form.entry.fields)
+        if names_file(data) and expects_records and "file" not in form.fields:
             self._inline_list(data, form.entry, path, field)
-        elif form.is_demands:
+        elif form.is_demands:  # Traffic between nodes.
             self._visit_demands(data, form, path, field)
         else:
             self._visit_record(data, form, path, field)
@@ -104,7 +110,8 @@ class _FileInliner:
 
             meant = form.field_for(key)
             if meant is None and form.graph is not None:
-                meant = form.graph.field_for(key)  # A graph also knows `links` as `edges`.
+                # The value may be a graph, in which `links` is another spelling of `edges`.
+                meant = form.graph.field_for(key)
             name = meant.name if meant else key
 
             is_edge_table = meant is not None and name == "edge_table"
@@ -140,8 +147,8 @@ class _FileInliner:
 
         The file either becomes the list `pairs`, or ends up in the array field `table`.
         """
-        keys = [key.name if key else None for key in map(form.field_for, data)]
-        is_nested = keys in (["table"], ["matrix"])
+        field_names = [key.name if key else None for key in map(form.field_for, data)]
+        is_nested = field_names in (["table"], ["matrix"])
         reference = next(iter(data.values())) if is_nested else data
         if not names_file(reference):
             self._visit_record(data, form, path, field)
@@ -150,26 +157,27 @@ class _FileInliner:
         file = reference["file"]
         unit = reference.get("unit")
         content = self._try_csv(file)
-        pair = form.at("pairs").entry
+        pair_form = form.at("pairs").entry
         pairs_path = (*path, "pairs")
         pairs_field = (*field, "pairs")
 
-        # Steady rates become pairs in all three forms.
+        # A file of rates becomes `pairs`, in whichever of the three ways it is given.
         rate_heading = _inlinable_rates(content, unit) if content else None
         if content and rate_heading:
             with self._placing_errors(file, path):
-                table = rate_table_of(content, rate_heading, pair, unit)
+                table = rate_table_of(content, rate_heading, pair_form, unit)
             self._set(path, {})
-            self._put_table(table, pair, file, pairs_path, pairs_field)
+            self._put_table(table, pair_form, file, pairs_path, pairs_field)
             return
 
         # Sizes become pairs only if the user has not asked for a table or a matrix.
         if content and not is_nested and _lists_sizes(content, unit):
             self._set(path, {})
-            self._inline_list(reference, pair, pairs_path, pairs_field)
+            self._inline_list(reference, pair_form, pairs_path, pairs_field)
             return
 
-        if keys != ["table"]:
+        # Any other file is left to the array field `table`.
+        if field_names != ["table"]:
             self._set(path, {"table": reference})
 
     def _visit_edge_table(
@@ -186,11 +194,13 @@ class _FileInliner:
 
         columns = {column.name for column in map(edge.field_for, content.arrays) if column}
         lost_columns = _LISTED_ONLY & columns
+        # The nodes come from the instance's `cluster`, or are listed in the graph.
         has_nodes = "cluster" in self.document.data or "nodes" in map(str.lower, graph)
         if has_nodes and not lost_columns:
             return
 
-        # A valid file of schema version 1 keeps its meaning, in which these columns are ignored.
+        # Version 1 of the instance format ignores these columns. Reading them would change the
+        # answer for such an instance, so it only gets a note.
         if has_nodes and self.document.data.get("schema_version") == 1:
             fix = f"write `edges: {{file: {reference['file']}}}` instead of `edge_table`"
             self._note(f"To use {choices(sorted(lost_columns))}, {fix}.")
@@ -293,6 +303,7 @@ def _with_named_ends(table: dict[str, Any], edge: Form, nodes: Any) -> dict[str,
         return table
     names = Naming(nodes if isinstance(nodes, int) else list(map(node_name, nodes)), "node")
 
+    # `edge.ends` names the two fields that hold an edge's nodes, such as `a` and `b`.
     keys = map(edge.field_for, table["columns"])
     end_columns = [column for column, key in enumerate(keys) if key and key.name in edge.ends]
     ends = {row[column] for row in table["data"] for column in end_columns}

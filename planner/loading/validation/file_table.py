@@ -5,6 +5,8 @@
 
 In this example the instance gives `unit: Gbit/s` beside the file's name. Throughout, `record` is
 the `Form` of one row: it tells which field a heading means, and which types that field allows.
+Its `field_for(heading)` gives the field's `name` and any `unit` in the heading, or `None` for an
+unknown heading. A file's `content` has its bytes (`document`) and its columns (`arrays`).
 """
 
 import contextlib
@@ -42,6 +44,7 @@ def rate_table_of(
 
     The rates are in the column `heading`. The heading `matrix` means that the file is a matrix.
     """
+    # The unit may also stand in the heading, or in the top left cell of a matrix.
     unit = unit or unit_in(content.title(heading), RATE)
     if heading == "matrix":
         columns = ["from", "to", "rate"]
@@ -60,11 +63,12 @@ def rate_table_of(
 
     # Zero rates, and the traffic from a node to itself, are no demands.
     fields = [key.name if key else None for key in map(record.field_for, columns)]
-    source, target, rate = map(fields.index, ("from", "to", "rate"))
+    source_column, target_column, rate_column = map(fields.index, ("from", "to", "rate"))
     rows = [
         row
         for row in rows
-        if row.cells[source] != row.cells[target] and not _is_zero(row.cells[rate])
+        if row.cells[source_column] != row.cells[target_column]
+        and not _is_zero(row.cells[rate_column])
     ]
     return _typed(columns, rows, separator, record, unit)
 
@@ -76,8 +80,8 @@ def takes_unit(heading: str, record: Form, unit: str) -> bool:
 
 
 def _matrix_rows(content: SidecarContent) -> list[Row]:
-    """Return a row `from, to, rate` for each cell of a matrix."""
-    nodes = content.arrays["from"].tolist()
+    """Return a row `from, to, rate` for each cell of a matrix [source, target]."""
+    nodes = content.arrays["from"].tolist()  # The labels of both the rows and the columns.
     return [
         Row(line, [source, target, str(cell)])
         for line, source, cells in zip(content.lines, nodes, content.arrays["matrix"], strict=True)
@@ -124,11 +128,13 @@ def _typed(
 def _form_of(heading: str, record: Form) -> Form:
     """Return the form of a column; `gpu.memory` is a field inside `gpu`."""
     name, is_nested, inner = heading.partition(".")
-    # The row of a quantum link may also have the fields of the link's one capability.
+    # A quantum link with one capability may give its fields, such as `fidelity`, in the link's own
+    # row. For any other record, `record.capability` has no fields.
     for owner in (record, record.capability):
         if key := owner.field_for(name):
             form = owner.at(key.name)
             return _form_of(inner, form) if is_nested else form
+    # The heading is no field. If the record takes arbitrary keys, this is the form of their values.
     return record.at(ANY_KEY)
 
 
@@ -140,6 +146,7 @@ def _value(cell: str, form: Form, line: int) -> Any:
     """Return a cell as the value that would be written inline; `None` for an empty one."""
     if not cell:
         return None
+    # Brackets are read as YAML only if the field takes a list, a record or a free mapping.
     if cell[0] in "[{" and (form.entries or form.fields or form.takes_any_key):
         return _nested(cell, line)
     if bool in form.types:
@@ -158,7 +165,7 @@ def _nested(cell: str, line: int) -> Any:
     """Return a list or a mapping that is written in a cell as in YAML."""
     try:
         reading = read_yaml(cell)
-        if reading.findings:
+        if reading.findings:  # Errors that did not stop the reader.
             raise InputError(reading.findings)
     except InputError as error:
         message = f"{quote(cell)} is not a list or a mapping: {error.findings[0].message}"
