@@ -1,4 +1,6 @@
-"""Derives the fields of checkpoint resharding from the shared `cluster`, `model` and `job`.
+"""Derives the fields of checkpoint resharding from the sections `cluster`, `model` and `job`.
+
+Resharding moves a checkpoint from an old to a new layout of shards, the two *sides*.
 
 The model's tensors become `state`, the job's GPUs become `devices`, and the cluster's links give
 `rates`. This runs before validation: `given` is the user's raw input, which may be malformed. An
@@ -34,20 +36,22 @@ def expand(
     layouts = {side: _try_parse(Layout, given_at(given, f"layout.{side}")) for side in SIDES}
 
     state: dict[str, Any] = {}
-    state_forms = ("parameters", "size", "tensors")
+    state_forms = ("parameters", "size", "tensors")  # The three ways to give a state by hand.
     is_state_given = any(given_at(given, f"state.{form}") for form in state_forms)
     if model is not None and not is_state_given:
         parallel = [layout for layout in layouts.values() if isinstance(layout, ParallelLayout)]
         state, notes = state_of(model, parallel)
         expansion.notes += notes
         expansion.uses.add("model")
-    if job is not None and "optimizer_bytes" in job.model_fields_set:
+    if job is not None and "optimizer_bytes" in job.model_fields_set:  # Written, not the default.
         state["bytes_per_parameter"] = job.optimizer_bytes
         expansion.uses.add("job.optimizer_bytes")
     if state:
         expansion.fields["state"] = state
 
     if cluster is not None:
+        # `links` has the bandwidths and the pools of nodes. The user's own values override those in
+        # `fields`, whereas `rewritten` replaces what the user wrote.
         links = interconnect(cluster)
         expansion.rewritten["devices"] = _devices(cluster, links, layouts["old"], given)
         expansion.fields["rates"] = _rates(expansion, cluster, links)
@@ -79,7 +83,7 @@ def _devices(
     if given_devices is None:
         given_devices = {}
     if not isinstance(given_devices, Mapping):
-        return given_devices
+        return given_devices  # Malformed, and left for validation.
     if cluster.gpus > MAX_DEVICES:
         message = f"this problem takes at most {MAX_DEVICES:,} GPUs, not {cluster.gpus:,}"
         raise ExpansionError("cluster", message, "Select fewer `nodes`.", code="devices-too-many")
@@ -151,7 +155,8 @@ def _listed_hosts(value: Any, job_hosts: list[str], path: str) -> tuple[str, ...
 
 def _rates(expansion: Expansion, cluster: Cluster, links: Interconnect) -> dict[str, str]:
     """Return the field `rates` with the bandwidths that are known, and add notes to `expansion`."""
-    # A device has one bandwidth, so it gets the lower of those within its node and through its NIC.
+    # The problem gives a device one bandwidth, so take the lower of a GPU's rate within its node
+    # and its rate through the NIC. A rate is `None` if there is no such link.
     gpu_rates = [rate for rate in (links.gpu_bandwidth, links.nic_bandwidth) if rate]
     rates = {
         "device_bandwidth": min(gpu_rates, default=None),

@@ -44,8 +44,9 @@ def run(
         raise click.BadParameter("Sizing writes a report: name a .html file.", param_hint="-o")
     files.check_output(output, inputs)
 
-    # Defaults are not passed on: `size` has no `fastest`, and writes any `gap` into the study.
+    # `--fastest` only restates the default goal, so `size` has no such argument.
     del options["fastest"]
+    # `size` writes any `gap` that it gets into the study file, so leave out the default one.
     if options["gap"] == Budget().gap:
         del options["gap"]
     with study_progress(progress) as listener:
@@ -56,17 +57,20 @@ def run(
     finally:  # The files are saved even if stdout is a closed pipe.
         _save(sizing, save_instance, output)
 
+    # `stopped_by` is `time` or `interrupt` if the study ended early.
     if sizing.stopped_by or any(row.has_failed for row in sizing.run.rows):
         show.note("not all sizes were solved, so a better one may exist")
         return Exit.INTERRUPTED if sizing.stopped_by == "interrupt" else Exit.STOPPED
 
-    # Without a deadline, a list such as `H100:8,A100:8` would be one mixed cluster.
-    if "," in gpus and ".." not in gpus:
+    # With a deadline, `H100:8,A100:8` lists alternatives. Without one, it means one mixed cluster.
+    is_list_without_range = "," in gpus and ".." not in gpus
+    if is_list_without_range:
         show.note("each entry of --gpus was tried alone; omit --deadline to use them together")
     if not as_json:
-        # Not wrapped, so that the command can be copied.
+        # `sizing.command` plans the chosen size. It is not wrapped, so that it can be copied.
         click.echo(f"next: {sizing.command or _advice(sizing)}", err=True)
-    return Exit.FINE if sizing.gpus else Exit.INFEASIBLE
+    has_chosen_size = bool(sizing.gpus)
+    return Exit.FINE if has_chosen_size else Exit.INFEASIBLE
 
 
 def _save(sizing: Sizing, study: Path | None, report: Path | None) -> None:
@@ -84,11 +88,12 @@ def _advice(sizing: Sizing) -> str:
     if any(map(training.is_stalled, sizing.run)):
         return "check the MTBF, or use faster storage; more nodes fail more often"
 
+    # `closest` is the size that misses the deadline by the least; `None` if none has a plan.
     decision = sizing.run.decision
     if decision is None or decision.closest is None:
         return "try more GPUs; one size without --deadline lists the changes that make it fit"
 
-    # `excess` is the fraction by which a case exceeds the limit.
+    # `excess` is (duration - deadline) / deadline, so `factor` is duration / deadline.
     deadline_limit = decision.limits[0]
     factor = 1 + deadline_limit.excess(decision.closest)
     return f"try more GPUs; the deadline needs {factor:,.2f} times the speed of the closest size"
@@ -114,6 +119,7 @@ def _show(sizing: Sizing, *, as_json: bool) -> None:
     # The headline already says if the chosen size is outside the cost model's validated range.
     warnings([warning for warning in study_run.warnings if warning.code != UNVALIDATED])
 
+    # The last case is the largest size. Show any message that was stored with its outcome.
     largest = study_run[-1]
     if largest.row and largest.row.message:
         show.wrapped(f"{largest.labels['GPUs']}: {largest.row.message}")

@@ -1,11 +1,12 @@
-"""Adapters that offer the project's two CP-SAT models to `planner.formulate`.
+"""Adapters that offer two CP-SAT models of project scheduling (RCPSP) to `planner.formulate`.
 
 `CP` is the interval model, which supports all projects. `TIME_INDEXED` has a Boolean "has started
 by t" for each activity and period. Users add their own constraints to either, so the adapters name
 the variables, and count time in the periods of the instance.
 
 A model contains the schedules that end by a *horizon*. Without added constraints,
-`project.horizon` is long enough to contain an optimal one.
+`project.horizon` is long enough to contain an optimal one. `project.relaxed` is the project with
+the least duration and demands of each activity over its *modes*, the ways to execute it.
 """
 
 from typing import Any
@@ -28,10 +29,11 @@ _HORIZON_FACTOR = 2
 """The default horizon in multiples of `project.horizon`, which leaves slack for added rules."""
 _MAX_HORIZON = 10**12
 _MAX_HORIZON_WITH_BREAKS = 10**7
-"""Lower, because building a model with breaks goes through all periods."""
+"""The limit if resources have breaks. Building such a model goes through all periods."""
 
 
 def _refuses(instance: Rcpsp) -> str | None:
+    """Return why no model is built for the instance, or `None` if one is."""
     if trivially_infeasible(instance.project) is not None:
         return "it has no plan; `planner explain` says why"
     return too_long(instance)
@@ -39,6 +41,7 @@ def _refuses(instance: Rcpsp) -> str | None:
 
 def _refuses_time_indexed(instance: Rcpsp) -> str | None:
     project = instance.project
+    # A *plain* project has no modes, no budget that can run out, no breaks and no tardiness.
     if not project.is_plain or project.dates.has_windows:
         return "it supports no modes, budgets, breaks, time windows or tardiness; use `cp`"
     return _refuses(instance)
@@ -50,7 +53,7 @@ def _checked_horizon(instance: Rcpsp, given: int | None) -> int:
     if given is None:
         return _HORIZON_FACTOR * project.horizon
 
-    # `project.relaxed` gives each activity its shortest duration, and `early` its earliest start.
+    # `project.early` has a lower bound on the start of each activity.
     shortest = int((project.early + project.relaxed.duration).max())
     longest = _MAX_HORIZON_WITH_BREAKS if project.has_breaks else _MAX_HORIZON
     is_integer = isinstance(given, int | np.integer) and not isinstance(given, bool)
@@ -70,9 +73,15 @@ def _cp(instance: Rcpsp, *, horizon: int | None = None) -> Formulation:
     names = project.relaxed.names
     max_objective = project.value(np.full(len(names), horizon))
     program = MultiModeModel(
-        project, 0, max_objective, hint=None, stop=lambda: False, horizon=horizon
+        project,
+        min_objective=0,
+        max_objective=max_objective,
+        hint=None,
+        stop=lambda: False,
+        horizon=horizon,
     )
 
+    # `is_chosen` has the Boolean of each usable mode, and `owner` the activity of each mode.
     mode_variables = {}
     for mode, is_chosen in program.is_chosen.items():
         activity_name = names[project.owner[mode]]
@@ -94,14 +103,18 @@ def _cp(instance: Rcpsp, *, horizon: int | None = None) -> Formulation:
 
 
 def _time_indexed(instance: Rcpsp, *, horizon: int | None = None) -> Formulation:
-    view = instance.project.relaxed
+    view = instance.project.relaxed  # For a plain project, this relaxes nothing.
     horizon = _checked_horizon(instance, horizon)
     if view.activities * horizon > MOST_VARIABLES:
         raise CapabilityError(
             f"{view.activities} activities in {horizon:,} periods need more than "
             f"{MOST_VARIABLES:,} variables; give a shorter `horizon`, or use `cp`"
         )
+    # An activity's head is its earliest start, and its tail the least time from there to the end.
     critical_path = int((heads(view).length + tails(view).length).max())
+
+    # Without `coarsen`, the model's unit of time is the instance's period. By activity, `windows`
+    # gives the earliest and the latest start, and the index of its first Boolean in the model.
     built = time_indexed.build(view, critical_path, horizon, coarsen=False)
     earliest, latest, first_variable = time_indexed.windows(view, critical_path, horizon)
 
@@ -140,6 +153,7 @@ def _time_indexed(instance: Rcpsp, *, horizon: int | None = None) -> Formulation
 
 
 def _formulation(instance: Rcpsp, horizon: int, **fields: Any) -> Formulation:
+    # A shorter horizon than `project.horizon` may exclude every optimal schedule: a `restriction`.
     return Formulation(
         library="cpsat",
         objective=instance.objective,

@@ -2,7 +2,8 @@
 
 A project has n activities with M modes in all. The modes are numbered consecutively by activity:
 `project.owner` (M,) gives each mode's activity, and `project.first` (n,) each activity's first
-mode. A *budget* is a non-renewable resource. Each sample takes these steps:
+mode. `project.least` and `most` reduce (M,) to (n,) by the minimum or maximum over an activity's
+modes. A *budget* is a non-renewable resource. Each sample takes these steps:
 
 1. Choose cheap modes and an order by urgency, both with noise. After the first samples, make a
    small change to the modes and the order of the current plan instead.
@@ -32,7 +33,7 @@ _FRESH_SAMPLES = 15
 _MAX_RETRIES = 100
 """Failures before the first schedule that do not count as samples; at most one per activity."""
 _FAILURE_PENALTY = 0.5
-"""Cost that a failure adds to a mode involved, per mean duration that the fastest mode saves."""
+"""A failure adds this times its `slowness` to the cost of each mode of the activities to blame."""
 _MAX_MODE_CHANGES = 4
 _MOVED_ACTIVITIES = 3
 """The expected number of activities whose priority gets noise in a sample."""
@@ -53,15 +54,18 @@ def improving(
     activities = len(project.first)
     mean_duration = project.duration.mean()
     is_allowed = _allowed_modes(project)
+    # Scale the costs to a mean of 1, and exclude the modes that are not allowed.
     cost = np.where(is_allowed, cost / (cost.mean() or 1), np.inf)
     regret = cost - project.least(cost)[project.owner]  # Cost above the activity's cheapest mode.
-    shortest_duration = project.relaxed.duration[project.owner]
+    shortest_duration = project.relaxed.duration[project.owner]  # (M,), of each mode's activity.
     slowness = (project.duration - shortest_duration) / (mean_duration or 1)
 
     forward = SerialScheme(project)
     justification_passes = []
-    if forward.is_reversible:
+    if forward.is_reversible:  # Justification can break no lag and miss no date.
         justification_passes = [SerialScheme(project, backwards=True), forward]
+
+    # The threshold is in the objective's unit: periods, or for tardiness periods times a weight.
     max_threshold = 0.2 * mean_duration
     if project.minimises_tardiness:
         max_threshold *= project.dates.weight.max()
@@ -78,10 +82,12 @@ def improving(
         if not _repair_budgets(project, modes, noisy_cost, stop):
             continue
 
-        # With slow modes, the lags can form a cycle of positive length, which no schedule meets.
         tail = _tails(project, modes)
         noise = rng.normal(0, mean_duration, activities)
         noise *= rng.random(activities) < _MOVED_ACTIVITIES / activities
+
+        # With slow modes, the lags can form a cycle of positive length, which no schedule meets.
+        # The attempt then fails, and blames the activities on that cycle.
         attempt = Attempt(blamed=list(tail.cycle))
         if not tail.cycle:
             priority = (
@@ -103,8 +109,8 @@ def improving(
                 retries_left -= 1
             continue
 
-        # Many plans have the same objective. The mean path length through the activities tells
-        # them apart.
+        # Many plans have the same objective, `value`. To tell them apart, the `score` for acceptance
+        # adds the mean of start + tail over the activities.
         value = project.value(attempt.end)
         score = value + (attempt.start + tail.length).mean()
         if score <= current_score + max_threshold * rng.random():
@@ -120,6 +126,7 @@ def _allowed_modes(project: Project) -> NDArray[np.bool_]:
     A mode that is too long for the gaps between recurring breaks has a last possible start, and may
     miss it. Such a mode is allowed only if its activity has no other.
     """
+    # A mode is `usable` if capacities and breaks allow it at all.
     always_fits = project.usable & np.isinf(project.last_start)
     has_alternative = project.most(always_fits)[project.owner]
     return np.where(has_alternative, always_fits, project.usable)
@@ -142,6 +149,7 @@ def _draw_modes(
 
     # Switch to a few random modes. Gumbel noise draws each with a weight that falls with regret.
     modes = project.chosen(parent)
+    # `drawn` has up to `_MAX_MODE_CHANGES` of the M modes, and each replaces its activity's mode.
     ranked = np.argsort(regret - 0.2 * rng.gumbel(size=len(cost)))
     drawn = ranked[: rng.integers(_MAX_MODE_CHANGES + 1)]
     drawn = drawn[is_allowed[drawn]]
@@ -161,7 +169,7 @@ def _repair_budgets(
     """
     spending = project.demand.T[~project.renewable]  # (budgets, M)
     budget = project.capacity[~project.renewable]
-    weight = 1.0 / (budget + 1)
+    weight = 1.0 / (budget + 1)  # An excess counts relative to its budget.
     for _ in range(min(len(cost) + 30, _MAX_BUDGET_ROUNDS)):
         excess = spending[:, modes].sum(axis=1) - budget
         if (excess <= 0).all():
@@ -169,7 +177,8 @@ def _repair_budgets(
         if stop():
             break
 
-        # Rate each of the M modes as a replacement for its activity's present mode.
+        # Rate each of the M modes as a replacement for its activity's present mode. `excess_after`
+        # is (budgets, M), and `saving` (M,) is the weighted excess that each switch removes.
         replaced = modes[project.owner]
         excess_after = np.maximum(excess[:, None] + spending - spending[:, replaced], 0)
         saving = weight @ (np.maximum(excess, 0)[:, None] - excess_after)
@@ -177,6 +186,7 @@ def _repair_budgets(
 
         if saving_per_cost.max() > 0:
             # Switch many at once while the excess is large, so that the rounds do not grow with n.
+            # One more switch is made for about every four times the largest spending of a mode.
             switch_count = 1 + (excess // (4 * spending.max(axis=1) + 1)).max()
             switches = np.argsort(-saving_per_cost)[:switch_count]
             # Reversed, so that the best switch of an activity is assigned last and wins.
@@ -190,6 +200,7 @@ def _repair_budgets(
 
 def path_of_cheapest(project: Project, cost: FloatArray) -> int:
     """Estimate the critical path if each activity takes its usable mode of least `cost` (M,)."""
+    # Sort by activity, usable modes first, and then by cost; take the first mode of each activity.
     modes = np.lexsort((cost, ~project.usable, project.owner))[project.first]
     return int(_tails(project, modes).length.max())
 
@@ -214,12 +225,17 @@ def _tails(project: Project, modes: IntArray) -> Paths:
 def _urgency(
     project: Project, modes: IntArray, tail: IntArray, rng: np.random.Generator
 ) -> IntArray:
-    """Return priorities (n,): the latest starts that meet the dates and an estimated makespan."""
+    """Return priorities (n,): the latest starts that meet the dates and an estimated makespan.
+
+    A low value is urgent. Deadlines (`latest_end`) are hard, whereas each period after a `due` date
+    costs the activity's `weight`.
+    """
     dates = project.dates
     if not (dates.has_deadlines or project.minimises_tardiness):
         return -tail
 
-    # Estimate the makespan by the critical path and by the busiest resource.
+    # Estimate the makespan by the critical path and by the busiest resource. `energy` is duration
+    # times demand (n, resources), and `early` (n,) has lower bounds on the starts.
     view = _with_modes(project, modes)
     busiest = (view.energy.sum(axis=0) // np.maximum(view.capacity, 1)).max(initial=0)
     makespan = max(int((project.early + tail).max()), int(busiest))

@@ -3,6 +3,9 @@
 A point is the mean over the seeds of a case, and a band shows their spread. A cross at the bottom
 marks a case without a plan. Dotted lines give the best baseline. The thresholds of the layout are
 tuning values.
+
+`x_axis` and `other_axes` name fields that the study varies, whereas `axes` is Matplotlib's panel. A
+*baseline* is current practice, such as ECMP.
 """
 
 from collections.abc import Sequence
@@ -46,18 +49,19 @@ def lines(metric: PlottedMetric, x_axis: str, other_axes: Sequence[str]) -> Pict
     x_series = metric.table.axis_series(x_axis)
     x_values = np.unique(x_series.values)
     curves = _curves(metric, x_axis, other_axes)
-    baseline = metric.baseline()
+    baseline = metric.baseline()  # The same metric for the baselines, if they were run.
 
-    log_axes = "x" if _is_geometric(x_values) else ""
-    # Where more is better, a logarithm would squeeze the cases that matter.
+    log_scales = "x" if _is_geometric(x_values) else ""
+    # y is logarithmic if its values are far apart and less is better. Where more is better, a
+    # logarithm would squeeze the cases that matter.
     if metric.series.sense == "min" and charts.is_wide(metric.values):
-        log_axes += "y"
+        log_scales += "y"
 
     figure, (axes,) = canvas(width=NARROW)
     means = {name: (curve.x, curve.mean) for name, curve in curves.items()}
     x_scale = (short(x_series.label, max_length=50), x_series.unit)
-    charts.lines(axes, means, x_scale, metric.scale, log=log_axes)
-    if _has_space_for_ticks(np.log(x_values) if "x" in log_axes else x_values):
+    charts.lines(axes, means, x_scale, metric.scale, log=log_scales)
+    if _has_space_for_ticks(np.log(x_values) if "x" in log_scales else x_values):
         axes.set_xticks(x_values)
     for index, curve in enumerate(curves.values()):
         _draw_band_and_crosses(axes, curve, colour(index))
@@ -65,12 +69,13 @@ def lines(metric: PlottedMetric, x_axis: str, other_axes: Sequence[str]) -> Pict
     if baseline:
         for index, curve in enumerate(_curves(baseline, x_axis, other_axes).values()):
             _draw_baseline(axes, curve, colour(index) if other_axes else GREY)
-        # A single line has no name, but needs one now. One empty line names all dotted ones.
+        # If the plan has a single line, that is unnamed, so the legend calls it `plan`. A line
+        # without points gives all dotted lines one entry in the legend.
         axes.lines[0].set_label(next(iter(curves)) or "plan")
         axes.plot([], [], ":o", color=GREY, markerfacecolor="none", label=baseline.series.label)
 
-    metric.mark_limit(axes.axhline)
-    if "y" not in log_axes:
+    metric.mark_limit(axes.axhline)  # The 100 % line, if the metric is a utilisation.
+    if "y" not in log_scales:
         charts.from_zero(axes)
     title = f"{capitalised(metric.series.label)} over {x_series.label}"
     return Picture("lines", title, metric.caption("point"), figure)
@@ -82,10 +87,12 @@ def _curves(metric: PlottedMetric, x_axis: str, other_axes: Sequence[str]) -> di
     x_by_case = table.axis_series(x_axis).values
     curves = {}
     for entries in table.ordered_groups(other_axes).values():
+        # An entry is one case. The `omitted` cases optimise another objective.
         drawn = [entry for entry in entries if entry.number not in metric.omitted]
         if not drawn:
             continue
 
+        # A point is (x, mean, low, high) over its seeds; the last three are NaN without a plan.
         points = []
         for seeds in grouped(drawn, [x_axis]).values():
             points.append((x_by_case[seeds[0].number], *metric.spread(seeds)))
@@ -105,6 +112,7 @@ def _is_geometric(x_values: FloatArray) -> bool:
 
 
 def _has_space_for_ticks(positions: FloatArray) -> bool:
+    """Return whether each of some sorted positions can have a tick without crowding."""
     if not 2 <= len(positions) <= MAX_TICKS:
         return False
     steps = np.diff(positions)
