@@ -21,13 +21,15 @@ from planner.models.topologies.fabrics.cabling import Cabling
 
 # All of these constants are tuning values.
 _WORK = 20_000_000
-"""Budget of one phase, in rounds times arcs."""
+"""The work for balancing one set of flows, in rounds times arcs."""
 _MIN_ROUNDS = 20
 _MAX_ROUNDS = 400
 _MARGINS = (0.2, 0.001)
-"""How far below the busiest link's time a link loses weight, in the first and the last round."""
+"""A link loses weight if its time exceeds (1 - margin) times the best round's time. The margin
+shrinks from the first of these values to the second over the rounds."""
 _MOMENTUM = 0.8
-"""Share of a round's change of weight that the next repeats; some paths must lose nearly all."""
+"""The share of a round's change of log weight that the next repeats. This speeds up paths that must
+lose nearly all their weight."""
 _MIN_LOG_WEIGHT = -600.0
 """Limit for a whole path, so that the product of its weights does not underflow."""
 _CACHE_SIZE = 1_000
@@ -60,7 +62,8 @@ class Balancer:
         self._ends = ends
         self._switch_count = len(cabling.switches)
 
-        # Merge parallel cables. This also sorts the links by their tail.
+        # A cable leads from the switch `tail` to the switch `head`. Merge parallel cables into
+        # links, which also sorts the links by their tail.
         cable_keys = cabling.tail * self._switch_count + cabling.head
         link_keys, link_of_cable = np.unique(cable_keys, return_inverse=True)
         self._tail, self._head = np.divmod(link_keys, self._switch_count)
@@ -91,7 +94,8 @@ class Balancer:
     def time(self, source: IntArray, target: IntArray, size: FloatArray, min_time: float) -> float:
         """Return the seconds of the busiest link, but at least `min_time`.
 
-        `source` and `target` are switches [flow, rail], and `size` is bytes [flow] on each rail.
+        A flow is spread over *rails*, one for each NIC of a server that it uses. `source` and
+        `target` are switches [flow, rail], and `size` is bytes [flow] on each rail.
         """
         crosses = source != target
         if not crosses.any():
@@ -100,15 +104,15 @@ class Balancer:
         # Add up the flows that start in the same state.
         target_index = np.searchsorted(self._ends, target[crosses])
         flow_states = target_index * self._switch_count + source[crosses]
-        sources, source_of_flow = np.unique(flow_states, return_inverse=True)
+        start_states, state_of_flow = np.unique(flow_states, return_inverse=True)
         flow_sizes = np.broadcast_to(size[:, None], crosses.shape)[crosses]
-        demand = sum_by(source_of_flow, flow_sizes, len(sources))
+        demand = sum_by(state_of_flow, flow_sizes, len(start_states))
 
-        key = (sources.tobytes(), demand.tobytes(), min_time)
+        key = (start_states.tobytes(), demand.tobytes(), min_time)
         if key not in self._cache:
             if len(self._cache) >= _CACHE_SIZE:
                 self._cache.clear()
-            self._cache[key] = self._balance(self._layers(sources, demand), min_time)
+            self._cache[key] = self._balance(self._layers(start_states, demand), min_time)
         return self._cache[key]
 
     def _layers(self, sources: IntArray, demand: FloatArray) -> list[_Layer]:
@@ -120,14 +124,17 @@ class Balancer:
         layers = []
         states = sources[source_distance == source_distance.max()]
         for distance in range(source_distance.max(), 0, -1):
-            # List all links out of each state's switch; they are consecutive from `first_link`.
+            # List a candidate arc for every link out of each state's switch. `tail` is the index in
+            # `states` that it leaves. A state's arcs are consecutive from `first_arc`, and so are
+            # their links from `first_link`.
             switch = states % self._switch_count
             degree = first_link[switch + 1] - first_link[switch]
             first_arc = degree.cumsum() - degree
             tail = np.repeat(np.arange(len(states)), degree)
             link = np.arange(len(tail)) + (first_link[switch] - first_arc)[tail]
 
-            # A link keeps the target and replaces the switch. Keep the links that get closer.
+            # `states - switch` is the target's part of the encoding, to which the link's far switch
+            # is added. Keep the arcs that get closer to the target.
             next_state = (states - switch)[tail] + self._head[link]
             closer = np.flatnonzero(distance_of[next_state] == distance - 1)
             tail, link, next_state = tail[closer], link[closer], next_state[closer]
@@ -164,10 +171,11 @@ class Balancer:
 
             # A link above the goal loses weight, and one below it regains weight, up to 1.
             goal = best_time * (1 - margin)
-            excess = np.maximum(times / goal, 1e-9)  # Positive, for the logarithm.
+            load_ratio = np.maximum(times / goal, 1e-9)  # Positive, for the logarithm.
 
-            # A path has one link per layer, so a larger step could overshoot.
-            step = _MOMENTUM * change - 2 * np.log(excess) / len(layers)
+            # A path has one link per layer, and their changes add up. So the step and the lower
+            # limit of a link's log weight are divided by the number of layers.
+            step = _MOMENTUM * change - 2 * np.log(load_ratio) / len(layers)
             change = np.clip(log_weight + step, _MIN_LOG_WEIGHT / len(layers), 0) - log_weight
             log_weight = log_weight + change
         return best_time
@@ -178,7 +186,7 @@ def _loads(layers: list[_Layer], weight: FloatArray) -> FloatArray:
     # Backwards from the targets: `path_weight` sums the weights of all paths from each state to
     # its target. A state splits its traffic in proportion to what each arc adds to that sum.
     splits = []
-    path_weight = np.ones(layers[-1].head.max() + 1)
+    path_weight = np.ones(layers[-1].head.max() + 1)  # For the states at their targets.
     for layer in reversed(layers):
         arc_weight = layer.share * weight[layer.link] * path_weight[layer.head]
         path_weight = np.bincount(layer.tail, arc_weight)

@@ -1,7 +1,8 @@
 """The messages that a study sends to its workers: tasks, grouped into batches.
 
 A task is one case (an instance with some changes, a method and a seed) with all that the store
-knows about it. A worker handles the tasks of a batch in order, and replies to each with a `Row`.
+knows about it. A worker handles the tasks of a batch in order, and replies to each with a `Row`, the
+record that the store keeps of a case.
 
 A case can often skip its search by reusing the plan and certificate of another case, its donor.
 Results travel as documents, which are results packed into bytes.
@@ -29,7 +30,7 @@ BATCHES_PER_WORKER = 4
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Donor:
-    """A case whose packed result is offered to another."""
+    """A case whose packed result is offered to another; `name` and `base` are as in `Task`."""
 
     name: str
     base: int
@@ -54,22 +55,24 @@ class Task:
     equal: Donor | None = None
     """A case whose instance is the same up to names."""
     neighbour: Donor | None = None
-    """An earlier case of the sweep, whose plan may be optimal for this one too."""
+    """An earlier case along an axis of the study, whose plan may be optimal for this one too."""
     follows: bool = False
     """Whether the task before it in its batch becomes its `neighbour` once that is solved."""
 
     previous: bytes | None = None
     """The result of an unfinished attempt, whose plan is kept unless a better one is found."""
     stored: bytes | None = None
-    """Its result from another version of the planner, kept if it still passes verification."""
+    """The case's result in the store. One from another version of the planner is kept if it still
+    passes verification."""
     rescued: Finished | None = None
     """The best answer of a worker that crashed or was killed; it only has to be verified."""
 
     only_compares: bool = False
-    """Whether to run the baselines of `stored`; the row then has only a `performance`."""
+    """Whether to compare `stored` with baselines, such as ECMP, instead of solving. The row then
+    has only that comparison, in `performance`."""
     deployed: bytes | None = None
     """For a case with a failure: the result without the failure, whose plan is to be evaluated on
-    this case. The row then has only `running`."""
+    this case. The row then has only the values of that plan, in `running`."""
 
     @classmethod
     def for_case(cls, identity: str, case: Case) -> Self:
@@ -101,10 +104,11 @@ class Batch:
 
     @property
     def search_budget(self) -> Budget:
-        """The budget of the methods.
+        """The budget that is passed to the methods.
 
-        A method plans its work to fill a time limit. The default limit is only a safeguard against
-        endless cases, so it is passed on as a cutoff, which stops a method but adds no work.
+        A method plans its work to fill a `time_limit`. If the user gave none, the study's default
+        only guards against endless cases (`is_safeguard`). It is then passed on as a `cutoff`,
+        which stops a method but adds no work.
         """
         if not self.budget.is_safeguard:
             return self.budget
@@ -112,9 +116,9 @@ class Batch:
 
     @property
     def effort(self) -> float:
-        """The seconds of search that a row records, so that a later run can tell if it has more.
+        """The seconds allowed for the search, which a row records for comparison with later runs.
 
-        Under the default limit, `auto` searches as without one, which is for `CUTOFF` seconds.
+        Under the study's default limit, the method `auto` keeps its own limit of `CUTOFF` seconds.
         """
         limit = self.budget.time_limit or 0.0
         return min(limit, CUTOFF) if self.budget.is_safeguard else limit

@@ -1,5 +1,7 @@
 """The serial schedule generation scheme with modes and breaks, and with backtracking.
 
+Each of n activities runs in a given *mode*, which fixes its duration and demands.
+
 The scheme places the activities one by one in order of priority, each as early as its lags, the
 free capacity and the resources' breaks allow. That can violate a deadline, or a maximum lag from an
 activity that is already placed, the *anchor*. The scheme then undoes placements and repairs:
@@ -31,8 +33,8 @@ _MAX_LAG_REPAIRS = 25
 _MAX_DEADLINE_REPAIRS = 3
 _MAX_PLACEMENTS_PER_ACTIVITY = 40
 
-_MANY_EDGES = 30
-"""Begins and ends of blocked intervals above which it pays to merge them with numpy first."""
+_MANY_BOUNDARIES = 30
+"""Above this many begins and ends of blocked intervals, it pays to merge them with numpy first."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,7 +62,8 @@ class SerialScheme:
         )
         """Whether shifting a schedule to its end and back can break no lag and miss no date."""
 
-        # Arcs at each activity, as (other activity, lag, from_end).
+        # Arcs at each activity, as (other activity, lag, from_end): all that enter it, and those
+        # that leave it and close a cycle. `project.first` has one entry per activity.
         self._incoming: list[list[tuple[int, int, int]]] = [[] for _ in project.first]
         self._outgoing_closing: list[list[tuple[int, int, int]]] = [[] for _ in project.first]
         # The acyclic graph that the order respects.
@@ -89,6 +92,7 @@ class SerialScheme:
         # The placed activities are always the first `len(start)` of the order.
         start: dict[int, int] = {}
         end: dict[int, int] = {}
+        # The repairs so far by (late activity, anchor), with the anchor `None` for a deadline.
         repairs: Counter[tuple[int, int | None]] = Counter()
         for _ in range(_MAX_PLACEMENTS_PER_ACTIVITY * len(order)):
             if stop():
@@ -167,7 +171,7 @@ class SerialScheme:
     ) -> tuple[int | None, int]:
         """Return an anchor that starts too early for this activity, and the start that it needs.
 
-        The anchor is `None` if all maximum lags hold.
+        If all maximum lags hold, the anchor is `None` and the start is a placeholder.
         """
         for anchor, lag, from_end in self._outgoing_closing[activity]:
             time = end[activity] if from_end else start[activity]
@@ -196,12 +200,13 @@ def closes_cycle(project: Project) -> IntArray:
     The activities are ranked by earliest start, and then by duration. An arc closes a cycle if it
     leads to a lower rank within one strongly connected component.
     """
-    view = project.relaxed
+    view = project.relaxed  # The same arcs, with each activity at its shortest duration.
     component = np.zeros(view.activities, np.int64)
-    for number, members in enumerate(structures(view)):
+    for number, members in enumerate(structures(view)):  # The strongly connected components.
         component[members] = number
 
-    rank = np.lexsort((view.duration, heads(view).length)).argsort()
+    earliest_start = heads(view).length
+    rank = np.lexsort((view.duration, earliest_start)).argsort()
     source, target, _ = view.arcs.T
     closes: IntArray = (component[source] == component[target]) & (rank[source] > rank[target])
     return closes
@@ -210,7 +215,8 @@ def closes_cycle(project: Project) -> IntArray:
 class _Profile:
     """The free units of each resource, as a step function of time.
 
-    Row k of `_free_units` holds from `_times[k]` on. The table has spare rows at its end.
+    Row k of `_free_units` holds from `_times[k]` on. The table has a column per resource, and spare
+    rows at its end. While a mode runs, it takes `project.held[mode]` units of each resource.
     """
 
     def __init__(self, project: Project) -> None:
@@ -227,7 +233,8 @@ class _Profile:
         project, times, free_units = self._project, self._times, self._free_units
 
         # Skip blocked intervals until the mode ends before the next one. Breaks can only delay and
-        # lengthen it, so they are looked up only if the bare duration fits.
+        # lengthen it, so they are looked up only if the bare duration fits: `next_start` is the
+        # first start that they allow, and `end` includes the pauses.
         duration = int(project.duration[mode])
         start = ready
         for blocked_from, blocked_until in self._blocked_intervals(mode, ready, duration):
@@ -264,13 +271,13 @@ class _Profile:
         is_blocked = np.zeros(len(times) - first_step + 1, bool)
         for resource in demand.nonzero()[0].tolist():
             is_blocked[1:] |= self._free_units[first_step : len(times), resource] < demand[resource]
-        edges = np.frombuffer(times, np.int64)[first_step:][is_blocked[1:] != is_blocked[:-1]]
+        boundaries = np.frombuffer(times, np.int64)[first_step:][is_blocked[1:] != is_blocked[:-1]]
 
-        # Merge two intervals, by dropping both edges of their gap, if the gap is too short.
-        if len(edges) > _MANY_EDGES:
-            gap_begins, gap_ends = edges[1:-1:2], edges[2::2]
-            is_kept = np.ones(len(edges), bool)
+        # Merge two intervals, by dropping both ends of their gap, if the mode cannot fit into it.
+        if len(boundaries) > _MANY_BOUNDARIES:
+            gap_begins, gap_ends = boundaries[1:-1:2], boundaries[2::2]
+            is_kept = np.ones(len(boundaries), bool)
             is_kept[1:-1] = (gap_ends - gap_begins >= duration).repeat(2)
-            edges = edges[is_kept]
-        intervals: list[list[int]] = edges.reshape(-1, 2).tolist()
+            boundaries = boundaries[is_kept]
+        intervals: list[list[int]] = boundaries.reshape(-1, 2).tolist()
         return intervals

@@ -8,6 +8,8 @@ In the YAML file of TRL, QLoRA is written as:
     lora_target_modules: [q_proj, v_proj]
 
 Other programs have other names, so settings are looked up by their role, such as `rank`.
+`settings.name(role)` is the program's name for a role, `stop` raises `InputError`, and `remark`
+tells the user that something is `assumed`, `unpriced` (left out of the costs) or `unsupported`.
 """
 
 import re
@@ -26,7 +28,8 @@ from planner.models.descriptions.module_patterns import checked_pattern
 from planner.models.descriptions.transformer import Transformer
 
 _VOCABULARY_MODULES = {"embedding": "embed(?!_out)|wte", "output": "lm_head|embed_out"}
-"""Patterns of the module names for each value of `Adapter.also_trained`."""
+"""Patterns for the module names of the embedding and the output layer. The first matches
+`embed_tokens` but not `embed_out`, which is an output layer."""
 _SWIFT_SHORTHANDS = {
     "all-linear": "all",
     "ALL": "all",
@@ -35,6 +38,7 @@ _SWIFT_SHORTHANDS = {
 }
 """The shorthands of ms-swift for targets, and what `Adapter.target_modules` calls them."""
 _PROBABILITY = re.compile(r"0|0?\.\d{1,15}|\de-0?[1-9]")
+"""Matches a probability below 1, such as `0`, `0.05` or `1e-05`."""
 _MOST_CHARACTERS = 10_000
 
 
@@ -50,6 +54,7 @@ def read_adapter(
     if not settings.is_on("lora"):
         if precision != "bf16":
             settings.remark("unsupported", "quantised weights cannot be trained without LoRA")
+        # A rank that the user wrote, unlike a default one, suggests that LoRA was intended.
         rank_name = settings.name("rank")
         if rank_name not in settings.defaults and settings.text("rank"):
             settings.remark("assumed", "no effect, since LoRA is not switched on", rank_name)
@@ -66,6 +71,7 @@ def read_adapter(
 
     job: dict[str, Any] = {"adapter": adapter, "frozen_precision": precision}
     if precision != "bf16":
+        # These options of quantised weights have the same name as a role and as a field of `Job`.
         for switch in ("quantised_experts", "sharded_loading"):
             if settings.is_on(switch):
                 job[switch] = True
@@ -117,6 +123,7 @@ def _module_names(settings: Settings, role: str) -> list[str]:
     text = settings.text(role) or ""
     if len(text) > _MOST_CHARACTERS:
         settings.stop(settings.name(role), "is too long", "Use the ends of names.", "import-syntax")
+    # A name is a run without brackets, spaces, commas or quotes: `['a', 'b']` gives `a` and `b`.
     return re.findall(r"[^][\s,'\"]+", text)
 
 
@@ -126,7 +133,8 @@ def _target_modules(settings: Settings) -> list[str] | str:
     if settings.program == "ms-swift":
         names = [_SWIFT_SHORTHANDS.get(name, name) for name in names]
     if settings.is_on("all_targets"):
-        return ["linear-names", *names]  # The shorthand for Axolotl's `lora_target_linear`.
+        # Axolotl's `lora_target_linear` adapts the linear layers; our shorthand is `linear-names`.
+        return ["linear-names", *names]
 
     # Without names, PEFT's defaults apply, unless Axolotl is given parameters to adapt instead.
     has_parameters_instead = settings.program == "Axolotl" and settings.text("target_parameters")
@@ -134,17 +142,19 @@ def _target_modules(settings: Settings) -> list[str] | str:
         settings.remark("assumed", "adapters on PEFT's default modules for the model")
         return ["default"]
 
+    # `q_proj, v_proj` and `mlp.up_proj` are lists of names, but `.*_proj` is a regular expression.
     text = settings.text("targets") or ""
     is_list = ", " in text or all(re.fullmatch(r"[\w.-]+", name) for name in names)
     if is_list:
         return names
-    try:  # TRL also takes a list of one regular expression.
+    try:  # TRL also takes a list of one regular expression, so `[.*_proj]` loses its brackets.
         return checked_pattern(re.sub(r"^\[(.*)\]$", r"\1", text))
     except ValueError as error:
         settings.stop(settings.name("targets"), f"is not read: {error}", code="import-syntax")
 
 
 def _remark_on_vision_encoder(settings: Settings) -> None:
+    # The model has a vision encoder if its name matches a known one, or a setting is about images.
     model_name = (settings.text("model") or "").lower()
     has_encoder = re.search("|".join(KEYS["encoders"]), model_name) or settings.names("images")
 
@@ -154,9 +164,11 @@ def _remark_on_vision_encoder(settings: Settings) -> None:
 
 
 def _check_targets(settings: Settings, model: Transformer, fields: dict[str, Any]) -> None:
-    """Refuse an adapter that selects no module, and remark on dropout in those of experts."""
+    """Refuse an adapter that selects no module, and remark on dropout in adapters of experts."""
     recipe = Recipe(adapter=Adapter(**fields))
     if not trainable_parameters(model, recipe):
+        # Suggest the matrices, of every kind of layer, that have a short name (`targets`). A `path`
+        # is a module name such as `self_attn.q_proj`.
         matrices = (matrix for kind in widths_of(model).kinds for matrix in kind.projections)
         paths = dict.fromkeys(matrix.path for matrix in matrices if matrix.targets)
         fix = f"Name some of {', '.join(paths)}."
@@ -169,14 +181,15 @@ def _check_targets(settings: Settings, model: Transformer, fields: dict[str, Any
 
 
 def _with_short_targets(model: Transformer, fields: dict[str, Any]) -> dict[str, Any]:
-    """Replace `target_modules` by our short `targets`, such as `q` and `v`, if both are equal."""
+    """Replace `target_modules` by our short `targets`, such as `q` and `v`, if equivalent."""
     recipe = Recipe(adapter=Adapter(**fields))
 
-    # Some matrices, such as those of routed experts, have no short name.
+    # Go through the adapted matrices of each kind of layer. `matrix.targets` has the short names
+    # that select one; some, such as those of routed experts, have none.
     matrices = (matrix for kind in widths_of(model).kinds for matrix in adapted(kind, recipe))
     if any(not matrix.targets for matrix in matrices):
         return fields
-    targets = reached_targets(model, recipe)
+    targets = reached_targets(model, recipe)  # The short names of what the adapter selects.
     if not targets:
         return fields
 

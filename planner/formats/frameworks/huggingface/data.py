@@ -8,7 +8,9 @@ In the YAML file of LLaMA-Factory, for example:
     num_train_epochs: 3
 
 Other programs have other names, so settings are looked up by their role, such as `sequence`.
-`settings.supplied` holds what the user gives on our command line, which overrides the file.
+`settings.supplied` holds what the user gives on our command line, which overrides the file; its
+`data` has fields of `Job`. `settings.names(role)` lists a role's settings that are not switched
+off. A `remark` or a `premise` tells the user of an assumption; premises precede the verdict.
 """
 
 import re
@@ -19,7 +21,9 @@ from planner.formats.frameworks.huggingface.settings import KEYS, Settings
 from planner.formats.source import Source
 
 _TRAINER = r"(?<![a-z])(sft|dpo|orpo|cpo|simpo|kto|grpo|rloo|ppo|gkd|reward)(?![a-z])"
+"""Matches a trainer's name that is not part of a longer word, as `dpo` in `llama_dpo_v2`."""
 _NUMBER = re.compile(r"\d{1,15}(\.\d{1,15})?(e\+?\d)?")
+"""Matches a number without a sign, such as `1000`, `2.5` or `1e5`."""
 
 
 def data_fields(settings: Settings) -> dict[str, Any]:
@@ -38,14 +42,19 @@ def data_fields(settings: Settings) -> dict[str, Any]:
 
 
 def _preference(settings: Settings) -> str | None:
-    """Return `Job.preference`, which is `None` for supervised tuning."""
+    """Return the kind of tuning on preference pairs, or `None` for supervised tuning (SFT).
+
+    The kind is `dpo` if it needs a reference model, and otherwise `reference_free`.
+    """
     trainer = (settings.text("trainer") or "").lower()
 
-    # TRL selects its trainer on the command line, so its file may be for any of them.
+    # TRL selects its trainer on the command line, so its file may be for any of them, unless it has
+    # a setting that only SFT takes, such as `dataset_text_field`.
     fits_any_trainer = settings.program.startswith("TRL") and not settings.names("only_sft")
     if settings.supplied.data.get("preference"):
-        trainer = "dpo"  # The user's value replaces it once it is validated.
+        trainer = "dpo"  # A placeholder, which the user's value replaces once it is validated.
     elif not trainer and (fits_any_trainer or settings.active("(dpo_)?beta")):
+        # A `beta` or `dpo_beta` suggests preference tuning in any program.
         trainer = _guessed_trainer(settings)
 
     if trainer in ("dpo", "ipo"):
@@ -57,7 +66,8 @@ def _preference(settings: Settings) -> str | None:
 
 def _guessed_trainer(settings: Settings) -> str:
     """Return the trainer of a file that names none, and remark on the guess."""
-    # The last clue counts: a quoted command, else the file's name, else the output folder.
+    # The last clue counts: a command such as `trl dpo` in the file's text, else the file's name,
+    # else the output folder.
     commands = re.findall(r"\btrl \w+", Source(settings.path).text)
     clues = " ".join([settings.value("output_dir"), settings.path.stem, *commands])
     mentioned: list[str] = re.findall(_TRAINER, clues.lower())
@@ -79,8 +89,8 @@ def _lengths(settings: Settings, *, is_packed: bool) -> dict[str, Any]:
     """Return the longest sequence, and how the samples fill it."""
     supplied = settings.supplied
 
-    # A setting that is written and yet got a default is an explicit null. That switches truncation
-    # off, so the user must give a length.
+    # `defaults` has the settings that are missing or null, so one that is also `written` is null.
+    # That switches truncation off, so the user must give a length.
     name = settings.name("sequence")
     is_unlimited = name in settings.written and name in settings.defaults
     limit = None if is_unlimited else settings.count("sequence")
@@ -88,7 +98,8 @@ def _lengths(settings: Settings, *, is_packed: bool) -> dict[str, Any]:
     if limit:
         fields["sequence"] = limit
 
-    # A job's sequences are full by default, so `packing` is needed only to count the samples.
+    # Packed sequences are full, as a `Job` assumes anyway. So its field `packing` is needed only to
+    # count the samples.
     if is_packed:
         describes_samples = "mean_sequence" in supplied.data or "samples" in supplied.data
         if describes_samples or settings.names("samples"):
@@ -104,9 +115,9 @@ def _lengths(settings: Settings, *, is_packed: bool) -> dict[str, Any]:
     if supplied.sequence and (limit is None or supplied.sequence < limit):
         settings.premise(f"no sample may exceed {supplied.sequence:,} tokens, as `--sequence` says")
     if "mean_sequence" not in supplied.data:
-        settings.premise(FULL_LENGTH)
+        settings.premise(FULL_LENGTH)  # Every sample is assumed to have the full length.
     if settings.is_on("unpadded"):
-        fields["sequence_variation"] = 0
+        fields["sequence_variation"] = 0  # Equal lengths stand for batches without padding.
     return fields
 
 
@@ -118,7 +129,7 @@ def _run_length(settings: Settings) -> dict[str, float]:
         return {"steps": counts["steps"]}
 
     supplied_data = settings.supplied.data
-    if "samples" in supplied_data:
+    if "samples" in supplied_data:  # The user knows their number, so only the epochs are needed.
         if "epochs" not in counts and "epochs" not in supplied_data:
             settings.stop(settings.name("epochs"), "is no positive number")
         return counts
@@ -140,7 +151,7 @@ def _run_length(settings: Settings) -> dict[str, float]:
 
 
 def _run_counts(settings: Settings) -> dict[str, float]:
-    """Return those of steps, samples and epochs that are positive; -1 stands for no limit."""
+    """Return the file's steps, samples and epochs, where positive; files write -1 for no limit."""
     default_epochs = "1" if settings.program == "Axolotl" else "3"
     texts = {
         "steps": settings.text("steps") or "",
@@ -155,7 +166,8 @@ def _encoder(settings: Settings) -> dict[str, float]:
     """Return the size of the vision encoder, if the file trains on images."""
     parameters = _encoder_parameters(settings)
 
-    # A model may have an encoder and yet train on text, so some setting must refer to it.
+    # A model may have an encoder and yet train on text. So some setting must refer to images, or to
+    # the encoder as `freeze_vision_tower` does.
     configures_encoder = parameters > 0 and settings.text("encoder_switch")
     if not settings.names("images") and not configures_encoder:
         return {}
@@ -166,7 +178,8 @@ def _encoder(settings: Settings) -> dict[str, float]:
 
     # Without LoRA, only LLaMA-Factory and ms-swift freeze the encoder by default.
     freezes_by_default = settings.program in ("LLaMA-Factory", "ms-swift") or settings.is_on("lora")
-    if settings.matching(settings.roles["trained_encoder"]) or not freezes_by_default:
+    unfreezing_settings = settings.matching(settings.roles["trained_encoder"])
+    if unfreezing_settings or not freezes_by_default:
         text = "the vision encoder is trained, but priced as frozen"
         settings.remark("unpriced", text, affects=("memory", "time"))
 
@@ -181,5 +194,6 @@ def _encoder_parameters(settings: Settings) -> float:
         name = settings.supplied.model.name
     name = name.lower().replace("_", "-").replace("qwen-", "qwen")
 
+    # The parameters of known encoders, by a regular expression for the model's name.
     sizes: dict[str, float] = KEYS["encoders"]
     return next((size for pattern, size in sizes.items() if re.search(pattern, name)), 0)
