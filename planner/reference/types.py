@@ -19,9 +19,10 @@ Link = Callable[[type[BaseModel]], str]
 """Turns a model into a link to its section."""
 
 _PLURALS = re.compile(r"^(name|text|number|integer|size|rate|duration|list|boolean)\b")
-"""The words that take an `s` at the start of the description of a list's entries."""
+"""Matches the first word of a description if it takes a plural `s`, as in `integer in [1, 8]`."""
 MAX_SHOWN = 1000
-"""A range is shown if it ends below this. Wider ones guard against overflow; see the schemas."""
+"""A range of values or lengths is shown if it ends below this. Wider ones only guard against
+overflow."""
 
 
 class _End(NamedTuple):
@@ -71,6 +72,7 @@ def _ends(marks: Sequence[Any], *, closed: str, open: str) -> list[_End]:
 
 def words(info: FieldInfo, link: Link) -> str:
     """Return the type of a field in words."""
+    # The field itself becomes a mark, since it holds the constraints of the outermost type.
     return _words(Annotated[info.annotation, info], link)
 
 
@@ -86,7 +88,7 @@ def _words(annotation: Any, link: Link) -> str:
     origin = typing.get_origin(bare)
     arguments = typing.get_args(bare)
     if origin is typing.Union or origin is UnionType:
-        # The dimension of a union applies to each member; `None` is not mentioned.
+        # If the union is a quantity, such as a rate, so is each member. `None` is not mentioned.
         members = [Annotated[one, marks.quantity] for one in arguments if one is not NoneType]
         return _either(dict.fromkeys(_words(member, link) for member in members))
     if origin is Literal:
@@ -108,6 +110,7 @@ def _list(arguments: tuple[Any, ...], marks: _Marks, link: Link) -> str:
     """Describe a list or tuple with these type arguments, as in `list of 2 to 4 integers`."""
     min_length = marks.min_length
     max_length = marks.max_length
+    # `tuple[int, int]` has a fixed length, unlike `tuple[int, ...]` and `list[int]`.
     is_fixed_tuple = Ellipsis not in arguments and len(arguments) > 1
     if is_fixed_tuple:
         min_length = max_length = len(arguments)
