@@ -61,14 +61,14 @@ def minimum_cut(view: View, must_stay: Mask, prices: FloatArray) -> tuple[Mask, 
     flow = np.zeros(len(tail))
     source_side = nodes != sink
     while True:
-        # `gap` is the residual capacity of the current cut, which bounds the flow still to be added.
+        # `gap` is the residual capacity of the current cut, which bounds any further flow.
         residual = np.r_[capacity - flow, flow]
         gap = residual[source_side[residual_tail] & ~source_side[residual_head]].sum()
         if gap <= 1e-10 * flow[head == sink].sum():
             return source_side[:n], flow
 
-        # The unit is a power of two in which the gap is at most 2 ** `_FLOW_BITS`. An arc with twice
-        # that capacity is never saturated, so larger capacities can be clipped.
+        # The unit is a power of two in which the gap is at most 2 ** `_FLOW_BITS`. An arc with
+        # twice that capacity is never saturated, so larger capacities can be clipped.
         unit = 2 ** np.ceil(np.log2(gap) - _FLOW_BITS)
         units = np.minimum(residual / unit, 2 ** (_FLOW_BITS + 1)).astype(np.int32)
         graph = sparse.csr_array(
@@ -114,8 +114,9 @@ def by_bandwidth(instance: NetworkSplit) -> list[tuple[float, Mask]]:
             pending.pop()
             continue
 
-        # The lines cross at the bandwidth b with last_time + last_bytes / b = next_time +
-        # next_bytes / b. If a third split is faster there, handle it first.
+        # The lines cross at the bandwidth b where
+        #     last_time + last_bytes / b = next_time + next_bytes / b.
+        # If a third split is faster there, handle it first.
         crossing = max(last_bandwidth, (next_bytes - last_bytes) / (last_time - next_time))
         if crossing:
             between = best_split(1 / crossing)

@@ -166,7 +166,7 @@ class _Recording:
         if slots.ndim != 3 or len(slots) != len(placement) or slots.max() >= placement.shape[1]:
             raise ValueError(f"the ids of pass {number} do not fit the map of the dump")
 
-        # Look up the expert [layers, tokens, k] in each slot. Negative ids are padding, and give -1.
+        # Look up the expert [layers, tokens, k] in each slot. Negative ids (padding) give -1.
         layer = np.arange(len(placement))[:, None, None]
         experts = np.where(slots < 0, -1, placement[layer, np.maximum(slots, 0)])
         self.pass_traces[number].append(experts.swapaxes(0, 1))

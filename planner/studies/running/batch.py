@@ -1,8 +1,8 @@
 """The messages that a study sends to its workers: tasks, grouped into batches.
 
 A task is one case (an instance with some changes, a method and a seed) with all that the store
-knows about it. A worker handles the tasks of a batch in order, and replies to each with a `Row`, the
-record that the store keeps of a case.
+knows about it. A worker handles the tasks of a batch in order, and replies to each with a `Row`,
+the record that the store keeps of a case.
 
 A case can often skip its search by reusing the plan and certificate of another case, its donor.
 Results travel as documents, which are results packed into bytes.

@@ -109,7 +109,7 @@ def improving(
                 retries_left -= 1
             continue
 
-        # Many plans have the same objective, `value`. To tell them apart, the `score` for acceptance
+        # Many plans have the same objective, `value`. To tell them apart, `score`
         # adds the mean of start + tail over the activities.
         value = project.value(attempt.end)
         score = value + (attempt.start + tail.length).mean()
