@@ -94,9 +94,9 @@ class _FileInliner:
         if not isinstance(data, dict):
             return
 
-        # If the type has a field `file` itself, the mapping is an ordinary record.
-        expects_records = bool(form.entry.fields)
-        if names_file(data) and expects_records and "file" not in form.fields:
+        # A file can stand for a list whose entries have fields. But if the type has a field `file`
+        # itself, the mapping is an ordinary record.
+        if names_file(data) and form.entry.fields and "file" not in form.fields:
             self._inline_list(data, form.entry, path, field)
         elif form.is_demands:  # Traffic between nodes.
             self._visit_demands(data, form, path, field)
