@@ -117,6 +117,7 @@ class VerbGroup(click.Group):
         # These flags are read before parsing, so that they also apply to usage errors.
         as_json = "--json" in words
         debug = "--debug" in words
+        # `termination` treats SIGTERM like Ctrl-C. `reported` turns errors into exit codes.
         with termination(), failures.reported(as_json=as_json, debug=debug):
             if sys.stdout is None:
                 raise OSError(errno.EBADF, "stdout is closed")
@@ -127,25 +128,25 @@ class VerbGroup(click.Group):
 
 
 def _tune_process(words: list[str]) -> None:
-    """Save processor time through global settings, which a library must not change."""
+    """Save processor time through settings of the whole process, given its arguments `words`."""
     from planner.models.base import docstrings
     from planner.solvers.resources import THREAD_VARIABLES, blas_environment
 
     verb = words[0] if words else None
 
     # Imports make many objects and no garbage, so collect rarely, and not at all at exit.
-    # The thresholds are tuning values.
+    # The threshold counts allocations between collections; both numbers are tuning values.
     gc.set_threshold(500_000 if verb == "train" else 50_000)
     atexit.register(gc.freeze)
 
-    # Idle threads of OpenBLAS spin for 2**20 cycles instead of 2**28.
+    # Let idle threads of OpenBLAS spin for 2**20 cycles instead of 2**28.
     os.environ.setdefault("OPENBLAS_THREAD_TIMEOUT", "20")
     if verb == "study":
         # The workers of a study are copies of this process, and have one thread each.
         os.environ.update(dict.fromkeys(THREAD_VARIABLES, "1"))
-    os.environ.update(blas_environment())
+    os.environ.update(blas_environment())  # Caps `OMP_NUM_THREADS`, unless it is already set.
 
-    # Keep pydantic from parsing the source of every record for the docstrings of its fields.
+    # Keep pydantic from parsing the source of every model class for the docstrings of its fields.
     docstrings.deferred.set()
 
     if verb in ("study", "solve", "train"):
@@ -153,7 +154,7 @@ def _tune_process(words: list[str]) -> None:
 
         # Worker processes may be forked, which saves them the imports.
         forked.allowed.set()
-        # pydantic would read the entry points of every installed package.
+        # To find its plug-ins, pydantic would read the entry points of every installed package.
         os.environ.setdefault("PYDANTIC_DISABLE_PLUGINS", "1")
 
 
@@ -208,7 +209,7 @@ def main(ctx: click.Context) -> None:
 
     from planner.cli.logs import as_notes
 
-    ctx.with_resource(as_notes())
+    ctx.with_resource(as_notes())  # Prints logged warnings as notes while the verb runs.
 
 
 main.params += verbosity_options()

@@ -1,17 +1,14 @@
-"""An ILP for operator sharding after Alpa (arXiv 2201.12023), in which readers share reshardings.
+"""An ILP for operator sharding after Alpa (arXiv 2201.12023). The LP relaxation is solved first.
 
 Each *variable* v chooses the sharding s of an operator or parameter. A *term* T is the cost of
 resharding or saving one tensor: a table with a row a for each placement at its source, and a column
-b for each placement that a reader r may need.
+b for each placement that a reader r may need. Readers that need the same placement pay only once.
 
     x[v, s]        v has the value s             binary; sum over s = 1
     y[T, r, a, b]  T goes from a to b for r      its marginals equal the x of the source and of r
     z[T, a, b]     some reader needs a to b      z >= y; only z has a cost
     peak           the largest working set       peak >= the working set of each operator
-    memory         resident bytes + peak <= limit
-
-The LP relaxation is solved first. Its duals give a verifiable bound, and its solution is usually
-integral.
+    memory         bytes of parameters, optimizer states and saved tensors (resident) + peak <= limit
 """
 
 from dataclasses import replace
@@ -29,7 +26,8 @@ from planner.solvers.contract import Answer, Run
 from planner.solvers.operator_sharding import baselines, pricing
 
 MAX_QUICK_COLUMNS = 100_000
-"""Up to this size, `auto` prefers the ILP to relaxed elimination. A tuning value."""
+"""Up to this size, the method `auto` prefers the ILP to variable elimination on relaxed costs. A
+tuning value."""
 MAX_COLUMNS = 600_000
 """A larger program is not built. A tuning value."""
 
@@ -63,7 +61,7 @@ class ShardingIlp:
     """The program in PuLP, initially as its LP relaxation.
 
     To keep the coefficients near 1, times are multiples of `unit` seconds, and memory is a fraction
-    of `limit` bytes.
+    of `limit` bytes; `None` means no limit. `x[v][s]` is the column of x[v, s].
     """
 
     def __init__(self, costs: Costs, limit: float | None, unit: float) -> None:
@@ -83,7 +81,7 @@ class ShardingIlp:
         self.z: list[dict[Any, Any]] = []
         """For each term, its z by (row, column) of its table."""
 
-        # These are lists of (program variable, coefficient).
+        # These are lists of (column, coefficient). A variable has its costs in arrays by value.
         seconds: list[tuple[Any, float]] = []
         resident: list[tuple[Any, float]] = []
         for x, variable in zip(self.x, costs.variables, strict=True):
@@ -112,6 +110,7 @@ class ShardingIlp:
 
     def _add_term(self, term: Term) -> list[tuple[Any, float]]:
         """Add the y and z of a term with their constraints, and return each z with its cost."""
+        # A pair is (a, b). Impossible ones have an infinite cost, and get no column.
         pairs = [tuple(pair) for pair in np.argwhere(np.isfinite(term.table)).tolist()]
         z = {pair: self._add_column() for pair in pairs}
         self.z.append(z)
@@ -128,7 +127,13 @@ class ShardingIlp:
         return [(z[pair], term.table.item(pair)) for pair in pairs]
 
     def _add_marginals(self, y: dict[Any, Any], term: Term, end: End, axis: int) -> list[int]:
-        """For each placement along an axis of the table, require sum of y = sum of the end's x."""
+        """Tie y to the x of one `end` of a term, its source or a reader; return the new rows.
+
+        The value s of the end's variable v needs the placement `end.positions[s]` on `axis`. So for
+        the source, and likewise for a reader, each placement a gets the constraint
+
+            sum over b of y[a, b] = sum of x[v, s] over the s with positions[s] = a
+        """
         balances: list[list[tuple[Any, int]]] = [[] for _ in range(term.table.shape[axis])]
         for pair, y_column in y.items():
             balances[pair[axis]].append((y_column, 1))
@@ -144,12 +149,16 @@ class ShardingIlp:
         self._add_row(self._weighted_sum(resident) / limit + peak <= 1)
 
     def rounded(self) -> Point:
-        """Return the plan that gives each variable the value with the largest x."""
+        """Return the plan, with its time and memory, that takes each variable's largest x."""
         values = [int(np.argmax([column.varValue for column in x])) for x in self.x]
         return self.costs.point(values)
 
     def proof(self, duals: FloatArray, capacity: float) -> MessageCertificate:
-        """Return the bound that the duals of the relaxation prove."""
+        """Return the Lagrangian bound that the duals of the relaxation prove.
+
+        Its multipliers are the `messages`, in seconds by term, reader and placement, and the
+        `price` of memory. It holds for all plans that need at most `capacity` bytes.
+        """
         messages = duals[self._reader_rows] * self.unit
         price = 0.0
         if self.limit:
@@ -172,7 +181,7 @@ class ShardingIlp:
 
 
 def solve(instance: OperatorSharding, run: Run) -> Answer:
-    """Return the optimal plan. Any bound above that of the LP is only reported by HiGHS."""
+    """Return the best plan found. The LP's bound has a certificate; HiGHS's ILP bound has none."""
     from planner.solvers.engines.outcome import Status, is_closed
     from planner.solvers.engines.pulp_engine import solve_pulp
 
@@ -181,12 +190,15 @@ def solve(instance: OperatorSharding, run: Run) -> Answer:
     answer = Answer()
 
     def offer(point: Point | None) -> None:
+        """Keep a plan if it fits and is the fastest so far, and report the progress."""
         nonlocal answer
         best = np.inf if answer.objective is None else answer.objective
+        # `view.capacity` is `view.limit` with a margin for rounding; infinite without a limit.
         if point and point.memory <= view.capacity and point.seconds < best:
             answer = replace(answer, plan=costs.plan(point.values), objective=point.seconds)
         run.report("milp", answer=answer)
 
+    # Start from the standard layouts that apply to this instance.
     for name in baselines.NAMES:
         if baselines.refuses(name, instance) is None:
             offer(baselines.layout(name, instance))
@@ -199,7 +211,7 @@ def solve(instance: OperatorSharding, run: Run) -> Answer:
         answer = replace(answer, certificate=proof, backends=outcome.backends)
         offer(program.rounded())
         if answer.objective is not None and is_closed(answer.objective, proof.value):
-            return answer
+            return answer  # No gap remains between the plan and the bound.
 
     # A solution of the ILP may fit only within the solver's tolerance. Then exclude it and repeat.
     program.make_binary()
@@ -218,11 +230,13 @@ def solve(instance: OperatorSharding, run: Run) -> Answer:
 
 def _no_plan(instance: OperatorSharding, run: Run) -> Answer:
     """Report infeasibility, with a certificate from variable elimination if that can run."""
-    if pricing.tightest_relaxation(instance) is not None:
+    can_eliminate = pricing.tightest_relaxation(instance) is not None
+    if can_eliminate:
         answer = pricing.solve(instance, run)
         if answer.infeasible or answer.plan is not None:
             return answer
 
+    # Without a memory limit, the cause must be the *pins*: shardings that the user has fixed.
     has_limit = instance.limits.memory is not None
     reason = Reason(
         code="memory-too-small" if has_limit else "pins-unreachable",

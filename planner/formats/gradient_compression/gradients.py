@@ -3,6 +3,10 @@
 # The file has one array per parameter, for example:
 #
 #     numpy.savez("grads.npz", **{"block.weight": weight_grad, "block.bias": bias_grad})
+#
+# A *choice* names a compression: `rank4` is a low-rank approximation, `top1%` keeps the largest
+# entries, and `bits8` quantises. Its parsed *setting* has the key `rank`, `density` or `bits`,
+# except for the choice `dense`, which does not compress.
 
 import math
 import re
@@ -48,7 +52,7 @@ FORMAT = Format(
 
 def signature(sample: Sample) -> Match:
     """Match a NumPy archive; the match is certain if its arrays are named like parameters."""
-    names = sample.members
+    names = sample.members  # The files in a zip archive; empty for any other file.
     is_archive = names and all(name.endswith(".npy") for name in names)
     has_parameters = any(name.endswith(("weight.npy", "bias.npy")) for name in names)
     return Match.of(is_archive and has_parameters, possible=is_archive)
@@ -56,7 +60,8 @@ def signature(sample: Sample) -> Match:
 
 def read(source: Path, options: Options) -> dict[str, Any]:
     """Return the instance, a row per layer and choice."""
-    # The option may be written as a list: `[rank2, rank4]`. An empty one is refused as unknown.
+    # The option reads `rank2,rank4` or `[rank2, rank4]`. If it is empty, the name "" stands in, so
+    # that it is refused below.
     names = re.findall(r"[^\s,\[\]']+", options.text("choices", _DEFAULT_CHOICES)) or [""]
     uniform = options.text("uniform", names[(len(names) - 1) // 2])
 
@@ -98,7 +103,7 @@ def _arrays(source: Path) -> Iterator[tuple[str, FloatArray]]:
                 raise ValueError(f"an array has more than {ARRAY_BYTES >> 20} MiB")
 
             for name, array in archive.items():
-                if getattr(array, "dtype", None) not in ("f2", "f4", "f8"):
+                if getattr(array, "dtype", None) not in ("f2", "f4", "f8"):  # 2, 4 or 8 bytes.
                     raise ValueError(f"`{name}` is not a numpy array of floats")
                 if not np.isfinite(array).all():
                     raise ValueError(f"`{name}` holds NaN or an infinity")
@@ -121,7 +126,7 @@ def _measure_choices(
 
     matrix = gradient.reshape(len(gradient), -1)
     values = gradient.ravel()
-    spectrum = None  # It is expensive, so all ranks share it.
+    spectrum = None  # The squared singular values, computed once for all low-rank settings.
     for name, setting in settings.items():
         if rank := setting.get("rank"):
             # Two factors are sent. The best approximation keeps the largest singular values.
@@ -136,7 +141,7 @@ def _measure_choices(
             squared_error = np.partition(values**2, -entries)[:-entries].sum()
         elif bits := setting.get("bits"):
             size, squared_error = _quantise(values, bits)
-        else:
+        else:  # `dense` was yielded above.
             continue
 
         if size < dense_size:
@@ -144,7 +149,7 @@ def _measure_choices(
 
 
 def _squared_singular_values(matrix: FloatArray) -> FloatArray:
-    """Return them in ascending order, as the eigenvalues of the smaller Gram matrix."""
+    """Return the squared singular values, ascending: the eigenvalues of the smaller Gram matrix."""
     rows, columns = matrix.shape
     wide = matrix if rows < columns else matrix.T
     return np.asarray(np.linalg.eigvalsh(wide @ wide.T).clip(0))
@@ -154,7 +159,7 @@ def _quantise(values: FloatArray, bits: int) -> tuple[int, float]:
     """Return the bytes and the expected squared error of quantisation with stochastic rounding."""
     # Repeating the last value fills the last bucket without changing its range.
     padding = -values.size % _BUCKET_SIZE
-    buckets = np.pad(values, (0, padding), "edge").reshape(-1, _BUCKET_SIZE)
+    buckets = np.pad(values, (0, padding), "edge").reshape(-1, _BUCKET_SIZE)  # [bucket, value]
 
     # The levels are evenly spaced from a bucket's minimum to its maximum. A value that lies x above
     # a level has the variance x (step - x).

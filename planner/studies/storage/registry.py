@@ -1,4 +1,7 @@
-"""Finds the rows of a store that belong to the cases of a study.
+"""Finds the stored results of a study's cases.
+
+A study changes its *base* instances into *variants*. A *case* is one variant with a method and a
+seed, and the *store* is a database with one row per solved case.
 
 The key of a row is the identity of its case, a digest of the loaded instance and the solver
 settings. Loading every instance is slow, so a run registers the identities in the store, under a
@@ -22,7 +25,8 @@ from planner.studies.storage.rows import Row, unpack
 from planner.studies.storage.store import Store
 
 Identities = list[tuple[str, str | None]]
-"""For each case its identity, and a key that cases share which are equal up to names."""
+"""For each case, its identity and a second key, which is shared by cases that differ only in names.
+This module only stores the second key."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,15 +44,17 @@ class Registry:
         """Return the name under which a version of the planner registers this study."""
         digest = hashlib.sha256(version.encode())
         digest.update(to_json([base.data for base in self.bases]))
-        limits = self.bases[0].limits  # All bases have the same.
+        limits = self.bases[0].limits  # The study's limits on metrics, which all bases share.
         if limits:
             digest.update(to_json(limits))
         for case in self.cases:
+            # A variant is given by the index of its base, and its changes to that base.
             digest.update(to_json([case.variant.base, case.variant.changes, self.setting(case)]))
         return digest.hexdigest()
 
     def register(self, store: Store) -> Identities:
         """Return the identities, and keep them in a store that is open for writing."""
+        # `build()` is the running version with a digest of its code, such as `0.2.0+3f2a9c1e`.
         identities = self._registered(store, build())
         if identities is None:
             identities = self.identify()
@@ -61,7 +67,7 @@ class Registry:
         return identities
 
     def rows(self, store: Store) -> tuple[list[Row | None], set[int]]:
-        """Return the stored row of each case, and the numbers of the outdated ones.
+        """Return each case's stored row, or `None`, and the indices of the outdated cases.
 
         A release that corrects a catalog or a cost model gives a case a new identity. Until it is
         solved again, the case is outdated: it has the row that an earlier version stored for it.
@@ -88,7 +94,7 @@ class Registry:
     def _fill_from_other_versions(self, store: Store, rows: list[Row | None]) -> set[int]:
         """Fill gaps in `rows` from the latest version that has a row; return their case numbers."""
         filled = set()
-        for version in store.versions():
+        for version in store.versions():  # The latest comes first.
             if version == build():
                 continue
             identities = self._registered(store, version) or []
@@ -101,7 +107,11 @@ class Registry:
         return filled
 
     def _with_warnings(self, store: Store, case: Case, row: Row) -> Row:
-        """Return the row, with warnings derived from its plan if an old release stored none."""
+        """Return the row with its warnings.
+
+        Old releases did not store warnings, and left `None`. They are then derived from the stored
+        result, if that can still be loaded with the side-cars of its base.
+        """
         if row.warnings is None and (document := store.document(row.id)):
             with suppress(InputError):
                 result = unpack(document, self.bases[case.variant.base].read)
@@ -110,6 +120,7 @@ class Registry:
 
     def _registered(self, store: Store, version: str) -> Identities | None:
         """Return the identities that a version has registered, unless a side-car has changed."""
+        # `files[base]` maps each side-car to its digest. Without a registration, both are empty.
         files, identities = store.registered(self.name(version))
         try:
             has_same_files = all(

@@ -1,4 +1,9 @@
-"""The nodes of a result in rank order, and the commands that start a job in that order."""
+"""The nodes of a result in rank order, and the commands that start a job in that order.
+
+A *host* is a node under its network name, and a *pool* is a set of nodes of one type. Two problems
+give such an order: `heterogeneous_training` chooses a parallel layout and the GPUs that it uses,
+and `rank_placement` only chooses and orders the hosts.
+"""
 
 import logging
 import shlex
@@ -27,7 +32,7 @@ log = logging.getLogger(__name__)
 
 
 def ordered_hosts(result: "Result") -> tuple[str, ...]:
-    """Return the order of a `rank_placement` result; raises `CapabilityError` without one."""
+    """Return the hosts of a feasible `rank_placement` plan, or raise `CapabilityError`."""
     hosts: tuple[str, ...] = getattr(result.plan, "hosts", ())
     if not hosts or result.violations:
         raise CapabilityError("This format needs a feasible rank order, and the result has none")
@@ -46,14 +51,20 @@ def _training_gpus(result: "Result", instance: Any, options: Options) -> dict[st
     if "gpus_per_node" in options:
         raise options.refuse("gpus_per_node", "the plan has its own", "Leave it out.")
 
+    # `Launch` lists the plan's ranks, one per GPU. "A hostfile" is the subject of its errors.
     launch = Launch(result, instance, "A hostfile", options)
-    if not all(launch.pools[rank.cluster].hosts for rank in launch.ranks()):
-        log.warning(PLACEHOLDERS)
-    if launch.renumbering():
+    all_pools_name_hosts = all(launch.pools[rank.cluster].hosts for rank in launch.ranks())
+    if not all_pools_name_hosts:
+        log.warning(PLACEHOLDERS)  # It asks the user to replace names of the form `<POOL:NODE>`.
+
+    has_scattered_ranks = bool(launch.renumbering())
+    if has_scattered_ranks:
         log.warning(
             "warning: the ranks of a node are not consecutive. Start the export `megatron` or "
             "`torchtitan` with torchrun, or solve with `--set search.consecutive_ranks=true`."
         )
+
+    # `nodes` lists the ranks of each node; `may_renumber` makes it accept scattered ones.
     return {ranks[0].host: len(ranks) for ranks in launch.nodes(may_renumber=True)}
 
 
@@ -74,6 +85,7 @@ def _placement_gpus(result: "Result", instance: Any, options: Options) -> dict[s
     if "gpus_per_node" in options:
         return dict.fromkeys(hosts, options.whole("gpus_per_node", 1, least=1, most=1024))
 
+    # The user's file, as `written`, may describe a cluster. Its `selected` pools are the job's.
     cluster = descriptions_in(result.instance.written or {}, get(instance.problem)).cluster
     pools = cluster.selected if cluster else ()
     described_gpus = {host: pool.gpus_per_node for pool in pools for host in pool.host_names}
@@ -99,14 +111,15 @@ def _assumed_gpus(instance: Any, host: str) -> int:
 
 
 def shown_path(path: Path) -> str:
-    """Return a written file as a word of a command; a word without `/` may be taken for a host."""
+    """Return a path for a shell command, always with a `/` so that it is not taken for a host."""
     return shlex.quote(str(path) if len(path.parts) > 1 else f"./{path}")
 
 
 def torchrun(gpus: dict[str, int], node_rank: str) -> str:
     """Return the torchrun command for the GPUs of each host, which are in rank order.
 
-    It uses the static rendezvous, since the c10d rendezvous would sort the hosts.
+    `node_rank` is the text that stands for a node's number, such as `$SLURM_PROCID`. The command
+    uses the static rendezvous, since the c10d rendezvous would sort the hosts.
     """
     counts = set(gpus.values())
     per_node = min(counts) if len(counts) == 1 else "GPUS_OF_THIS_NODE"
