@@ -21,7 +21,7 @@ import numpy as np
 from planner.models.base.arrays import FloatArray, IntArray
 
 TICKS = 2.0**44
-"""Ticks per period in proofs; sums along any path are integers that floats hold exactly."""
+"""Proofs count time in integer ticks, this many per period, so that float sums are exact."""
 PERIOD_TOLERANCE = 1e-12
 """Share of the period below which `Layer.earliest_schedule` ignores a delay as rounding error."""
 
@@ -49,6 +49,7 @@ class Layer:
 
     def __init__(self, times: FloatArray, resource: IntArray, after: Sequence[list[int]]) -> None:
         self.times = times
+        """[p, m]: seconds by part and operation; `time` has the same values by task."""
         self.after = after
         self.time = times.ravel()
         """[n]: seconds of each task."""
@@ -74,7 +75,7 @@ class Layer:
 
         for first_task in range(0, tasks, operations):
             part = slice(first_task, first_task + operations)
-            part_heights = heights[part, part]
+            part_heights = heights[part, part]  # A view [m, m], through which `heights` is written.
 
             # A part finishes a layer before it begins the next one.
             part_heights[:] = 1
@@ -92,8 +93,8 @@ class Layer:
         heights = self.precedence()
         operations = len(self.after)
 
-        # Break two symmetries. A part may be shifted by whole periods, so every other part can
-        # begin between two consecutive runs of task 0.
+        # Extra arcs break two symmetries. A part may be shifted by whole periods, so all further
+        # parts can begin after task 0 (height 0), and before its run in the next layer (height 1).
         other_first_tasks = slice(operations, None, operations)
         heights[0, other_first_tasks] = 0
         heights[other_first_tasks, 0] = 1
@@ -103,7 +104,7 @@ class Layer:
         first_tasks = operations * np.flatnonzero(equals_next_part)
         heights[first_tasks, first_tasks + operations] = 0
 
-        # Floyd-Warshall.
+        # Floyd-Warshall on paths[a, b], starting from the arc lengths. A period is `TICKS` long.
         ticks = np.floor(self.time / period * TICKS)
         paths = ticks[:, None] - TICKS * heights
         np.fill_diagonal(paths, 0)
@@ -120,7 +121,8 @@ class Layer:
         total height. Starting from `load`, Bellman-Ford either finds start times, or a positive
         cycle whose ratio is the next period to try.
         """
-        # Task a must end before the next run of b that the draft starts after a.
+        # Task a must end before the next run of b that the draft starts after a. So the height is
+        # the least integer h with draft_start[b] + h * draft_period > draft_start[a].
         heights = self.precedence()
         a, b = self.competing_pairs()
         draft_heights = (draft_start[a] - draft_start[b]) // draft_period + 1
@@ -129,7 +131,8 @@ class Layer:
         tasks = len(self.time)
         period = self.load
         while True:
-            # Row b has the lengths of the arcs into task b.
+            # incoming[b, a] is the length of the arc a -> b, and parent[b] the task that last
+            # delayed b. Without a positive cycle, the starts settle within n rounds.
             incoming = np.ascontiguousarray(self.time - period * heights.T)
             start = np.zeros(tasks)
             parent = np.arange(tasks)
@@ -157,12 +160,14 @@ class Layer:
         """
         parts, operations = self.times.shape
         resource = self.resource[:operations]
-        stage = np.r_[0, np.cumsum(resource[1:] != resource[:-1])]
+        stage = np.r_[0, np.cumsum(resource[1:] != resource[:-1])]  # [m], counted from 0.
         last_stage = int(stage[-1])
+
+        # A *turn* is one stage of one part. Its operations run in the order of their positions.
         position_in_turn = np.arange(operations)
 
         # If a layer ends on the resource on which it begins, its last stage shares a turn with the
-        # next layer's first stage, and comes first in that turn.
+        # next layer's first stage. Negative positions make it come first in that turn.
         stages_per_period = last_stage + 1
         if last_stage > 0 and resource[-1] == resource[0]:
             stages_per_period = last_stage

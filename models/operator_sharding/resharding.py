@@ -1,12 +1,13 @@
 """The fastest sequence of collectives between two placements, by Dijkstra's algorithm.
 
 A placement has one entry (symbol, order) per mesh dimension. The symbol `S<axis>` splits that axis
-of the tensor, `B` replicates the tensor, and `P` holds partial sums. Mesh dimensions that split the
-same axis do so in ascending order. One ring collective changes the entry of one mesh dimension. A
-device's *block* is the part of the tensor that it holds.
+of the tensor, `B` replicates the tensor, and `P` holds partial sums. The order numbers the splits
+of one axis from 0: in (("S0", 1), ("S0", 0)), mesh dimension 1 splits the rows, and dimension 0
+splits each share again. The constants `B` and `P` are the entries ("B", 0) and ("P", 0).
 
-The evaluator uses this module, which shares nothing with the solvers' cost tables. It counts bytes
-from the shapes of blocks, and tests every path by running its collectives on small arrays.
+One ring collective changes the entry of one mesh dimension. A device's *block* is the part of the
+tensor that it holds. Bytes are counted from the shapes of blocks, and every path is tested by
+running its collectives on small arrays.
 """
 
 import functools
@@ -81,9 +82,11 @@ class Router:
 
     def path(self, tensor: Tensor, source: Layout, target: Layout) -> Path | None:
         """Return the fastest path, or `None` if there is none. Ties go to fewer steps."""
-        key = (tensor.shape, tensor.width, source, target)
+        key = (tensor.shape, tensor.width, source, target)  # The width is in bytes per element.
         if key not in self._paths:
             path = self._paths[key] = self._search(tensor, source, target)
+
+            # `view.sizes` has the devices along each mesh dimension. The test uses at most two.
             test_mesh = tuple(min(size, 2) for size in self._view.sizes)
             if path and not arrives(path, test_mesh):
                 raise AuditError(f"cannot reshard from {text(source)} to {text(target)}")
@@ -129,6 +132,7 @@ class Router:
             # A new split must be even, and comes after the existing splits of its axis.
             splits = [f"S{axis}" for axis, length in enumerate(block) if length % size == 0]
             new_entries = [B, *((split, mesh_symbols.count(split)) for split in splits)]
+            # Few frameworks can turn a replica into a partial sum, so the user must allow it.
             if symbol == "B" and view.policy.to_partial:
                 new_entries.append(P)
 
@@ -147,7 +151,8 @@ class Router:
         new_symbol, _ = after[dimension]
         collective = _COLLECTIVES[old_symbol[0] + new_symbol[0]]
 
-        if old_symbol == "B":
+        # A ring over the `link.size` devices of this dimension pays the latency once per round.
+        if old_symbol == "B":  # Every device already has all the data.
             rounds = 0
         elif collective == "all_reduce":
             rounds = 2 * (link.size - 1)
@@ -180,6 +185,7 @@ def _arrives(path: Path, mesh_sizes: Shape) -> bool:
     target = placements[-1]
 
     def shards(placement: Layout, axis: int) -> int:
+        """Return into how many shards a placement splits an axis of the tensor."""
         splitters = dimensions_with(placement, f"S{axis}")
         return math.prod(mesh_sizes[dimension] for dimension in splitters)
 
@@ -219,7 +225,7 @@ def deal(tensor: IntArray, placement: Layout, mesh_sizes: Shape) -> _Blocks:
             if is_split(symbol):
                 block = np.split(block, size, split_axis(symbol))[rank]
             elif symbol == "P":
-                # The factors size, -1, ..., -1 add up to 1.
+                # Make partial sums: the factors size, -1, ..., -1 of the ranks add up to 1.
                 block = block * (size if rank == 0 else -1)
         blocks[device] = block
     return blocks

@@ -1,13 +1,15 @@
 """A lower bound on the bytes that leave the groups of nodes, by two dynamic programs.
 
-The job's positions form a grid, with one row per pipeline stage. Rings and all-to-all exchanges
-stay within a row, and pipeline flows connect the same column of adjacent rows.
+A *group* is a set of nodes, such as those under one switch, and a *position* is a node's place in
+the job's rank order. The positions form a grid, with one row of `width` per pipeline stage. Rings
+and all-to-all exchanges stay within a row, and pipeline flows connect the same column of adjacent
+rows. In `traffic`, `pipeline` counts the stages, and each `..._size` is bytes per port and step.
 
 1. `least_leaving` bounds the bytes that leave any set of m positions, from only the number of them
    in each stage.
 2. `lower_bound` chooses how many positions each group takes, so that the sum of these is smallest.
 
-Both ignore that a position may need a node of a certain pool, which can only raise the optimum.
+Both ignore that a position may need a certain type of node, which can only raise the optimum.
 """
 
 from collections.abc import Sequence
@@ -37,8 +39,8 @@ def lower_bound(traffic: TrainingTraffic, nodes: int, capacities: Sequence[int])
     if sum(capacities) == nodes:  # Every group is full.
         return GroupBound(float(leaving[list(capacities)].sum()), np.array(capacities))
 
-    # All groups have the same costs, so the k-th largest may take the k-th largest share, which is
-    # at most nodes / k.
+    # A group's bytes depend only on its share. So some optimum gives the k-th largest group the
+    # k-th largest share, which is at most nodes / k, and uses at most `nodes` groups.
     largest_first = np.argsort(np.negative(capacities), kind="stable")[:nodes]
 
     # Knapsack: `best[n]` is the fewest bytes with n positions in the groups so far, and
@@ -50,6 +52,7 @@ def lower_bound(traffic: TrainingTraffic, nodes: int, capacities: Sequence[int])
         previous = best.copy()
         best_share = np.zeros(nodes + 1, np.min_scalar_type(capacities[group]))
         for share in range(1, min(capacities[group], nodes // k) + 1):
+            # For all n >= share at once, compare best[n] with previous[n - share] + leaving[share].
             total = previous[:-share] + leaving[share]
             is_better = total < best[share:]
             np.copyto(best[share:], total, where=is_better)
@@ -63,37 +66,41 @@ def lower_bound(traffic: TrainingTraffic, nodes: int, capacities: Sequence[int])
     return GroupBound(float(best[nodes]), shares)
 
 
-def least_leaving(traffic: TrainingTraffic, nodes: int, max_size: int) -> FloatArray:
-    """Return a lower bound on the bytes that leave any m positions, for m from 0 to `max_size`.
+def least_leaving(traffic: TrainingTraffic, nodes: int, max_m: int) -> FloatArray:
+    """Return a lower bound on the bytes that leave any m positions, for m from 0 to `max_m`.
 
     If x_s of the positions are in stage s, they send at least `within[s, x_s]` to the rest of that
     stage. Also, at least |x_s - x_(s+1)| of them lack their partner in the adjacent stage, and each
-    of these sends `pipeline_size`. The program minimises the sum over all x that add up to m.
+    of these sends `pipeline_size`. So the program minimises, over all x that add up to m,
+
+        sum over s of within[s, x_s] + pipeline_size * |x_s - x_(s+1)|
     """
     width = nodes // traffic.pipeline
     within = _within_stages(traffic, width)
     if traffic.pipeline == 1:
-        return within[0, : max_size + 1]
+        return within[0, : max_m + 1]
 
-    counts = np.arange(min(width, max_size) + 1)  # The possible values of x_s.
-    steps = traffic.pipeline * len(counts) * (max_size + 1)
+    counts = np.arange(min(width, max_m) + 1)  # The possible values of x_s.
+    steps = traffic.pipeline * len(counts) * (max_m + 1)
     if steps > MOST_STEPS:
-        return _weak_bound(traffic, nodes, max_size, within)
+        return _weak_bound(traffic, nodes, max_m, within)
 
     # `table[x, m, variant]` is the fewest bytes with m positions so far, x of them in the latest
     # stage. An interleaved pipeline also connects its last stage with its first, so it needs one
-    # variant for each x_0. If that is too slow, these flows are left out.
+    # variant for each x_0, and pays `wraparound[x, variant]` at the end. If that is too slow, these
+    # flows are left out. After stage 0, x = m = x_0, so only the diagonal is finite.
     if traffic.interleaved and steps * len(counts) <= MOST_STEPS:
-        table = np.full((len(counts), max_size + 1, len(counts)), np.inf)
+        table = np.full((len(counts), max_m + 1, len(counts)), np.inf)
         table[counts, counts, counts] = within[0, counts]
         wraparound = traffic.effective_wraparound_size * np.abs(counts[:, np.newaxis] - counts)
     else:
-        table = np.full((len(counts), max_size + 1, 1), np.inf)
+        table = np.full((len(counts), max_m + 1, 1), np.inf)
         table[counts, counts, 0] = within[0, counts]
         wraparound = np.zeros((len(counts), 1))
 
     for stage in range(1, traffic.pipeline):
-        # Change x from the previous stage's value one step at a time, upwards and then downwards.
+        # Set table[x] to the minimum of table[y] + pipeline_size * |x - y| over the previous
+        # stage's count y. One sweep upwards and one downwards suffice.
         for x in counts[1:]:
             np.minimum(table[x], table[x - 1] + traffic.pipeline_size, out=table[x])
         for x in reversed(counts[:-1]):
@@ -108,18 +115,16 @@ def least_leaving(traffic: TrainingTraffic, nodes: int, max_size: int) -> FloatA
     return bounds
 
 
-def _weak_bound(
-    traffic: TrainingTraffic, nodes: int, max_size: int, within: FloatArray
-) -> FloatArray:
-    """Return `least_leaving` from the cheapest single border that m positions must have."""
+def _weak_bound(traffic: TrainingTraffic, nodes: int, max_m: int, within: FloatArray) -> FloatArray:
+    """Return weaker values for `least_leaving`, which count one divided stage or stage boundary."""
     width = nodes // traffic.pipeline
-    sizes = np.arange(max_size + 1)
+    m = np.arange(max_m + 1)
     dividing_a_stage = within[:, 1:width].min(initial=np.inf)
-    bounds = np.full(max_size + 1, dividing_a_stage)
+    bounds = np.full(max_m + 1, dividing_a_stage)
 
     # A multiple of the width may instead consist of whole stages, next to one that is outside.
-    bounds[sizes % width == 0] = min(dividing_a_stage, width * traffic.pipeline_size)
-    bounds[sizes % nodes == 0] = 0.0  # Nothing leaves the empty set or the whole job.
+    bounds[m % width == 0] = min(dividing_a_stage, width * traffic.pipeline_size)
+    bounds[m % nodes == 0] = 0.0  # Nothing leaves the empty set or the whole job.
     return bounds
 
 
@@ -129,6 +134,7 @@ def _within_stages(traffic: TrainingTraffic, width: int) -> FloatArray:
     A stage is divided into teams that form a ring or exchange all-to-all. The fewest bytes leave
     if the x positions fill such teams one by one, so that only one team is divided.
     """
+    # An exchange is (pattern, nodes per team, bytes per node). The data ring spans a whole stage.
     exchanges = [
         ("ring", width, traffic.data_size),
         ("all_to_all", traffic.expert_group, traffic.expert_size),

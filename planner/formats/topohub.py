@@ -40,13 +40,14 @@ FORMAT = Format(
 )
 
 _KEYS = (*LINKS, "source", "target", "nodes", "id", "name", "label")
+"""The known keys of nodes and edges; `LINKS` is `links` and `edges`."""
 _GRAPH_KEYS = ("graph", "directed", "multigraph")
 
 
 def signature(sample: Sample) -> Match:
     """Match the keys of node-link JSON."""
     has_edges = sample.has_keys("nodes", "id", "edges|links", "source", "target")
-    # In a large file, the demands or the nodes can fill the sample.
+    # The sample is only the start of a large file, and may end before the first edge.
     has_header = not sample.is_whole and sample.has_keys("directed", "graph")
     return Match.of(has_edges or has_header)
 
@@ -62,24 +63,26 @@ def read(source: Path, options: Options) -> InstanceData:
 
     packaged = _packaged(source)
     if packaged is not None:
-        file = None
+        file = None  # A packaged network has no file in which to locate errors.
         values, origin = packaged
     else:
         file = Source(source)
         values = _parse(file)
         origin = f"{source.name} (node-link JSON)"
+
+    # The reader collects errors as it goes, and `stop_if_faulty` raises those found so far.
     reader = NodeLinkReader(file, values)
     reader.stop_if_faulty()
 
-    # The two levels below `demands` are keyed by node IDs. Keys with a `meaning`, such as
-    # `capacity` and `length`, are attributes of links, which are read or reported later.
+    # Tell the user which keys are not read. The two levels below `demands` hold node IDs, and so
+    # are exempt. So are the link attributes that `meaning` knows, such as `capacity` and `length`.
     other_keys = unknown_keys(values, _KEYS + _GRAPH_KEYS, named={"demands": 2})
     note_unused_keys(key for key in other_keys if not meaning(key))
 
     if problem == "gossip_rates":
         return reader.gossip_instance(source.stem, origin, options)
 
-    # The options `capacity` and `uniform` replace the file's capacities and demands.
+    # The option `capacity` replaces the file's capacities, and `uniform` replaces its demands.
     network = DemandNetwork(
         name=source.stem,
         origin=origin,
@@ -117,6 +120,7 @@ def _packaged(source: Path) -> tuple[dict[str, Any], str] | None:
 
 
 def _parse(file: Source) -> dict[str, Any]:
+    """Return the JSON object of a file. `FORM` is the advice that comes with an error."""
     network = file.json(FORM, keys=None)
     if not isinstance(network, dict):
         file.stop("import-syntax", "this is not a JSON object", FORM)
