@@ -4,6 +4,9 @@ The shards want ranges of parameters (`view.wanted`), and the devices hold range
 Cutting the parameters at every end of a range gives elementary intervals, or *pieces*, each of
 which lies wholly inside or wholly outside any range. The overlap of a shard and a device is the
 total length of the pieces that both own.
+
+`Ranges` has three parallel arrays: `owner` (a shard or a device), `start` and the exclusive `stop`.
+A device is *new* if it belongs to the layout after resharding; it may belong to the old one too.
 """
 
 from dataclasses import dataclass
@@ -44,6 +47,9 @@ def split_into_pieces(ranges: Ranges, cuts: IntArray) -> OwnedPieces:
     """Return the pieces of the ranges, sorted by piece and then in the order of the ranges."""
     first_piece = np.searchsorted(cuts, ranges.start)
     stop_piece = np.searchsorted(cuts, ranges.stop)
+
+    # List each piece of each range. For the pieces [5, 7) and [2, 3), `range_index` is [0, 0, 1]
+    # and `piece` is [5, 6, 2].
     range_index, piece = enumerate_ranges(first_piece, stop_piece)
 
     order = np.argsort(piece, kind="stable")
@@ -58,7 +64,7 @@ def count_owned_pieces(ranges: Ranges, cuts: IntArray) -> int:
 
 
 def count_pairs(wanted: Ranges, held: Ranges, cuts: IntArray) -> int:
-    """Return the pairs of a wanted and a held range that cover a piece, summed over the pieces."""
+    """Return the sum over the pieces of (wanted ranges that cover it) x (held ranges that do)."""
     return int((_cover_counts(wanted, cuts) * _cover_counts(held, cuts)).sum())
 
 
@@ -75,6 +81,7 @@ def on_new_devices(view: View) -> tuple[Ranges, IntArray]:
 
     The position is -1 for a device that is only old.
     """
+    # `view.names` lists all devices, old and new, and `view.new_devices` are indices into it.
     position = np.full(len(view.names), -1, dtype=np.int64)
     position[view.new_devices] = np.arange(len(view.new_devices))
 
@@ -94,6 +101,7 @@ def count_overlaps(view: View) -> Overlaps:
     held_pieces = split_into_pieces(held, cuts)
 
     # Join the two sorted lists on the piece, which pairs each wanted piece with all its holders.
+    # Match i joins entry `wanted_index[i]` of the first list to `held_index[i]` of the second.
     first_holder = np.searchsorted(held_pieces.piece, wanted_pieces.piece, side="left")
     stop_holder = np.searchsorted(held_pieces.piece, wanted_pieces.piece, side="right")
     wanted_index, held_index = enumerate_ranges(first_holder, stop_holder)
@@ -106,7 +114,7 @@ def count_overlaps(view: View) -> Overlaps:
     order = np.argsort(pair_key, kind="stable")
     pair_key, piece_length = pair_key[order], piece_length[order]
 
-    # Add up the lengths within each run of equal keys.
+    # Add up the lengths within each run of equal keys. Without matches, all arrays stay empty.
     run_starts = np.flatnonzero(np.diff(pair_key, prepend=-1))
     amount = np.add.reduceat(piece_length, run_starts) if len(run_starts) else piece_length
     shard, position = np.divmod(pair_key[run_starts], devices)

@@ -7,6 +7,9 @@ all nodes is *rail* k, and a flow sends between the same ports of its two nodes.
 With forwarding tables, each flow has one path per rail. With adaptive routing, `cut_routes` first
 treats all uplinks of a leaf or pod as a single link. That gives a lower bound, which is exact on a
 tree with uniform links. On other fabrics a `Balancer` spreads the flows over the shortest paths.
+
+`Switch[site, rail]` describes an array of switch numbers with the axes site and rail. A phase has
+three arrays by flow: the positions `source` and `target`, and `size` in bytes per port.
 """
 
 import functools
@@ -56,7 +59,10 @@ class Routes:
     rails: int
 
     def weights(self, phase: Phase) -> FloatArray:
-        """Return weight[slot], the multiple of a flow's size that the slot's link carries."""
+        """Return weight[slot], the multiple of a flow's size that the slot's link carries.
+
+        If a phase uses 2 of 4 rails, for example, the weights of the rails are 2, 2, 0, 0.
+        """
         return phase.rail_weights(self.rails)[self.rail]
 
     def times(self, phase: Phase, order: IntArray) -> FloatArray:
@@ -86,12 +92,15 @@ class Cables:
     """A job on a fabric. Times are in seconds, one per phase."""
 
     allocation: Allocation
+    """The candidates, the job's `phases`, and its number of positions, `nodes`."""
     cabling: Cabling
+    """The directed links between switches, as arrays `tail`, `head` and `rate`, and the ports."""
     ports: IntArray
-    """Host[candidate, rail]."""
+    """Port[candidate, rail]. The cabling calls a port a *host*, as in `host_switch[port]`."""
     forwarding: Forwarding | None
     """The tables that traffic follows; `None` for adaptive routing."""
     tiers: Tiers
+    """Which switches are leaves, and which form a pod."""
 
     @functools.cached_property
     def switch(self) -> IntArray:
@@ -106,7 +115,7 @@ class Cables:
 
     @functools.cached_property
     def node_rate(self) -> FloatArray:
-        """Rate[candidate] of its slowest port, which is taken to be among its busiest."""
+        """Rate[candidate] of its slowest port. The busiest port is assumed to have this rate."""
         return np.asarray(self.cabling.host_rate[self.ports].min(axis=1))
 
     @functools.cached_property
@@ -133,7 +142,7 @@ class Cables:
     def cuts(self) -> list[Cut]:
         """The partition into single switches and, if a rail spans several pods, that into pods."""
         cuts = [self._cut(np.arange(len(self.cabling.switches)))]
-        pods = self.tiers.pods()
+        pods = self.tiers.pods()  # Pod[switch].
         candidate_pods = pods[self.switch]  # [candidate, rail]
         if (candidate_pods != candidate_pods[0]).any():
             cuts.append(self._cut(pods))
@@ -152,10 +161,13 @@ class Cables:
     def cut_routes(self) -> Routes:
         """Routes with one link out of, and one into, each part of a cut. No routing is faster.
 
-        The links are numbered as an array [cut, direction, part], with the outward direction first.
+        The link out of a part has the number 2 * cut * part_count + part, and the link into it has
+        that number plus part_count. The slots of a route are ordered as [direction, cut, rail].
         """
         site_switches, site = self.sites
-        part_count = len(self.cabling.switches)
+        part_count = len(self.cabling.switches)  # Parts are numbered by switch, with gaps.
+
+        # Link[site, cut and rail] out of the part that has the site's switch on that rail.
         outward = np.hstack(
             [
                 2 * index * part_count + cut.part[site_switches]
@@ -164,7 +176,8 @@ class Cables:
         )
         links = functools.partial(_cut_links, outward.astype(np.int32), site, part_count)
 
-        # No route uses a part without links, as the candidates are connected.
+        # A part without links has the rate 0, which would divide by zero. No route uses it, as the
+        # candidates are connected.
         rate = np.ravel([(cut.out_rate, cut.in_rate) for cut in self.cuts])
         rate = np.where(rate > 0, rate, np.inf)
 
@@ -180,9 +193,10 @@ class Cables:
 
         # On each rail, follow the tables once from each distinct switch to each candidate's port.
         site_switches, site = self.sites
-        by_rail = []  # Link[site, target candidate, hop].
+        by_rail = []  # For each rail, link[site, target candidate, hop].
         for switches, targets in zip(site_switches.T, self.ports.T, strict=True):
             sources, source_of_site = np.unique(switches, return_inverse=True)
+            # All pairs (source switch, target port), as two arrays. `paths` is link[pair, hop].
             pairs = np.repeat(sources, len(targets)), np.tile(targets, len(sources))
             paths = table_paths(self.cabling, self.forwarding, *pairs).astype(np.int32)
             hops = paths.shape[1]
@@ -207,12 +221,13 @@ class Cables:
         if self.tiers.is_intact:  # The uplinks of each leaf and pod are equal, and share evenly.
             return cut_times
 
-        switch = self.switch[order]
+        switch = self.switch[order]  # [position, rail]
         times = []
         for phase, weights, cut_time in zip(
             self.allocation.phases, self.weights, cut_times, strict=True
         ):
-            # All rails that a phase uses have the same weight.
+            # All rails that a phase uses have the same weight, so each carries size * that weight.
+            # `source` and `target` are switch[flow, used rail]; `cut_time` is a lower bound.
             on_used_rails = switch[:, weights > 0]
             source = on_used_rails[phase.source]
             target = on_used_rails[phase.target]
@@ -227,7 +242,9 @@ class Cables:
 
     def crossing(self, order: IntArray) -> float:
         """Return the bytes per step, over all rails, that leave the leaf of their source."""
-        switch = self.switch[order]
+        switch = self.switch[order]  # [position, rail]
+
+        # Each phase adds size[flow] @ (changes_leaf[flow, rail] @ weights[rail]).
         return sum(
             float(phase.size @ ((switch[phase.source] != switch[phase.target]) @ weights))
             for phase, weights in zip(self.allocation.phases, self.weights, strict=True)

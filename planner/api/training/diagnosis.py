@@ -7,7 +7,7 @@
 
 A file may leave facts open, such as the mean sample length. A plan's *regret* is the largest ratio
 of its time or memory to that of the file's layout, over the possible facts, and at least 1. A file
-that works is changed only for a plan without regret (`caution`).
+that works is changed only for a plan of regret 1, which is never worse. `Caution` computes regrets.
 """
 
 import math
@@ -98,6 +98,7 @@ def diagnose(
     InputError
         If a value that the prediction needs is unknown or unsupported; otherwise as `train`.
     """
+    # `run` carries the time limit through all steps. The other solver settings are left unset.
     unset: dict[str, Any] = dict.fromkeys(("budget", "gap", "workers", "options", "progress"))
     run = Run(request(time_limit=arguments.get("time_limit"), seed=0, **unset).budget)
 
@@ -107,15 +108,17 @@ def diagnose(
     supplied = _supplied(
         file, model, define, batch=batch, sequence=sequence, root=root, data=data_fields
     )
-    as_read, shape = reading.read_configuration(file, supplied)
+    as_read, transformer = reading.read_configuration(file, supplied)
     if cluster is None and not isinstance(gpus, Mapping):
         gpus = reading.completed_gpus(as_read, gpus)
 
     # The global batch may depend on the number of GPUs, so a placeholder stands in at first.
-    first_job = {"global_batch": 1, "precision": "bf16", **as_read.job}
-    asked = question(shape, gpus, cluster, first_job, overrides, arguments.get("price"))
-    runs = arguments.get("measurements")
-    own = evaluate_file(as_read, shape, asked, path=file, supplied=supplied, measurements=runs)
+    provisional_job = {"global_batch": 1, "precision": "bf16", **as_read.job}
+    asked = question(transformer, gpus, cluster, provisional_job, overrides, arguments.get("price"))
+    measured = arguments.get("measurements")
+    own = evaluate_file(
+        as_read, transformer, asked, path=file, supplied=supplied, measurements=measured
+    )
 
     # 2. Solve the file's job, with whatever the user's arguments change in it.
     requested = _pop_job_arguments(arguments)
@@ -123,13 +126,14 @@ def diagnose(
     basics = {
         "batch": own.job["global_batch"],
         "sequence": own.job["sequence"],
-        "precision": requested.get("precision", first_job["precision"]),
+        "precision": requested.get("precision", provisional_job["precision"]),
     }
+    # These overrides set the job, and restrict the search to what the file's program can express.
     file_overrides = job_overrides(own, own.job | job_fields(**(basics | requested)))
     on_plan = arguments.pop("on_plan", None)
     caution = Caution(own.current, own.remarks)
     chosen = recommend(
-        partial(solve_draft, shape, gpus, cluster=cluster, **basics, **arguments),
+        partial(solve_draft, transformer, gpus, cluster=cluster, **basics, **arguments),
         own.configuration,
         file_overrides=file_overrides,
         user_overrides=asked.changes,
@@ -138,6 +142,7 @@ def diagnose(
     )
 
     # 3 and 4. Add a repair, and the edits.
+    # The two plans solve the same job unless an argument or override applies only to the new one.
     is_same_job = not requested and own.has_all_overrides
     diagnosis = _compare(file.name, own, chosen.summary, caution, run, is_same_job=is_same_job)
     return _with_advice(diagnosis, chosen, own, caution, on_plan=on_plan, on_verdict=on_verdict)
@@ -152,12 +157,17 @@ def _compare(
     *,
     is_same_job: bool,
 ) -> Diagnosis:
-    """Return the diagnosis of a file's `own` layout against a summary, still without remedies."""
+    """Compare a file's `own` layout with the best plan, which is the result in `summary`.
+
+    The layout has two evaluations: `own.current` is the bare prediction, and `own.corrected` is
+    corrected by measured runs. The `value` of a result is its step time, or `None` without one.
+    """
     configuration = own.configuration
     best = summary.result
     has_regret = caution.regret(best) > 1
 
-    # A repair may have regret only if the recommended plan has some too.
+    # Seek a repair if the file's layout is infeasible, and the search has found a plan without
+    # being stopped early. The repair may have a regret above 1 only if that plan has too.
     repair = None
     if own.corrected.violations and best.value and not best.stopped_by:
         repair = find_repair(
@@ -169,12 +179,17 @@ def _compare(
         # The file is no alternative, so any plan is shown, even a slower one.
         is_recommended = best_seconds < math.inf
     elif has_regret or "time" in caution.doubts:
+        # The plan may be worse, or the predicted times may be off by more than their usual error.
         is_recommended = False
     else:
         is_recommended = best_seconds < (1 - _TIE) * cast("float", own.corrected.value)
 
+    # If the file is a log of these GPUs, it has a step time, or infinity if memory ran out.
     ran_out_of_memory = own.logged_seconds == math.inf
     logged = None if ran_out_of_memory else own.logged_seconds
+
+    # `propose(label, result)` expresses a plan as edits of the file. A *setup* is a job and its
+    # layout, as the settings of a file must express them.
     propose = partial(proposal, configuration, own.current, caution)
     setup = setup_of(own.current)
     return Diagnosis(
@@ -188,7 +203,8 @@ def _compare(
         recommended=propose("recommended", best) if is_recommended else None,
         repair=propose("smallest change", repair) if repair else None,
         remedies=(),
-        # Between equal layouts, the only edits are the settings that the prediction assumes.
+        # The edits from a setup to itself are the settings that the prediction assumes, but that
+        # the file does not have.
         assumed_settings=configuration.changes(setup, setup),
         remarks=own.remarks,
         logged_step_time=logged,
@@ -206,7 +222,11 @@ def _with_advice(
     on_plan: Callable[[TrainingSummary], None] | None,
     on_verdict: Callable[[Diagnosis], None] | None,
 ) -> Diagnosis:
-    """Pass a diagnosis to the callbacks, then return it with its runners-up and remedies."""
+    """Pass a diagnosis to the callbacks, then return it with its runners-up and remedies.
+
+    A *remedy* changes the job or adds GPUs, so that the job fits or runs faster. `chosen` holds the
+    best plan; its `with_advice` reports that plan to a callback, and then searches for the rest.
+    """
 
     def deliver(early: TrainingSummary) -> None:
         if on_plan is not None:
@@ -216,14 +236,15 @@ def _with_advice(
 
     summary = chosen.with_advice(deliver)
 
-    # Only Axolotl can quantise routed experts.
+    # `remedy.job` has the fields that a remedy changes. Only Axolotl can quantise routed experts.
     propose = partial(proposal, own.configuration, own.current, caution)
     remedies = [
         propose(remedy.label, remedy.result, changes_training=remedy.changes_training)
         for remedy in summary.remedies
         if diagnosis.program == "Axolotl" or "quantised_experts" not in remedy.job
     ]
-    if summary.result.value:  # A plan fits, so these remedies are speed-ups.
+    if summary.result.value:
+        # A plan fits, so the remedies are speed-ups. Keep those whose gain is certain.
         remedies = list(filter(caution.allows_speedup, remedies))
 
     advised = diagnosis.model_copy(update={"summary": summary, "remedies": tuple(remedies)})
@@ -231,7 +252,10 @@ def _with_advice(
 
 
 def _without_doubtful_edits(diagnosis: Diagnosis) -> Diagnosis:
-    """Withdraw all edits of a file that may fit by offloading, or by its unknown launcher."""
+    """Withdraw the edits if the file is predicted not to fit in memory, but may fit after all.
+
+    It may offload enough activations, or an unknown launcher may shard the model.
+    """
     if offloading_decides(diagnosis):
         return diagnosis.model_copy(update={"recommended": None, "repair": None, "remedies": ()})
     return unless_launcher_decides(diagnosis)
@@ -243,6 +267,7 @@ def _split_off_data(
     """Return the fields of `job` that describe the data, and the other overrides."""
     others = {format_path(path): value for path, value in parse_overrides(overrides)}
     data_fields = {}
+    # An override may name such a field as `job.NAME` or as `training.NAME`.
     for section, name in product(("job", "training"), _DATA):
         if f"{section}.{name}" in others:
             data_fields[name] = others.pop(f"{section}.{name}")

@@ -46,8 +46,9 @@ class Purchase:
     """A sizing question."""
 
     question: Question
+    """The model, job and cluster. `question.on(gpus)` is the same job on other GPUs."""
     ranges: Sequence[Sequence[Gpus]]
-    """For each alternative, its doubling sizes."""
+    """The sizes of each range. A size is a type of GPU, their `number`, and how many `per_node`."""
     deadline: str | None
 
     @property
@@ -61,6 +62,7 @@ class Purchase:
             instances = {_label(size): self.question.on([size]).instance() for size in sizes}
         first = next(iter(instances.values()))
 
+        # `choose` is the study's rule for picking a case. Without a price, GPU hours are the cost.
         cost = "gpu_hours" if first.clusters[0].price is None else "cost"
         choose: dict[str, Any]
         if self.deadline is None:
@@ -69,18 +71,19 @@ class Purchase:
             choose = {"minimise": cost, "at_most": {"duration": self.deadline}}
 
         title = f"Which GPUs train {first.name}"
-        if first.view.training.adapter:
+        if first.view.training.adapter:  # Such as LoRA.
             title += f" with {method_words(first.view)}"
         title += f" on {short_count(first.view.run_tokens or 0)} tokens"
         if self.deadline:
             title += f" within {spelt_out(self.deadline)}"
 
+        # `for_change` gives an instance's fields as written. The cases differ only in `cluster`.
         cases = {
             label: {"cluster": for_change(instance)["cluster"]}
             for label, instance in instances.items()
         }
         return {
-            "study": 1,
+            "study": 1,  # The version of the file format.
             "name": f"{title}?",
             "choose": choose,
             "instance": for_change(first),
@@ -116,16 +119,19 @@ def purchase(
     first_size = ranges[0][0]
     asked = question(model, str(first_size), cluster, fields, overrides, price)
     asked = asked.with_measurements(measurements)
-    if site := asked.site:  # The user's cluster decides how many GPUs a node has.
+
+    # If the user has described a cluster (`site`), it decides how many GPUs a node has.
+    if site := asked.site:
         ranges = [
             [size._replace(per_node=pool_with(site, size).gpus_per_node) for size in sizes]
             for sizes in ranges
         ]
 
-    # The GPUs beyond whole nodes form a second pool, which needs the same MTBF, price and NICs.
+    # A pool is a set of equal nodes, so a partly filled node forms a second one. Extend the user's
+    # overrides of the first pool, such as its price or NICs, to all pools.
     changes = [(path.replace("pools[0].", "pools[*]."), value) for path, value in asked.changes]
     asked = replace(asked, overrides=changes)
-    if simplest:
+    if simplest:  # Prefer the simplest plan that is nearly as fast as the fastest.
         asked = asked.simplest()
 
     # Durations and costs need the length of the run.

@@ -12,6 +12,8 @@ from planner.cli.options import FILE, data_option, extra_options, output_option,
 from planner.cli.values import named_values
 
 
+# The texts after the name are the examples of the help page. `data` is the folder of the instance's
+# data files, and `options` are the `NAME=VALUE` settings of the format.
 @verb("export", "", "fabric.result.json", "plan-csv fabric.result.json -o paths.csv")
 @click.argument("format", required=False, shell_complete=complete.formats_to_write)
 @click.argument("result", type=FILE, required=False)
@@ -53,13 +55,15 @@ def command(
 
     files.check_output(output, [result])
     format_options = named_values(options)
-    # `noticed` refuses an instance among its `results`, but some formats accept an instance.
-    results = [] if takes_instance(format) else [result]
+
+    # If its block fails, `noticed` checks whether one of these files is an instance instead of a
+    # result, and says so. `with_data` lets it suggest `--data` for missing data files.
+    must_be_results = [] if takes_instance(format) else [result]
 
     if files.is_stdout(output):
         # Formats write only to files, so export to a temporary file and print that.
         with (
-            noticed(results=results, with_data=True),
+            noticed(results=must_be_results, with_data=True),
             tempfile.TemporaryDirectory(prefix="planner-") as folder,
         ):
             temporary_file = Path(folder, "export")
@@ -72,11 +76,11 @@ def command(
         return
 
     try:
-        with noticed(results=results, with_data=True):
+        with noticed(results=must_be_results, with_data=True):
             written = pl.export(result, format, output, data_dir=data, options=format_options)
     except OSError as error:
         raise files.unwritable(output, error) from None
-    except pl.CapabilityError:
+    except pl.CapabilityError:  # The format cannot express this result.
         option_flags = [f"--option={option}" for option in options]
         _suggest_trainer(format, result, "-o", output, *option_flags)
         raise
@@ -89,7 +93,10 @@ def command(
 
 
 def _suggest_trainer(format: str, result: Path, *options: object) -> None:
-    """After `trl` has refused a job of another framework, say how to plan it for Trainer."""
+    """Suggest a command if the format `trl` has refused a job of another framework.
+
+    TRL builds on Hugging Face's Trainer, so the command plans the job again for Trainer.
+    """
     from planner.api.sources import result_of
     from planner.cli.suggestions import trainer_command
 
@@ -109,6 +116,7 @@ def _is_result_file(argument: str) -> bool:
 
 
 def _list_applicable(result: Path, data: Path | None, *, as_json: bool) -> None:
+    """Print the formats in which a result can be exported."""
     import planner as pl
     from planner.cli.format_list import show_formats
 
