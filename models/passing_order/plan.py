@@ -2,7 +2,10 @@
 
 An *event* is a robot's step from one leg of its path to the next. A *stay* lasts from the event at
 which a robot enters a shared place to the event at which it leaves. A *hall* is a place for several
-robots. Times are integer ticks.
+robots, up to its capacity. Times are integer ticks.
+
+The `View` numbers robots, events and stays. `view.stays[u]` has the `robot`, the `place` and the
+events `enter` and `leave` of stay u, and `view.stays_in[place]` lists the stays in a place.
 
 `waits_of` turns the orders into arcs (earlier event, later event, minimum gap) between robots.
 `earliest` adds the arcs along each path and computes longest paths. A cycle of positive length is a
@@ -61,6 +64,7 @@ def waits_of(view: View, plan: OrdersPlan) -> Waits:
         if capacity > 1:
             leaving = _named_stays(view, place, plan.leaving.get(place, plan.orders[place]))
             for u, v in pairwise(entering):
+                # A robot that is inside from time 0 cannot come after one that has yet to enter.
                 if view.stays[v].starts_inside and not view.stays[u].starts_inside:
                     raise _impossible_order(view, u, v)
                 waits.append(((view.stays[u].enter, view.stays[v].enter, 0), place))
@@ -80,7 +84,8 @@ def _successions(
     if capacity == 1:
         return pairs
 
-    # If the robot of u enters the hall again before v does, its new stay has taken over u's space.
+    # `view.re_entry[u]` is the same robot's next stay in the hall, if that may take over u's space.
+    # If it enters no later than v, it has done so, and v does not wait for u.
     position = {stay: number for number, stay in enumerate(entering)}
     return (
         (u, v)
@@ -94,7 +99,7 @@ def waits_for(view: View, pairs: Iterable[tuple[int, int]]) -> Waits:
     waits = []
     for u, v in pairs:
         arcs = view.arcs(u, v)
-        if arcs is None:
+        if arcs is None:  # No timing puts u before v.
             raise _impossible_order(view, u, v)
         waits += [(arc, view.stays[u].place) for arc in arcs]
     return waits
@@ -115,7 +120,7 @@ def _named_stays(view: View, place: str, names: Sequence[str]) -> list[int]:
     Names are matched from the end, and surplus names are ignored. So a plan remains valid after
     the robots have driven the first part of their paths.
     """
-    unmatched = defaultdict(list)
+    unmatched = defaultdict(list)  # By robot name, its stays here in the order of its path.
     for stay in view.stays_in[place]:
         unmatched[view.names[view.stays[stay].robot]].append(stay)
 
@@ -129,6 +134,8 @@ def _named_stays(view: View, place: str, names: Sequence[str]) -> list[int]:
 def earliest(view: View, waits: Waits) -> list[int]:
     """Return the tick of every event, in linear time. Raises `BlockedError` (`deadlock`)."""
     unhindered = view.unhindered  # The tick of each event if nobody waits.
+
+    # `view.events[robot]` is a range of consecutive events. Each leg takes at least its own time.
     arcs = [
         (event, event + 1, unhindered[event + 1] - unhindered[event])
         for events in view.events
@@ -156,6 +163,7 @@ def _earliest_with_cycles(view: View, waits: Waits, arcs: list[Arc]) -> list[int
     # An arc lies on a cycle exactly if both ends are in one strongly connected component.
     for earlier, later, gap in arcs:
         if gap and component[earlier] == component[later]:
+            # A path from `later` to `earlier` closes the cycle. Follow it backwards.
             _, predecessor = csgraph.breadth_first_order(graph, later)
             reversed_cycle = [later, earlier]
             while reversed_cycle[-1] != later:

@@ -46,9 +46,10 @@ MOST_PATHS = 10_000_000
 """Limit on the stored paths, which take about 40 bytes each. There is one to each port of each
 candidate from each *site*, a set of nodes that have the same switches."""
 MOST_ARCS = 200_000_000
-"""Adaptive routing may exceed `MOST_PATHS` if links times the job's leaves are at most this."""
+"""Adaptive routing may exceed `MOST_PATHS` if (links) x (leaves of candidates) is at most this."""
 
 _HOSTS = ("workload", "training", "hosts")
+"""The path of the field that lists the candidates, for locating errors."""
 
 
 class Workload(Record):
@@ -71,7 +72,8 @@ class RankPlacement(Instance):
 
     The objective is the communication time of a training step: the sum over its phases of the time
     that the busiest link or NIC needs. On `groups`, which have no rates, it is the traffic between
-    the groups, level by level. So it is with NVLink `domains`, which are then the first level.
+    the groups, level by level. With NVLink `domains` it is that traffic too, and the domains are
+    the first level.
     """
 
     problem: Literal["rank_placement"]
@@ -99,18 +101,23 @@ class RankPlacement(Instance):
         """The job on `groups` or `domains`; `None` where the objective is a time."""
         traffic = self.workload.training
 
-        # A level maps each candidate to its group. Levels are compared in the order of this list.
+        # A *level* maps each candidate to its group. Orders are compared by the traffic on the
+        # first level, and each further level breaks ties. `group_of` makes a level of the user's
+        # lists, {group: nodes}.
         if isinstance(self.topology, Groups):
             names = traffic.hosts or tuple(self.topology.group_of)
             levels = [self.topology.group_of, *map(group_of, self.topology.further_groups)]
         elif self.topology.domains:
             names = tuple(self.cables.allocation.names)
+            # The cables give two levels: `tree` has the pod of each candidate, then its leaf.
             levels = [dict(zip(names, tier, strict=True)) for tier in self.cables.allocation.tree]
         else:
             return None
         if self.topology.domains:
             levels = _with_domains(group_of(self.topology.domains), levels, names)
 
+        # From here on, a level is a list with the group of each candidate. Each gets a `Grouping`,
+        # in whose allocation the groups take the place of the leaves.
         first, *further = ([level[name] for name in names] for level in levels)
         coarsest_first = sorted([first, *further], key=lambda groups: len(set(groups)))
         job = self._allocate(names, first, coarsest_first)
@@ -125,6 +132,7 @@ class RankPlacement(Instance):
         names, ports = cabling.job_ports(self.workload.training)
         tiers = Tiers.of(self.topology, cabling)
 
+        # `ports` is [candidate, rail]. A candidate belongs to the pod and leaf of its first port.
         first_ports = ports[:, 0]
         pods, leaves = tiers.names_above(first_ports)
         tables = None if self.routing == "adaptive" else self.topology.forwarding
@@ -133,8 +141,13 @@ class RankPlacement(Instance):
     def _allocate(
         self, names: Sequence[str], leaves: Sequence[str], tree: Sequence[Sequence[str]]
     ) -> Allocation:
+        """Return the job on the candidates `names`.
+
+        `leaves[candidate]` is its leaf switch or group. `tree[level][candidate]` is its pod, leaf
+        or group on each level, from the top down.
+        """
         traffic = self.workload.training
-        nodes = traffic.nodes or len(names)
+        nodes = traffic.nodes or len(names)  # By default, the job takes all candidates.
         stage_width = nodes // traffic.pipeline
 
         pool_of = {name: index for index, pool in enumerate(self.limits.pools) for name in pool}
@@ -144,7 +157,7 @@ class RankPlacement(Instance):
 
     @property
     def has_stages(self) -> bool:
-        """Whether the stage of each position is known; listed flows alone do not tell it."""
+        """Whether pipeline stages are known. They are not if the job only lists its `flows`."""
         return self.workload.training.pipeline > 1 or not self.workload.training.flows
 
     def summary(self) -> str:
@@ -188,7 +201,8 @@ class RankPlacement(Instance):
             fix = "Remove `routing`, or import the fabric's `ibnetdiscover` output."
             yield Issue(code="out-of-range", loc=("routing",), message=message, fix=fix)
 
-        servers = dict.fromkeys(topology.group_of, range(1))  # Each counts as having one port.
+        # The checks take the ports of each server. In a group, each counts as having one port.
+        servers = dict.fromkeys(topology.group_of, range(1))
         yield from (
             list(topology.issues())
             or list(check_training(self.workload.training, servers))
@@ -223,6 +237,7 @@ class RankPlacement(Instance):
             yield Issue(code="missing-key", loc=("routing",), message=message, fix=fix)
             return
 
+        # `cables.switch[candidate, rail]` is the switch of a port; negative if it has none.
         uncabled_ports = np.argwhere(cables.switch < 0)
         if len(uncabled_ports):
             node, rail = uncabled_ports[0]
@@ -235,8 +250,10 @@ class RankPlacement(Instance):
             return
 
         leaves = np.unique(cables.switch)
-        arcs = len(cables.cabling.rate) * len(leaves)
-        paths = len(cables.sites.switches) * cables.ports.size
+        link_count = len(cables.cabling.rate)
+        site_count = len(cables.sites.switches)
+        arcs = link_count * len(leaves)
+        paths = site_count * cables.ports.size
         if paths > MOST_PATHS and (has_tables or arcs > MOST_ARCS):
             message = f"the candidates have {paths:,} paths; the limit is {MOST_PATHS:,}"
             fix = "List fewer `hosts`. `groups`, and an intact tree without tables, have no limit."
@@ -246,6 +263,7 @@ class RankPlacement(Instance):
         # All pairs of a rail are connected if every node reaches the first node and back.
         hops = cables.balancer.hops  # [switch, index in `leaves`]; -1 without a path.
         leaf_index = np.searchsorted(leaves, cables.switch)  # [candidate, rail]
+        # Both results are [candidate, rail]. The first candidate's row is broadcast to all.
         hops_to_first = hops[cables.switch, leaf_index[0]]
         hops_from_first = hops[cables.switch[0], leaf_index]
         disconnected_ports = np.argwhere((hops_to_first < 0) | (hops_from_first < 0))
@@ -273,5 +291,7 @@ def _with_domains(
     if len({domain_of[name] for name in names}) == 1:  # No traffic leaves a single domain.
         return [domain_of]
 
-    # `dividing` drops the levels that have one group, or the same groups as an earlier level.
-    return list(map(group_of, dividing(map(level_of, [domain_of, *levels]), names)))
+    # `dividing` drops the levels that have one group, or the same groups as an earlier level. It
+    # takes them as {group: nodes}, to which `level_of` converts and from which `group_of` returns.
+    as_node_lists = map(level_of, [domain_of, *levels])
+    return list(map(group_of, dividing(as_node_lists, names)))

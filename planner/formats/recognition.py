@@ -1,7 +1,8 @@
 """Recognises the format of a file from its content.
 
 Each import format has a *signature*: a function that grades the start of a file as no match, a
-possible match or a sure one. The formats with the best grade are the candidates.
+possible match or a sure one. The formats with the best grade are the candidates. A `Sample` holds
+that start, and `sample.has(pattern)` searches it, with `^` matching at every line.
 """
 
 import logging
@@ -35,6 +36,7 @@ INPUT_ERRORS = {
 }
 
 OwnKind = Literal["instance", "study", "result"]
+"""The planner's own kinds of file, which need no import."""
 
 _NEXT_COMMAND = {"instance": ("solve",), "study": ("study", "run"), "result": ("explain",)}
 
@@ -52,13 +54,14 @@ def recognise(path: str | Path) -> list[Format]:
     if _own_kind(sample) is not None:
         return []
 
-    matches = [(kind, _match(kind, sample)) for kind in formats() if kind.reads]
+    # A format that `reads` can be imported; the others are only exported.
+    matches = [(format_, _match(format_, sample)) for format_ in formats() if format_.reads]
     best_match = max(match for _, match in matches)
     if best_match == Match.NO:
         return []
 
-    candidates = [kind for kind, match in matches if match == best_match]
-    return sorted(candidates, key=lambda kind: sample.suffix not in kind.suffixes)
+    candidates = [format_ for format_, match in matches if match == best_match]
+    return sorted(candidates, key=lambda kind: sample.suffix not in format_.suffixes)
 
 
 def own_kind(path: str | Path) -> OwnKind | None:
@@ -78,27 +81,29 @@ def format_of(path: str | Path) -> Format:
     if not candidates:
         raise _unrecognised(Path(path))
 
-    names = " or ".join(f"`{kind.name}`" for kind in candidates)
-    commands = " or ".join(f"`{import_command(kind, path)}`" for kind in candidates)
+    names = " or ".join(f"`{format_.name}`" for format_ in candidates)
+    commands = " or ".join(f"`{import_command(format_, path)}`" for format_ in candidates)
     raise refuse("import-ambiguous", f"`{path}` could be {names}", f"Name the format: {commands}.")
 
 
-def import_command(kind: Format, path: str | Path) -> str:
+def import_command(format_: Format, path: str | Path) -> str:
     """Return the command that imports a file, with a placeholder for each required option."""
-    words = ["planner", "import", kind.name, str(path)]
-    for name in kind.required:
+    words = ["planner", "import", format_.name, str(path)]
+    for name in format_.required:
         words += ["--option", f"{name}=VALUE"]
     return shlex.join(words)
 
 
-def _match(kind: Format, sample: Sample) -> Match:
+def _match(format_: Format, sample: Sample) -> Match:
     """Grade a file by the format's signature, or without one by the file name extension."""
-    if kind.signature is None:
-        return Match.of(possible=sample.head and sample.suffix in kind.suffixes)
+    # The signature is given as `module:function`, which `resolve` imports. `sample.head` is empty
+    # for a folder, and for an empty or unreadable file.
+    if format_.signature is None:
+        return Match.of(possible=sample.head and sample.suffix in format_.suffixes)
     try:
-        return Match(resolve(kind.signature)(sample))
+        return Match(resolve(format_.signature)(sample))
     except Exception as error:  # A broken plug-in must not prevent the import of other formats.
-        log.warning("the signature of the format `%s` failed: %r", kind.name, error)
+        log.warning("the signature of the format `%s` failed: %r", format_.name, error)
         return Match.NO
 
 
@@ -106,13 +111,13 @@ def _own_kind(sample: Sample) -> OwnKind | None:
     """Recognise the planner's own files, in YAML, JSON or TOML, by their keys."""
     if sample.has(r"^```"):  # Markdown that quotes an instance.
         return None
-    if sample.has(r'"format"\s*:\s*"planner-result/'):
+    if sample.has(r'"format"\s*:\s*"planner-result/'):  # "format": "planner-result/1"
         return "result"
-    if sample.has(_key_pattern("study") + r"\s*\d"):
+    if sample.has(_key_pattern("study") + r"\s*\d"):  # study: 1
         return "study"
 
     # Other programs have a key `problem` too. It counts only together with our version key, or if
-    # it is not indented and its value is a name in lower case.
+    # it is not indented and its value is a name in lower case, as in `problem: flow_splitting`.
     if sample.has(_key_pattern("problem")) and sample.has(_key_pattern("schema_version")):
         return "instance"
     if sample.has(r"""^problem[ \t]*[:=][ \t]*["']?[a-z]"""):
@@ -145,7 +150,9 @@ def _unrecognised(path: Path) -> InputError:
         f"{shlex.quote(str(path))}`. "
     )
     suffix = path.suffix.lower()
-    with_suffix = [kind.name for kind in formats() if kind.reads and suffix in kind.suffixes]
+    with_suffix = [
+        format_.name for format_ in formats() if format_.reads and suffix in format_.suffixes
+    ]
     if with_suffix:
         fix += f"Formats for `{suffix}` files: {', '.join(with_suffix)}."
     else:

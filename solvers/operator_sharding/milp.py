@@ -8,7 +8,7 @@ b for each placement that a reader r may need. Readers that need the same placem
     y[T, r, a, b]  T goes from a to b for r      its marginals equal the x of the source and of r
     z[T, a, b]     some reader needs a to b      z >= y; only z has a cost
     peak           the largest working set       peak >= the working set of each operator
-    memory         bytes of parameters, optimizer states and saved tensors (resident) + peak <= limit
+    memory         resident bytes (parameters, states, saved tensors) + peak <= limit
 """
 
 from dataclasses import replace

@@ -1,7 +1,7 @@
 """Shared parts of the readers of project files: lines of numbers, jobs, and the instance data.
 
-These formats call an activity a *job*. They give resources no names, so demands and capacities are
-lists in the file's order of resources.
+The files describe resource-constrained project scheduling (RCPSP), and call an activity a *job*.
+They give resources no names, so demands and capacities are lists in the file's order of resources.
 """
 
 import re
@@ -22,7 +22,7 @@ class NumberLine(NamedTuple):
 
 
 class JobMode(NamedTuple):
-    """One way to execute a job: its periods, and its units of each resource."""
+    """One way to execute a job: its duration in periods, and its demand for each resource."""
 
     duration: int
     demand: Sequence[int]
@@ -48,7 +48,8 @@ def project(
     """Return the data of an instance.
 
     The last `budgets` resources are non-renewable and named N1, N2, ...; the others are R1, R2, ...
-    `source` describes the file, and `lags` are entries of the field `time_lags`.
+    `source` describes the file. `lags` limit the time between two jobs, and are copied unchanged to
+    the instance's field `time_lags`.
     """
     renewable_names = [f"R{number}" for number in range(1, len(capacity) - budgets + 1)]
     budget_names = [f"N{number}" for number in range(1, budgets + 1)]
@@ -89,7 +90,7 @@ def _activity_data(job: Job, resource_names: list[str]) -> dict[str, Any]:
     activity: dict[str, Any] = {"name": job.name}
     if len(modes) > 1:
         activity["modes"] = modes
-    else:
+    else:  # The fields of a single mode stand in the activity itself.
         activity |= modes[0]
     if job.successors:
         activity["successors"] = list(job.successors)
@@ -104,6 +105,7 @@ def rows_of_numbers(file: Source, fix: str) -> list[NumberLine]:
     """
     rows = []
     for line, text in enumerate(file.text.splitlines(), start=1):
+        # `1 2 [4][-3]` gives the words 1, 2, 4 and -3. A number has at most nine digits.
         words = re.sub(r"\[(-?\d{1,9})\]", r" \1 ", text).split()
         if not words:
             continue
