@@ -4,7 +4,9 @@ The levels are nested frames, each of which reaches one column further to the ri
 (parameters, gradients or optimizer states) is a row. In a level's column, a bar shows over how many
 of the level's members, its *fanout*, the state is sharded.
 
-Coordinates are inches from the top left corner, and `edges` are the right sides of the frames.
+Coordinates are inches from the top left corner, and `edges` are the right sides of the frames. The
+first frame is one device, so the column of level k lies between `edges[k]` and `edges[k + 1]`.
+`LINE` is the height of a line of text, and `PAD` the space around it.
 """
 
 import math
@@ -33,25 +35,29 @@ STATES = {
     "gradients": ("gradients", ORANGE),
     "optimizer": ("optimizer states", GREEN),
 }
-"""The label and the colour of each state."""
+"""The label and the colour of each state. Secondary parameters are a second copy, as in ZeRO++."""
 DEVICE_WIDTH, LEVEL_WIDTH = 2.0, 0.8
 """Inches for the innermost frame, and the least that each further one adds."""
 MAX_STATES = 36
+"""The most rows that are drawn."""
 INSET = 0.035
 """Inches between nested frames."""
 
 
 @guarded
 def levels(result: Result, view: View) -> Picture:
-    """Return how far each state is sharded over the levels of the machine."""
+    """Return a diagram of how far each state is sharded over the levels of the machine."""
     machine = view.machine
-    level_count = len(machine.names)
+    level_count = len(machine.names)  # The levels are listed from the innermost outwards.
     margin = INSET * (level_count + 1)  # From the figure's edge to the innermost frame.
     diagram = Diagram(max(WIDTH, margin + DEVICE_WIDTH + level_count * LEVEL_WIDTH))
     edges = np.linspace(margin + DEVICE_WIDTH, diagram.width - INSET, level_count + 1).tolist()
     left = margin + PAD
     top = _write_headings(diagram, view, edges, left)
 
+    # The plan's table has one row per state. Its columns are `state`, the number of shards
+    # (`pieces`), the bytes `per device`, and the sharding degree `over LEVEL` for each level. Some
+    # plans also have `layers` and `kept for backward`.
     states = plan_table(result)
     columns = {column.name: column.values.tolist() for column in states.head(MAX_STATES).columns}
     for values in zip(*columns.values(), strict=True):
@@ -76,7 +82,7 @@ def levels(result: Result, view: View) -> Picture:
     if len(states) > MAX_STATES:
         caption += f" These are the first {MAX_STATES} of {len(states):,} states."
 
-    received = mean_received(view, result.metrics)
+    received = mean_received(view, result.metrics)  # Bytes per device and step, by level.
     device, *units = unit_names(machine)
     table = [
         {"within the": unit, f"received per {device} and step": text(size, "B")}
@@ -93,14 +99,14 @@ def _write_headings(diagram: Diagram, view: View, edges: Sequence[float], corner
     """
     machine = view.machine
     names = unit_names(machine)  # The device, then the unit that each level forms.
-    if is_named_by_members(machine):
+    if is_named_by_members(machine):  # The user's levels read `gpu, node`, not `node, cluster`.
         members = zip(machine.fanout, names, strict=False)
         contents = [f"{count:,} x {name}" for count, name in members]
     else:
         contents = [f"x {count:,}" for count in machine.fanout]
 
     diagram.write(corner, corner, names[0], weight="bold")
-    if view.memory is not None:
+    if view.memory is not None:  # The memory limit of a device.
         diagram.write(corner, corner + LINE, f"{text(view.memory, MEMORY)} usable")
 
     column_width = edges[1] - edges[0]
@@ -147,7 +153,8 @@ def _draw_state(
             diagram.axes.barh(top + 1.5 * LINE, length, 0.7 * LINE, column_left, color=paint)
             diagram.write(centre, top, f"{degree:,} of {fanout:,}", ha="center")
         elif fanout > 1:
-            # A layer's own fanout counts only the members that expert parallelism leaves over.
+            # The state is not sharded on this level. `layer.fanout` counts the members that hold
+            # the same weights; it is 1 if expert parallelism gives each member other experts.
             words = "replicated" if layer.fanout[level] > 1 else "by expert"
             diagram.write(centre, top + LINE, words, ha="center", alpha=0.65)
     return top + 2 * LINE + 1.5 * PAD

@@ -6,8 +6,9 @@ For example, the loads of three experts in two layers:
     0,120,35,80
     1,60,95,80
 
-This module finds the separator, the header and the columns. `from_table`, which also reads the data
-files of an instance, then recognises the layout and builds the array.
+The *kind* of a recording is `trace` (the experts of each token), `loads` (the tokens of each
+expert) or `transitions` (the tokens between experts of consecutive layers). This module finds the
+separator, the header and the columns. `from_table` then builds the array of that kind.
 """
 
 import re
@@ -31,14 +32,15 @@ from planner.models.expert_placement.input.tables import labels
 from planner.models.expert_placement.input.tables.layouts import from_table
 
 _NUMBER = re.compile(r"[-+.\d][-+.,\deE\s'\u2019]*")
-"""A cell that looks like a number, with any decimal sign and thousands separator."""
+"""A cell that looks like a number, with any decimal sign and thousands separator: `1'200,5`."""
 _HEADINGS_OF_KIND = {"trace": {"token", "tokenid"}, "loads": {"count", "load", "tokens"}}
 """The column names, as `fold` normalises them, that indicate a kind of recording."""
 
 
 def read_table(text: str, kind: str | None, options: Options) -> tuple[str, NDArray[Any]]:
     """Return the kind of the recording and its array; without `kind`, the header must show it."""
-    # In a table without any other separator, the spaces between cells become commas.
+    # If no comma, semicolon or tab occurs outside comments, the spaces between cells become commas:
+    # `0  120 35` is read as `0,120,35`.
     has_separator = re.search(r"^[^#\n]*[,;\t]", text, re.MULTILINE)
     if not has_separator:
         text = re.sub(r"(?<=[^\s#]) +(?=\S)", ",", text)
@@ -56,7 +58,10 @@ def read_table(text: str, kind: str | None, options: Options) -> tuple[str, NDAr
         raise ValueError("two columns share a name, or one has none")
     columns = Columns({name: _column(rows, index) for index, name in enumerate(names)})
 
+    # The number of experts comes from its option, else from the option `model`; 0 means unknown.
     experts = options.whole("experts", named_model(options).experts or 0, least=1, most=MAX_SIZE)
+
+    # `from_table` takes the content of a data file: a digest (left empty), columns and line numbers.
     content = SidecarContent("", columns, [row.line for row in rows])
     array = from_table(content, kind, experts or None)
 
@@ -66,6 +71,7 @@ def read_table(text: str, kind: str | None, options: Options) -> tuple[str, NDAr
         if ambiguity and ambiguity.may_affect(array):
             raise TableError(ambiguity.message, ambiguity.fix, ambiguity.line)
 
+    # `columns` has recorded which of them were read. Tell the user about the others.
     note_unused(names, rows, {name for name in columns.unused() if name})
     return kind, array
 
@@ -84,7 +90,8 @@ def _header_and_rows(text: str, separator: str, options: Options) -> tuple[list[
     if header := _header_in_comment(text, separator, first):
         return header, rows
 
-    # Column numbers may be in numerical order, or sorted as text: 0, 1, 10, 11, 2.
+    # A first line that counts from 0 may be a header of column numbers. These may be in numerical
+    # order, or sorted as text: 0, 1, 10, 11, 2.
     column_numbers = list(map(str, range(len(first.cells))))
     if first.cells in (column_numbers, sorted(column_numbers)):
         message = "the first line counts from 0, and may be a header or numbers"
@@ -103,9 +110,12 @@ def _header_in_comment(text: str, separator: str, first_row: Row) -> list[str] |
         return None
 
     cells = comments[-1].cells
-    if len(cells) == len(first_row.cells) and labels.numbers_of(labels.array_columns(cells, None)):
-        return cells
-    return None
+    if len(cells) != len(first_row.cells):
+        return None
+
+    # Columns that are not part of the array, such as a total, need no number.
+    array_headings = labels.array_columns(cells, None)
+    return cells if labels.numbers_of(array_headings) else None
 
 
 def _check_width(rows: list[Row], width: int) -> None:

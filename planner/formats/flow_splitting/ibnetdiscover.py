@@ -51,11 +51,14 @@ _KINDS: dict[str, Kind] = {"S": "switch", "H": "adapter", "C": "adapter", "R": "
 """By the letter before a GUID, or by the first letter of `SW`, `CA` and `RT`."""
 _HEX = r"[0-9a-fA-F]{1,16}"
 
-# The lines of a block.
+# The heading of a block: Switch  40 "S-10"  # "leaf1" enhanced port 0 lid 1 lmc 0
 _NODE_START = rf'(?:Switch|Ca|Rt)\s+\d+\s+"(?P<node_kind>[SHR])-(?P<node_guid>{_HEX})"'
 _NODE = re.compile(
     _NODE_START + r'\s*#\s*"(?P<description>.*)"(?:.* lid (?P<lid>\d{1,5}) lmc \d+)?.*'
 )
+# A port of a block. Only an adapter's port has its own GUID, `(c1)`, and LID, `lid 12 lmc 0`.
+# A port number may be followed by an external one, as in `[1][ext 7]`.
+#     [1](c1)  "S-10"[1]  # lid 12 lmc 0 "leaf1" lid 1 4xNDR
 _BLOCK_PORT = re.compile(
     rf"\[(?P<port>\d{{1,3}})\](?:\[ext \d+\])?\s*(?:\((?P<guid>{_HEX})\)\s*)?"
     rf'"(?P<peer_kind>[SHR])-(?P<peer_node>{_HEX})"'
@@ -63,9 +66,12 @@ _BLOCK_PORT = re.compile(
     rf"(?:\((?P<peer_guid>{_HEX})\)\s*)?#\s*(?:lid (?P<lid>\d{{1,5}}) lmc \d+\s+)?"
     r'"(?P<peer_description>.*)"\s+lid (?P<peer_lid>\d{1,5})\s+(?P<speed>\S+).*'
 )
+# Lines without links, such as `vendid=0x2c9`, `switchguid=0x10` and `Chassis 1`.
 _BLOCK_IGNORED = re.compile(r"(vendid|devid|\w+guid)=0x|Chassis \d|Non-Chassis Nodes|Hostname:")
 
 # The line of `-p`. A port without a peer has only its own description after the speed.
+#     SW  1  1 0x10 4x NDR - CA  12  1 0xc1 ( 'leaf1' - 'gpu01 mlx5_0' )
+#     SW  1  2 0x10 4x SDR 'leaf1'
 _PORT_START = rf"(?P<kind>SW|CA|RT)\s+(?P<lid>\d{{1,5}})\s+(?P<port>\d{{1,3}})\s+0x(?P<guid>{_HEX})"
 _PEER_START = _PORT_START.replace("?P<", "?P<peer_")  # The same, with groups such as `peer_lid`.
 _PORT = re.compile(
@@ -76,7 +82,7 @@ _PORT = re.compile(
 
 def signature(sample: Sample) -> Match:
     """Match the heading of a node, a line of `-p`, or the progress lines that can precede them."""
-    progress = r"DR path slid .* -> new "
+    progress = r"DR path slid .* -> new "  # DR path slid 0; dlid 0; 0,1 -> new Switch ...
     return Match.of(sample.has(rf"^[ \t]*(?:{_NODE_START}|{_PORT_START}\s+\d+x\s|{progress})"))
 
 
@@ -87,9 +93,11 @@ def read(source: Path, options: Options) -> InstanceData:
     links = _block_links(file) if has_blocks else _port_links(file)
     cables, one_ended = merge_ends(file, [check_speed(file, link) for link in links])
 
-    # A complete dump lists each cable from both ends. Only with `-p` is an excerpt accepted.
+    # A complete dump lists each cable from both ends. An excerpt is refused, except with `-p`.
     if has_blocks:
         refuse_one_ended(file, one_ended)
+
+    # This warning goes into the import's report, unless its list of lines is empty.
     excerpt = Finding(
         "The file is an excerpt or was cut off. Cables listed from one end only",
         [f"line {link.line}" for link in one_ended],
@@ -98,8 +106,8 @@ def read(source: Path, options: Options) -> InstanceData:
 
 
 def _block_links(file: Source) -> Iterator[Link]:
-    """Yield a link for each port of each block."""
-    node = None
+    """Yield a link for each port of each block; text before the first heading is skipped."""
+    node = None  # The heading of the current block.
     for line, text in dump_lines(file, first=_NODE_START):
         port = _BLOCK_PORT.fullmatch(text)
         if port is not None and node is not None:
@@ -118,7 +126,7 @@ def _block_link(node: re.Match[str], port: re.Match[str], line: int) -> Link:
         device=guid(port["guid"] or node["node_guid"]),
         port=port["port"],
         description=node["description"].strip(),
-        lid=int(port["lid"] or node["lid"] or 0),
+        lid=int(port["lid"] or node["lid"] or 0),  # 0 means that it has none.
     )
     far = End(
         kind=_KINDS[port["peer_kind"]],
@@ -131,7 +139,7 @@ def _block_link(node: re.Match[str], port: re.Match[str], line: int) -> Link:
 
 
 def _port_links(file: Source) -> Iterator[Link]:
-    """Yield a link for each line of `-p` that has a peer."""
+    """Yield a link for each line of `-p` with a peer, skipping any text before the first port."""
     for line, text in dump_lines(file, first=r"(SW|CA|RT)\s+\d"):
         match = _PORT.fullmatch(text)
         if match is None:

@@ -17,20 +17,24 @@ if TYPE_CHECKING:
 
 _CITATION = ", config.json"
 _TUNED = {"Llama-2": "chat", "Llama-3|Mi[sx]tral|Qwen2": "Instruct", "gemma": "it"}
-"""The word that marks an instruction-tuned checkpoint, by family."""
+"""The word that marks an instruction-tuned checkpoint, by a pattern for the family's names."""
 
 
 def checkpoint(model: "Transformer", written: object) -> str | None:
-    """Return the repository or folder of a model, from the field `model` as the user wrote it."""
+    """Return the repository or folder of a model, or `None` if none is known.
+
+    `written` is the user's field `model`: a name, or a mapping in which `architecture` or `base`
+    may name a model of the planner's catalog.
+    """
     from planner.models.descriptions.catalog import model_catalog
 
     fields = written if isinstance(written, Mapping) else {"base": written}
     name = str(fields.get("architecture") or fields.get("base"))
-    with suppress(ValueError):  # It is not named after a model of the catalog.
+    with suppress(ValueError):  # `named` raises it if the catalog lacks the name.
         catalog_model = model.named(name)
         if catalog_model.parameters != model.parameters:
             return None  # The user has changed the shape, so the published weights do not fit.
-        if "/" in name:
+        if "/" in name:  # It is already a repository, such as `Qwen/Qwen3-8B`.
             return name
 
         entry = model_catalog()[str(catalog_model.name)]
@@ -55,7 +59,8 @@ def _variant(repository: str, name: str) -> str | None:
     if not extra_words:
         return repository
 
-    # Only the instruction-tuned sibling is known. Its word goes before a suffix such as `-hf`.
+    # Only the instruction-tuned sibling is known. Its word goes before a suffix such as `-hf`:
+    # `Llama-2-7b-hf` becomes `Llama-2-7b-chat-hf`.
     for family, word in _TUNED.items():
         if re.search(family, repository) and extra_words == {word.lower()}:
             return re.sub(r"(-hf|-v[\d.]+)?$", rf"-{word}\1", repository, count=1)
@@ -63,27 +68,33 @@ def _variant(repository: str, name: str) -> str | None:
 
 
 def _words(name: str) -> set[str]:
-    """Return the words and the dates, such as `2507`, in the name of a model."""
+    """Return a name's words and dates: `Qwen3-4B-Instruct-2507` has qwen, instruct and 2507."""
     return set(re.findall(r"[a-z]{2,}|\d{4}", name.lower()))
 
 
 def is_trainable(repository: str, *, in_nf4: bool) -> bool:
-    """Return whether TRL can train a checkpoint, as far as its name tells its number format."""
+    """Return whether TRL can train a checkpoint, as far as its name tells its number format.
+
+    `in_nf4` says that the weights are to be quantised to 4 bits on loading, as in QLoRA.
+    """
+    # Names such as `Qwen2-7B-AWQ` and `Qwen2-7B-GPTQ-Int4` mark weights that cannot be trained.
     if re.search(r"(?i)-(awq|gptq|gguf|nvfp4)(-int\d)?$", repository):
         return False
 
-    # TRL expands FP8 and MXFP4 to 16 bits, but cannot then quantise them again.
+    # TRL expands FP8 and MXFP4 to 16 bits, but cannot then quantise them again. Such weights have
+    # a suffix, as in `Qwen3-8B-FP8`, or belong to gpt-oss, DeepSeek-V3 or DeepSeek-R1.
     expanded = r"(?i)-(fp8|mxfp4)$|^openai/gpt-oss|^deepseek-ai/deepseek-(v3|r1$)"
     return not (in_nf4 and re.search(expanded, repository))
 
 
 def attention_kernel(model: "Transformer") -> str:
     """Return the `attn_implementation` that keeps packed examples apart without a dense mask."""
-    # No such kernel has the wider heads (512) of some full-attention layers, or sparse attention.
+    # No such kernel supports the wider heads of Gemma 4's full-attention layers (`full_head_size`),
+    # or sparse attention (`index_heads`). These models fall back to SDPA.
     if model.full_head_size or model.index_heads:
         return "sdpa"
 
-    # FlashAttention 2 has no sinks, chunks or masks for images.
+    # FlashAttention 2 has no attention sinks, attention in fixed chunks, or masks for images.
     needs_flex = has_sinks(model) or model.chunked or has_vision_encoder(model)
     return "flex_attention" if needs_flex else "flash_attention_2"
 
@@ -93,18 +104,22 @@ def has_vision_encoder(model: "Transformer", label: str = "") -> bool:
 
     Qwen-VL has the settings of a text model, so only `label`, the names of its checkpoint, tells.
     """
+    # This matches `Qwen2.5-VL-7B` and `qwenvl`, but not `vllm`.
     if re.search(r"(?i)(?<![a-z])(qwen)?vl(?![a-z])", label):
         return True
 
-    # The other families are recognised by two settings that are typical of them.
+    # The other families are recognised by a separate RoPE base for sliding-window layers (Gemma),
+    # or by queries that are scaled in long sequences (Llama 4 and Ministral 3).
     settings = model.settings
     return bool(settings and (settings.window_rope_base or settings.query_scaling_after))
 
 
 def lora_settings(model: "Transformer", adapter: "Adapter", label: str = "") -> dict[str, Any]:
-    """Return an adapter by the names of TRL's arguments."""
+    """Return TRL's arguments for a LoRA adapter; `label` has the names of the checkpoint."""
     from planner.models.descriptions.hf_modules import family_of
 
+    # Some modules are trained in full. Each is given by the last part of its path, such as
+    # `embed_tokens` for `model.embed_tokens`.
     embedding = family_of(model)["embedding"].rpartition(".")[2]
     module_of = {"embedding": embedding, "output": "lm_head"}
     trained_modules = [module_of[layer] for layer in adapter.also_trained]
@@ -134,6 +149,7 @@ def target_modules(model: "Transformer", adapter: "Adapter", label: str = "") ->
         return names
 
     # A vision encoder has modules of the same names, which only a regular expression can exclude.
+    # It matches `layers.0.self_attn.q_proj`, for example, but not `vision_tower.layers.0.q_proj`.
     if names and has_vision_encoder(model, label):
         return rf"(?!.*vision|.*visual).*\.({'|'.join(names)})"
     return list(names)
@@ -143,6 +159,8 @@ def _dense_names(model: "Transformer", adapter: "Adapter") -> tuple[str, ...]:
     """Return the shortest names that select the `targets`, but no other matrix or expert."""
     from planner.models.costs.widths import widths_of
 
+    # Collect the matrices of all kinds of layer. Each has a module `path`, such as `mlp.up_proj`,
+    # and the short `targets` that select it.
     matrices = [matrix for kind in widths_of(model).kinds for matrix in kind.projections]
     target_paths: list[str] = []
     for target in adapter.targets:

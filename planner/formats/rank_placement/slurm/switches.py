@@ -24,7 +24,7 @@ from planner.loading.words import quote
 from planner.models.descriptions.hostlist import MAX_HOSTS, expand_hostlist, hostlist, natural
 
 COMMAND = re.compile(r"[^=]*[$#%>]\s*(sudo\s+)?(scontrol|sinfo|cat)(\s|$)")
-"""A command line that was copied with its output."""
+"""A command line that was copied with its output, such as `me@login$ scontrol show topology`."""
 COPY_AGAIN = "Correct the line, or copy the file again if it is cut off."
 
 _KEYS = {
@@ -37,9 +37,10 @@ _KEYS = {
 _PAIR = re.compile(r'\s*(?P<key>\w+)\s*=\s*(?:"(?P<quoted>[^"]*)"|(?P<bare>[^\s="]+))(?!\S)')
 """`Key=value` or `Key="value"`."""
 _NAME = re.compile(r"[^\s,;\[\]=\\]{1,200}")
+"""One name, such as `gpu01`; not a list such as `gpu[01-04]`."""
 _MOST_LEVELS = 32
 _MAX_LISTED_NAMES = 4 * MAX_HOSTS
-"""More than the hosts, since `scontrol` lists each node again on every level."""
+"""The most names in a file. It exceeds `MAX_HOSTS`, as `scontrol` repeats nodes on every level."""
 _MAX_GROUP_NAME = 80
 
 
@@ -58,6 +59,7 @@ class Tree:
     """Switches without a cycle. A node or switch may have several parents."""
 
     is_blocks: bool
+    """Whether the file lists blocks instead of switches."""
     level: Mapping[str, int]
     """Of each switch: 0 for a leaf, else one more than its highest child."""
     below: Mapping[str, frozenset[str]]
@@ -65,10 +67,12 @@ class Tree:
     parents: Mapping[str, Sequence[str]]
 
     def groups(self, level: int, hosts: Sequence[str]) -> dict[str, list[str]]:
-        """Return the hosts grouped by the set of their highest switches up to a level.
+        """Return the groups of hosts that the tree has if it is cut off above `level`.
 
-        A group is named after these switches, as in `spine1+spine2`.
+        Hosts form a group if they lie under the same top switches of what remains. The group is
+        named after these switches: `rack1` on level 0, say, and `spine1+spine2` on level 1.
         """
+        # `natural` sorts `rack2` before `rack10`.
         switches_above: dict[str, list[str]] = {host: [] for host in hosts}
         for name in sorted(self.level, key=natural):
             is_highest = all(self.level[parent] > level for parent in self.parents[name])
@@ -97,6 +101,7 @@ def host_names(source: Source, line: int | None, text: str) -> list[str]:
         source.stop("import-syntax", "the list ends with a comma", COPY_AGAIN, line=line)
 
     try:
+        # `scontrol` prints an empty list as `(null)`.
         names = [] if text == "(null)" else expand_hostlist(text)
     except PydanticCustomError as error:
         source.stop("import-syntax", error.message(), COPY_AGAIN, line=line)
@@ -112,10 +117,11 @@ def read_tree(source: Source, topology: str = "") -> Tree:
     Raises `InputError` with the first error and its line.
     """
     switches: dict[str, Switch] = {}
-    plugins = set()  # Which of "tree" and "blocks" the file uses.
+    plugins = set()  # Which of Slurm's topology plug-ins, "tree" and "blocks", the file uses.
     line_of_block_size: dict[str, int | None] = {}
     listed_names = 0
     for line, fields in _entries(source, topology):
+        # The first pair says what an entry is: `SwitchName=rack1` gives "switchname" and "rack1".
         kind, name = next(iter(fields.items()))
         if unexpected := [key for key in fields if key not in _KEYS.get(kind, ())]:
             fix = "Start the line with `SwitchName` or `BlockName`, then `Nodes` or `Switches`."
@@ -126,8 +132,9 @@ def read_tree(source: Source, topology: str = "") -> Tree:
             message = "the file has both switches and blocks"
             source.stop("import-unsupported", message, "Keep one topology.", line=line)
 
-        # `topology.conf` lists all sizes in one entry, and `scontrol` prints one with each block.
-        # Its aggregated blocks are not read, but rebuilt from the sizes.
+        # `topology.conf` lists all sizes in `BlockSizes=4,8`, whereas `scontrol` prints a
+        # `BlockSize=4` with each block. The larger (aggregated) blocks that `scontrol` also prints
+        # are skipped here, and rebuilt from the sizes below.
         if sizes := fields.get("blocksizes") or fields.get("blocksize"):
             line_of_block_size |= dict.fromkeys(sizes.split(","), line)
         if kind in ("blocksizes", "aggregatedblock"):
@@ -151,7 +158,7 @@ def read_tree(source: Source, topology: str = "") -> Tree:
 
     if line_of_block_size:
         all_sizes = ",".join(sorted(line_of_block_size, key=natural))
-        *_, last_line = line_of_block_size.values()
+        *_, last_line = line_of_block_size.values()  # Where an error in the sizes is reported.
         switches |= _aggregated(source, list(switches), last_line, all_sizes)
     return _linked(source, switches, is_blocks="blocks" in plugins)
 
@@ -171,6 +178,7 @@ def _switch(source: Source, line: int | None, name: str, fields: Mapping[str, st
 
 
 def _entries(source: Source, topology: str) -> Iterator[tuple[int | None, dict[str, str]]]:
+    """Return the line and the fields of each entry, from `topology.yaml` or `Key=value` text."""
     if re.search(YAML_ENTRY, source.text, re.MULTILINE):
         return yaml_records(source, topology)
     if topology:
@@ -229,7 +237,7 @@ def _aggregated(
 
     The first count is the size of `blocks`. With `4,8`, for example, each two are joined.
     """
-    sizes = [whole(word) or 0 for word in text.split(",")]
+    sizes = [whole(word) or 0 for word in text.split(",")]  # 0 marks a word that is no number.
     aggregated: dict[str, Switch] = {}
     children = blocks
     child_size = sizes[0]
@@ -283,7 +291,7 @@ def _linked(source: Source, switches: Mapping[str, Switch], *, is_blocks: bool) 
         else:
             below[name] = frozenset(switch.nodes)
 
-        # `scontrol` repeats the nodes of the children, which shows whether a leaf is cut off.
+        # `scontrol` lists the nodes of an upper switch too. Each must be under one of its children.
         if stray := [node for node in switch.nodes if node not in below[name]]:
             message = f"{quote(name)} lists {quote(hostlist(stray))}, but none of its switches does"
             source.stop("import-reference", message, COPY_AGAIN, line=switch.line)
