@@ -3,6 +3,9 @@
 A *stage* is the answer of one method together with the findings of its verification. An answer may
 hold a plan, a certificate (a proof of a bound, which is verified) and a solver-reported bound
 (which cannot be verified). `best_of` may take each of the three from a different stage.
+
+The findings are the `evaluation` of the plan and the `checked` certificate. Each lists its
+`violations`, and is `None` if there was nothing to verify or if verification was stopped early.
 """
 
 import itertools
@@ -52,10 +55,15 @@ class Stage:
         checked = self.findings.checked
         is_refuted = checked is not None and bool(checked.violations)
         is_infeasible = self.findings.evaluation is not None and self.feasible is None
+
+        # A baseline is a method that only serves for comparison, so its plan may be infeasible.
         return is_refuted or (is_infeasible and self.method.proves != "baseline")
 
     def assessment(self, tolerance: float) -> Assessment:
-        """Return the status, bound and gap that a result would have."""
+        """Return the status, bound and gap that a result would have.
+
+        A bound's *scope* is the class of plans for which it holds; `None` stands for all plans.
+        """
         return assess(
             self.findings.evaluation,
             self.findings.checked,
@@ -84,7 +92,8 @@ def sign_of(problem: str, stages: Sequence[Stage]) -> int:
         if stage.findings.evaluation is not None:
             return signs[stage.findings.evaluation.objective.sense]
 
-    # Without a plan, only the first bound of a certificate names the objective.
+    # Without a plan, use a certificate. Its `bounds` are keyed by objective, and the problem's
+    # measure of that name has the sense.
     for stage in stages:
         checked = stage.findings.checked
         objective_name = next(iter(checked.bounds), "") if checked else ""
@@ -92,7 +101,7 @@ def sign_of(problem: str, stages: Sequence[Stage]) -> int:
         if measure is not None:
             return signs[measure.sense]
 
-    # All bounds are valid, so a wrong guess can only make `best_of` keep a weaker one.
+    # Guess minimisation. If that is wrong, `best_of` may keep a weaker but valid bound.
     return 1
 
 
@@ -108,7 +117,7 @@ def best_of(stages: Sequence[Stage], sign: int, tolerance: float) -> Stage:
             return stage
         if stage.beats(winner):
             winner = stage
-    if winner.answer.infeasible:
+    if winner.answer.infeasible:  # It claims that no plan exists.
         return winner
 
     # This order breaks ties between bounds: completely verified stages first, then the winner.
@@ -117,7 +126,8 @@ def best_of(stages: Sequence[Stage], sign: int, tolerance: float) -> Stage:
     )
     certified = [stage for stage in ranked if stage is winner or stage.findings.checked is not None]
 
-    # A bound may be valid only for a class of plans, so each pair is assessed with the best plan.
+    # Try every pair of a certificate and a solver-reported bound together with the best plan,
+    # because that plan may lie outside the scope of a bound.
     candidates = (
         _combined(winner, certificate_stage, solver_stage)
         for certificate_stage, solver_stage in itertools.product(certified, ranked)
@@ -135,7 +145,7 @@ def _combined(plan_stage: Stage, certificate_stage: Stage, solver_stage: Stage) 
         solver_scope=solver_stage.answer.solver_scope,
     )
 
-    # Verification evaluates the plan first. Once that is done, only the certificate can be pending.
+    # The combination is unfinished if its certificate is, or if its plan was never evaluated.
     stopped_by = certificate_stage.findings.stopped_by
     if plan_stage.answer.plan is not None and plan_stage.findings.evaluation is None:
         stopped_by = plan_stage.findings.stopped_by
@@ -154,10 +164,12 @@ def weakness(assessment: Assessment, sign: int) -> tuple[float, ...]:
     def looseness(bound: float | None) -> float:
         return math.inf if bound is None else -sign * bound
 
-    # `assessment.bound` is the bound that a result would show, whichever its source.
+    # `bound` is the one that a result would show. If it is solver-reported, `checked_bound` has the
+    # certificate's. `solver_bound` is set only if a solver reports a tighter one than `bound`.
     verified_bound = assessment.bound if assessment.bound_verified else assessment.checked_bound
     claimed_bound = assessment.bound if assessment.solver_bound is None else assessment.solver_bound
 
+    # False sorts before True.
     is_consistent = not assessment.conflicts
     is_open = assessment.status not in ("optimal", "infeasible")
     covers_only_some_plans = assessment.bound_scope is not None

@@ -1,11 +1,14 @@
 """The master problem of column generation (Dantzig and Wolfe 1960) for the memory limit.
 
-A *mix* is a convex combination of known plans. The master problem finds the fastest mix that meets
-the constraints on average. These are a limit on the resident bytes, and *quotas* from branching,
-each of which limits how many of certain variables may take certain values.
+A plan (`Point`) gives each variable, such as an operator, a value, which is its sharding. It has a
+step time in `seconds`, and `resident` bytes for parameters, optimizer states and saved tensors.
 
-The dual variables of the mix are the multipliers for the next Lagrangian relaxation. No multipliers
-give a bound above the time of the mix.
+A *mix* is a convex combination of known plans. The master problem finds the fastest mix that meets
+the constraints on average. These are a limit on the resident bytes, and *quotas* from branching.
+A quota (`CountSplit`) lets at `most` so many of its `variables` take one of its `values`.
+
+The dual variables of the mix are the multipliers for the next Lagrangian relaxation. Whatever the
+multipliers, that relaxation's bound cannot exceed the time of the mix.
 """
 
 import itertools
@@ -61,11 +64,14 @@ def mix_within_memory(points: list[Point], resident_limit: float) -> Mix:
     for small, large in itertools.product(fitting, points):
         if large.resident <= resident_limit or large.seconds >= small.seconds:
             continue
+
+        # On the line from `small` to `large`, each further byte saves `price` seconds. The mix is
+        # the point of that line at the limit.
         price = (small.seconds - large.seconds) / (large.resident - small.resident)
         seconds = small.seconds + price * (small.resident - resident_limit)
 
-        # If a plan fills the memory exactly, all its mixes tie. Only the highest of their prices
-        # makes none of the larger plans look cheaper.
+        # If `small` fills the memory exactly, all its mixes take the same time. Keep the highest
+        # price: at a lower one, some larger plan would win on seconds + price * resident.
         if seconds < best.seconds or (seconds == best.seconds and price > best.price):
             share = (resident_limit - small.resident) / (large.resident - small.resident)
             plans = [WeightedPlan(1 - share, small), WeightedPlan(share, large)]
@@ -104,15 +110,16 @@ def mix_within_quotas(
         csr_array(np.array(matrix)),
         row_lower,
         row_upper,
-        np.zeros(column_count),
+        np.zeros(column_count),  # The shares range from 0 to infinity.
         np.full(column_count, np.inf),
         run=Run(),
     )
     if outcome.objective is None or outcome.values is None or outcome.duals is None:
         return None
 
+    # The dual of an upper limit is at most 0, so negate it. The last row's dual is not needed.
     scaled_price, *tolls = (np.maximum(-outcome.duals[:-1], 0.0) * cutoff).tolist()
-    shares = zip(outcome.values.tolist(), points, strict=False)
+    shares = zip(outcome.values.tolist(), points, strict=False)  # Drops the artificial plan.
     plans = [WeightedPlan(share, point) for share, point in shares if share > _MIN_SHARE]
     plans.sort(key=lambda plan: plan.point.resident)
     return Mix(outcome.objective * cutoff, scaled_price / byte_unit, tuple(tolls), plans)

@@ -36,6 +36,7 @@ def command(*, result: Path, data: Path | None, strict: bool, as_json: bool) -> 
     import planner as pl
     from planner.results.verification import PERFORMANCE, UNDIGESTED_INPUT
 
+    # `noticed` improves errors: it says if the file is an instance, and may suggest `--data`.
     with noticed(results=[result], with_data=True):
         verification = pl.verify(result, data)
         _require_data_files(verification)
@@ -45,12 +46,19 @@ def command(*, result: Path, data: Path | None, strict: bool, as_json: bool) -> 
     else:
         _show(verification, result)
 
-    # `--strict` accepts two unverified entries: the comparison with baselines, which claims nothing
-    # about feasibility or optimality, and the input as written, which old results have no hash of.
+    # `taken_on_trust` lists the claims that could not be recomputed. `--strict` tolerates two:
+    # - `PERFORMANCE`, the comparison with baselines, says nothing on feasibility or optimality.
+    # - `UNDIGESTED_INPUT` is the copy of the user's input, which earlier versions stored without a
+    #   hash. Refusing it would make their results fail.
     unverified_claims = set(verification.taken_on_trust) - {UNDIGESTED_INPUT, PERFORMANCE}
     if not verification.ok or (strict and unverified_claims):
         return Exit.REFUTED
     return Exit.FINE
+
+
+def _relies_on_solver(verification: "Verification") -> bool:
+    """Return whether the bound or the infeasibility is solver-reported, without a certificate."""
+    return verification.word_of is not None
 
 
 def _show(verification: "Verification", file: Path) -> None:
@@ -58,13 +66,13 @@ def _show(verification: "Verification", file: Path) -> None:
 
     if not verification.ok:
         colour = "red"
-    elif verification.word_of is not None:  # It names a solver whose claim has no certificate.
+    elif _relies_on_solver(verification):
         colour = "yellow"
     else:
         colour = "green"
     show.wrapped(f"{verification.name or file}: {verification.verdict}", indent=2, colour=colour)
 
-    # Messages name the fields as they are written in the user's file.
+    # This function rewrites messages, so that they name the fields as the user's file does.
     as_written = verification._names.messages
     result_view.warnings(as_written(verification.warnings))
     show.facts(_facts(verification))
@@ -73,7 +81,7 @@ def _show(verification: "Verification", file: Path) -> None:
 
 
 def _require_data_files(verification: "Verification") -> None:
-    """Raise an input error if the instance's data files are missing, which refutes nothing."""
+    """Report missing data files (side-cars) as an input error, since they refute no claim."""
     missing = [
         violation for violation in verification.violations if violation.code == "sidecar-missing"
     ]
@@ -81,7 +89,7 @@ def _require_data_files(verification: "Verification") -> None:
         raise InputError(
             Finding(
                 code=violation.code,
-                message=violation.where.partition(". ")[0],  # The first sentence.
+                message=violation.where.partition(". ")[0],  # Its description's first sentence.
                 fix="Check the name of the file.",
                 path=violation.constraint,
             )
@@ -110,19 +118,26 @@ def _facts(verification: "Verification") -> Iterator[tuple[str, str]]:
     objective = verification.objective
     problem = verification.problem or ""
     if objective is not None:
+        # `judged` formats a value or a bound in the unit of the objective.
         value = shown.judged(objective.value, problem, objective)
         yield shown.label_in(problem, objective.name), f"{value}, recomputed from the plan"
     if verification.bound is not None:
+        # The scope is the class of plans for which the bound holds; `None` stands for all plans.
         source = bound_source(verification.bound_source, scope=verification.bound_scope)
         yield "bound", f"{shown.judged(verification.bound, problem, objective)} ({source})"
     if verification.gap is not None:
         yield "gap", shown.percent(verification.gap)
-    if verification.ok and verification.status == "infeasible" and verification.word_of is None:
+    if (
+        verification.ok
+        and verification.status == "infeasible"
+        and not _relies_on_solver(verification)
+    ):
         yield "proof", f"there is {no_plan(verification.bound_scope)}, verified without a solver"
 
     yield from under("not verified", verification.taken_on_trust)
     if verification.warnings_differ:
         yield "note", WARNINGS_DIFFER
-    if verification.planner not in (None, VERSION):
+    is_from_other_version = verification.planner not in (None, VERSION)
+    if is_from_other_version:
         yield "solved by", f"planner {verification.planner}; CHANGELOG.md lists what to solve again"
     yield "time", f"{verification.seconds:.3f} s"

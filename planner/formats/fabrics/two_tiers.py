@@ -1,8 +1,10 @@
 """Divides the switches of a wiring into leaves and spines, or says why that is impossible.
 
 Leaves are the switches with hosts, and spines the others. Each host must have one cable, and all
-other cables must run between a leaf and a spine. A wiring with device names is the dump of a real
-fabric, and has a few rules of its own; one without names comes from a simulator's input.
+other cables must run between a leaf and a spine. Devices are numbers, and a cable joins `a` to `b`.
+
+A wiring with device names is the dump of a real fabric; one without comes from a simulator's input.
+Only a real fabric may have leaves without hosts, or no spines at all.
 """
 
 import itertools
@@ -58,7 +60,7 @@ def find_tiers(wiring: Wiring) -> Tiers:
     spines = tuple(sorted(set(wiring.switches) - set(leaves)))
     bundles = _bundles(switch_cables, set(leaves), wiring.names)
 
-    # A rail-only fabric has one leaf per rail, and no cables between switches.
+    # In a rail-only fabric, port k of every server goes to leaf k, and no cables join the switches.
     is_rail_only = is_real_fabric and not switch_cables and len(leaves) > 1
     is_sparse = not bundles or len(bundles) < LEAST_LINKED * len(leaves) * len(spines)
     if is_sparse and not is_rail_only:
@@ -102,7 +104,8 @@ def _with_idle_leaves(
 ) -> tuple[int, ...]:
     """Return the leaves, including those whose servers are all switched off.
 
-    Such a leaf has no hosts in the dump. Unlike a spine, it is not cabled to a switch that has any.
+    Such a leaf has no hosts in the dump, just like a spine. But a spine is cabled to some switch in
+    `with_hosts`, and a leaf is not.
     """
     next_to_hosts = set()
     for cable in switch_cables:

@@ -1,5 +1,8 @@
 """The report of a study: its question, plots and tables, and how its cases came about.
 
+A study solves many *cases*, which vary an instance along *axes*. Its `Answer` holds their `table`
+and, if the study asks to choose one case, a `decision`. A `Sheet` is a table prepared for display.
+
 The page starts with the headline and the main table, beside which stand its facts, the caveats and
 the question. The plots follow, and then these sections: the chosen case, the cases without an
 answer, the effect of each axis, all cases, the input files and the provenance.
@@ -31,26 +34,29 @@ FAILED_ROWS = 40
 ALL_CASES_ROWS = 500
 """The same for the folded table of all cases."""
 URGENT_CODES = ("figures-changed", "default-replaced", "size-overruled")
-"""Warnings that the cases are outdated, or differ from the input. They always lead the page."""
+"""Codes of warnings that cases are outdated or differ from the input. They always lead the page."""
 
 _COLON = re.compile(r": (?![^{]*\})")
-"""A colon outside braces, in which it is part of a value such as `{leaf: leaf0}`."""
+"""The colon after a row's label: the second one in `{leaf: leaf0} instead of none: 9 % higher`."""
 
 
 def study_report(answer: Answer, plan_command: str = "", reused: int | None = None) -> Report:
     """Return the report of the cases that are stored.
 
-    `plan_command` solves the chosen one, and `reused` counts those that a run found stored.
+    `plan_command` is the shell command that solves the chosen case. `reused` is the number of cases
+    that the run did not have to solve, because they were already stored.
     """
     table = answer.table
     study = table.study
     decision = answer.decision
     urgent = _urgent_warnings(answer)
-    # A message starts with its cases, which become the label of its row.
+
+    # A warning reads `CASES: TEXT`, which gives the label and the text of a row.
     caveats = [each.message.split(": ", 1) for each in answer.warnings if each not in urgent]
     sections = [_section(views.failed(table), FAILED_ROWS), *_effect_sections(answer)]
 
-    # Cases cannot be ranked by a name, or by different objectives; a plan may not be stored.
+    # The main table stays empty if the cases cannot be ranked, as when their objectives differ. The
+    # section on the chosen case is left out if its plan is not stored.
     main = Section("Cases")
     facts = []
     with suppress(CapabilityError, InputError):
@@ -58,11 +64,13 @@ def study_report(answer: Answer, plan_command: str = "", reused: int | None = No
         facts = layout.facts(table, sheet)
         main = _section(sheet, REPORT_ROWS)
         if decision and decision.chosen is not None:
+            # `chosen` is a case number, and `sheet.rows` has the case number of each row. The
+            # premises are the training job and the assumptions behind its duration and cost.
             main = replace(main, chosen=sheet.rows.index(decision.chosen))
             premises = list(training.premises(table.result_of(decision.chosen)))
             sections.insert(0, Section("The chosen case", rows=premises, listing=plan_command))
 
-    # The main table may be a grid, a selection or a decision, and so lack cases.
+    # Add a table of all cases after a decision, and if the main table is a grid or a selection.
     has_row_per_case = len(main.rows) >= len(table) and main.head[:1] == ["case"]
     if decision or not has_row_per_case:
         sections.append(_all_cases_section(answer))
@@ -70,7 +78,8 @@ def study_report(answer: Answer, plan_command: str = "", reused: int | None = No
 
     # In a decision on training runs, the section on the chosen case states the question.
     beside_main = [Section("", rows=facts), Section("Caveats", rows=caveats)]
-    if not (decision and training.run_totals(table)):
+    decides_on_training_runs = bool(decision and training.run_totals(table))
+    if not decides_on_training_runs:
         question = layout.question(answer)
         beside_main.append(Section(question.heading or "Question", rows=question.rows))
 
@@ -89,7 +98,8 @@ def study_report(answer: Answer, plan_command: str = "", reused: int | None = No
 
 def _urgent_warnings(answer: Answer) -> list[PlanWarning]:
     """Return the warnings that lead the page; the others are caveats beside the main table."""
-    # Warnings only qualify a decision or a prediction. In other studies they are findings.
+    # For a decision or a prediction, most warnings are only caveats. In other studies they are
+    # results in their own right. A prediction is recognised by its metric for the expected error.
     is_prediction = shown.ERROR in answer.table.metrics
     if answer.decision is None and not is_prediction:
         return list(answer.warnings)
@@ -127,13 +137,13 @@ def _input_and_provenance_sections(table: CaseTable, reused: int | None) -> list
 
 def _unbroken(text: str) -> str:
     """Return a text in which a number stays on one line with its unit and its error."""
-    # Replace each space that follows a digit or a `±`, or precedes a `±`.
+    # Replace each space that follows a digit or a `±`, or precedes a `±`, as in `3.2 s ± 9 %`.
     return re.sub(r"(?<=[\d±]) | (?=±)", "\N{NO-BREAK SPACE}", text)
 
 
 def _section(sheet: Sheet, max_rows: int, folded_as: str = "") -> Section:
     """Return a table as a section. With a title `folded_as`, it starts folded."""
-    head, rows, left_out = sheet.text(max_rows)
+    head, rows, left_out = sheet.text(max_rows)  # `left_out` is a sentence on omitted rows, or "".
 
     # The clauses after the first of a sheet's title become notes below the table.
     title, *clauses = sheet.title.split("; ")
@@ -151,6 +161,7 @@ def _provenance(table: CaseTable, reused: int | None) -> Iterator[tuple[str, str
     # Cases with the same instance and method share a stored row, which counts once.
     rows = {row.id: row for row in table.rows}.values()
     limits = table.study.fields.limits
+    # A row's origin says whether it was solved, or taken from another case or planner version.
     origins = Counter("failed" if row.has_failed else str(row.origin) for row in rows)
     origins["the same as another"] = len(table.rows) - len(rows)
 
