@@ -33,7 +33,8 @@ MOST_ROWS = 20
 _CLUSTER = re.compile(r"(?<=node of )(`[^`]+`)|\[\d+\](?=\.gpu\.link_bandwidth)")
 """The parts that identify the cluster in a warning about GPU links.
 
-These are the name after "node of", which is the only group, and the index in the field's path.
+In "GPUs in a node of `east` ... Set `clusters[0].gpu.link_bandwidth`", these are `east`, which is
+the pattern's only group, and `[0]`.
 """
 _COLOURS = {"optimal": "green", "feasible": "green", "unknown": "yellow"}
 
@@ -46,7 +47,7 @@ def result(solved: "Result", *, all_metrics: bool = False, is_new: bool = False)
     """
     answer = answer_of(solved, is_short=True, is_new=is_new)
     colour = _COLOURS.get(solved.status, "red")
-    if answer.warnings and colour == "green":
+    if answer.warnings and colour == "green":  # These warnings could change the decision.
         colour = "yellow"
     show.wrapped(answer.headline, colour=colour)
 
@@ -56,21 +57,22 @@ def result(solved: "Result", *, all_metrics: bool = False, is_new: bool = False)
     warnings(answer.warnings)
     faster(answer.faster)
     violations(solved.problem, violations_of(solved))
-    reasons(further_reasons(solved))
+    reasons(further_reasons(solved))  # Causes of infeasibility that the headline does not give.
     fixes(answer.fixes)
 
     # Notes on the instance went to stderr when it was read, so they are not repeated.
-    instance = known_instance(solved)
+    instance = known_instance(solved)  # It is `None` if its data files are missing.
     printed_notes = () if instance is None else instance.origin.notes
     answer = replace(answer, notes=[note for note in answer.notes if note not in printed_notes])
 
+    # The output ends in labelled rows, the `closing_rows`. They have the main metrics, and the
+    # summary of a plan that is too long for a table.
     if all_metrics:
-        # The closing rows have the main metrics, so only the others are listed here.
         main_labels = {label for label, _ in answer.metrics}
         all_rows = metric_rows(solved, every=True)
         facts([(label, text) for label, text in all_rows if label not in main_labels])
-        answer = replace(answer, plan=Section(""))
-    elif answer.plan.head:
+        answer = replace(answer, plan=Section(""))  # An empty section hides the plan.
+    elif answer.plan.head:  # Only a short plan has column headings.
         _table(answer.plan, may_hide_columns=True)
     facts(closing_rows(answer))
 
@@ -78,7 +80,11 @@ def result(solved: "Result", *, all_metrics: bool = False, is_new: bool = False)
 def next_steps(
     export: MainExport | None, file: Path, data: Path | None, *, explains: bool = False
 ) -> None:
-    """Write the commands for a saved result to stderr, unwrapped so that they can be copied."""
+    """Write the commands for a saved result to stderr, unwrapped so that they can be copied.
+
+    They are the plan's main `export` if it has one, `explain` if `explains`, and `report`. `file`
+    is the result, and `data` the folder of its data files.
+    """
     for command in next_commands(export, file, data, explains=explains):
         click.echo(f"next: {show.plain(command)}", err=True)
 
@@ -104,7 +110,7 @@ def violations(
     """Write violated constraints, one line each, after an empty line."""
     lines = []
     for violation in entries:
-        amount = shown.excess(problem, violation, " ({})")
+        amount = shown.excess(problem, violation, " ({})")  # Such as " (2 GiB)", or empty.
         lines.append(f"[{violation.code}] {violation.constraint}: {violation.where}{amount}")
     _titled_list(title, lines)
 
@@ -149,7 +155,7 @@ def _table(section: Section, *, may_hide_columns: bool = False) -> None:
     show.line()
     # A column of numbers has the class "n".
     numeric = [index for index, kind in enumerate(section.classes()) if kind == "n"]
-    # By default (`None`), `show.table` may hide every column but the first.
+    # `drop` lists the columns that a narrow terminal may hide; `None` means all but the first.
     drop = None if may_hide_columns else ()
     show.table(section.head, section.rows, right=numeric, drop=drop, is_plain=True)
     if section.note:

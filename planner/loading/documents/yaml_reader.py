@@ -6,7 +6,8 @@
 
 The parser emits one event per scalar and alias, and per start and end of a list or mapping.
 `_Composer` builds the data from them. If an error has to be located, it runs again and also builds
-a tree of `Spot`s, which hold the line and column of each key and value.
+a tree of `Spot`s, which hold the line and column of each key and value. `spot.inside` has the spots
+of a collection's entries, by index or key. `VALUES` and `DEPTH` limit the size of a document.
 """
 
 import functools
@@ -51,16 +52,19 @@ _TOO_MANY_FIX = (
     "Move large tables into `.npz` or `.csv` data files and refer to them in the instance."
 )
 _COMMENT = re.compile(r"(?:^| )#[^\n]*", re.MULTILINE)
+"""The comment in `size: 2  # bytes`."""
 _DASH = re.compile(r"^ *- ", re.MULTILINE)
+"""The start of a list entry, as in `  - leaf0`."""
 _START = Place(1, 1)
 _NO_CHILDREN: dict[str | int, Spot] = {}  # Shared by all scalars, which have nothing inside.
 
 
 def read_yaml(text: str) -> Reading:
-    """Return the data of a YAML text.
+    """Return the data of a YAML text, a function that locates its values, and its errors.
 
     Raises `InputError` (`yaml-syntax`, `yaml-documents`, `too-deep`, `too-many-values`). Repeated
-    keys, keys that are not text, tags, merge keys and bad aliases are findings of the reading.
+    keys, keys that are not text, tags, merge keys and bad aliases leave the rest readable, and so
+    are returned as `findings`.
     """
     if _is_far_too_long(text):
         raise InputError(
@@ -109,7 +113,7 @@ class _Composer:
         self._track = track
         self._parser = _Parser(text)
         self._anchors: dict[str, _Anchor] = {}
-        self._path: list[str | int] = []
+        self._path: list[str | int] = []  # Keys and indices down to here; "?" for an invalid key.
         self._value_count = 0
         self._dummy_spot = Spot(_START)  # Stands for every value unless `track` is set.
 
@@ -230,7 +234,7 @@ class _Composer:
             fix = "Write the keys out; an alias `*name` is still allowed for a whole value."
             self._note("yaml-merge", "merge keys (`<<`) are not supported", fix, event)
             return None
-        if key.isdigit() and self._report_split_number(event):
+        if key.isdigit() and self._report_split_number(event):  # The `000` in `{size: 2,000}`.
             return None
 
         if event.tag is not None:
@@ -247,18 +251,19 @@ class _Composer:
 
         YAML reads `{size: 2,000}` as `size: 2` and a further key `000`.
         """
+        # `before` has the five characters before the key, enough for an earlier group of thousands.
         start, end = event.start_mark.index, event.end_mark.index
         before = self._text[max(start - len(",000,"), 0) : start]
         follows_digit_and_comma = before[-2:-1].isdigit() and before[-1] == ","
         if not follows_digit_and_comma:
             return False
 
-        # The `2` in `{b: 1,2: 3}` is a real key. Three digits always count as a group of thousands.
+        # A colon shows a real key, such as the `2` in `{b: 1,2: 3}`, unless it has three digits.
         has_colon = self._text[end : end + 8].lstrip().startswith(":")
         if has_colon and len(event.value) != 3:
             return False
 
-        # Report `2,000,000` once: its last group follows another group, `,000,`.
+        # `2,000,000` gives two such keys. Report only the first; before the second stands `,000,`.
         follows_group = before[0] == "," and before[1:-1].isdigit()
         if not follows_group:
             message = "commas split this number into several values"
@@ -286,7 +291,7 @@ class _Composer:
 
     def _note(self, code: str, message: str, fix: str, event: Any, *key: str) -> None:
         """Record an error at the current path, or at a `key` inside it, and carry on."""
-        path = format_path((*self._path, *key)[:12])
+        path = format_path((*self._path, *key)[:12])  # A very deep path is cut short.
         place = _place(event)
         self.findings.append(
             Finding(
@@ -302,7 +307,7 @@ class _Composer:
 
 @functools.lru_cache(maxsize=1024)
 def _is_text(key: str) -> bool:
-    """Return whether a key without quotes is text or digits; the same few come again and again."""
+    """Return whether an unquoted key is text or digits, unlike `true` or `1.5`."""
     return key.isdigit() or isinstance(yaml_scalars.resolve(key), str)
 
 

@@ -1,9 +1,13 @@
-"""`Form`: a cached summary of what the types of an instance allow at one place.
+"""`Form`: a cached summary of what the input's type annotations allow for one value.
 
 The loader accepts other spellings of keys, and tables or graphs in place of lists. To convert them,
 it walks through the data and a tree of forms side by side. `form_of(model)` is the root,
 `form.at(key)` leads into a field and `form.entry` into a list. `form.field_for(key)` says which
 field a key or a column heading means: `Link Rate` is `link_rate`, and `size [MB]` is `size` in MB.
+
+A `Kind` is one type that a value may have, such as one member of a union. It has a `model` and
+`fields` if it is a record (a pydantic model), `is_mapping` for a dictionary whose keys the user
+chooses, and `is_open` for `Any`.
 """
 
 import functools
@@ -63,8 +67,8 @@ class Form:
 
     def __init__(self, kinds: Sequence[Kind]) -> None:
         self._kinds = tuple(kinds)
-        self._inner: dict[str | int, Form] = {}
-        self._fitted: dict[tuple[int, ...], Form] = {}
+        self._inner: dict[str | int, Form] = {}  # The cache of `at`.
+        self._fitted: dict[tuple[int, ...], Form] = {}  # The cache of `fitted`.
         self.field_for = functools.lru_cache(maxsize=256)(self._field_for)
 
         self.types = {kind.type for kind in kinds}
@@ -75,15 +79,18 @@ class Form:
         self.options = _options(kinds)
 
     def at(self, step: str | int) -> "Form":
-        """Return the form of what stands at `step` inside."""
+        """Return the form of the inner value at `step`, which is a key or a position in a list."""
         if isinstance(step, str) and step not in self.fields:
-            step = ANY_KEY  # Otherwise the cache would grow with every key that a user chooses.
+            step = ANY_KEY  # All keys that the user chooses share one entry of the cache.
         if step not in self._inner:
             self._inner[step] = Form([child for kind in self._kinds for child in kind.child(step)])
         return self._inner[step]
 
     def fitted(self, data: object) -> "Form":
-        """Return the form of only those candidate types that match `data` in shape and tags."""
+        """Return the form of only those candidate types that match `data`.
+
+        A type must be a list or a mapping as the data is, and allow its tags such as `kind: graph`.
+        """
         if len(self._kinds) < 2:
             return self
 
@@ -97,7 +104,7 @@ class Form:
     def entries(self) -> "list[Form]":
         """The forms of a list's entries by position; empty if the value cannot be a list.
 
-        `tuple[A, B]` has two forms. `tuple[A, ...]` has one, as the last holds for all that follow.
+        `tuple[A, B]` has two forms. `tuple[A, ...]` has one, which holds for all its entries.
         """
         type_arguments = [get_args(kind.type) for kind in self._kinds if kind.is_list]
         if not type_arguments:
@@ -113,7 +120,7 @@ class Form:
     @functools.cached_property
     def ends(self) -> tuple[str, ...]:
         """The two fields that are the ends of an edge or a flow; empty where there are none."""
-        # `same_end` knows all usual names of the two ends, such as `a` and `b`.
+        # `same_end` finds the field with any usual name for that end, such as `a` for `from`.
         first = same_end("from", self.fields)
         second = same_end("to", self.fields)
         return (first, second) if first and second else ()
@@ -122,7 +129,8 @@ class Form:
     def capability(self) -> "Form":
         """The form of an entry of a quantum link's `capabilities`; empty for any other value.
 
-        A link with just one capability may give its `fidelity` and `rate` directly.
+        A capability is a `fidelity` and a `rate` at which the link makes entangled pairs. A link
+        with just one may give these two keys directly, so they count as keys of the link.
         """
         return self.at("capabilities").entry if self.ends else _NOTHING
 
@@ -133,7 +141,8 @@ class Form:
 
     @functools.cached_property
     def graph(self) -> "Form | None":
-        """The form of the kind that is a graph of nodes and links, if there is one."""
+        """The form of those candidate types that are graphs; `None` if there are none."""
+        # A graph is a record with the fields `kind`, `nodes`, and `links` or `edges`.
         graphs = [
             kind
             for kind in self._kinds
@@ -158,8 +167,8 @@ class Form:
             name, _, unit = key.rpartition("_")
         field = self._field_by_name(name)
 
-        # A suitable unit is tried first. Names are compared without punctuation, so the whole key
-        # `task_time [s]` would match the field `task_times`.
+        # Prefer a field with a suitable unit to a match of the whole key. The latter ignores
+        # punctuation, and so would take `task_time [s]` for the field `task_times`.
         if field and (unit == "%" or measures(unit, self.at(field.name).dimension)):
             return Key(field.name, unit)
         if whole_key_field := self._field_by_name(key):
@@ -184,6 +193,7 @@ class Form:
         if field:
             return Key(field, is_standard=False)
 
+        # `graph` is this very form if all its candidate types are graphs.
         is_link_or_graph = bool(self.ends) or self.graph is self
         return self._field_by_synonym(name) if is_link_or_graph else None
 
@@ -193,7 +203,8 @@ class Form:
         if field is None:
             return None
 
-        # The synonyms in `RATES` are for data rates. The `rate` of entangled pairs is a frequency.
+        # `RATES` has `rate`, `bandwidth` and so on, which are synonyms only for data rates. The
+        # `rate` of entangled pairs is a frequency, so `bandwidth` must not stand for it.
         dimension = self.at(field).dimension
         is_data_rate = dimension is not None and dimension.name == "rate"
         if field in RATES and not is_data_rate:
@@ -202,7 +213,7 @@ class Form:
 
     @functools.cached_property
     def respellable_fields(self) -> frozenset[str]:
-        """The fields whose values may need respelling; a walk can skip the others."""
+        """The fields whose values may have other spellings; the loader can skip the others."""
         return frozenset(name for name in self.fields if self.at(name).is_respellable)
 
     @functools.cached_property
@@ -269,7 +280,7 @@ def _is_misspelt(key: str, fields: Iterable[str]) -> bool:
 
 
 def with_unit(values: Any, unit: str) -> Any:
-    """Return values with the unit behind every number."""
+    """Return values with the unit behind every number: `[1, 2]` becomes `["1 MB", "2 MB"]`."""
     if isinstance(values, dict):
         return {key: with_unit(value, unit) for key, value in values.items()}
     if isinstance(values, list):

@@ -44,26 +44,31 @@ def list_paths(
 ) -> list[PathPart]:
     """Return every subflow of one step of a plan on a graph, sorted by flow.
 
+    A workload is a sequence of *steps*, each with its own flows. `view` is the compiled instance.
+
     Raises `CapabilityError` for plans that do not send what the workload asks for.
     """
     network = view.network
     if network is None:
         raise CapabilityError("this is a plan for a graph, and the instance a leaf-spine fabric")
 
+    # Arcs are indices into the network's arrays `tail`, `head` and `rate`. A shape violation means
+    # that the arrays of the plan do not fit together.
     arcs = plan.arcs if isinstance(plan, ExplicitPathsPlan) else plan.arc
     if list(shape_violations(plan)) or not ((arcs >= 0) & (arcs < len(network.rate))).all():
         raise CapabilityError("the plan names arcs that do not exist; evaluate it first")
 
     flows = listed_flows(view.steps[step])
-    plan = plan_of_step(plan, step)
-    if isinstance(plan, ExplicitPathsPlan):
-        return _explicit_paths(plan, flows)
+    step_plan = plan_of_step(plan, step)
+    if isinstance(step_plan, ExplicitPathsPlan):
+        return _explicit_paths(step_plan, flows)
 
+    # Entry i of an aggregated plan puts `size[i]` of the traffic from node `source[i]` on `arc[i]`.
     subflows: list[PathPart] = []
     for source in np.unique(flows.source):
-        is_from_source = plan.source == source
+        is_from_source = step_plan.source == source
         amount: FloatArray = np.zeros(len(network.rate))
-        np.add.at(amount, plan.arc[is_from_source], plan.size[is_from_source])
+        np.add.at(amount, step_plan.arc[is_from_source], step_plan.size[is_from_source])
         subflows += _decompose(network, flows, int(source), amount)
     return sorted(subflows, key=lambda subflow: (subflow.flow, -subflow.size))
 
@@ -72,7 +77,7 @@ def _explicit_paths(plan: ExplicitPathsPlan, flows: Flows) -> list[PathPart]:
     if not ((plan.flow >= 0) & (plan.flow < len(flows))).all():
         raise CapabilityError("the plan names flows that do not exist; evaluate it first")
 
-    # `plan.arcs` holds all paths one after the other.
+    # Subflow i sends `size[i]` of flow `flow[i]` along `arcs[path_start[i] : path_start[i + 1]]`.
     bounds = zip(plan.path_start[:-1], plan.path_start[1:], strict=True)
     subflows = [
         PathPart(int(flow), float(size), tuple(plan.arcs[start:end].tolist()))
@@ -94,12 +99,12 @@ def _decompose(
         size = float(flows.size[flow])
         target = int(flows.target[flow])
         negligible = NEGLIGIBLE * size
+        empty_up_to = negligible * NEGLIGIBLE  # An arc with no more than this counts as empty.
 
         size_on_path: defaultdict[Arcs, float] = defaultdict(float)
         remaining = size
         while remaining > negligible:
-            # Arcs with far less than a negligible amount count as empty.
-            path = _walk_back(network, arcs_into, amount, source, target, negligible * NEGLIGIBLE)
+            path = _walk_back(network, arcs_into, amount, source, target, empty_up_to)
             if path is None:
                 break
             taken = min(remaining, float(amount[list(path)].min()))
@@ -131,9 +136,9 @@ def _walk_back(
     amount: FloatArray,
     source: int,
     target: int,
-    threshold: float,
+    empty_up_to: float,
 ) -> Arcs | None:
-    """Return a path with amounts above `threshold`, or `None` if the walk gets stuck.
+    """Return a path with amounts above `empty_up_to`, or `None` if the walk gets stuck.
 
     At each node, the walk takes the incoming arc with the largest amount.
     """
@@ -145,7 +150,7 @@ def _walk_back(
         if incoming is None:
             return None
         arc = int(incoming[np.argmax(amount[incoming])])
-        if amount[arc] <= threshold:
+        if amount[arc] <= empty_up_to:
             return None
 
         walked.append(arc)
