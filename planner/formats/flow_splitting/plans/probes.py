@@ -38,6 +38,7 @@ NamedPath = list[str]
 PORTS = range(49_152, 65_536)
 """The dynamic UDP ports, from which the source ports are taken."""
 MOST_PATHS = 1_000_000
+"""The most paths, over all pairs, that are listed."""
 RISK = 0.01
 """Accepted probability that the probes miss the path of some subflow."""
 COLUMNS = {
@@ -59,7 +60,7 @@ class Probes:
 
         self.options = options
         self.subflows = subflows
-        self.hosts = Labels(instance).hosts
+        self.hosts = Labels(instance).hosts  # The name of each host, by its number.
         self.subflows_per_pair = Counter(pair for pair, _ in subflows)
 
         pairs = list(self.subflows_per_pair)
@@ -68,8 +69,9 @@ class Probes:
 
     def write_form(self, file: Path) -> list[Path]:
         """Write the probes to make, as a table of observations whose column `path` is empty."""
-        # If a pair has k equally likely paths, then k t ports all miss a given one with a
-        # probability below exp(-t). With n subflows, t = ln(n / RISK) keeps the sum below `RISK`.
+        # Each subflow gets k * t ports, where k is its pair's number of equally likely paths and t
+        # is `tries_per_path`. They all miss its path with probability (1 - 1/k)^(k t) < exp(-t).
+        # With n subflows in all, t = ln(n / RISK) keeps the sum of these below `RISK`.
         tries_per_path = math.ceil(math.log(max(1, len(self.subflows)) / RISK))
         rows = (
             (self.address[source], self.address[target], port, None)
@@ -101,6 +103,7 @@ class Probes:
     def _observed_routes(self) -> dict[tuple[Pair, int], int]:
         """Return route[pair, port]; raises `InputError` with each line that cannot be used."""
         file = Source(Path(self.options.text("observations", "")))
+        # Only `path` may have empty cells. A note tells the user that they count as "not probed".
         table = file.table(COLUMNS, needed=COLUMNS, empty={"path": "not probed"})
         pair_of = {tuple(map(self.address.get, pair)): pair for pair in self.subflows_per_pair}
 
@@ -147,14 +150,19 @@ def _working_paths(instance: FlowSplitting, pairs: list[Pair]) -> dict[Pair, dic
     if len(pairs) * routes.count > MOST_PATHS:
         raise MissingOptionError(f"{len(pairs):,} pairs are too many to probe; use `frr-policy`")
 
-    # The width[flow, route] is the rate of the path's slowest link, which is 0 if it is down.
+    # width[flow, route] is the rate of the path's slowest link, which is 0 if it is down. The
+    # arrays `flow` and `route` then have one entry per working path.
     width = routes.width(np.arange(len(pairs))[:, None], np.arange(routes.count))
     flow, route = width.nonzero()
 
-    # A lane is one of the parallel links between a leaf and a spine. If NICs have several ports, it
-    # is instead a plane, which has switches of its own. The first interface then always applies.
+    # A route consists of an uplink lane, a spine, a core switch and a downlink lane. A *lane* is
+    # one of the parallel links between a leaf and a spine.
     up_lane, _, _, down_lane = routes.choices(route)
-    if fabric.port is not None:
+
+    # In a multi-plane fabric, the lane selects a plane with switches of its own, not a parallel
+    # link. The first interface between two switches then always applies.
+    has_planes = fabric.port is not None
+    if has_planes:
         up_lane = down_lane = np.zeros_like(route)
 
     interfaces = getattr(instance.topology, "interfaces", {})
@@ -188,7 +196,7 @@ def _with_interfaces(
 
 def _identify_route(file: Source, line: int, cell: str, paths: dict[int, NamedPath]) -> int | None:
     """Return the one route that a cell describes; `None` if it is empty or an error was added."""
-    words = re.findall(r"[^\s>,;]+", cell)
+    words = re.findall(r"[^\s>,;]+", cell)  # `leaf0>swp2` and `leaf0 swp2` give the same words.
     if not words:
         return None
 
@@ -207,6 +215,7 @@ def _describes(words: list[str], path: NamedPath) -> bool:
     """Return whether `words` are a subsequence of a path, with each interface behind its switch.
 
     Different switches use the same interface names, so only the first uplink may stand alone.
+    For the path leaf0, swp2, spine1, swp5, leaf1, `swp2` and `spine1 swp5` match, but not `swp5`.
     """
     if words[-1] not in path:  # This rules out most paths quickly.
         return False
