@@ -61,7 +61,7 @@ def recognise(path: str | Path) -> list[Format]:
         return []
 
     candidates = [format_ for format_, match in matches if match == best_match]
-    return sorted(candidates, key=lambda kind: sample.suffix not in format_.suffixes)
+    return sorted(candidates, key=lambda format_: sample.suffix not in format_.suffixes)
 
 
 def own_kind(path: str | Path) -> OwnKind | None:

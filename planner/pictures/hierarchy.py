@@ -6,7 +6,7 @@ of the level's members, its *fanout*, the state is sharded.
 
 Coordinates are inches from the top left corner, and `edges` are the right sides of the frames. The
 first frame is one device, so the column of level k lies between `edges[k]` and `edges[k + 1]`.
-`LINE` is the height of a line of text, and `PAD` the space around it.
+`LINE` is the height of a line of text, and `PAD` the space between a frame and its content.
 """
 
 import math

@@ -61,7 +61,7 @@ def read_table(text: str, kind: str | None, options: Options) -> tuple[str, NDAr
     # The number of experts comes from its option, else from the option `model`; 0 means unknown.
     experts = options.whole("experts", named_model(options).experts or 0, least=1, most=MAX_SIZE)
 
-    # `from_table` takes the content of a data file: a digest (left empty), columns and line numbers.
+    # `from_table` takes a data file's content: a digest (left empty), columns and line numbers.
     content = SidecarContent("", columns, [row.line for row in rows])
     array = from_table(content, kind, experts or None)
 

@@ -82,7 +82,7 @@ _PORT = re.compile(
 
 def signature(sample: Sample) -> Match:
     """Match the heading of a node, a line of `-p`, or the progress lines that can precede them."""
-    progress = r"DR path slid .* -> new "  # DR path slid 0; dlid 0; 0,1 -> new Switch ...
+    progress = r"DR path slid .* -> new "  # DR path slid 0; dlid 0; 0,1 -> new ...
     return Match.of(sample.has(rf"^[ \t]*(?:{_NODE_START}|{_PORT_START}\s+\d+x\s|{progress})"))
 
 
