@@ -1,7 +1,11 @@
-"""Small random instances for tests that run over every problem.
+"""Small random instances of resource-constrained project scheduling, for tests.
 
 The probabilities and ranges are arbitrary. They mix all features, in projects that are small enough
 for brute force.
+
+A *mode* is one way to carry out an activity, with its own duration and demands. A *budget* is a
+nonrenewable resource. In a *break*, a resource is unavailable. A *lag* is a minimum or maximum time
+between the starts of two activities. *Dates* are earliest starts, latest ends and due dates.
 """
 
 from typing import Any
@@ -75,7 +79,7 @@ def draw_modes(rng: np.random.Generator) -> dict[str, Any]:
     while len(data["activities"]) > _MAX_ACTIVITIES_WITH_EXTRAS:
         data = draw(rng)
 
-    # 35 % of the projects get only modes, 40 % get both, and 25 % get only breaks.
+    # Up to 0.35 a project gets only modes, from 0.75 only breaks, and in between both.
     variant = rng.random()
     if variant > 0.35:
         _add_breaks(data, rng)
@@ -93,7 +97,8 @@ def _add_breaks(data: dict[str, Any], rng: np.random.Generator) -> None:
             resource["breaks"].append({"from": weekday, "to": weekday + 1, "every": 7})
         resource["breaks"].append({"from": begin, "to": begin + length})
 
-    # Two weekly breaks always leave three periods in a row. Longer activities must pause.
+    # There are at most two resources, whose weekly breaks always leave three periods in a row. A
+    # longer activity might never fit between them, so it is allowed to pause during breaks.
     for activity in data["activities"]:
         activity["pauses"] = activity["duration"] > 3 or bool(rng.random() < 0.6)
 

@@ -1,6 +1,7 @@
 """Constraint propagation on the start windows of a project that must end by a horizon.
 
-An activity's *window* runs from its earliest to its latest start. Three rules shrink the windows:
+Time is counted in integer *periods*. An activity's *window* runs from its earliest to its latest
+start. Three rules shrink the windows:
 
 1. Time lags: an activity cannot start before the earliest start of another plus their lag.
 2. Disjunctions: of two activities that cannot overlap, one may be forced to come first.
@@ -39,13 +40,16 @@ class Frame:
     view: View
     horizon: int
     between: IntArray
-    """(n, n): the least time from start to start that the lags imply, or `NEVER` without any."""
+    """(n, n): at [i, j], the least time from the start of i to that of j that the lags imply.
+
+    It is `NEVER`, a huge negative number, if no path of lags leads from i to j.
+    """
     apart: NDArray[np.bool_]
     """(n, n): whether two activities can never overlap."""
     demand: IntArray
     """(r, n): demands on the project's resources, and on redundant ones derived from them."""
     capacity: IntArray
-    """(r, 1)."""
+    """(r, 1): the units of each resource, as a column that broadcasts over periods."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,7 +68,7 @@ class Windows:
 
 
 def frame(view: View, horizon: int) -> Frame:
-    """Return the fixed data. The lags must have no positive cycle, and `fits` must hold."""
+    """Return the fixed data. The lags must have no positive cycle, and `fits(...)` be true."""
     resources = cumulative_constraints(view)
     demand = np.array([resource.demand for resource in resources], np.int64)
     capacity = np.array([resource.capacity for resource in resources], np.int64)
@@ -85,6 +89,7 @@ def fits(view: View, horizon: int) -> bool:
 
 def opening(frame: Frame) -> Windows:
     """Return the initial windows, from the longest paths before and after each activity."""
+    # A head is the longest path from time 0 to a start; a tail leads from there to the project's end.
     early = heads(frame.view).length
     late = frame.horizon - tails(frame.view).length
     return Windows(early, late, frame.between)
@@ -125,7 +130,8 @@ def propagate(frame: Frame, windows: Windows) -> Windows | None:
 
 
 def _apply_lags(windows: Windows) -> tuple[IntArray, IntArray]:
-    """Return the earliest and latest starts that S_j >= S_i + between[i, j] allows."""
+    """Return the earliest and latest starts that start[j] >= start[i] + between[i, j] allows."""
+    # Both tables are [i, j]. The maximum over i bounds j, and the minimum over j bounds i.
     early = np.maximum(windows.early, (windows.early[:, None] + windows.between).max(axis=0))
     late = np.minimum(windows.late, (windows.late - windows.between).min(axis=1))
     return early, late
@@ -137,7 +143,7 @@ def _apply_disjunctions(frame: Frame, early: IntArray, late: IntArray) -> tuple[
     early_end = early + duration
 
     # If i and j cannot overlap, and j cannot end by the latest start of i, then i precedes j.
-    precedes = frame.apart & (early_end > late[:, None])
+    precedes = frame.apart & (early_end > late[:, None])  # [i, j]
 
     # Then j starts after the earliest end of i, and i ends before the latest start of j.
     not_before = np.where(precedes, early_end[:, None], 0).max(axis=0)
@@ -157,6 +163,7 @@ def _apply_timetable(frame: Frame, early: IntArray, late: IntArray) -> tuple[Int
         return late + 1, late  # Empty windows signal the contradiction.
 
     # List the pairs of an activity and a period in which some resource has too little left for it.
+    # `exceeds_spare` is [resource, activity, period].
     exceeds_spare = frame.demand.astype(np.int32)[:, :, None] > spare.astype(np.int32)[:, None]
     activity, period = np.divmod(np.flatnonzero(exceeds_spare.any(axis=0)), frame.horizon + 1)
 
@@ -168,8 +175,8 @@ def _apply_timetable(frame: Frame, early: IntArray, late: IntArray) -> tuple[Int
 
     new_early, new_late = early.copy(), late.copy()
     np.maximum.at(new_early, activity[blocks_early], period[blocks_early] + 1)
-    advanced = activity[blocks_late]
-    np.minimum.at(new_late, advanced, period[blocks_late] - duration[advanced])
+    must_end_sooner = activity[blocks_late]
+    np.minimum.at(new_late, must_end_sooner, period[blocks_late] - duration[must_end_sooner])
     return new_early, new_late
 
 
@@ -218,6 +225,7 @@ def _has_overloaded_interval(frame: Frame, windows: Windows) -> bool:
         slope_change -= np.bincount((ramp_cell + ramp_height).ravel(), demand, rows * columns)
         slope_change[row_offset + begin] -= frame.capacity[resource, 0]
 
+        # The first sum gives the slope, and the second (work - supply) for every end b.
         excess_work = slope_change.reshape(rows, columns).cumsum(axis=1).cumsum(axis=1)
         if excess_work.max() > 0:
             return True
@@ -232,8 +240,8 @@ def _candidate_beginnings(frame: Frame, windows: Windows) -> IntArray:
     is_candidate = np.zeros((len(frame.demand), frame.horizon + 1), dtype=bool)
     is_candidate[:, np.concatenate([windows.early, windows.late, windows.early + duration])] = True
 
-    # An interval that is overloaded for all starts is also overloaded for these three choices of
-    # starts. Testing them is cheap, and leaves few candidates.
+    # A proof needs an interval that is overloaded wherever the activities start. It must then be
+    # overloaded in these three trial schedules too, which are cheap to test and leave few pairs.
     for start in (windows.early, windows.late, (windows.early + windows.late) // 2):
         # With time reversed, this sums the spare capacity from each a to the horizon. The interval
         # [a, b) is overloaded if the sum from a is smaller than the sum from b.

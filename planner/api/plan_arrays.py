@@ -1,7 +1,8 @@
 """Validation of the arrays that users give as plans, and their alignment by pandas labels.
 
-A problem's `ArrayForm` encodes a plan as an array with one or two named axes, whose labels are the
-user's names of entities. A *stack* is an array of such plans, with any number of leading axes.
+A problem's `ArrayForm` encodes a plan as an array with one or two axes. `form.axes` maps the name
+of each axis to its labels, which are the user's names of nodes, flows and the like. A *stack* is an
+array of such plans, with any number of leading axes.
 
 pandas, numpy and networkx objects are recognised by their attributes (`iloc`, `__array__` and
 `adj`), so that pandas and networkx need not be imported.
@@ -49,9 +50,10 @@ def is_array(given: Any) -> bool:
 
 def _is_array_frame(frame: Any) -> bool:
     """Return whether a DataFrame is read as an array, and not as a plan table with headings."""
-    # A timetable holds only a part of its plan, so the array form reads it.
+    # A timetable has headings, but lacks the rest of its plan, and so counts as an array of starts.
     if is_timetable(frame):
         return True
+    # Columns that are numbered, or whose axis has a name, are labels and not headings.
     if not _has_plain_text_labels(frame.columns):
         return True
 
@@ -60,7 +62,7 @@ def _is_array_frame(frame: Any) -> bool:
 
 
 def _has_plain_text_labels(axis: Any) -> bool:
-    """Return whether a pandas axis has text labels but, unlike those of `labelled`, no name."""
+    """Return whether a pandas axis has text labels and no name; `labelled` names its axes."""
     return axis.name is None and any(isinstance(label, str) for label in axis)
 
 
@@ -107,6 +109,7 @@ def checked_stack(form: ArrayForm, given: Any) -> NDArray[Any]:
     if hasattr(given, "iloc"):
         given = _aligned(form, given)
 
+    # `form.quantity` says in words what an entry means.
     fix = f"One plan is an array {shape_words(form)}: {form.quantity}."
     try:
         stack = np.asarray(given)
@@ -128,7 +131,8 @@ def _from_mapping(given: Mapping[Any, Any]) -> Any:
     """Return the array in the data of an export, or else the values under their labels."""
     import pandas
 
-    # An exported mixing matrix W = I - step L needs its step to give back the weights in L.
+    # A gossip plan is exported as the mixing matrix W = I - step * L, where L is the Laplacian of
+    # the plan's edge weights. The step is passed on, since the weights cannot be found without it.
     if {"matrix", "nodes", "step"} <= given.keys():
         frame = pandas.DataFrame(given["matrix"], given["nodes"], given["nodes"])
         frame.attrs["step"] = float(given["step"])
@@ -147,7 +151,8 @@ def _check_entries(form: ArrayForm, stack: NDArray[Any], fix: str) -> None:
         high = min(high, LARGEST_INTEGER)
     may_have_fractions = form.is_integer and stack.dtype.kind == "f"
 
-    # The iterator hands out small buffers, so that the masks do not grow with the stack.
+    # The iterator hands out the flattened stack in small buffers, so that the masks stay small.
+    # Its `iterindex` is the flat index at which the current buffer begins.
     buffers: Any = np.nditer(stack, ["external_loop", "buffered", "zerosize_ok"], order="C")
     for values in buffers:
         valid = np.isfinite(values) & (values >= low) & (values <= high)

@@ -1,8 +1,10 @@
 """The HTML report of a result: headline, plan, proof, plots, and how to reproduce it.
 
-`page` draws the *leading* sections, which answer the question, before most of the plots, and the
-further sections after them. A training plan has its own summary, that of `planner train`, which
-takes the place of the general answer.
+The *leading* sections answer the question, and come before most of the plots. The *further*
+sections come after the plots. A section without rows or a listing is left out.
+
+The text comes from an `Answer`, which holds a result's rows of labels and texts in reading order.
+For a training plan, the summary of `planner train` (an `Outline`) takes the place of most of it.
 """
 
 import json
@@ -45,15 +47,17 @@ def result_report(result: Result) -> Report:
     else:
         leading = _answer_sections(answer)
         further = []
+        # The comparison sets the plan beside the best possible and current practice.
         if answer.comparison.rows:
             further.append(reasons)
         else:  # There is no feasible plan to compare, so the reasons are the answer.
             leading.insert(0, reasons)
 
-        # A plan without column headings is only a summary.
+        # The answer only summarises a long plan, in rows without column headings (`head`).
         if answer.plan.rows and not answer.plan.head:
             further.append(_plan(result, "Whole plan"))
 
+    # The listing is the input as the user wrote it, with bulky fields restored from `data`.
     written = unabridged(result.instance.written, result.instance.data)
     further += [
         _baselines(result),
@@ -86,6 +90,7 @@ def result_report(result: Result) -> Report:
 def _reasons(result: Result, answer: Answer, *, is_folded: bool) -> Section:
     """Return the bottlenecks, violations or causes of infeasibility, and the changes that help."""
     rows = []
+    # For a data-parallel sharding, `faster` may be a much faster plan with other parallelism.
     if answer.faster:
         rows.append(("data parallelism", f"{answer.faster.label}: `{answer.faster.usage}`"))
     for reason in explain(result).reasons:
@@ -137,6 +142,7 @@ def _baselines(result: Result) -> Section:
     rows = []
     for method, baseline in result.baselines.items():
         value = shown.predicted(baseline.objective, result.problem, baseline.metrics)
+        # A random baseline records the number of samples over which its objective is averaged.
         draws = baseline.metrics.get(f"{baseline.objective.name}_draws")
         if draws:
             value += f", mean of {draws} samples"
@@ -154,7 +160,7 @@ def _plan(result: Result, title: str) -> Section:
 
     headings, rows, _ = cells(table.head(PLAN_ROWS))
     note = ""
-    if table.unlisted:
+    if table.unlisted:  # A sentence on what the plan's metrics count but no row shows.
         note += f"{table.unlisted}. "
     if len(table) > PLAN_ROWS:
         note += f"The first of {len(table):,} {table.entity}; `planner export table` writes more."
@@ -186,7 +192,8 @@ def _reproduction_commands(result: Result) -> str:
     provenance = result.provenance
     instance = result.instance
 
-    # No command reproduces a plan that was only evaluated, or a model that was changed in Python.
+    # No command reproduces a plan that was only evaluated, and so has no method. Nor does any
+    # reproduce an extended model, which is one that the user changed in Python.
     if "method" not in provenance.options or result.is_extended:
         return ""
 

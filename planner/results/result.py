@@ -50,9 +50,12 @@ class Result(ResultRecord):
         """One line: name, status, objective, bound and who found it."""
         parts = [f"{self.instance.name}: {status_words(self.status, self.bound_scope)}"]
         if self.objective is not None and self.objective.value is not None:
+            # `predicted` formats the objective, with its likely range if it is a prediction.
             value = predicted(self.objective, self.problem, self.metrics)
             parts.append(f"{label_in(self.problem, self.objective.name)} {value}")
         if self.bound is not None:
+            # `bound_scope` is the class of plans for which the bound holds; `None` means all plans.
+            # `judged` formats the bound in the unit of the objective.
             source = source_words(str(self.bound_source), self.bound_scope)
             bound = judged(self.bound, self.problem, self.objective, self.metrics)
             parts.append(f"bound {bound} ({source})")
@@ -66,6 +69,8 @@ class Result(ResultRecord):
         return f"{', '.join(parts)} [{self.method}]"
 
     def __str__(self) -> str:
+        # The answer lists export formats, which belong to a layer above this package. So its
+        # functions are not imported at the top; `resolve` imports `module:function` when called.
         return str(resolve("planner.api.answer:answer_text")(self))
 
     def __repr__(self) -> str:
@@ -73,8 +78,6 @@ class Result(ResultRecord):
 
     def _repr_html_(self) -> str:
         """Return the answer that Jupyter shows."""
-        # The answer offers export formats, which belong to a layer above this package. It is
-        # therefore looked up by name and not imported, here and in `__str__`.
         return str(resolve("planner.api.answer:answer_html")(self))
 
     def to_frame(
@@ -120,12 +123,13 @@ class Result(ResultRecord):
         """
         return self._labelled("to_networkx")
 
-    def _labelled(self, method: str) -> Any:
+    def _labelled(self, function: str) -> Any:
         """Call the problem's function of this name, which labels the plan with the user's nodes."""
+        # The catalogue names the module with these functions, if the problem has any.
         module = get(self.problem).labelled
-        if module is None or not hasattr(resolve(module), method):
-            raise CapabilityError(f"`{self.problem}` has no `{method}`; use `to_frame`")
-        return resolve(f"{module}:{method}")(self, instance_of(self))
+        if module is None or not hasattr(resolve(module), function):
+            raise CapabilityError(f"`{self.problem}` has no `{function}`; use `to_frame`")
+        return resolve(f"{module}:{function}")(self, instance_of(self))
 
     def sealed(self) -> "Result":
         """Return the result with `sha256` set to the digest of its content."""

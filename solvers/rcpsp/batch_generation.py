@@ -35,12 +35,16 @@ class Word(NamedTuple):
 
 
 class BatchGenerator:
-    """Turns priorities (p, n) into schedules (p, n). The lag graph must have no cycle."""
+    """Turns priorities (p, n) into schedules (p, n).
+
+    Each row (source, target, lag) of `view.arcs` says that the target starts at least `lag` periods
+    after the source starts. These arcs must form no cycle.
+    """
 
     def __init__(self, view: View) -> None:
         self._duration = view.duration
         self._max_duration = max(1, int(view.duration.max()))
-        # No schedule ends after `longest`. The margin keeps the slices of `serial` inside a row.
+        # `longest` bounds the makespan. `serial` looks beyond that, so its tables need a margin.
         self._periods = longest(view) + 2 * self._max_duration + 3
         self._words = pack_resources(view)
         self._is_running = np.arange(self._max_duration) < view.duration[:, None]
@@ -63,6 +67,7 @@ class BatchGenerator:
 
         # Level by level, raise each key to just above the keys of the activity's predecessors.
         for level in self._levels:
+            # `before` is (activities of the level, predecessors); `key[before]` adds the axis p.
             before = self._predecessors[level, : self._in_degree[level].max()]
             after_predecessors = np.nextafter(key[before].max(axis=1), np.inf)
             key[level] = np.maximum(key[level], after_predecessors)
@@ -75,11 +80,13 @@ class BatchGenerator:
 
         # The start of activity i in schedule s is at i * p + s. The dummy activity n starts at 0.
         start = np.zeros((activities + 1) * size, np.int64)
+        # Both are (k, n), with the k incoming arcs of each activity in its column.
         predecessor_offsets = self._predecessors.T.copy() * size
         lags = self._lags.T.copy()
 
         # Each word has a table (p, periods) of free units. `windows[s * periods + t]` is a view of
-        # that table, for schedule s and the periods from t on.
+        # that table, for schedule s and the periods from t on. `tables` serves to test a demand,
+        # and `bookings` to subtract an activity's usage (n, maximum duration) from a window.
         tables = []
         bookings = []
         for word in self._words:
@@ -93,13 +100,15 @@ class BatchGenerator:
         for activity in self.lists(priority).T.copy():
             # `activity` (p,) is the next activity of each schedule. Find when its lags allow it.
             duration = self._duration[activity]
-            arc_count = self._in_degree[activity].max() + 1
+            arc_count = self._in_degree[activity].max() + 1  # Includes an arc from the dummy.
+            # Taking the columns `activity` gives arrays (arc_count, p).
             predecessor_start = start[predecessor_offsets[:arc_count].take(activity, 1) + schedules]
             ready = (predecessor_start + lags[:arc_count].take(activity, 1)).max(axis=0)
 
             # All resources are free from `last_end` on, so every activity fits before `end`.
             begin = int(ready.min())
             end = max(last_end, int(ready.max())) + self._max_duration + 1
+            # fits[s, t]: whether schedule s has the units for its activity in period begin + t.
             fits = np.ones((size, end - begin), np.bool_)
             for free_units, guard, demand in tables:
                 fits &= (free_units[:, begin:end] - demand.take(activity, 0)) & guard == guard
@@ -146,7 +155,8 @@ def true_runs(fits: NDArray[np.bool_]) -> tuple[IntArray, IntArray]:
 def predecessors(view: View) -> tuple[IntArray, IntArray]:
     """Return the sources (n, k) and weights (n, k) of the arcs into each activity.
 
-    Every row ends with at least one arc of weight 0 from a dummy activity n, which starts at 0.
+    A weight is a lag, and k is the largest in-degree plus one. Every row is filled up with arcs of
+    weight 0 from a dummy activity n, which starts at 0.
     """
     by_target = np.argsort(view.arcs[:, 1], kind="stable")
     source, target, weight = view.arcs[by_target].T
@@ -163,7 +173,7 @@ def predecessors(view: View) -> tuple[IntArray, IntArray]:
 
 def pack_resources(view: View) -> list[Word]:
     """Pack the resources, in order, into words of fewer than 64 bits."""
-    # An activity without duration occupies nothing.
+    # `demands` is (n, resources). An activity without duration occupies nothing.
     demands = np.where(view.duration[:, None] > 0, view.demand, 0)
 
     words: list[Word] = []
@@ -172,6 +182,7 @@ def pack_resources(view: View) -> list[Word]:
         guard_bit = 1 << (field_bits - 1)
         if not words or words[-1].guard.bit_length() + field_bits >= _WORD_BITS:
             words.append(Word(capacity=0, guard=0, demand=np.zeros_like(demand)))
+        # Shift the word's earlier fields to the left, and put this resource into the low bits.
         words[-1] = Word(
             capacity=words[-1].capacity << field_bits | guard_bit | capacity,
             guard=words[-1].guard << field_bits | guard_bit,

@@ -1,8 +1,9 @@
 """Tabu search over the machine sequences of a job shop, or of a project that resembles one.
 
-A solution is the sequence of the activities on each machine. Together with the project's lags,
-the sequences form an acyclic graph. An activity's *head* is the longest path to its start, which is
-its start time. Its *tail* is the longest path from its start to the end of the project.
+A solution is the sequence of the activities on each machine. Together with the project's *lags*
+(least times from one start to another), the sequences form an acyclic graph. An activity's *head*
+is the longest path to its start, which is its start time. Its *tail* is the longest path from its
+start to the end of the project. A *schedule* is an array (n,) of the n activities' start times.
 
 A *block* is a run of consecutive activities of a critical path on one machine. A move takes an
 activity to the front or back of its block, or takes the block's first or last activity inside. The
@@ -37,6 +38,7 @@ def is_shop(view: View) -> bool:
 
     The lags must form no cycle, and must not let an activity start before its predecessor.
     """
+    # `demand` is (activities, resources). An activity without duration occupies nothing.
     demand = np.where((view.duration > 0)[:, None], view.demand, 0)
     # Two activities that each need more than half of a resource cannot overlap.
     is_exclusive = (demand == 0) | (2 * demand > view.capacity)
@@ -44,7 +46,7 @@ def is_shop(view: View) -> bool:
     if not (demand.any() and is_exclusive.all() and needs_at_most_one.all()):
         return False
 
-    _, _, lags = view.arcs.T
+    _, _, lags = view.arcs.T  # Each row of `arcs` is (source, target, lag).
     return bool((lags >= 0).all()) and not has_cycle(view)
 
 
@@ -59,6 +61,7 @@ class Tabu:
         self._dummy = count
         self._random = random.Random(int(rng.integers(2**62)))
         self._duration: list[int] = [*view.duration.tolist(), 0]
+        # Each resource is a machine. `energy` (activities, resources) is duration times demand.
         self._machine_users = [np.flatnonzero(work) for work in view.energy.T]
 
         # The project's arcs at each activity, as (other activity, lag between the starts).
@@ -86,6 +89,7 @@ class Tabu:
         self._next = [dummy] * (dummy + 1)
         for users in self._machine_users:
             self._link([dummy, *users[np.argsort(start[users])].tolist(), dummy])
+        # `_order` lists the activities of all machines, each after all its predecessors.
         self._order = self._topological_order()
         self._update_paths(0, len(self._order) - 1)
 
@@ -229,8 +233,10 @@ class Tabu:
     def _stays_acyclic(self, segment: list[int], is_forward: bool) -> bool:
         """Return whether a move surely creates no cycle.
 
-        A cycle needs a path through a lag between the moved activity and the other end of the
-        segment. Along any path heads cannot fall and tails cannot rise, which rules out most paths.
+        A forward move puts `first` after `last`. That closes a cycle only if a path leads to `last`
+        from a successor of `first` by a lag. Along any path heads cannot fall and tails cannot
+        rise, so the move is refused if some successor's head and tail would allow such a path.
+        A backward move is the mirror image, with paths from `first` to a predecessor of `last`.
         """
         head, tail = self._head, self._tail
         first, last = segment[0], segment[-1]
@@ -277,6 +283,7 @@ class Tabu:
         if is_forward:
             new_span = _move_first_to_end(span, self._previous, self._incoming)
         else:
+            # A backward move is a forward move with the order and all arcs reversed.
             new_span = _move_first_to_end(span[::-1], self._next, self._outgoing)[::-1]
         self._order[first : last + 1] = new_span
         self._update_paths(first, last)

@@ -9,9 +9,8 @@ project is one more activity, whose start is minimised.
     capacity     z(i, t) and not z(i, t - d_i) imply runs(i, t)
                  sum_i r_ik runs(i, t) <= C_k          for each resource k and period t
 
-Here S are starts, d durations, r demands and C capacities. Clauses learnt about single periods
-close hard projects of PSPLIB two to three times as fast as those about intervals, but the model
-grows with the horizon.
+Here S are starts, d durations, r demands and C capacities. CP-SAT solves hard projects of PSPLIB
+two to three times as fast with this model as with intervals, but the model grows with the horizon.
 
 The model is written in protobuf's text format, which is parsed several times as fast as
 constraints are added one by one. A literal there is a variable's index v, or ~v for its negation.
@@ -42,7 +41,10 @@ Started = Callable[[Any, Any], IntArray]
 
 
 class StartWindows(NamedTuple):
-    """The windows of starts of the n activities and of the project's end."""
+    """The windows of starts (n + 1,) of the n activities and of the project's end.
+
+    Activity i has consecutive variables z(i, t), for `earliest[i]` <= t < `latest[i]`.
+    """
 
     earliest: IntArray
     latest: IntArray
@@ -52,6 +54,8 @@ class StartWindows(NamedTuple):
 
 def is_small(view: View, max_makespan: int) -> bool:
     """Return whether the model is small enough for schedules up to this makespan."""
+    # A head is the longest path from time 0 to a start; a tail leads from there to the project's end.
+    # `view.period` is the greatest common divisor of all durations and lags.
     latest_end = max_makespan - tails(view).length + view.duration
     periods_in_windows = int((latest_end - heads(view).length).sum())
     return max(max_makespan, periods_in_windows) // view.period <= _MAX_WINDOW_PERIODS
@@ -69,15 +73,15 @@ def build(
 ) -> MakespanModel:
     """Return the model of all schedules with a makespan in the given range.
 
-    `min_makespan` must be at least the critical path. With `coarsen`, the model counts time in
-    `view.period`, the greatest common divisor of all durations and lags.
+    `min_makespan` must be at least the critical path. With `coarsen`, all times are divided by
+    `view.period`, their greatest common divisor, so that the model has fewer periods.
     """
-    period = 1
+    time_unit = 1
     if coarsen:
-        period = view.period
+        time_unit = view.period
         view = view.coarse()
-    min_units = -(-min_makespan // period)  # Rounded up.
-    max_units = max_makespan // period
+    min_units = -(-min_makespan // time_unit)  # Rounded up.
+    max_units = max_makespan // time_unit
     project_end = view.activities
     earliest, latest, first_variable = windows(view, min_units, max_units)
     variable_count = int(first_variable[-1])
@@ -88,9 +92,10 @@ def build(
         return np.where(time >= latest[activity], _TRUE, literal)
 
     def read_starts(values: FloatArray) -> IntArray:
-        # Each true z(i, t) puts the start one period before the latest. Prefix sums count them.
+        # start[i] = latest[i] - the number of true z(i, t). That number is the difference between
+        # the running sums of `values` just before the first variables of i and of i + 1.
         true_counts = np.diff(np.cumsum(values.astype(np.int64))[first_variable - 1])
-        start: IntArray = (latest - true_counts)[:project_end] * period
+        start: IntArray = (latest - true_counts)[:project_end] * time_unit
         return start
 
     lines = [_FIXED_VARIABLE] + [_BOOLEAN_VARIABLE] * (variable_count - 1)
@@ -99,8 +104,8 @@ def build(
         lines += _clauses("precedence", ~started(target, times), started(source, times - weight))
     lines += _capacity_constraints(view, max_units, started, variable_count)
 
-    # The makespan is its maximum, less one for each true z(end, t). If the makespan is fixed there
-    # is no such variable, and the constant stands in for one.
+    # Minimise makespan = max_units - sum_t z(end, t), where the sum has max_units - min_units terms.
+    # If it has none, the objective is written as (min_units + 1) - 1, with variable 0 for the 1.
     end_variables = list(range(first_variable[project_end], variable_count)) or [_TRUE]
     coefficients = [-1] * len(end_variables)
     offset = min_units + len(end_variables)
@@ -108,7 +113,7 @@ def build(
 
     model = load_cp_model().CpModel()
     model.proto.parse_text_format("\n".join(lines))
-    return MakespanModel(model, period, read_starts)
+    return MakespanModel(model, time_unit, read_starts)
 
 
 def _arcs(view: View) -> list[list[int]]:
@@ -130,6 +135,7 @@ def _capacity_constraints(
 ) -> list[str]:
     """Return the variables runs(i, t), numbered from `next_variable`, and their constraints."""
     lines = []
+    # `energy` (activities, resources) is duration times demand, so these activities use a resource.
     users = np.flatnonzero(view.energy.any(axis=1))
     for time in range(horizon):
         has_started = started(users, time)

@@ -68,11 +68,16 @@ class Level:
 
     label: str
     changes: tuple[Override, ...]
+    """Pairs of the path of a field in the instance and its new value."""
     place: Path
+    """The keys and list positions that lead to the level in the study file."""
     builds_on_earlier: bool = False
-    """Whether a scenario made the changes from what the axes before it had set."""
+    """Whether a scenario generated it, so that its changes depend on the earlier axes."""
     obstacle: InputError | None = None
-    """Why a scenario has only this level: the axes before it give an invalid instance."""
+    """The error that kept a scenario from running: the earlier axes give an invalid instance.
+
+    This level then changes nothing, and is the only one of its axis.
+    """
 
 
 @dataclass(frozen=True, slots=True)
@@ -134,12 +139,18 @@ def _listed_levels(document: Document, name: str, written: Any) -> list[Level]:
 
 
 def _is_range(written: Mapping[str, Any]) -> bool:
-    """Return whether a mapping is a range; a key such as `step` with a mapping is a label."""
+    """Return whether a mapping is a range, such as `{from: 1, to: 8, step: 1}`.
+
+    A key of a range may also be the label of a set of changes; its value is then a mapping.
+    """
     return any(not isinstance(written[key], dict) for key in RANGE_KEYS & written.keys())
 
 
 def _is_value(entry: Any) -> bool:
-    """Return whether an entry is a list, graph or table for the axis's field, not some changes."""
+    """Return whether a labelled entry is one value (a list, graph or table) for the axis's field.
+
+    Any other entry is read as a mapping from the paths of fields to their values.
+    """
     return isinstance(entry, list) or is_node_link(entry) or is_table(entry)
 
 
@@ -151,6 +162,7 @@ def _level(document: Document, place: Path, label: str, fields: Any) -> Level:
     changes = []
     for text, value in (fields or {}).items():
         path, unparsed = parse_path(text)
+        # The whole key must be a path, and all cases of a study must be of the same problem.
         if unparsed or not path or path == ("problem",):
             fix = "Name a field as `--set` does, for example `topology.link_rate`."
             raise document.error(
@@ -172,7 +184,7 @@ def _scenario(
 
     # The other keys are arguments of the scenario's function, whose first parameter is the
     # instance. They are validated against its type annotations.
-    generate = resolve(problem.scenarios[name])
+    generate = resolve(problem.scenarios[name])  # Imports the function from `module:function`.
     signature = inspect.signature(generate, eval_str=True)
     parameters = dict(list(signature.parameters.items())[1:])
     arguments = {key: value for key, value in written.items() if key != "scenario"}
