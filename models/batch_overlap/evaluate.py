@@ -1,9 +1,10 @@
 """Evaluation of a batch-overlap plan: the mean time per layer, and the scheduling conflicts.
 
 The plan has one cyclic schedule, a `Rhythm`, per batch size. A rhythm splits the batch into parts
-and gives a start time to each *task*, which is one operation of one part. Each further layer
-repeats these starts one *period* later. A rhythm is feasible if every task starts after its
-predecessors have ended, and if the tasks of a resource do not overlap modulo the period.
+of `tokens[part]` tokens. A *task* is one operation of one part, and begins at
+`start[part][operation]`. Each further layer repeats these starts one *period* later. A rhythm is
+feasible if every task starts after its predecessors have ended, and if the tasks of a resource do
+not overlap modulo the period.
 
 The metrics compare the plan with the unsplit batch, and with two alternating halves, which is the
 dual-batch overlap of vLLM and SGLang.
@@ -81,7 +82,8 @@ def evaluate(instance: Fields, plan: RhythmPlan) -> Evaluation:
         unknown = Objective(name="period", value=None, unit="s")
         return Evaluation(objectives=(unknown,), metrics={}, violations=shape_violations)
 
-    # The baselines, by batch size. `in_turns` runs the parts in round-robin order.
+    # The baselines, by batch size. `layer(sizes)` has the tasks of one layer for parts of these
+    # sizes, and `in_turns` schedules them round-robin. `halves` is `None` if their times are unknown.
     unsplit_period = {}
     are_halves_faster = {}
     for batch in instance.batches:
@@ -93,6 +95,7 @@ def evaluate(instance: Fields, plan: RhythmPlan) -> Evaluation:
 
     period = fmean(rhythm.period for rhythm in plan.rhythms)
     is_split = {sum(rhythm.tokens): len(rhythm.tokens) > 1 for rhythm in plan.rhythms}
+    # `busy` has the seconds of work per period on each resource.
     busy = np.mean([instance.layer(rhythm.tokens).busy for rhythm in plan.rhythms], axis=0)
     metrics: dict[str, Metric] = {
         "speedup": fmean(unsplit_period.values()) / period,
@@ -100,6 +103,7 @@ def evaluate(instance: Fields, plan: RhythmPlan) -> Evaluation:
         "halves_from": halves_from,
         "busy": (busy / period).tolist(),
     }
+    # Only an instance whose times are estimated from data sheets describes its model and GPUs.
     if estimate := instance.estimate:
         gpu_seconds_per_batch = period * estimate.model.layers * estimate.gpu.count
         metrics["throughput"] = fmean(instance.batches) / gpu_seconds_per_batch
@@ -143,6 +147,7 @@ def _shape_violations(instance: Fields, plan: RhythmPlan) -> Iterator[Violation]
         where = f"{rhythm} of {batch} tokens"
         split = tuple(sorted(rhythm.tokens, reverse=True))
         starts_per_part = [len(starts) for starts in rhythm.start]
+        # `splits` has the allowed part sizes, largest first, and `names` has a layer's operations.
         if split not in instance.splits[batch]:
             yield Violation(code="parts-not-offered", constraint="choices.parts", where=where)
         elif starts_per_part != [len(instance.names)] * len(split):
@@ -155,10 +160,10 @@ def _shape_violations(instance: Fields, plan: RhythmPlan) -> Iterator[Violation]
 def _conflicts(instance: Fields, rhythm: Rhythm) -> Iterator[Violation]:
     """Yield for each task its worst precedence violation, and its worst resource conflict."""
     layer = instance.layer(rhythm.tokens)
-    start = np.ravel(rhythm.start)
+    start = np.ravel(rhythm.start)  # Tasks are numbered part by part.
 
-    # too_early[a, b]: the seconds by which task b starts before its predecessor a has ended.
-    # `precedence` says how many layers later b has to wait for a, and is infinite if it never does.
+    # With h = precedence[a, b], task b of layer l + h must wait for task a of layer l; h is infinite
+    # if b never waits for a. So b starts too early by end[a] - (start[b] + h * period) seconds.
     end = start + layer.time
     too_early = end[:, None] - start - rhythm.period * layer.precedence()
 
@@ -167,6 +172,7 @@ def _conflicts(instance: Fields, rhythm: Rhythm) -> Iterator[Violation]:
     overlap = np.zeros_like(too_early)
     overlap[a, b] = layer.time[a] - (start[b] - start[a]) % rhythm.period
 
+    # Both tables are [a, b], so a task's column has its conflicts with all other tasks.
     for code, excess in (("operation-early", too_early), ("operations-collide", overlap)):
         for task in np.flatnonzero(excess.max(axis=0) > CONFLICT_TOLERANCE * rhythm.period):
             other = excess[:, task].argmax()

@@ -78,7 +78,10 @@ def equal_pieces(total: int, pieces: int) -> Ranges:
 
 
 def replicate(ranges: Ranges, shards: int, replicas: int) -> Ranges:
-    """Return `replicas` copies of every range; replica r of shard k is shard r x shards + k."""
+    """Return `replicas` copies of the ranges, whose owners are numbered below `shards`.
+
+    In copy r, the ranges of owner k get the owner r * shards + k.
+    """
     owner_shift = np.repeat(np.arange(replicas, dtype=np.int64) * shards, len(ranges))
     return coalesce(
         Ranges(
@@ -95,7 +98,8 @@ def uncovered(needed: Ranges, held: Ranges, owner_count: int) -> IntArray:
     This is a sweep over the ends of all ranges, owner by owner, which counts the ranges of either
     kind that are open. A parameter in several overlapping ranges counts once.
     """
-    # Each end of a range is an event, which changes one of the two counts by 1.
+    # The events are the starts and stops of the needed ranges, then those of the held ones. A start
+    # adds 1 to the count of its kind, and a stop subtracts 1.
     owner = np.concatenate([needed.owner, needed.owner, held.owner, held.owner])
     position = np.concatenate([needed.start, needed.stop, held.start, held.stop])
     event_counts = [len(needed), len(needed), len(held), len(held)]
@@ -107,8 +111,8 @@ def uncovered(needed: Ranges, held: Ranges, owner_count: int) -> IntArray:
     open_needed = np.cumsum(needed_change[order])
     open_held = np.cumsum(held_change[order])
 
-    # A gap lasts until the next event. That event has the same owner, because no needed range is
-    # open after an owner's last event.
+    # A gap begins at an event after which a needed range is open, but no held one. It lasts until
+    # the next event, which has the same owner, since no range is open after an owner's last event.
     gaps = np.flatnonzero((open_needed > 0) & (open_held == 0))
     return sum_by_owner(owner[gaps], position[gaps + 1] - position[gaps], owner_count)
 
@@ -126,7 +130,8 @@ def enumerate_ranges(first: IntArray, stop: IntArray) -> tuple[IntArray, IntArra
 
 
 def distinct(values: IntArray) -> IntArray:
-    """Return every value once, in order; sorting beats the hash table of `numpy.unique` here."""
+    """Return the distinct values in ascending order."""
+    # Sorting is faster here than the hash table of `numpy.unique`.
     ascending = np.sort(values)
     is_first = np.ones(len(ascending), dtype=bool)
     is_first[1:] = ascending[1:] != ascending[:-1]

@@ -1,8 +1,9 @@
 """The parameter ranges that each shard of a layout holds.
 
 Parameters are numbered in storage order: the tensors before the layers (`place: first`), the
-tensors of each layer (`layer`), and those after the layers (`last`). Flat layouts and lists of
-ranges refer to these numbers directly. A parallel layout takes three steps:
+tensors of each layer (`layer`), and those after the layers (`last`). A layout is *flat* (equal
+consecutive shards), an explicit list of ranges, or *parallel*. A parallel layout has the degrees
+`pipeline`, `tensor` and `data`, and the switch `zero`. It takes three steps:
 
 1. Pipeline parallelism gives each stage some consecutive layers.
 2. Tensor parallelism (TP) gives each rank of a stage a *slice* of every tensor. The rank keeps its
@@ -43,6 +44,7 @@ def count_shards(layout: Layout) -> int:
     if isinstance(layout, FlatLayout):
         return layout.shards * layout.replicas
 
+    # The layout lists its ranges, and `columns()` has a row (shard, start, stop) for each.
     shard, _, _ = layout.columns().T
     return int(shard.max(initial=-1) + 1) * layout.replicas
 
@@ -82,7 +84,11 @@ class TensorSplit:
 
 
 def split_tensor(tensor: Tensor, layout: ParallelLayout) -> TensorSplit:
-    """Return how TP splits a tensor. The degree must divide the axis, except in a vocabulary."""
+    """Return how TP splits a tensor, whose shape is (outputs, inputs) or (outputs,).
+
+    As in Megatron-LM, the split `column` divides the outputs and `row` divides the inputs. The TP
+    degree must divide that axis. The split `vocabulary` pads the outputs, and then divides them.
+    """
     outputs = tensor.shape[0]
     inputs = tensor.size // outputs
     ways = layout.tensor
@@ -99,8 +105,8 @@ def split_tensor(tensor: Tensor, layout: ParallelLayout) -> TensorSplit:
         size = tensor.size
         return TensorSplit(rows=1, axis_length=size, entry_size=1, padded_length=size, ways=1)
 
-    # A fused tensor has several parts along the divided axis. Every rank gets a slice of each part,
-    # so each part counts as a row.
+    # A fused tensor, such as the gate and up projections, has several `parts` along the divided
+    # axis. Every rank gets a slice of each part, so each part counts as a row of the `TensorSplit`.
     divides_outputs = tensor.split == "column" or len(tensor.shape) == 1
     if divides_outputs:
         rows = tensor.parts
@@ -119,6 +125,7 @@ def count_pieces(state: State, layout: ParallelLayout) -> int:
     if layout.zero:
         # The end of a chunk may split one range into four, and so adds up to three: the rows above
         # it, the two parts of its own row, and the rows below it.
+        # Each TP rank has pipeline * data chunks.
         return (tensors + 3 * layout.pipeline * layout.data) * layout.tensor
     return tensors * layout.tensor * layout.data
 
@@ -173,6 +180,7 @@ def parallel_ranges(state: State, layout: ParallelLayout) -> Strided:
         begin = np.maximum(begin, data_rank * rank_chunk_size - held_slices.buffer_offset)
         end = np.minimum(end, (data_rank + 1) * rank_chunk_size - held_slices.buffer_offset)
 
+    # Ranks are numbered by stage, then by DP rank, and then by TP rank.
     rank = (held_slices.stage * layout.data + data_rank) * layout.tensor + held_slices.tensor_rank
     return _in_storage(held_slices, Ranges(rank, begin, end))
 

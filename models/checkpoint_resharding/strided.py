@@ -97,39 +97,45 @@ def row_length(tensor: Tensor) -> int:
 
     length_of_all_parts = tensor.shape[-1] if tensor.split == "row" else tensor.size
     if length_of_all_parts % tensor.parts:
-        # Validation allows unequal parts only if no layout uses tensor parallelism.
+        # Unequal parts are valid only without tensor parallelism, and then no range repeats.
         return 1
     return length_of_all_parts // tensor.parts
 
 
 def rows_at(state: State, position: IntArray) -> Rows:
-    """Return the rows of the parameters at `position`, each from 0 to the size of the state."""
+    """Return the row in which each of the parameters numbered `position` lies.
+
+    `state` describes the model's tensors and layers. A position may also be the number of all its
+    parameters, which is one past the last.
+    """
     # A position outside all tensors remains a row of its own.
     rows = Rows(
         start=position.copy(), length=np.ones_like(position), remaining=np.ones_like(position)
     )
 
     # Storage has three sections: the tensors before the layers, a copy of the layer's tensors for
-    # each layer, and the tensors after the layers.
+    # each layer, and the tensors after the layers. A tensor's `place` names its section.
     section_start = 0
     for place, copies in (("first", 1), ("layer", state.layers), ("last", 1)):
         tensors = [tensor for tensor in state.tensors if tensor.place == place]
         if not tensors:
             continue
 
+        # Within one copy, tensor k has the offsets from `tensor_edges[k]` up to `tensor_edges[k + 1]`.
         tensor_edges = np.cumsum([0, *(tensor.size for tensor in tensors)])
         copy_size = int(tensor_edges[-1])
         section_stop = section_start + copies * copy_size
         in_section = (section_start <= position) & (position < section_stop)
 
+        # These arrays have one entry per position in the section. `column` is its offset in its row.
         offset_in_copy = (position[in_section] - section_start) % copy_size
         tensor_index = np.searchsorted(tensor_edges, offset_in_copy, side="right") - 1
         length = np.array([row_length(tensor) for tensor in tensors])[tensor_index]
         column = (offset_in_copy - tensor_edges[tensor_index]) % length
-        row_to_tensor_end = tensor_edges[tensor_index + 1] - offset_in_copy + column
+        row_start_to_tensor_end = tensor_edges[tensor_index + 1] - offset_in_copy + column
 
         rows.start[in_section] -= column
         rows.length[in_section] = length
-        rows.remaining[in_section] = row_to_tensor_end // length
+        rows.remaining[in_section] = row_start_to_tensor_end // length
         section_start = section_stop
     return rows

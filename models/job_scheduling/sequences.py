@@ -1,11 +1,12 @@
 """Exact search over all schedules of a few tasks, by depth-first branch and bound.
 
+A job is a graph of *stages*, and a stage is a list of tasks that wait for its parent stages to end.
 A schedule is a sequence of steps (stage, core), each of which dispatches the stage's next task to
 that core. A task is dispatched as soon as it is ready, its core is free, and the previous step has
-been dispatched. It pays the move delay if the core's last task belonged to another job.
+been dispatched. It starts a *move delay* later if the core's last task belonged to another job.
 
-The objective is the sum of the jobs' completion times. Times are in integer ticks. Jobs and stages
-are numbered as in `instance.view`, which puts parent stages before their children.
+The objective is the sum of the jobs' completion times, each counted from the job's arrival. Times
+are in integer ticks. Parent stages have lower numbers than their children.
 """
 
 import math
@@ -50,11 +51,13 @@ class Sequencer:
     def __init__(self, instance: JobScheduling, executors: int) -> None:
         self._view = view = instance.view
         self._delay = ticks(instance.move_delay)
+        # `stage.runs` encodes the tasks as pairs (ticks per task, number of such tasks).
         self.task_times = [
             [time for time, count in stage.runs for _ in range(count)] for stage in view.stages
         ]
         """Per stage: the time of each task, in start order."""
 
+        # Each executor has `instance.cores` cores. More cores than tasks would stay unused.
         cores = (Core(0, NO_JOB),) * min(executors * instance.cores, instance.tasks)
         zeros = (0,) * len(view.stages)
         self.empty = State(cores, started=zeros, end=zeros)
@@ -67,6 +70,7 @@ class Sequencer:
         return all(state.started[parent] == len(self.task_times[parent]) for parent in parents)
 
     def _ready_time(self, stage_ends: Sequence[int], stage: int) -> int:
+        """Return the stage's `wait` plus its parents' last end, or else plus its job's arrival."""
         node = self._view.stages[stage]
         arrival = self._view.arrival[node.job]
         return node.wait + max((stage_ends[parent] for parent in node.parents), default=arrival)
@@ -91,7 +95,8 @@ class Sequencer:
 
     def choices(self, state: State) -> Iterator[tuple[int, int]]:
         """Yield the next steps (stage, core) that are worth trying."""
-        # Of the cores with the same last job, the earliest is best. It overwrites the others here.
+        # Of the cores with the same last job, only the one that is free first is worth trying. It
+        # comes last in `latest_first`, and so is the one that the dictionary keeps.
         latest_first = sorted(range(len(state.cores)), key=state.cores.__getitem__)[::-1]
         earliest_by_job = {state.cores[core].job: core for core in latest_first}
         for stage in range(len(self.task_times)):
@@ -102,21 +107,23 @@ class Sequencer:
     def lower_bound(self, state: State) -> int:
         """Return a bound on the sum of completion times, which is exact for a complete schedule.
 
-        A job is *open* if it has tasks left to dispatch. The k-th open job to end does so no sooner
-        than the k-th shortest critical path, nor than all cores can do the k smallest open jobs.
+        A job is *open* if it has tasks left to dispatch. Let P_k be the k-th earliest end of an open
+        job with unlimited cores, and W_k the sum of the k smallest amounts of remaining work. With
+        c cores, the k-th open job to end does so no sooner than max(P_k, now + W_k / c).
         """
         view = self._view
         now = min(state.cores).free_at
 
         # With unlimited cores, a stage would need only its longest remaining task.
         stage_ends = list(state.end)
-        remaining_work = [0] * len(view.names)
+        remaining_work = [0] * len(view.names)  # Per job.
         for stage, node in enumerate(view.stages):
             remaining_tasks = self.task_times[stage][state.started[stage] :]
             if remaining_tasks:
                 start = max(now, self._ready_time(stage_ends, stage))
                 stage_ends[stage] = max(stage_ends[stage], start + max(remaining_tasks))
                 remaining_work[node.job] += sum(remaining_tasks)
+        # `view.stages_of` has the range of each job's stage numbers.
         job_ends = [max(stage_ends[stages.start : stages.stop]) for stages in view.stages_of]
 
         by_path = sorted(end for end, work in zip(job_ends, remaining_work, strict=True) if work)
@@ -155,6 +162,7 @@ def best_sequence(
         bound, steps, state = stack.pop()
         if bound >= best_total:
             continue
+        # The schedule is complete if every task has a step, and its bound is then its total.
         if len(steps) == instance.tasks:
             best_total, best_steps = bound, steps
 

@@ -1,17 +1,16 @@
 """Lower bounds on the communication time of any rank order, under any routing.
 
-A training step has *phases*, sets of flows between the job's positions, which run one after
-another. Each takes at least its *NIC time*, that of its busiest port. Port k of all nodes is *rail*
-k.
+A rank order fills each *position* of the job with one of the *candidate* nodes. A training step has
+*phases*, sets of flows between positions, which run one after another. Each takes at least its *NIC
+time*, that of its busiest port, and the sum of these times is the first bound.
 
 The second bound comes from a *cut*, which divides the switches into *parts*: single leaves, or
-pods. If a part holds m positions, at least `least_leaving(m)` bytes must pass its uplinks. So, for
-any set S of phases,
+pods. Take a part with m positions and the uplink rate R, and a set S of phases. Let L(S, m) be the
+fewest bytes of S that leave any m positions, and N(S) the NIC time of the phases outside S. Then
 
-    step time >= bytes of S that leave the part / its uplink rate + NIC time of the other phases.
+    step time >= L(S, m) / R + N(S).
 
-This holds for every part and every S. The bound is its minimum over all ways to divide the number
-of positions among the parts.
+The bound is the maximum over parts and sets, minimised over all ways to choose each part's m.
 """
 
 import itertools
@@ -29,15 +28,21 @@ _FIELDS = {
     "backward": "pipeline_size",
     "experts": "expert_size",
 }
-"""The field of the job that makes each phase; any further phase comes from `other`."""
+"""By the name of a phase, the field of `TrainingTraffic` that gives its size in bytes.
+
+Further phases are listed in the fields `other` (as patterns) and `flows` (flow by flow).
+"""
 
 
 def nic_bounds(cables: Cables) -> FloatArray:
     """Return the minimum NIC time [phases], where the busiest positions get the fastest nodes."""
     job = cables.allocation
-    position_pool = job.pool[: job.nodes]  # A position takes only nodes of its own pool.
+    # `job.pool` [candidate] groups the candidates, and position i must take one of `job.pool[i]`.
+    # `job.nodes` is the number of positions.
+    position_pool = job.pool[: job.nodes]
     bounds = np.zeros(len(job.phases))
     for pool in np.unique(position_pool):
+        # Pair the bytes of each position's busiest port with the nodes' rates, both in rising order.
         sizes = np.sort(cables.port_bytes[:, position_pool == pool], axis=1)  # [phase, position]
         fastest_rates = np.sort(cables.node_rate[job.pool == pool])[-sizes.shape[1] :]
         bounds = np.maximum(bounds, (sizes / fastest_rates).max(axis=1))
@@ -57,12 +62,13 @@ def time_bound(cables: Cables, traffic: TrainingTraffic) -> float:
         return bound
 
     for cut in cables.cuts:
-        # Rails that put every node into the same part share that part's links. They form a class,
-        # with one row of `class_parts` [class, candidate].
+        # Port k of all nodes is *rail* k, and `cut.part[cables.switch]` [candidate, rail] is the
+        # part of each port. Rails with equal columns there share their uplinks, and form a *class*.
+        # `class_parts` is [class, candidate], and `rail_class` is [rail].
         class_parts, rail_class = np.unique(cut.part[cables.switch].T, axis=0, return_inverse=True)
 
-        # A class carries a multiple of each flow's size. Its smallest multiple in any phase is
-        # valid for every set of phases.
+        # `cables.weights` [phase, rail] is the multiple of a flow's size that a rail carries. Sum
+        # it over the rails of each class. The least sum of any phase is valid for every set S.
         multiples = np.min(
             [np.bincount(rail_class.ravel(), rail_weights) for rail_weights in cables.weights],
             axis=0,
@@ -92,10 +98,10 @@ def _by_phase_set(
     phase_fields: list[str],
     nic_times: FloatArray,
 ) -> tuple[FloatArray, FloatArray]:
-    """Return the two terms of the bound for each set of phases that some fields of the job make.
+    """Return the bytes L [set, m], for m up to `largest_part`, and the NIC times N [set].
 
-    These are the bytes [set, m] that leave any m positions, for m up to `largest_part`, and the
-    NIC time [set] of the phases outside the set.
+    `phase_fields` names the field of `traffic` behind each phase. A set S is what remains when some
+    of these fields, but not all, are cleared. The phases of `flows` are never in S.
     """
     fields = sorted(set(phase_fields) - {"flows"})
     leaving = []
@@ -103,7 +109,8 @@ def _by_phase_set(
     for omitted_count in range(len(fields)):
         for omitted in itertools.combinations(fields, omitted_count):
             no_traffic = {field: () if field == "other" else 0.0 for field in omitted}
-            # The flows that close an interleaved pipeline would make `least_leaving` slow.
+            # The flows from the last stage of an interleaved pipeline to its first would make
+            # `least_leaving` slow. Leaving them out can only lower the bound.
             remaining = traffic.model_copy(update=no_traffic | {"interleaved": False})
             leaving.append(least_leaving(remaining, nodes, largest_part))
             other_time.append(nic_times[np.isin(phase_fields, [*omitted, "flows"])].sum())

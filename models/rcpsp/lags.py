@@ -1,7 +1,8 @@
 """Longest paths in the lag graph: heads, tails, and cycles of positive length.
 
-The lag graph has a node per activity. Its arc (i, j, w) says that j starts at least w periods after
-i starts; w is negative for a maximum lag. Resources are ignored here.
+The lag graph has a node for each of a project's n activities. Its arc (i, j, w), a row of
+`view.arcs`, says that j starts at least w periods after i starts. A maximum lag of L periods from i
+to j is the arc (j, i, -L). Resources are ignored here.
 
 The *head* of an activity is its earliest start. Its *tail* is the least time from its start to the
 end of the project, and so includes its own duration. A cycle of positive length means that the lags
@@ -44,6 +45,7 @@ def tails(view: View) -> Paths:
 
     `parent` leads forward to the last activity.
     """
+    # tail[i] = max(duration[i], w + tail[j] over all arcs (i, j, w)): heads in the reversed graph.
     backwards = _bellman_ford(_reversed_arcs(view), view.duration)
     return Paths(backwards.length, backwards.parent, backwards.cycle[::-1])
 
@@ -73,8 +75,9 @@ def critical_path(view: View) -> list[int]:
 def longest(view: View) -> int:
     """Return an upper bound on the optimal makespan, if there is a plan (Neumann, Schwindt 1997).
 
-    If every activity starts as early as the order of the plan allows, each start is the length of a
-    path. That path leaves an activity at most once, either by a lag or by waiting for its end.
+    Move the activities of a plan as early as possible without changing their order. Each start is
+    then the length of a path whose steps are lags, or waits for the end of an activity. The path
+    leaves each activity at most once, so it is no longer than the sum of their longest steps.
     """
     longest_step = view.duration.copy()
     np.maximum.at(longest_step, view.arcs[:, SOURCE], view.arcs[:, WEIGHT])
@@ -92,6 +95,7 @@ def distances(view: View) -> IntArray:
     np.maximum.at(distance, (source, target), weight)
 
     for middle in range(view.activities):
+        # Only the rows with a path to `middle` can change. `via_middle` is (these rows, n).
         reaching = np.flatnonzero(distance[:, middle] > NEVER // 2)
         via_middle = distance[reaching, middle, None] + distance[middle]
         distance[reaching] = np.maximum(distance[reaching], via_middle)

@@ -1,9 +1,13 @@
 """Evaluation of a synchronisation plan: its objective, costs, metrics and violations.
 
-A plan groups the layers into fragments, and sends each fragment in one step of a repeating period.
-If the sites have different links (`link.between`), it also orders them in a ring. A plan is
-feasible if it equals one of the instance's variants (combinations of `choices`), stays within the
-limits, and can reach the target utilisation where the objective is a required bandwidth.
+Several sites train one model, and synchronise in a repeating period of `inner_steps` training
+steps. A plan puts each layer into a fragment (`fragment[layer]`), and sends each fragment after one
+step of the period (`send_step[fragment]`, from 1). If the instance lists links between named sites
+(`link.between`), the plan also orders the sites in a ring.
+
+The instance's `choices` list the allowed settings, and each combination of them is a *variant*. A
+plan is feasible if it equals a variant and stays within the limits. If the objective is the
+bandwidth needed for a target utilisation of the GPUs, some bandwidth must also reach that target.
 """
 
 from collections.abc import Iterator
@@ -59,6 +63,7 @@ def evaluate(instance: WanTraining, plan: SchedulePlan) -> Evaluation:
         metrics["slowest_link"] = bottleneck.name
         instance = on_ring(instance, plan)
 
+    # `score.value` is the first objective; it is `None` if no bandwidth reaches the target.
     score = score_plan(instance, plan)
     metrics |= plan_metrics(instance, plan, score.value)
     return Evaluation(
@@ -100,7 +105,7 @@ def _ring_violations(instance: WanTraining, plan: SchedulePlan) -> Iterator[Viol
         return
 
     bottleneck = slowest_hop(instance.link, ring)
-    if bottleneck.bandwidth == 0:
+    if bottleneck.bandwidth == 0:  # That stands for a pair of sites without a link.
         yield _violation("ring-broken", "plan.ring", f"no link {bottleneck.name}")
 
 
@@ -122,7 +127,7 @@ def _shape_violations(instance: WanTraining, plan: SchedulePlan) -> Iterator[Vio
 def _constraint_violations(
     instance: WanTraining, plan: SchedulePlan, value: float | None
 ) -> Iterator[Violation]:
-    """Check the choices, the limits and the target; the objective `value` is `None` if missed."""
+    """Check the choices, the limits, and the target utilisation, missed if `value` is `None`."""
     if not is_allowed(instance, plan):
         yield Violation(
             code="variant-not-allowed",
@@ -130,6 +135,7 @@ def _constraint_violations(
             where=f"{plan.schedule} with {len(plan.send_step)} fragments and {plan.bits} bits",
         )
 
+    # Limits and costs are both in the order memory overhead, period, staleness.
     limits = limits_of(instance)
     for (name, limit), cost in zip(limits.items(), costs_of(instance, plan), strict=True):
         if limit is not None and not meets_limit(cost, limit):

@@ -1,8 +1,11 @@
 """Derives the fields of wide-area training from the shared `cluster`, `model` and `job`.
 
-Each pool of the cluster is one site. The field `model` gets the sizes and a step time, which is
-estimated unless the job gives one. The field `link` comes from the routes between the pools. This
-runs before validation: `given` is the user's raw input, and its values override derived ones.
+Each pool (group of identical nodes) of the cluster is one site. The field `model` gets the sizes
+and a step time, which is estimated unless the job gives one. The field `link` comes from the routes
+between the pools. It has either one `bandwidth` for a number of `participants`, or a list `between`
+with the bandwidth of each pair of sites.
+
+This runs before validation: `given` is the user's raw input, and its values override derived ones.
 """
 
 import itertools
@@ -33,6 +36,8 @@ def expand(
     cluster: Cluster | None, model: Transformer | None, job: Job | None, given: Mapping[str, Any]
 ) -> Expansion:
     """Return `model` with the compute time of a step, and the `link` between the pools."""
+    # It collects the derived `fields` and `notes` for the user. `uses` names the inputs that had an
+    # effect, so that the user can be told of the others.
     expansion = Expansion()
     job = job or Job()
 
@@ -53,7 +58,7 @@ def expand(
         expansion.fields["model"] = model_fields
 
     if cluster is not None:
-        pools = working_pools(cluster)
+        pools = working_pools(cluster)  # Those in which the job has nodes.
         if len(pools) > 1:
             expansion.fields["link"] = _link(expansion, cluster, pools, given)
             expansion.sources["link"] = "cluster.links"
@@ -90,6 +95,7 @@ def _step_seconds(
             f"Each of the {sites} sites is assumed to be identical to `{pools[0].name}`."
         )
 
+    # `job_value` raises an error for a missing field; its last argument is an example for the message.
     sequence = job_value(job, "sequence", "4096")
     samples = job_value(job, "global_batch", "256") / sites
     seconds_by_pool = {}

@@ -132,7 +132,7 @@ def _from_mapping(given: Mapping[Any, Any]) -> Any:
     import pandas
 
     # A gossip plan is exported as the mixing matrix W = I - step * L, where L is the Laplacian of
-    # the plan's edge weights. The step is passed on, since the weights cannot be found without it.
+    # the plan's values on the edges. The step is passed on, to recover these values from W.
     if {"matrix", "nodes", "step"} <= given.keys():
         frame = pandas.DataFrame(given["matrix"], given["nodes"], given["nodes"])
         frame.attrs["step"] = float(given["step"])

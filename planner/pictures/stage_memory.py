@@ -1,6 +1,8 @@
 """The plot of a training plan's peak GPU memory, by kind of tensor and against the limit.
 
 A pipeline gets a stacked bar for each stage. A single stage gets a bar for each kind of tensor.
+The data come from an `Iteration`, one step of the plan, whose stages give bytes per GPU. The limit
+of a stage may be infinite.
 """
 
 from collections.abc import Iterator
@@ -19,7 +21,7 @@ GIB = 2**30
 
 
 def stage_names(iteration: Iteration) -> list[str]:
-    """Return a label for each stage, with its number and its clusters."""
+    """Return a label for each stage, with its number and the clusters on which it is placed."""
     return [
         f"{stage}: {cluster_names(iteration.view, place)}"
         for stage, place in enumerate(iteration.places)
@@ -42,11 +44,12 @@ def memory(iteration: Iteration) -> Iterator[Picture]:
 
 def _parts(iteration: Iteration, used: FloatArray) -> dict[str, FloatArray]:
     """Return the bytes of each kind of tensor in each stage, which has `used` bytes in all."""
-    # Only cost model 2 gives a detailed breakdown, as a named tuple.
+    # A breakdown is a named tuple of bytes by kind of tensor. The transposed array is [kind, stage].
     breakdowns = [stage.breakdown for stage in iteration.stages if stage.breakdown]
     if breakdowns:
         return dict(zip(breakdowns[0]._fields, np.array(breakdowns).T, strict=True))
 
+    # The simpler cost models give no breakdown, but only these two terms and the total.
     state = np.array([stage.state for stage in iteration.stages], float)
     activations = np.array([stage.activations for stage in iteration.stages], float)
     return {
@@ -65,12 +68,14 @@ def _by_stage(
     figure, (axes,) = canvas(rows=len(names) + 2)
     charts.stacked_bars(axes, names, segments, ("memory per GPU", MEMORY), colours=colours)
 
-    # Each bar is labelled with its length, but what matters is how much of it is used.
+    # `stacked_bars` labels each bar with its total, including free memory. Show the used part.
     for label, size in zip(axes.texts, used, strict=False):
         label.set_text(f"{text(size, MEMORY)} used")
+
     longest_bar = np.maximum(used, limit)[np.isfinite(limit)].max(initial=used.max())
-    axes.set_xlim(0, 1.4 * longest_bar)
+    axes.set_xlim(0, 1.4 * longest_bar)  # This leaves space for the labels.
     if (used > limit).any():
+        # Draw a line at the limit of the stage that exceeds its own most.
         charts.limit(axes, limit[np.argmax(used - limit)], "usable", "x")
 
     by_headroom = np.argsort(limit - used, kind="stable")

@@ -32,19 +32,24 @@ TOP = "Fields"
 def sections(model: type[BaseModel], page: str, index: Index, head: str = TOP) -> Iterator[str]:
     """Yield a Markdown section for `model`, and for each record in it that has none yet.
 
-    The sections are registered in `index` as lying on `page`. `head` is the title of the first.
+    `index.records` maps each record to the section that explains it, on any page. The new sections
+    are added there as lying on `page`. `head` is the title of the first.
     """
     titles = _titles(model, head, index)
     index.records |= {record: Section(page, title) for record, title in titles.items()}
 
-    # An instance class lists the defaults that differ between schema versions 1 and 2.
+    # Some defaults changed in schema version 2. Files of version 1 keep the old ones, so that they
+    # still ask the same question. An instance class lists the new ones, in words, in `_defaults`.
     new_defaults = {default.path: default.meaning for default in getattr(model, "_defaults", ())}
     for record in titles:
         yield from _section(record, index, new_defaults)
 
 
 def former_rows(model: type[BaseModel]) -> Iterator[str]:
-    """Yield a Markdown table row for each field that restores an earlier release's behaviour."""
+    """Yield a Markdown table row for each *former* field, which the sections leave out.
+
+    Such a field restores an earlier release's behaviour, so that old results can be reproduced.
+    """
     for record, title in _titles(model, TOP, Index()).items():
         for name, info in record.model_fields.items():
             if is_former(info):
@@ -74,7 +79,7 @@ def _titles(model: type[BaseModel], head: str, index: Index) -> dict[type[BaseMo
 
 def _children(record: type[BaseModel], title: str) -> list[tuple[type[BaseModel], str]]:
     """Return the records in the fields of a record, each with its title."""
-    record_path = title.split(":")[0]
+    record_path = title.split(":")[0]  # `topology: leaf_spine` has the path `topology`.
     prefix = "" if title == TOP else f"{record_path}."
 
     children = []
@@ -90,12 +95,14 @@ def _children(record: type[BaseModel], title: str) -> list[tuple[type[BaseModel]
 def _records(annotation: Any) -> list[type[BaseModel]]:
     """Return the distinct records that an annotation allows, also inside lists and mappings."""
     records: list[type[BaseModel]] = []
-    for alternative in kinds(annotation):  # The members of a union.
+    # `kinds` gives the members of a union. A member's `model` is its type if that is a record.
+    for alternative in kinds(annotation):
         if alternative.model is not None:
             # A `Sidecar` is a reference to a data file, which a guide explains.
             if not issubclass(alternative.model, Sidecar):
                 records.append(alternative.model)
         elif typing.get_origin(alternative.type) is not Literal:
+            # Look inside a container. The `...` of `tuple[X, ...]` is not a type.
             for argument in typing.get_args(alternative.type):
                 if argument is not Ellipsis:
                     records += _records(argument)
@@ -139,9 +146,12 @@ def _section(record: type[BaseModel], index: Index, new_defaults: dict[str, str]
             default = f"default: {new_default}; in version 1 {old_default}"
 
         key = info.alias or name
+        # `words` describes the field's type, and calls `link` for each record in it.
         details = "; ".join(filter(None, (words(info, link), default)))
         meaning = " ".join((field_descriptions(record).get(key) or "").split())
         entries[key] = f" ({details}): {meaning}".removesuffix(": ")
+
+    # Entries that an earlier section has word for word may become a link to that section.
     yield from index.listed(section, entries)
 
 

@@ -5,7 +5,8 @@ already holds. These are kept if the shard is placed there, and all others must 
 matching with the largest total overlap moves the fewest bytes. SciPy finds it (Jonker and
 Volgenant 1987), and `optimal_duals` derives the dual solution that certifies it.
 
-Devices are identified here by their *position* in the list of new devices.
+Devices are identified here by their *position* in the list of new devices. `Overlaps` has three
+parallel arrays, `shard`, `position` and `amount`, with an entry for each positive overlap.
 """
 
 import importlib.metadata
@@ -42,11 +43,14 @@ def opening(instance: CheckpointResharding, run: Run) -> Answer | None:
     This runs before `solve` is started in a worker process, which small instances thus avoid.
     """
     view = instance.view
+    # The effort is estimated as shards * (shards + overlapping pairs). `wanted` has the parameter
+    # ranges of the new shards, and `held` those that the devices hold now.
     effort = view.shard_count * (view.shard_count + len(instance.overlaps.amount))
     if effort <= MAX_QUICK_EFFORT and len(view.wanted) + len(view.held) <= MAX_QUICK_RANGES:
         return solve(instance, run)
 
-    if shortage_answer(instance) is None:
+    has_enough_devices = shortage_answer(instance) is None
+    if has_enough_devices:
         _report_fallback(instance, run)
     return None
 
@@ -56,7 +60,7 @@ def solve(instance: CheckpointResharding, run: Run) -> Answer:
 
     Overlaps are integers below 2^53, so the assignment is solved without rounding error.
     """
-    infeasible = shortage_answer(instance)
+    infeasible = shortage_answer(instance)  # The proof, if there are more shards than devices.
     if infeasible is not None:
         return infeasible
     _report_fallback(instance, run)
@@ -174,6 +178,7 @@ def optimal_duals(overlaps: Overlaps, match: IntArray, devices: int) -> tuple[In
         if not len(changed):
             break
 
+        # List all these edges, each with the index in `changed` of its device's shard.
         device = match[changed]
         changed_index, sorted_index = enumerate_ranges(first_edge[device], first_edge[device + 1])
         edges = edges_by_device[sorted_index]

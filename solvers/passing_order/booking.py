@@ -4,10 +4,10 @@ To *book* a robot is to give it the earliest times that delay none of the robots
 The search cancels the bookings of a few robots that are in each other's way, books them again in
 another order, and keeps the result unless it is worse.
 
-An *event* is a robot's step from one leg of its path to the next, and its *head* is a tick before
-which it cannot happen. A *stay* lasts from the event at which a robot enters a shared place to the
-event at which it leaves. `view.arcs(u, v)` has the constraints (earlier event, later event, minimum
-gap) that put stay u before stay v, or is `None` if that order is impossible.
+An *event* is a robot's step from one leg of its path to the next. `times[event]` is its tick, and
+its *head* is a lower bound on that. A *stay* lasts from the event at which a robot enters a shared
+place to the event at which it leaves. `view.arcs(u, v)` has the constraints (earlier event, later
+event, minimum gap) that put stay u before stay v, or is `None` if that order is impossible.
 """
 
 import math
@@ -27,6 +27,7 @@ SHUFFLE_PROBABILITY = 0.2
 
 def stay_key(view: View, times: Times, index: int) -> StayKey:
     """Return the sort key of a stay at these times."""
+    # A robot that ends inside the place never leaves it. One that starts inside wins a tie.
     stay = view.stays[index]
     leaves_at = math.inf if stay.ends_inside else times[stay.leave]
     return times[stay.enter], not stay.starts_inside, leaves_at, index
@@ -48,7 +49,7 @@ def conflicts_in(view: View, times: Times, place: str, stays: Iterable[int]) -> 
         inside.append(entering)
         if len(inside) > view.capacity[place]:
             yield inside
-            inside = inside[1:]
+            inside = inside[1:]  # Go on without the stay that entered first.
 
 
 class Bookings:
@@ -63,6 +64,8 @@ class Bookings:
         """The booked stays in each place, sorted."""
         self.blockers: list[int] = []
         """The robots that others had to wait for, since the latest rebooking began."""
+        # The clearance is the least time from one robot's leaving to the next one's entry. The
+        # headway is the least time between two robots in a one-way lane.
         self._safe_gap = max(view.clearance, view.headway)
         """Stays that are more ticks apart than this cannot conflict."""
 
@@ -86,7 +89,7 @@ class Bookings:
         """
         view, times = self.view, self.times
         unhindered = view.unhindered  # The tick of each event if nobody waits.
-        events = view.events[robot]
+        events = view.events[robot]  # A range of event numbers, of which the last is the arrival.
         stays = view.stays_of[robot]
         times[events.start : events.stop] = self.heads[events.start : events.stop]
 
@@ -102,7 +105,9 @@ class Bookings:
             if arcs is None:
                 return False
 
-            # Delay the rest of the path, up to the first event that is late enough.
+            # Each arc requires times[later] >= times[earlier] + gap. That is a `delay` against the
+            # unhindered times, which carries over to all further events of the robot. From the
+            # first event that is so late already, nothing changes.
             for earlier, later, gap in arcs:
                 delay = times[earlier] + gap - unhindered[later]
                 for event in range(later, events.stop):
@@ -145,7 +150,10 @@ class Bookings:
         return None
 
     def _blocking_stay_in_hall(self, index: int) -> int | None:
-        """In a place for several robots, return the stay of a conflict that leaves first."""
+        """Return the stay that `index` must wait for in a *hall*, a place for several robots.
+
+        If the hall would be overfull, that is the first to leave of the other stays in it.
+        """
         view, times, gap = self.view, self.times, self._safe_gap
         stay = view.stays[index]
         enters_at, _, leaves_at, _ = stay_key(view, times, index)
@@ -178,7 +186,8 @@ class Bookings:
 
         self.blockers = []
         for booked_count, robot in enumerate(robots):
-            # The cost is the sum or the last of the arrivals, and must not exceed the old cost.
+            # The cost is the sum of the arrivals if `is_mean`, and otherwise the last arrival. It
+            # must not exceed the old cost. Robots that are not yet booked count with their heads.
             latest = old_cost
             if view.is_mean:
                 latest -= view.cost(times, set(robots) - {robot})
@@ -204,7 +213,8 @@ class Bookings:
                 if is_over():
                     return
 
-                # A gain of the robot alone only closes gaps, so its blockers are still tried.
+                # Stop at the first gain. But a robot that gains alone has only used time that was
+                # free already, so it is still tried together with its blockers.
                 if self._rebook(neighbourhood) and len(neighbourhood) > 1:
                     break
 

@@ -39,7 +39,10 @@ class _Chain:
         residual: str = "",
         **fields: Any,
     ) -> None:
-        """Append an operator, which may also read a new weight or the tensor named `residual`."""
+        """Append an operator, which may also read a new weight or the tensor named `residual`.
+
+        `fields` are further fields of the `Operator`.
+        """
         name = role if self.layer is None else f"{role}_{self.layer}"
         inputs = [residual, self.last_output] if residual else [self.last_output]
         if weight_axes:
@@ -69,7 +72,10 @@ class _Chain:
 
 
 def written_out(model: Model, *, is_training: bool) -> Model:
-    """Return the model with explicit `axes`, `inputs`, `parameters` and `operators`."""
+    """Return the model with explicit `axes`, `inputs`, `parameters` and `operators`.
+
+    A model that gives no shape (`transformer`, `moe` or `gnn`) lists them already.
+    """
     if model.transformer is not None:
         chain = _transformer(model, model.transformer)
     elif model.moe is not None:
@@ -79,6 +85,7 @@ def written_out(model: Model, *, is_training: bool) -> Model:
     else:
         return model
 
+    # The loss belongs to no layer, and is a scalar.
     chain.layer = None
     if is_training:
         chain.add("loss", "cross_entropy" if model.transformer else "loss", output_axes="")
@@ -96,6 +103,7 @@ def role_of(name: str) -> str:
 def _transformer(model: Model, shape: Transformer) -> _Chain:
     assert model.batch is not None
     assert model.sequence is not None
+    # A group is one key-value head with the query heads that share it.
     kv_groups = shape.kv_heads or shape.heads
     head_size = shape.head or shape.hidden // shape.heads
     query_channels = shape.heads // kv_groups * head_size
@@ -117,7 +125,7 @@ def _transformer(model: Model, shape: Transformer) -> _Chain:
     chain = _Chain("ids", "bs", lengths)
     chain.add("embedding", "embedding", "bsh", weight_axes="vh")
 
-    for layer in range(model.layers or shape.layers):
+    for layer in range(model.layers or shape.layers):  # `model.layers` is an optional override.
         chain.layer = layer
         residual = chain.last_output
         chain.add("attention_norm", "norm", "bsh")
@@ -143,11 +151,13 @@ def _moe(shape: Moe) -> _Chain:
 
 
 def _gnn(shape: Gnn) -> _Chain:
+    # The axes are the vertices `v`, and the features before (`f`) and after (`g`) an update.
     chain = _Chain("x", "vf", {"v": shape.vertices, "f": shape.width, "g": shape.width})
     for layer in range(shape.layers):
         chain.layer = layer
+        # The halo is the mean number of other partitions that need a vertex.
         chain.add("aggregate", "aggregate", "vf", halo=shape.halo)
         chain.add("update", "matmul", "vg", weight_axes="fg")
-        # The activation renames the feature axis `g` back to `f`, which the next layer expects.
+        # The activation reads its input `vg` as `vf`, since the next layer expects the axis `f`.
         chain.add("act", "elementwise", "vf", reads=("vf",))
     return chain

@@ -76,11 +76,14 @@ def write(result: "Result", instance: "Fields", path: Path, options: Options) ->
     server = options.choice("server", ("vllm", "sglang"), "vllm")
     phase = options.choice("phase", ("decode", "prefill", "both"), "both")
 
+    # These are the batch sizes, in tokens and rising, for whose halves the times are known too.
+    # `instance.estimate` is set if the times come from data sheets instead of measurements.
     halvable_sizes = [batch for batch in instance.batches if instance.halves(batch)]
     if instance.estimate or not halvable_sizes or not result.metrics:
         raise CapabilityError("flags need a plan from measured times of a batch and of its half")
     if len(instance.resources) > 2:  # The servers have only compute and communication.
         log.warning("The servers overlap communication only: put all kernels on one resource.")
+    # `slowdown` gives, per resource, the factor by which operations slow down in a split batch.
     if not instance.slowdown:
         log.warning("Without `slowdown` the threshold is underestimated.")
 
@@ -92,6 +95,7 @@ def write(result: "Result", instance: "Fields", path: Path, options: Options) ->
     elif server == "vllm":
         flags = _vllm_flags(threshold, phase, options)
     elif threshold == halvable_sizes[0]:
+        # SGLang has no threshold, so overlap must be faster from the smallest size on.
         flags = _sglang_flags(options)
     else:
         log.warning(
@@ -100,7 +104,8 @@ def write(result: "Result", instance: "Fields", path: Path, options: Options) ->
             threshold,
         )
 
-    # The plan may use a split or an order that the servers cannot run.
+    # The plan may use a split or an order that the servers cannot run. So compare its mean time per
+    # layer, `result.value`, with that under these flags; a threshold of `None` splits no batch.
     server_period = instance.server_period(threshold if flags else None)
     if result.value is not None and server_period > result.value * (1 + _NOTABLE_SLOWDOWN):
         message = "The server will take %s per layer, not the planned %s."

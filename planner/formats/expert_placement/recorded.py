@@ -7,7 +7,10 @@ A recording is an array of one of three kinds:
 - `transitions`: the tokens that went from each expert to each expert of the next layer.
 
 What a recording does not say, such as the number of GPUs, comes from an option or is guessed. A
-guess gets a comment in the instance file. A placement is an array [layers, slots] of expert ids.
+guess gets a comment in the instance file.
+
+A *placement* is an array [layers, slots] of expert ids, negative in an empty slot. A slot holds one
+copy of an expert on a GPU. Slots beyond the number of experts hold *redundant* copies (replicas).
 """
 
 import math
@@ -79,8 +82,8 @@ def instance_of(
     """Return the instance whose workload is the recording `array` of the given `kind`.
 
     `current` is the placement under which the recording was made, and `split` the engine's rule for
-    dividing tokens among replicas; options override both. Call this inside `files.reading`, which
-    turns its exceptions into input errors.
+    dividing tokens among replicas; options override both. An unusable array raises a plain exception
+    such as `ValueError`, which the caller must turn into an input error.
     """
     _check_recording(kind, array)
     if "placement" in options:
@@ -92,6 +95,7 @@ def instance_of(
     if kind == "trace" and array.dtype.itemsize != 1:
         array = ids_of(array, kind, experts)
 
+    # `options.whole(name, default)` reads an integer option.
     current_redundant = 0 if current is None else max(current.shape[1] - experts, 0)
     redundant = options.whole("redundant_experts", current_redundant, least=0, most=MAX_SIZE)
     # The default is the largest of 8, 4, 2 and 1 GPUs that divides the slots of a layer.
@@ -103,6 +107,8 @@ def instance_of(
         "name": source.resolve().stem,
         "source": source.resolve().name,
         "model": model,
+        # Under `context_coherent` a token goes straight from one layer's expert to the next one's.
+        # Under `dispatch_combine` it returns to its own GPU after every layer.
         "runtime_model": "context_coherent" if kind == "transitions" else "dispatch_combine",
         "topology": {"gpus": gpus, "nodes": options.whole("nodes", 1, least=1, most=MAX_SIZE)},
         "workload": {kind: _inline_if_small(array)},
@@ -122,6 +128,7 @@ def instance_of(
     # A placement that the user gave is always kept. One from the recording is dropped if its slots
     # do not divide among the GPUs, because it must then have run on other GPUs.
     if current is not None and ("placement" in options or current.shape[1] % gpus == 0):
+        # `relative_price` is the penalty for moving an expert away from this placement.
         data["migration"] = {"placement": _inline_if_small(current), "relative_price": MOVE_PRICE}
         comments["migration"] = "The current placement; remove it if it ran on other GPUs."
     return InstanceData(data, comments=comments)
@@ -149,8 +156,11 @@ def joined(windows: list[NDArray[Any]], kind: str = "loads") -> NDArray[Any]:
 
 
 def of_whole_decoder(data: InstanceData) -> InstanceData:
-    """Record that the model has no further dense layers, as the recording covers every layer."""
-    if "name" not in data["model"]:
+    """Complete the data of a recording that covers all layers, including those without experts.
+
+    These *dense* layers show as layers without tokens. So if none was found, the model has none.
+    """
+    if "name" not in data["model"]:  # A named model brings its own dense layers.
         data["model"].setdefault("dense_layers", [])
     return data
 
@@ -168,7 +178,11 @@ def _check_recording(kind: str, array: NDArray[Any]) -> None:
 
 
 def _objective(kind: str, array: NDArray[Any]) -> Goal:
-    """Return the objective that suits a recording: balance per step, if it has several steps."""
+    """Return the objective that suits a recording.
+
+    `affinity` keeps experts that follow each other close together. `step_load` balances the GPUs in
+    each step, and `load` balances their totals.
+    """
     if kind == "transitions":
         return "affinity"
     if kind == "trace":
@@ -178,11 +192,12 @@ def _objective(kind: str, array: NDArray[Any]) -> Goal:
 
 
 def _given_placement(options: Options, kind: str, array: NDArray[Any]) -> NDArray[Any]:
-    """Return the placement of the option `placement`; refuse loads that count its slots."""
+    """Return the placement in the file that the option `placement` names."""
     current = read_placement(Path(options.text("placement", "")))
     experts = int(current.max()) + 1
     slots = current.shape[1]
 
+    # Loads must be per expert. If their last axis is as long as the slots, they are per replica.
     has_replicas_and_is_full = experts < slots and current.min() >= 0
     if kind == "loads" and has_replicas_and_is_full and array.shape[-1] == slots:
         message = f"it has {experts} experts, and the loads count its {slots} slots"
@@ -196,7 +211,8 @@ def _model(
     """Return the instance's field `model`, and a comment on what was guessed."""
     named = named_model(options)
 
-    # Counts have an entry for each expert. A trace has only ids, so the highest known id decides.
+    # Loads and transitions have an entry for each expert on their last axis. A trace has only ids,
+    # so the highest id in the placement, or else in the trace, gives the number of experts.
     highest_id = int((array if current is None else current).max())
     recorded_experts = min(highest_id + 1, MAX_SIZE) if kind == "trace" else array.shape[-1]
     experts = options.whole("experts", named.experts or recorded_experts, least=1, most=MAX_SIZE)

@@ -56,6 +56,7 @@ class _Field(NamedTuple):
 
 def signature(sample: Sample) -> Match:
     """Match the key `npus_count`."""
+    # For example `npus_count: [ 8 ]`, or `"npus_count": [8]`.
     return Match.of(sample.has(r'\bnpus_count"?[ \t]*:'))
 
 
@@ -65,6 +66,8 @@ def read(source: Path, options: Options) -> InstanceData:
     Raises `InputError` with every error: `import-syntax`, or `import-unsupported` for networks
     with several dimensions and shapes that are no graph of links.
     """
+    # `file.add_error` collects an error, `stop_if_faulty` raises all that were collected, and `stop`
+    # raises at once.
     file = Source(source)
     fields = _read_fields(file)
     shape = _read_shape(file, fields)
@@ -122,6 +125,7 @@ def _yaml_mapping(file: Source) -> yaml.MappingNode:
 
 def _read_fields(file: Source) -> dict[str, _Field]:
     """Return the field of each key; raises `InputError` unless each of `KEYS` has one entry."""
+    # The `value` of a mapping node is its pairs of nodes, and that of a sequence node its items.
     fields: dict[str, _Field] = {}
     for key_node, value_node in _yaml_mapping(file).value:
         name = str(key_node.value)
@@ -155,6 +159,7 @@ def _read_shape(file: Source, fields: dict[str, _Field]) -> str:
 def _read_npu_count(file: Source, fields: dict[str, _Field], shape: str) -> int:
     (word,), line = fields["npus_count"]
     count = _read_number(file, fields, "npus_count", minimum=Fraction(2))
+    # The count is an exact fraction, which is an integer if its denominator is 1.
     if count.denominator != 1 or count > MAX_NPUS:
         message = f"`{word}` is not a number of devices"
         file.add_error("import-syntax", message, _FORM, line=line, path="npus_count")

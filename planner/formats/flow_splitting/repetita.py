@@ -64,6 +64,7 @@ class _Row(NamedTuple):
 
 def signature(sample: Sample) -> Match:
     """Match the heading `NODES` with its count and column names."""
+    # For example `NODES 2`, followed by the line `label x y`.
     return Match.of(sample.has(r"^[ \t]*NODES[ \t]+\d+\s+label\b"))
 
 
@@ -73,6 +74,7 @@ def read(source: Path, options: Options) -> InstanceData:
     Raises `InputError` with every error: `import-missing` without demands, `import-syntax`,
     `import-reference` or `import-count`.
     """
+    # The option replaces the capacity of every arc. Its default of 1.0 is never used here.
     capacity = options.positive("capacity", 1.0) if "capacity" in options else None
 
     file = Source(source)
@@ -86,6 +88,7 @@ def read(source: Path, options: Options) -> InstanceData:
     origin = f"{source.name} (REPETITA)"
     notes = ["Weights and delays of the arcs are ignored."]
     demands: list[tuple[int, int, float]] = []
+    # The option `uniform` sets one demand for every pair of nodes, so no file is needed.
     if "uniform" not in options:
         demand_file = _demand_file(file, options, notes)
         rows = _read_sections(demand_file, ("DEMANDS",), _DEMANDS_FIX)["DEMANDS"]
@@ -131,14 +134,18 @@ def _read_sections(file: Source, names: Sequence[str], fix: str) -> dict[str, li
     rows_of: dict[str, list[_Row]] = {name: [] for name in names}
     headings: dict[str, tuple[int, int]] = {}  # The line, and the announced number of rows.
     section = ""
-    positions: dict[str, int] = {}  # Empty until the section's column names have been read.
+    # The position of each column that is read; empty until the line of column names has been seen.
+    positions: dict[str, int] = {}
     column_count = 0
     for line, text in enumerate(file.text.split("\n"), start=1):
         words = text.split()
         if not words:
             continue
 
+        # `whole` gives a non-negative integer, or `None` for any other word.
         is_heading = len(words) == 2 and words[0] in names and whole(words[1]) is not None
+        # If only a node's first word is read, its coordinates may be missing.
+        reads_only_label = positions == {"label": 0}
         if is_heading:
             section = words[0]
             headings[section] = line, int(words[1])
@@ -146,8 +153,7 @@ def _read_sections(file: Source, names: Sequence[str], fix: str) -> dict[str, li
         elif section and not positions:
             positions = _column_positions(section, words)
             column_count = max(len(words), len(positions))
-        elif section and (len(words) == column_count or positions == {"label": 0}):
-            # Only the first word of a node is read, so its coordinates may be missing.
+        elif section and (len(words) == column_count or reads_only_label):
             cells = {column: words[position] for column, position in positions.items()}
             rows_of[section].append(_Row(line, cells))
         else:
@@ -172,6 +178,7 @@ def _column_positions(section: str, column_names: list[str]) -> dict[str, int]:
     for usual, column in enumerate(_COLUMNS[section]):
         positions[column] = column_names.index(column) if column in column_names else usual
 
+    # Tell the user of unread columns, other than the format's standard ones.
     unread = {name for index, name in enumerate(column_names) if index not in positions.values()}
     note_unused_keys(sorted(unread - {"x", "y", "delay"}), "Columns")
     return positions

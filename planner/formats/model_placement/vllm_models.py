@@ -12,6 +12,9 @@
 #     code --served-model-name=code --port 8000 --gpu-memory-utilization 0.39 --enable-sleep-mode
 #     chat --served-model-name=chat --port 8001 --gpu-memory-utilization 0.52
 
+# A `Server` describes one node of the plan, with its `resident` and `on_demand` models. A node's
+# `slots`, if given, is the number of models or adapters that its GPU memory holds at once.
+
 import json
 import logging
 import math
@@ -100,9 +103,10 @@ def _lora_slots(server: Server) -> int:
 
 
 def _lru_waiting(nodes: list[Server]) -> float | None:
-    """Return the mean waiting in seconds, `None` without requests.
+    """Return the mean seconds that a request waits for its adapter, or `None` without requests.
 
-    Unlike the metric `lru_waiting`, this counts slots only and evicts pinned adapters too.
+    Each node's `requests` name adapters. They are replayed on a cache of its slots, which evicts
+    the least recently used adapter, even a pinned one.
     """
     waited = 0.0
     for server in nodes:
@@ -121,6 +125,7 @@ def _lru_waiting(nodes: list[Server]) -> float | None:
 
 
 def _lora_flags(server: Server) -> Iterator[list[object]]:
+    # `adapter_slots` also warns if so many slots exceed the node's memory.
     slots = server.adapter_slots(default=_lora_slots(server))
     words: list[object] = ["--enable-lora", "--max-loras", slots]
     words += ["--max-cpu-loras", max(slots, len(server.models)), "--lora-modules"]
@@ -129,6 +134,7 @@ def _lora_flags(server: Server) -> Iterator[list[object]]:
     for model in server.models:
         name = model.name
         path = model.path or model.name
+        # The name `sql` with the path `/loras/sql` is plain; the name `a,b` or `-x` is not.
         is_plain = re.fullmatch(r"\w[^=,]*", name + path)
         words.append(f"{name}={path}" if is_plain else json.dumps({"name": name, "path": path}))
     yield words
@@ -139,6 +145,7 @@ def _sleep_flags(server: Server) -> Iterator[list[object] | str]:
     memory_shares = _memory_shares(server)
 
     # Sleep mode is needed by the on-demand models, and by the residents that these evict.
+    # `residents_beside` gives, for each on-demand model, the residents that stay while it runs.
     residents = {model.name for model in server.resident}
     evicted_by: dict[str, set[str]] = {}
     for name, staying in server.residents_beside.items():
@@ -146,6 +153,7 @@ def _sleep_flags(server: Server) -> Iterator[list[object] | str]:
     sleepers = set(evicted_by).union(*evicted_by.values())
 
     # On-demand servers come first, so that they can be asleep before the residents start.
+    # The ports continue after those of the models on all earlier nodes.
     first_port = FIRST_PORT + server.earlier_copies
     for port, model in enumerate(server.on_demand + server.resident, start=first_port):
         source = model.path or model.name
@@ -165,6 +173,7 @@ def _sleep_flags(server: Server) -> Iterator[list[object] | str]:
     if sleepers:
         yield server.swap_summary()
 
+    # Sleeping models lie in host memory. The factor `SLACK`, just above 1, allows for rounding.
     offloaded = sum(model.size or 0 for model in server.models if model.name in sleepers)
     if server.node.host_memory is not None and offloaded > server.node.host_memory * SLACK:
         message = "Sleeping models take up to %s, above the `host_memory` of `%s`; raise `spare`."
@@ -177,6 +186,7 @@ def _memory_shares(server: Server) -> dict[str, float]:
     Servers that are awake together divide the free memory equally for their KV caches. The flag
     is fixed at start-up, so each model takes its smallest part over all such groups.
     """
+    # Sleep mode needs all sizes, so a missing one gets a value that fails the test below.
     memory = server.node.memory or 0
     size = {model.name: model.size or math.inf for model in server.models}
     if too_large := [name for name in size if size[name] > memory]:

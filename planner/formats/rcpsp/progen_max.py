@@ -43,13 +43,14 @@ _LEADING_COLUMNS = 3
 
 def signature(sample: Sample) -> Match:
     """Match a line of counts that is followed by job 0 and its time lags."""
+    # `sample.words` has the words of each of the file's first non-blank lines.
     if len(sample.words) < 3:
         return Match.NO
     header, first_job, second_job = sample.words[:3]
     if not all(word.isdecimal() for word in header):
         return Match.NO
 
-    # Job 0 has a single mode, and job 1 follows it.
+    # Job 0 has a single mode, and job 1 follows it. The pattern matches a lag: `[3]` or `[-2]`.
     has_first_jobs = first_job[:2] == ["0", "1"] and second_job[0] == "1"
     return Match.of(has_first_jobs and sample.has(r"\[-?\d+\]"))
 
@@ -61,6 +62,7 @@ def read(source: Path, options: Options) -> InstanceData:
     `import-unsupported`) with every error of the file.
     """
     file = Source(source)
+    # Each row is a pair of a line number and the integers on that line, without brackets.
     rows = rows_of_numbers(file, _FIX)
 
     header = rows[0]
@@ -99,9 +101,9 @@ def read(source: Path, options: Options) -> InstanceData:
 
 def _read_lags(file: Source, row: NumberLine, number: int, job_count: int) -> list[dict[str, Any]]:
     """Return the entries of `time_lags` on the line of job `number`, and record its errors."""
-    # A line that is too short gets defaults that lead to the syntax error below.
     line, values = row
     job = values[0]
+    # A line that is too short gets placeholders: -1 successors leads to the syntax error below.
     mode_count = values[1] if len(values) > 1 else 1
     successor_count = values[2] if len(values) > 2 else -1
     successors_and_lags = values[_LEADING_COLUMNS:]
@@ -124,6 +126,8 @@ def _read_lags(file: Source, row: NumberLine, number: int, job_count: int) -> li
         elif weight >= 0:
             lags.append({"from": f"job{number}", "to": f"job{target}", "min": weight})
         else:
+            # start[target] >= start[number] + weight, with a negative weight, says that this job
+            # starts at most -weight periods after the target.
             lags.append({"from": f"job{target}", "to": f"job{number}", "max": -weight})
     return lags
 

@@ -5,7 +5,7 @@
     [[workload.flows]]              # the header of a new entry in an array of tables
 
 A recursive-descent scanner builds a tree of `Spot`s. Each has the `place` of a value, the place of
-its `key`, and the spots `inside` it by key or position.
+its `key`, and the spots `inside` it: by key for a table, and by position 0, 1, ... for an array.
 """
 
 import re
@@ -14,14 +14,17 @@ import tomllib
 from planner.loading.documents.places import Lines, Spot
 
 _BLANK = re.compile(r"(?:[ \t\r\n]|#[^\n]*)*")
+"""Matches white space and comments, such as `  # a note` with its line break."""
 _KEY = re.compile(r"""[ \t]*("(?:[^"\\]|\\.)*"|'[^']*'|[A-Za-z0-9_-]+)[ \t]*(\.?)""")
-"""Captures one part of a dotted key, and the dot if another part follows."""
+"""Captures one part of a dotted key, and any dot after it: `link` and `.` in `link."a b" = 1`."""
 _SCALAR = re.compile(
-    r'"{3}[\s\S]*?(?<!\\)(?:\\\\)*"{3,5}'  # Multi-line basic string.
-    r"|'{3}[\s\S]*?'{3,5}"  # Multi-line literal string.
-    r'|"(?:[^"\\\n]|\\.)*"'  # Basic string.
-    r"|'[^'\n]*'"  # Literal string.
-    r"|[^,\]}\n#]*"  # Number, boolean or date.
+    # A multi-line string may end in one or two quotes of its own, before the three that close it.
+    # In a basic string, a quote after an odd number of backslashes is escaped.
+    r'"{3}[\s\S]*?(?<!\\)(?:\\\\)*"{3,5}'  # Multi-line basic string: """a"""
+    r"|'{3}[\s\S]*?'{3,5}"  # Multi-line literal string: '''a'''
+    r'|"(?:[^"\\\n]|\\.)*"'  # Basic string: "a\"b"
+    r"|'[^'\n]*'"  # Literal string: 'a'
+    r"|[^,\]}\n#]*"  # Number, boolean or date: 1.5e3
 )
 
 
@@ -63,6 +66,7 @@ class _Scanner:
         if not is_array:
             return spot
 
+        # Append a table to the array. It has no key of its own, and takes the place of the array's.
         entry = Spot(spot.key or spot.place, key=spot.key)
         spot.inside[len(spot.inside)] = entry
         return entry
@@ -75,6 +79,7 @@ class _Scanner:
             token, dot = match.groups()
             name = _unquoted(token)
 
+            # Only an array has integer keys.
             is_array = isinstance(next(iter(spot.inside), None), int)
             if is_array:
                 spot = spot.inside[len(spot.inside) - 1]
@@ -93,6 +98,7 @@ class _Scanner:
         self._offset += len("=")
         self._skip()
         self._value(spot)
+        # Without a key or a value, the offset has advanced only by the assumed `=`.
         return self._offset > before + len("=")
 
     def _value(self, spot: Spot) -> None:

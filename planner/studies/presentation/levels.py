@@ -1,5 +1,6 @@
-"""Merges the near ties among the values of a sentence, and selects those that it states.
+"""Selects the values that a sentence in the conclusion of a study states.
 
+A study solves many *cases*, which differ along an axis such as a link's rate or the link that fails.
 A *level* is a run of neighbouring values that differ by at most 2 %, and so are stated together.
 For example, the values 167, 310 and 311 GB/s form two levels. If there are too many levels for one
 sentence, `abridged` or `extremes` selects the most telling.
@@ -23,6 +24,7 @@ class Point(NamedTuple):
     """The value of a case, or the mean over its seeds."""
 
     case: int
+    """The case's row in the study's table."""
     value: float | None
     note: str = ""
     """What qualifies the value, or why there is none."""
@@ -46,6 +48,7 @@ def levels_of(points: Sequence[Point]) -> list[Level]:
         low = math.inf
         high = -math.inf
         for point in same_kind:
+            # Points without a value are grouped apart, and the placeholder 0 keeps them in one level.
             value = point.value or 0.0
             low = min(low, value)
             high = max(high, value)
@@ -60,19 +63,21 @@ def abridged(levels: Sequence[Level], max_levels: int, *, is_ranked: bool) -> li
     """Return the levels to state, with one `None` in place of each run that is left out.
 
     Up to `max_levels` levels are all stated. Otherwise the selection starts with the first level,
-    the first without a value and the first value with a note.
+    the first without a value and the first value with a note. `is_ranked` says that the levels are
+    a ranking.
     """
     if len(levels) <= max_levels:
         return list(levels)
 
     # These are indices into `levels`. All points of a level are of the same kind as its first.
-    others = [index for index, level in enumerate(levels) if not level[0].is_intact]
-    without_value = [index for index in others if levels[index][0].value is None]
-    with_value = [index for index in others if levels[index][0].value is not None]
+    not_intact = [index for index, level in enumerate(levels) if not level[0].is_intact]
+    without_value = [index for index in not_intact if levels[index][0].value is None]
+    with_value = [index for index in not_intact if levels[index][0].value is not None]
     with_note = [index for index in with_value if levels[index][0].note]
 
     selected = {0, *without_value[:1], *with_note[:1]}
-    if levels[0][0].is_intact:
+    is_ranking_of_failures = levels[0][0].is_intact
+    if is_ranking_of_failures:
         selected |= _telling_failures(levels, with_value, without_value)
     else:
         selected |= _ends_and_extremes(levels, with_value)
@@ -126,9 +131,13 @@ def _lies_between(value: float, others: Sequence[float]) -> bool:
 
 
 def extremes(levels: Sequence[Level], series: Series) -> list[Level | None]:
-    """Return the first of some levels that are ranked from the best, and the worst value's."""
+    """Return the best level and, if it is another, the level with the worst value.
+
+    The best level must come first in `levels`.
+    """
 
     def cost(level: Level) -> float:
+        # The sign is 1 if lower values are better, and -1 if higher ones are.
         return max(series.sign * (point.value or 0.0) for point in level)
 
     if not levels:

@@ -1,8 +1,11 @@
 """What the prediction of a training step takes for granted, in sentences for the user.
 
 They cover the hardware, the settings of the training software, and the evidence: the published runs
-to which the cost model is fitted, and the user's own measurements. A *pool* is a group of identical
-nodes. A sentence that is marked as an `Aside` is left out of short answers.
+to which the cost model is fitted, and the user's own measurements. A sentence that is marked as an
+`Aside` is left out of short answers.
+
+A *pool* is a group of identical nodes; the field `clusters` lists the pools. In `view.training`,
+the job's settings, `effective_x` is the setting `x` with its default filled in.
 """
 
 import math
@@ -34,9 +37,9 @@ def assumptions(instance: HeterogeneousTraining) -> tuple[str, ...]:
 
 
 def without_published_runs(instance: HeterogeneousTraining) -> Iterator[str]:
-    """Yield how the job differs from the published runs that give its likely range of times."""
+    """Yield how the job differs from the published runs, which give a prediction's likely range."""
     view = instance.view
-    if view.corrections.timed:  # The user's own runs give the range instead.
+    if view.corrections.timed:  # The user has timed some runs, and these give the range instead.
         return
 
     gpu_types = {pool.gpu.name for pool in view.clusters if pool.nodes}
@@ -51,6 +54,7 @@ def without_published_runs(instance: HeterogeneousTraining) -> Iterator[str]:
 
 def expert_headroom(instance: HeterogeneousTraining) -> Iterator[str]:
     """Yield the reserve of memory for uneven routing to experts; a load of 1 needs none."""
+    # The load for which memory is planned, as a multiple of the mean load of the experts.
     load = instance.view.training.effective_expert_load
     if load > 1 and instance._has_expert_parallelism:
         yield (
@@ -68,6 +72,7 @@ def _measurements(instance: HeterogeneousTraining) -> Iterator[str]:
             "GPU efficiency is fitted to published runs, unless a pool has a `calibration`."
         )
 
+    # Speeds of the pools were fitted to the runs. A pool's is `None` if they do not determine it.
     if corrections.speeds:
         speeds = []
         for pool, speed in zip(instance.clusters, corrections.pool_speeds(), strict=True):
@@ -100,9 +105,9 @@ def how_to_change(instance: HeterogeneousTraining) -> str:
         has_many_nics = any(nic.count > 4 for nic in pools[0].nics)
         hardware = f"'cluster.pools[0].nics[0].count={4 if has_many_nics else 8}'"
 
-    if training.adapter:
+    if training.adapter:  # The job trains an adapter such as LoRA.
         software = "'job.adapter.targets=[q,v]'"
-    elif training.uses_trainer:
+    elif training.uses_trainer:  # The job runs on Hugging Face's Trainer.
         software = "job.kernels=fused"
     else:
         software = "job.overlap_tensor=true"
@@ -142,6 +147,7 @@ def _optimisations(instance: HeterogeneousTraining) -> Iterator[str]:
 
 
 def _samples(instance: HeterogeneousTraining) -> str:
+    """Return how samples fill a batch; without a `mean_sequence`, all have the full length."""
     training = instance.view.training
     if training.packing or not training.mean_sequence:
         return "Full sequences"
@@ -158,7 +164,7 @@ def _software(instance: HeterogeneousTraining) -> Iterator[str]:
             f"{_samples(instance)}, {training.effective_loss} loss, {training.effective_kernels} "
             f"kernels, {training.optimizer}{place}."
         )
-        if size := training.frozen_encoder:
+        if size := training.frozen_encoder:  # Its number of parameters.
             yield f"A frozen encoder adds {size / 1e6:,.0f}M weights, but no time or activations."
     else:
         yield from map(Aside, _optimisations(instance))
@@ -176,6 +182,6 @@ def _software(instance: HeterogeneousTraining) -> Iterator[str]:
         f"gradient, {training.optimizer_bytes:g} optimizer. A plan may allocate "
         f"{100 * instance.limits.memory_share:.3g} % of a GPU's memory"
     )
-    if instance.limits.reserved:
+    if instance.limits.reserved:  # What PyTorch's allocator reserves must fit the GPU too.
         memory += ", and reserve all but 1.5 GiB"
     yield Aside(f"{memory}.")

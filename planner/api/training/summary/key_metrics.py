@@ -3,6 +3,9 @@
 Each is a `KeyMetric`: a label, a value, and lines of details, of which the first continues the
 value. A detail that is marked as an `Aside` is left out of short answers. Memory comes from an
 `Iteration`, which holds the times and sizes of each pipeline stage in one step of a plan.
+
+`figure` reads a numeric metric of a result, and `rounded` formats a value with the digits that the
+prediction's error allows. A *pool* is a group of identical nodes; its class is `Cluster`.
 """
 
 from collections.abc import Iterator
@@ -45,7 +48,9 @@ _SECONDS_PER_DAY = 86_400
 
 
 def summarised_instance(result: Result) -> HeterogeneousTraining | None:
-    """Return the instance of a result that has a training summary: a `model` under cost model 2."""
+    """Return the instance of a result, or `None` if the result has no training summary."""
+    # The summary needs a `model` and the current cost model, 2. Cost model 1 remains for results of
+    # earlier releases, and does not break memory down.
     instance = known_instance(result)
     if not isinstance(instance, HeterogeneousTraining) or instance.cost_model != 2:
         return None
@@ -59,6 +64,7 @@ def key_metrics(result: Result, iteration: Iteration | None) -> list[KeyMetric]:
     """Return the metrics of a result and its `shown_iteration`; without a plan, only the memory."""
     if iteration is None:
         return []
+    # Without a step time there is no plan, and `iteration` is the layout that comes closest to fitting.
     if result.value is None:
         return [_needed_memory(iteration)]
     return [_per_gpu(result, iteration), *run_metrics(result), _memory(result, iteration)]
@@ -82,6 +88,7 @@ def _per_gpu(result: Result, iteration: Iteration) -> KeyMetric:
     mfu = f"at an MFU of {100 * figure(result, 'mfu'):.0f} %"
 
     teraflops = f"{rounded(result, figure(result, 'flops_per_gpu') / 1e12)} TFLOP/s"
+    # The remark does not apply to Hugging Face's Trainer, or to adapters such as LoRA.
     if not (view.training.uses_trainer or view.training.adapter):
         teraflops += ", as Megatron-LM logs it"
     definition = f"The MFU is a share of the {precision} peak, and also counts masked attention"
@@ -114,6 +121,7 @@ def _duration(result: Result, *, includes_checkpoints: bool) -> KeyMetric:
         _, words = duration_words(result, ratio)
         return words
 
+    # `error_words` formats both ends of the likely range, as in ` (likely 2.1 to 3.0 days)`.
     likely = shown.error_words(result.metrics, scaled_duration)
     scope = f"{likely.strip()} for {tokens}, without {omitted}"
     hours = f"{rounded(result, figure(result, 'gpu_hours'))} GPU-hours"
@@ -166,14 +174,16 @@ def _memory(result: Result, iteration: Iteration) -> KeyMetric:
     view = iteration.view
     peaks = sorted(_pool_peaks(iteration), key=lambda peak: peak.free)
 
+    has_several_pools = len(view.alive) > 1  # `alive` lists the pools that have nodes.
     lines = []
     for peak in peaks:
-        where = f" in `{peak.pool.name}`" if len(view.alive) > 1 else ""
+        where = f" in `{peak.pool.name}`" if has_several_pools else ""
         lines.append(
             f"{peak.stage.memory / GIB:.1f} GiB allocated, about {peak.reserved / GIB:.1f} "
             f"reserved, of {peak.pool.gpu.memory / GIB:.1f} per GPU{where}"
         )
 
+    # The first line is split into the metric's value and its first detail.
     tightest = peaks[0]
     allocated = f"{tightest.stage.memory / GIB:.1f} GiB"
     details = [
@@ -209,6 +219,7 @@ def _pool_peaks(iteration: Iteration) -> Iterator[_PoolPeak]:
     view = iteration.view
     stages_by_pool: dict[int, list[StageCosts]] = {}
     for stage, place in zip(iteration.stages, iteration.places, strict=True):
+        # A stage has one part in each pool that it uses, and `part.cluster` is the pool's index.
         for part in place.parts:
             stages_by_pool.setdefault(part.cluster, []).append(stage)
 
@@ -220,7 +231,7 @@ def _pool_peaks(iteration: Iteration) -> Iterator[_PoolPeak]:
 
 def _needed_memory(iteration: Iteration) -> KeyMetric:
     """Return the memory of the stage that exceeds its limit most, in a layout that does not fit."""
-    # `headroom` is kept free for uneven routing to experts, and `whole_limit` includes it.
+    # A stage keeps `headroom` free for uneven routing: memory_limit = whole_limit - headroom.
     stage = max(iteration.stages, key=lambda stage: stage.memory - stage.memory_limit)
     details = [
         f"needed per GPU, {stage.whole_limit / GIB:.1f} usable",
@@ -235,7 +246,7 @@ def _needed_memory(iteration: Iteration) -> KeyMetric:
 def breakdown_words(iteration: Iteration, stage: StageCosts | None = None) -> str:
     """Return the GiB of a stage at its peak, by default of the fullest, and when that is."""
     stage = stage or max(iteration.stages, key=lambda stage: stage.memory)
-    sizes = stage.breakdown
+    sizes = stage.breakdown  # A named tuple of the bytes of each kind of tensor.
     assert sizes is not None
 
     parts = []

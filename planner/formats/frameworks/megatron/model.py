@@ -7,7 +7,9 @@ The shape of the model is written here. `architecture_settings` adds the optiona
 RoPE, norms, biases and router. `model_obstacles` lists what no argument builds.
 
 In a model, `key_value_rank` implies latent attention, `index_heads` sparse attention and
-`positions` learned positions. `blocks` gives a hybrid model's letter for each layer.
+`positions` learned positions. A hybrid model has `blocks`, a letter per layer: `*` for attention,
+`-` for feed-forward, `E` for experts and `M` for Mamba-2. A field that does not apply is empty, and
+`effective_x` is the field `x` with its default filled in.
 """
 
 from collections.abc import Iterator, Sequence
@@ -37,13 +39,17 @@ _OTHER_FRAMEWORK = (
 
 
 def model_settings(model: "Transformer", sequence: int, tensor: int) -> dict[str, object]:
-    """Return a model by the names of Megatron's arguments; `True` is a flag."""
+    """Return a model by the names of Megatron's arguments; `True` is a flag.
+
+    `sequence` is the length of a sample in tokens, and `tensor` the tensor-parallel degree.
+    """
     multiple = _ROW_ALIGNMENT * tensor
     padded_vocabulary = (model.vocabulary + multiple - 1) // multiple * multiple
     settings: dict[str, object] = {
         "hidden_size": model.hidden,
         "ffn_hidden_size": model.effective_feed_forward,
         "swiglu": model.gated,
+        # `biases` means that all matrices and norms have them, as in GPT-2; RMSNorm has none.
         "normalization": "LayerNorm" if model.biases else "RMSNorm",
         "disable_bias_linear": not model.biases,
         "position_embedding_type": _position_type(model),
@@ -73,7 +79,10 @@ def has_window(model: "Transformer", sequence: int) -> bool:
 
 
 def has_sinks(model: "Transformer") -> bool:
-    """Return whether attention has sinks, for which context ranks must exchange heads (`a2a`)."""
+    """Return whether attention has sinks, which are trained extra logits in its softmax.
+
+    Context parallelism must then exchange heads between its ranks (`a2a`).
+    """
     return model.settings is not None and model.settings.attention_sinks
 
 
@@ -103,11 +112,17 @@ def program(model: "Transformer | None") -> str:
 
 
 def model_obstacles(model: "Transformer", sequence: int) -> Iterator[Obstacle]:
-    """Yield the parts of a model that no argument builds."""
+    """Yield the parts of a model that no argument builds.
+
+    An `Obstacle` names the part, and gives either changes for `--set` that avoid it, or advice.
+    """
+    # With `chunked`, a token sees a fixed block of `window` tokens instead of a sliding window
+    # (Llama 4). That equals full attention once the sequence is shortened to one block.
     if model.chunked and has_window(model, sequence):
         changes = [f"model.sequence={model.window}"]
         if model.settings and model.settings.query_scaling_after:
-            # Query scaling would still affect the last token of the shortened sequence.
+            # Such a model scales its queries by their position after so many tokens. That would
+            # still affect the last token of the shortened sequence.
             changes.append("model.settings.query_scaling_after=null")
         yield Obstacle("chunked attention", tuple(changes))
 
@@ -137,8 +152,9 @@ def _settings_obstacles(
 
     unbuildable = list(unbuildable_settings(model, settings, sequence))
     if model.key_value_rank and not model.query_rank:
-        # Latent attention needs `--qk-layernorm` for the norms of its latents. If the queries have
-        # no latent, that switch would give them a norm that the model lacks.
+        # Latent attention needs `--qk-layernorm` to normalise its latents, the compressed vectors.
+        # Without `query_rank` the queries are not compressed, and that switch would give them a
+        # norm that the model lacks.
         unbuildable.append("latent attention without `query_rank`")
     if unbuildable:
         fails_in_torchtitan = any(torchtitan_model.model_obstacles(model, sequence))
@@ -176,7 +192,7 @@ def model_notes(model: "Transformer") -> Iterator[str]:
 
 
 def _unknown_settings(model: "Transformer") -> Iterator[str]:
-    """Yield what a shape does not hold, so that Megatron's defaults apply."""
+    """Yield what is unknown about a model without `settings`, and left at Megatron's defaults."""
     if _position_type(model) == "rope":
         yield "RoPE base and scaling (--rotary-base)"
     if model.positions and not model.biases:
@@ -236,7 +252,8 @@ def _experts(model: "Transformer") -> dict[str, object]:
     if not model.moe_layers:
         return {}
 
-    # A hybrid model's letters already say which layers have experts.
+    # A pattern is needed if some layers have a dense feed-forward block instead of experts, unless
+    # a hybrid model's letters already say which.
     expert_pattern = None
     if model.feed_forward_layers and not model.blocks:
         expert_pattern = _pattern(model.moe_layers, model.layers)
@@ -258,6 +275,7 @@ def _hybrid(model: "Transformer") -> dict[str, object]:
     if model.linear_attention_layers:
         settings |= {
             "experimental_attention_variant": "gdn",
+            # Every n-th layer has full attention; without such an n, the list marks all as linear.
             "linear_attention_freq": model.full_attention_every or f"[1]*{model.layers}",
             "linear_num_key_heads": model.linear_key_heads,
             "linear_key_head_dim": model.linear_key_size,

@@ -9,6 +9,7 @@
 This becomes part of a *recipe*, the Python module that configures a job. The rest of the recipe
 defines the upper-case constants and `norm`, and passes the options of sequence parallelism as
 `split`. Each *family*, or model class of TorchTitan, has its own builder for attention.
+`settings_of` gives a model's details beyond its sizes, with defaults if `model.settings` is `None`.
 """
 
 import math
@@ -75,23 +76,25 @@ def _rope(model: "Transformer") -> Source:
     class_name = "ComplexRoPE" if has_complex_rope(model) else "CosSinRoPE"
     imports = [f"{COMMON}:{class_name}"]
 
-    # TorchTitan's RoPE is a pure rotation, whereas YaRN also scales the rotated vectors.
-    factor = 1.0
+    # TorchTitan's RoPE is a pure rotation, whereas YaRN also multiplies the rotated vectors.
+    multiplier = 1.0
     if scaling and scaling.kind == "yarn":
-        factor = _yarn_factor(scaling)
-        if family is GPT_OSS:  # Its attention applies YaRN's usual factor itself.
-            factor /= _yarn_magnitude(scaling)
+        multiplier = _yarn_multiplier(scaling)
+        if family is GPT_OSS:  # Its attention applies YaRN's usual multiplier itself.
+            multiplier /= _yarn_magnitude(scaling)
 
-    # A subclass applies that factor, or rotates only a part of each head. The attention of the
-    # DeltaNet family slices its heads itself.
+    # A subclass applies the multiplier, or rotates only the leading `rope_share` of each head. The
+    # attention of the DeltaNet family slices its heads itself.
     is_partial = settings.rope_share < 1 and family is not DELTA_NET
     subclass = ""
-    if is_partial or factor != 1:
+    if is_partial or multiplier != 1:
         imports += ["dataclasses:dataclass", "torch:cat"]
-        subclass = _rope_subclass(class_name, factor)
+        subclass = _rope_subclass(class_name, multiplier)
         class_name = "ModelRoPE"
 
+    # Only latent attention has a `rope_size`, which is a separate rotated part of each head.
     rotated_width = model.rope_size or int(model.effective_head_size * settings.rope_share)
+    # Without settings, the rotated share of the DeltaNet family is only a default.
     advice = ""
     if model.settings is None and family is DELTA_NET:
         advice = "  # Adjust: the dimensions of a head with RoPE."
@@ -154,12 +157,18 @@ def _scaling_options(scaling: "RopeScaling") -> dict[str, object]:
 
 
 def _yarn_magnitude(scaling: "RopeScaling", weight: float = 1) -> float:
-    """Return YaRN's m(weight) = 0.1 weight ln(factor) + 1, where m(1) is the usual multiplier."""
+    """Return YaRN's m(weight) = 0.1 * weight * ln(s) + 1, where m(1) is the usual multiplier.
+
+    Here s is `scaling.factor`, by which the context is extended.
+    """
     return 0.1 * weight * math.log(scaling.factor) + 1
 
 
-def _yarn_factor(scaling: "RopeScaling") -> float:
-    """Return the multiplier of RoPE's cosines and sines, as `transformers` computes it."""
+def _yarn_multiplier(scaling: "RopeScaling") -> float:
+    """Return the multiplier of RoPE's cosines and sines, as `transformers` computes it.
+
+    A model may state it (`attention_factor`), or give two weights for m(mscale) / m(mscale_all_dim).
+    """
     if scaling.attention_factor:
         return scaling.attention_factor
     if scaling.mscale and scaling.mscale_all_dim:
@@ -180,7 +189,8 @@ def _gqa(model: "Transformer", sequence: int, backend: str) -> Source:
     settings = settings_of(model)
     imports = []
 
-    # Layers with a sliding window replace the default kernel.
+    # Layers with a sliding window replace the default kernel. With `full_attention_every` = n, the
+    # layers n - 1, 2n - 1, ... have no window.
     window_lines = ""
     if model.window and model.window < sequence:
         if backend == "flex":
@@ -237,6 +247,7 @@ def attention(layer, split):
 def _latent(model: "Transformer", backend: str) -> Source:
     """Return DeepSeek's multi-head latent attention."""
     scaling = settings_of(model).rope_scaling
+    # YaRN multiplies the attention scores by m(mscale_all_dim) squared. A weight of 0 gives m = 1.
     score_mscale = 0.0
     if scaling and scaling.mscale_all_dim:
         score_mscale = scaling.mscale_all_dim
