@@ -83,7 +83,7 @@ def evaluate(instance: Fields, plan: RhythmPlan) -> Evaluation:
         return Evaluation(objectives=(unknown,), metrics={}, violations=shape_violations)
 
     # The baselines, by batch size. `layer(sizes)` has the tasks of one layer for parts of these
-    # sizes, and `in_turns` schedules them round-robin. `halves` is `None` if their times are unknown.
+    # sizes, and `in_turns` schedules them round-robin. `halves` is `None` without their times.
     unsplit_period = {}
     are_halves_faster = {}
     for batch in instance.batches:
@@ -162,7 +162,7 @@ def _conflicts(instance: Fields, rhythm: Rhythm) -> Iterator[Violation]:
     layer = instance.layer(rhythm.tokens)
     start = np.ravel(rhythm.start)  # Tasks are numbered part by part.
 
-    # With h = precedence[a, b], task b of layer l + h must wait for task a of layer l; h is infinite
+    # With h = precedence[a, b], task b of layer l + h waits for task a of layer l; h is infinite
     # if b never waits for a. So b starts too early by end[a] - (start[b] + h * period) seconds.
     end = start + layer.time
     too_early = end[:, None] - start - rhythm.period * layer.precedence()

@@ -121,13 +121,13 @@ def rows_at(state: State, position: IntArray) -> Rows:
         if not tensors:
             continue
 
-        # Within one copy, tensor k has the offsets from `tensor_edges[k]` up to `tensor_edges[k + 1]`.
+        # In one copy, tensor k reaches from `tensor_edges[k]` up to `tensor_edges[k + 1]`.
         tensor_edges = np.cumsum([0, *(tensor.size for tensor in tensors)])
         copy_size = int(tensor_edges[-1])
         section_stop = section_start + copies * copy_size
         in_section = (section_start <= position) & (position < section_stop)
 
-        # These arrays have one entry per position in the section. `column` is its offset in its row.
+        # These arrays have an entry per position in the section. `column` is its offset in its row.
         offset_in_copy = (position[in_section] - section_start) % copy_size
         tensor_index = np.searchsorted(tensor_edges, offset_in_copy, side="right") - 1
         length = np.array([row_length(tensor) for tensor in tensors])[tensor_index]

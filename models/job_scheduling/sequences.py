@@ -107,7 +107,7 @@ class Sequencer:
     def lower_bound(self, state: State) -> int:
         """Return a bound on the sum of completion times, which is exact for a complete schedule.
 
-        A job is *open* if it has tasks left to dispatch. Let P_k be the k-th earliest end of an open
+        A job is *open* if it has undispatched tasks. Let P_k be the k-th earliest end of an open
         job with unlimited cores, and W_k the sum of the k smallest amounts of remaining work. With
         c cores, the k-th open job to end does so no sooner than max(P_k, now + W_k / c).
         """

@@ -42,7 +42,7 @@ def nic_bounds(cables: Cables) -> FloatArray:
     position_pool = job.pool[: job.nodes]
     bounds = np.zeros(len(job.phases))
     for pool in np.unique(position_pool):
-        # Pair the bytes of each position's busiest port with the nodes' rates, both in rising order.
+        # Pair the bytes of each position's busiest port with the nodes' rates, both ascending.
         sizes = np.sort(cables.port_bytes[:, position_pool == pool], axis=1)  # [phase, position]
         fastest_rates = np.sort(cables.node_rate[job.pool == pool])[-sizes.shape[1] :]
         bounds = np.maximum(bounds, (sizes / fastest_rates).max(axis=1))
