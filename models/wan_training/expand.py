@@ -95,7 +95,7 @@ def _step_seconds(
             f"Each of the {sites} sites is assumed to be identical to `{pools[0].name}`."
         )
 
-    # `job_value` raises an error for a missing field; its last argument is an example for the message.
+    # `job_value` raises an error for a missing field; the message suggests the last argument.
     sequence = job_value(job, "sequence", "4096")
     samples = job_value(job, "global_batch", "256") / sites
     seconds_by_pool = {}

@@ -82,7 +82,7 @@ def instance_of(
     """Return the instance whose workload is the recording `array` of the given `kind`.
 
     `current` is the placement under which the recording was made, and `split` the engine's rule for
-    dividing tokens among replicas; options override both. An unusable array raises a plain exception
+    dividing tokens among replicas; options override both. An unusable array raises an exception
     such as `ValueError`, which the caller must turn into an input error.
     """
     _check_recording(kind, array)

@@ -66,7 +66,7 @@ def read(source: Path, options: Options) -> InstanceData:
     Raises `InputError` with every error: `import-syntax`, or `import-unsupported` for networks
     with several dimensions and shapes that are no graph of links.
     """
-    # `file.add_error` collects an error, `stop_if_faulty` raises all that were collected, and `stop`
+    # `file.add_error` collects an error, `stop_if_faulty` raises those collected, and `stop`
     # raises at once.
     file = Source(source)
     fields = _read_fields(file)

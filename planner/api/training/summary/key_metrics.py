@@ -64,7 +64,7 @@ def key_metrics(result: Result, iteration: Iteration | None) -> list[KeyMetric]:
     """Return the metrics of a result and its `shown_iteration`; without a plan, only the memory."""
     if iteration is None:
         return []
-    # Without a step time there is no plan, and `iteration` is the layout that comes closest to fitting.
+    # Without a step time there is no plan, and `iteration` is the layout closest to fitting.
     if result.value is None:
         return [_needed_memory(iteration)]
     return [_per_gpu(result, iteration), *run_metrics(result), _memory(result, iteration)]

@@ -167,7 +167,7 @@ def _yarn_magnitude(scaling: "RopeScaling", weight: float = 1) -> float:
 def _yarn_multiplier(scaling: "RopeScaling") -> float:
     """Return the multiplier of RoPE's cosines and sines, as `transformers` computes it.
 
-    A model may state it (`attention_factor`), or give two weights for m(mscale) / m(mscale_all_dim).
+    A model may state it (`attention_factor`), or give it as m(mscale) / m(mscale_all_dim).
     """
     if scaling.attention_factor:
         return scaling.attention_factor
