@@ -44,7 +44,7 @@ def memory(iteration: Iteration) -> Iterator[Picture]:
 
 def _parts(iteration: Iteration, used: FloatArray) -> dict[str, FloatArray]:
     """Return the bytes of each kind of tensor in each stage, which has `used` bytes in all."""
-    # A breakdown is a named tuple of bytes by kind of tensor. The transposed array is [kind, stage].
+    # A breakdown is a named tuple of bytes by kind of tensor. The transpose is [kind, stage].
     breakdowns = [stage.breakdown for stage in iteration.stages if stage.breakdown]
     if breakdowns:
         return dict(zip(breakdowns[0]._fields, np.array(breakdowns).T, strict=True))

@@ -54,7 +54,7 @@ class StartWindows(NamedTuple):
 
 def is_small(view: View, max_makespan: int) -> bool:
     """Return whether the model is small enough for schedules up to this makespan."""
-    # A head is the longest path from time 0 to a start; a tail leads from there to the project's end.
+    # A head is the longest path from time 0 to a start; a tail leads from there to the last end.
     # `view.period` is the greatest common divisor of all durations and lags.
     latest_end = max_makespan - tails(view).length + view.duration
     periods_in_windows = int((latest_end - heads(view).length).sum())
@@ -104,7 +104,7 @@ def build(
         lines += _clauses("precedence", ~started(target, times), started(source, times - weight))
     lines += _capacity_constraints(view, max_units, started, variable_count)
 
-    # Minimise makespan = max_units - sum_t z(end, t), where the sum has max_units - min_units terms.
+    # Minimise makespan = max_units - sum_t z(end, t). The sum has max_units - min_units terms.
     # If it has none, the objective is written as (min_units + 1) - 1, with variable 0 for the 1.
     end_variables = list(range(first_variable[project_end], variable_count)) or [_TRUE]
     coefficients = [-1] * len(end_variables)

@@ -1,6 +1,6 @@
 """Selects the values that a sentence in the conclusion of a study states.
 
-A study solves many *cases*, which differ along an axis such as a link's rate or the link that fails.
+A study solves many *cases*, which differ along an axis such as a link's rate or the failed link.
 A *level* is a run of neighbouring values that differ by at most 2 %, and so are stated together.
 For example, the values 167, 310 and 311 GB/s form two levels. If there are too many levels for one
 sentence, `abridged` or `extremes` selects the most telling.
@@ -48,7 +48,7 @@ def levels_of(points: Sequence[Point]) -> list[Level]:
         low = math.inf
         high = -math.inf
         for point in same_kind:
-            # Points without a value are grouped apart, and the placeholder 0 keeps them in one level.
+            # Points without a value are grouped apart; the placeholder 0 keeps them in one level.
             value = point.value or 0.0
             low = min(low, value)
             high = max(high, value)
