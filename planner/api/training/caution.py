@@ -5,7 +5,7 @@ several *scenarios*:
 
 - If the mean sample length is unknown or samples are padded, the step times are compared for each
   plausible length and variation of the samples.
-- If the file's reader doubts the predicted memory, the peak memory is compared too.
+- If the predicted memory is in doubt, the peak memory is compared too.
 
 A plan's *regret* is the largest ratio of its value to the file's over these scenarios, and at least
 1. A regret of 1 thus means that the plan is never worse.
@@ -44,6 +44,9 @@ class _Scenarios(NamedTuple):
 class Caution:
     """Compares plans with the file's own, in the scenarios that the remarks on the file leave open.
 
+    `current` is the evaluation of the file's layout. Each of the `remarks` names something in the
+    file that the prediction does not follow exactly, and the quantities that this `affects`.
+
     Attributes
     ----------
     plan
@@ -55,6 +58,7 @@ class Caution:
     def __init__(self, current: Result, remarks: Sequence[Remark]) -> None:
         self.plan = cast("PipelinePlan", current.plan)
         self.doubts = {quantity for remark in remarks for quantity in remark.affects}
+        # `FULL_LENGTH` is the text of the remark that the mean sample length is unknown.
         self._lacks_mean = any(remark.text == FULL_LENGTH for remark in remarks)
 
         # The file's value in each scenario; there are none if its layout has no step time.
@@ -93,7 +97,7 @@ class Caution:
         scenarios = self._scenarios(result)
         view = instance.view
 
-        plans_by_rank = {}
+        plans_by_score = {}
         choices = product(view.micro_batches, view.recomputes, view.ranges.shardings)
         for micro_batch, recompute, sharding in choices:
             stages = tuple(
@@ -103,14 +107,14 @@ class Caution:
             penalty = 1.0
             if sharding != plan.sharding:  # It takes many edits, so it must be clearly faster.
                 plan = plan.model_copy(update={"sharding": sharding, "shard_group": None})
-                penalty += error_of(result)
+                penalty += error_of(result)  # The expected relative error of a predicted time.
 
             evaluation = evaluate(instance, plan)
             seconds = evaluation.objective.value
             if seconds and not evaluation.violations:
-                rank = self._regret(scenarios, plan), penalty * seconds
-                plans_by_rank[rank] = plan
-        return plans_by_rank[min(plans_by_rank)] if plans_by_rank else None
+                score = self._regret(scenarios, plan), penalty * seconds
+                plans_by_score[score] = plan
+        return plans_by_score[min(plans_by_score)] if plans_by_score else None
 
     def _scenarios(self, result: Result) -> _Scenarios:
         """Return the job of a result, and its variants with shorter samples."""
@@ -119,12 +123,14 @@ class Caution:
 
         means: list[int] = []
         if self._lacks_mean:
-            means += [mean for mean in MEAN_LENGTHS if mean < view.prices.sequence]
-        if job.mean_sequence and not job.packing:
+            full_length = view.prices.sequence
+            means += [mean for mean in MEAN_LENGTHS if mean < full_length]
+        if job.mean_sequence and not job.packing:  # Packed samples fill whole sequences.
             means.append(job.mean_sequence)
 
-        # A batch is padded to its longest sample, so varying lengths favour small micro-batches.
-        # The default variation is a guess, so a plan must also hold up with equal lengths.
+        # The variation is the standard deviation of the lengths over their mean. It favours small
+        # micro-batches, since each is padded to its longest sample. Its default, that of
+        # `Recipe()`, is a guess, so a plan must then also hold up with equal lengths.
         variations = {job.sequence_variation}
         if job.sequence_variation == Recipe().sequence_variation:
             variations.add(0.0)
@@ -171,10 +177,12 @@ def unless_launcher_decides(diagnosis: Diagnosis) -> Diagnosis:
     # The other programs start their own processes, and usually have the sharding in the file.
     relies_on_launcher = diagnosis.program.startswith(("TRL", "Trainer"))
     lacks_launcher = any(remark.text == NO_LAUNCHER for remark in diagnosis.remarks)
-    if not (relies_on_launcher and lacks_launcher and diagnosis.corrected.violations):
+    # `corrected` evaluates the file's layout, with any measurements from its log.
+    file_fails = bool(diagnosis.corrected.violations)
+    if not (relies_on_launcher and lacks_launcher and file_fails):
         return diagnosis
 
-    # The assumption becomes a premise, with which the verdict starts.
+    # The user's verdict starts with the remarks that are marked as premises.
     premise = Remark(kind="assumed", text=NO_LAUNCHER, is_premise=True)
     others = [remark for remark in diagnosis.remarks if remark.text != NO_LAUNCHER]
     update: dict[str, object] = {"remarks": (premise, *others)}

@@ -175,12 +175,14 @@ class Draft(NamedTuple):
     question: Question
     instance: HeterogeneousTraining
     result: Result
-    """The result for `instance`; the summary may show its plan on a wider instance."""
+    """The result for `instance`, from which advice starts. A caller may replace the summary's own
+    result by one with the same plan on an instance that allows more choices."""
     run: Run
     """The rest of the time limit."""
 
     def with_advice(self, on_plan: Callable[[TrainingSummary], None] | None) -> TrainingSummary:
         """Return the full summary; Ctrl-C ends its searches, and keeps what they have found."""
+        # Within `held`, Ctrl-C calls `stop` instead of raising `KeyboardInterrupt`.
         with held(self.run.stop):
             if on_plan is not None and self.result.value is not None:
                 on_plan(self.summary)
@@ -236,6 +238,7 @@ def solve_draft(
         asked = asked.simplest()
     instance = asked.instance()
 
+    # Without a `cluster` the nodes and NICs are assumed, and the YAML text says so.
     text = text_of(instance, is_assumed=cluster is None)
     if save_instance is not None:
         try:
@@ -250,10 +253,11 @@ def solve_draft(
     search = replace(solve_request, budget=replace(solve_request.budget, time_limit=search_limit))
     result = solve_loaded(instance, method, search, previous=previous, load=load_seconds)
 
-    # The solver chooses some settings itself, such as the expert load. Advice must use the same.
+    # The solver chooses some settings itself, such as the expert load. Copy them from the result
+    # into the instance, since advice must use the same.
     instance = instance._prepared_as(result.instance.data)
 
-    # As a safeguard, the limit can stop the advice, but does not ask it for more effort.
+    # With `is_safeguard`, searches stop at the limit, but do not work longer to fill the time.
     elapsed = time.perf_counter() - start
     advice_run = Run(Budget(time_limit=limit, is_safeguard=True), seed=seed, elapsed=elapsed)
     if result.stopped_by == "interrupt":
@@ -280,7 +284,8 @@ def advice_fields(
     if not isinstance(plan, PipelinePlan) or seconds is None:
         return {}
 
-    # If the run is stopped, the advice so far is kept. `batch_advice` also names the idle GPUs.
+    # If the run is stopped, the advice so far is kept. So `idle` starts as a sentence on the unused
+    # GPUs, which `batch_advice` extends by a better batch. `mixing` is about mixing GPU types.
     advice: dict[str, Any] = {"idle": idle_words(instance, plan), "remedies": []}
     with suppress(StoppedError):
         advice["idle"] = batch_advice(instance, plan, seconds, run, field="--batch ")
@@ -291,6 +296,7 @@ def advice_fields(
 
 def _what_fits(asked: Question, instance: HeterogeneousTraining, run: Run) -> dict[str, Any]:
     """Return the fields `enough` and `remedies` for a job that lacks memory."""
+    # Half the remaining time goes to finding the fewest GPUs that fit; `None` if none are found.
     fewest = enough(asked, instance, run.part(0.5))
 
     fitting: list[Remedy] = []
@@ -315,4 +321,5 @@ def with_notes(summary: TrainingSummary, *, is_interrupted: bool) -> TrainingSum
     }
     if is_interrupted:
         changes["stopped_by"] = "interrupt"
+    # `sealed` recomputes the result's digest of its own content.
     return summary.model_copy(update={"result": result.model_copy(update=changes).sealed()})

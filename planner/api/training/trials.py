@@ -63,7 +63,8 @@ def trials(
     instance = measurable_instance(source)
     numbers = _prepare_folder(folder, source)
 
-    # These plans are tried however many they are. A loading plan makes one pool the bottleneck.
+    # The required plans are tried even if they exceed `TRIALS`. Each of the `loading_plans` makes
+    # one pool the bottleneck, so that its step time measures that pool's speed.
     own_plan = cast("PipelinePlan", source.plan)
     required = [own_plan, *loading_plans(instance, own_plan), *_in_one_pool(source, instance)]
     optional = _other_layouts(source, instance)  # Lazy: its searches run only if they are needed.
@@ -119,7 +120,7 @@ def trial_words(instance: HeterogeneousTraining, plan: object) -> str:
 
 def measurable_instance(result: Result) -> HeterogeneousTraining:
     """Return the instance of a result whose plan can be run; raises `CapabilityError`."""
-    if result.is_extended:
+    if result.is_extended:  # The user has added constraints to the solver's model.
         raise CapabilityError("Other layouts would ignore the added constraints; export this plan")
     instance = summarised_instance(result)
     if instance is None or result.plan is None or result.violations:
@@ -143,7 +144,8 @@ def identity(result: Result, plan: Any) -> str:
     """
     data = result.instance.data
 
-    # These corrections change only a prediction, and the logs of earlier releases must still match.
+    # These fields of `training` tune the prediction, and do not change what runs. Earlier releases
+    # lacked them, so they are left out to keep the digests in old logs valid.
     corrections = (
         "reduction_queue",
         "shared_nics",
@@ -168,11 +170,13 @@ def open_choices(view: View) -> dict[str, Sequence[object]]:
 def _in_one_pool(result: Result, instance: HeterogeneousTraining) -> Iterator[PipelinePlan]:
     """Yield the best plan within one pool, if it may beat a plan across pools."""
     plan = cast("PipelinePlan", result.plan)
+    # In plans and searches, a pool is called a cluster. `every_cluster` demands that all are used.
     if len(plan.clusters) <= 1 or instance.search.every_cluster:
         return
     search = in_one_cluster(instance, Run())
 
-    # Compare it with the slow end of the likely range of the plan across pools.
+    # Compare it with the slowest likely time of the plan across pools. The ends of the range, and
+    # the default for a result without one, are ratios of true to predicted time.
     likely = time_range(result.metrics)
     slowest_seconds = cast("float", result.value) * (likely.high if likely else SLOWEST_UNTUNED)
     if search.solution and search.objective <= slowest_seconds:
@@ -184,6 +188,8 @@ def _other_layouts(result: Result, instance: HeterogeneousTraining) -> Iterator[
     for runner_up in ranking_fields(instance, result, Run())["runners_up"]:
         yield runner_up.plan
 
+    # Search once for each value that the plan does not use. `used_values` has a list per choice,
+    # and with `steps=0` a search stops at its first plan.
     used_values = pinned_fields(cast("PipelinePlan", result.plan))
     searches = []
     for name, values in open_choices(instance.view).items():

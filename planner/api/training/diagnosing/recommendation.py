@@ -40,8 +40,12 @@ from planner.solvers.heterogeneous_training.search.layouts.narrowing import pinn
 def job_overrides(own: FileLayout, job: Mapping[str, Any]) -> OverrideList:
     """Return the overrides under which a better plan than the file's `own` is sought.
 
-    They set the fields `job`, turn on the switches that leave the trained model alone, restrict the
-    search to what the file's program can express, and add the measured runs.
+    An override is a pair of a field's path and its value. These come from four sources:
+
+    - `job`, the fields of the job that the caller sets;
+    - `configuration.improvements`, switches that leave the trained model alone;
+    - `configuration.search`, which restricts plans to what the file's program can express;
+    - `own.measurements`, the measured runs.
     """
     configuration = own.configuration
     defaults = own.default_instance.view
@@ -73,9 +77,12 @@ def recommend(
     `solve` is `solve_draft` with all arguments but `overrides`. `file_overrides` come from
     `job_overrides`. The `user_overrides` are applied after them, and so take precedence.
     """
+    # `sharding` has the fields of `search` that select the sharding with the fewest edits. It must
+    # be kept if another would have side effects on the job. `caution.plan` is the file's own.
     sharding, must_keep_sharding = preferred_sharding(configuration, caution.plan)
 
-    # 1. The fastest plan. If nothing fits the file's sharding, accept the side effects of another.
+    # 1. The fastest plan. If nothing fits the file's sharding, allow any other, and accept its side
+    # effects: the changed fields of the job in `sharded_job`.
     draft = solve(overrides=file_overrides + user_overrides)
     if draft.result.is_infeasible and configuration.sharded_job:
         file_overrides = [
@@ -95,11 +102,12 @@ def recommend(
         if must_keep_sharding:
             draft = _solve_restricted(solve, overrides, run) or draft
         else:
+            # A user who asks for `--fastest` accepts no loss of time for fewer edits.
             slack = 1 if solve.keywords.get("fastest") else 1 + error_of(draft.result)
             if fewer_edits := _solve_restricted(solve, overrides, run, fastest_seconds * slack):
                 draft = _on_wider_instance(fewer_edits, draft)
 
-    # 3. The plan of least regret.
+    # 3. The plan of least regret. A regret above 1 means that it can be worse than the file's own.
     chosen = draft.summary.result
     if caution.regret(chosen) > 1:
         if safest_plan := caution.safest(chosen):
@@ -123,10 +131,14 @@ def _solve_restricted(
 
 
 def _on_wider_instance(restricted: Draft, wider: Draft) -> Draft:
-    """Return a draft whose summary shows the plan of `restricted` on the instance of `wider`."""
+    """Return a draft whose summary shows the plan of `restricted` on the instance of `wider`.
+
+    The restriction only served to find the plan, so the user's result does not include it.
+    """
     plan = cast("PipelinePlan", restricted.result.plan)
     if plan == wider.result.plan:
         return wider
 
+    # `admitted` evaluates the plan, and adds its choices to the instance's `search` if need be.
     result = admitted(training_instance(wider.summary.result), plan)
     return restricted._replace(summary=restricted.summary.model_copy(update={"result": result}))

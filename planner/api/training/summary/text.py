@@ -1,7 +1,9 @@
 """The outline of a training summary as text of 80 columns.
 
-A section is either a table, or rows of a label and a text, with the labels in one column. A text of
-the class `Aside` is a detail, which short answers leave out.
+An `Outline` has a headline, a comparison table, warnings, the restated question, key metrics, and
+sections on the plan (`answer`) and on its assumptions and proof (`basis`). A section with a `head`,
+its column headings, is a table. Any other has rows of a label and a text. A text of the class
+`Aside`, a subclass of `str`, is a detail that short answers leave out.
 """
 
 import re
@@ -22,6 +24,7 @@ _GLUE = "\N{NO-BREAK SPACE}"
 _NAMES_OF_NUMBERS = (
     "TP|PP|CP|DP|EP|±|batch|accumulation|weights|gradients|optimizer|activations|logits|buffers"
 )
+"""What stays with the number after it, as in `TP 8` or `batch 512`."""
 _UNITS = r"[GT]bit/s|[GT]i?B|m?s\b|\(x\d"
 """What stays with the number before it: a unit, or a repeat count such as `(x30)`."""
 
@@ -60,7 +63,8 @@ def metric_rows(metrics: Iterable[KeyMetric]) -> Iterator[Row]:
 def _table(section: Section) -> Iterator[str]:
     """Yield the lines of a table whose rows have a label and then numbers.
 
-    A row's description is printed below it if it is in `section.details`, or else is its last cell.
+    Each row also has a description. If the section has `details`, one per row, these are printed
+    below the rows, with any shell command from `commands`. Otherwise it is the row's last cell.
     """
     ends_in_description = not section.details
     aligned_columns = len(section.head) - 1 if ends_in_description else len(section.head)
@@ -96,7 +100,7 @@ def aligned(rows: Iterable[Sequence[str]]) -> str:
 
 def wrapped(line: str, start: str, indent: int) -> str:
     """Return a line after the prefix `start`, wrapped to `WIDTH` with a hanging `indent`."""
-    # A number stays with its unit, and a degree or an option with its value.
+    # Keep phrases such as `5 %`, `8 x H100`, `80 GB`, `TP 8` and `--gpus H100:8` on one line.
     line = printable(line).replace(" %", f"{_GLUE}%").replace(" x ", f"{_GLUE}x{_GLUE}")
     line = re.sub(rf"(?<=\d) (?={_UNITS})", _GLUE, line)
     line = re.sub(rf"({_NAMES_OF_NUMBERS}) (?=[\d<])", rf"\1{_GLUE}", line)
