@@ -1,8 +1,11 @@
 """Decides which errors of variants stop a study, and locates them in the study file.
 
-A variant is an instance with one level (one value) of each axis. An invalid variant is tolerated
-if each of its levels also occurs in a valid variant, since only the combination is then wrong.
-A study is refused if:
+A study varies an instance along axes. A *level* is one value of an axis; its `changes` are pairs of
+a field's path and a value. A *scenario* is an axis whose levels are computed from the instance that
+the earlier axes give. A *variant* has one level of each axis, and a *case* solves it by one method.
+
+An invalid variant is tolerated if each of its levels also occurs in a valid variant, since only the
+combination is then wrong. A study is refused if:
 
 - a level is valid in no combination;
 - a scenario could not generate its levels, because the axes before it gave an invalid instance;
@@ -31,7 +34,8 @@ def check_variants(
 ) -> None:
     """Raise `InputError` with all errors that stop the study.
 
-    `invalid` has the error of each variant that could not be loaded.
+    `document` is the study file. `invalid` has the error of each variant that could not be loaded,
+    whose `findings` are its single validation errors.
     """
     variants_by_finding = _fatal_findings(cases, invalid)
     if not variants_by_finding:
@@ -97,6 +101,7 @@ def _axis_conflict(variant: Variant) -> InputError | None:
             fix = "Put the scenario after that axis."
             return refuse("axis-overwritten", message, fix, "cluster")
 
+        # For each change, the path at which a later axis overwrites it, or `()` if none does.
         overwriting = [_enclosing_path(path, later_axis_of) for path, _ in level.changes]
         if overwriting and all(overwriting):
             later_axis = later_axis_of[overwriting[0]]
@@ -132,7 +137,7 @@ def _located(
 
     # Later axes override earlier ones, so the last of the likeliest axes is blamed.
     blamed_axis = (setting_axes or named_axes or list(levels))[-1]
-    place = levels[blamed_axis].place
+    place = levels[blamed_axis].place  # The path of that level in the study file.
     if blamed_axis not in common_axes:
         place = place[:2]  # The whole axis, `("axes", name)`, instead of one of its levels.
 

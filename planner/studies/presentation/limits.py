@@ -4,6 +4,10 @@ The field `choose` of a study asks for the best case that meets some limits, suc
 `at_most: {duration: 30 d}`. Violations are relative: 33 days miss that limit by 0.1, and 27 days
 give -0.1. A predicted value has a likely range. Its *adverse* end is the high end for an upper
 limit, and the low end for a lower limit.
+
+A `Series` has the `values` of one quantity by case number. Its `sense` is `min` or `max`, and its
+`sign`, 1 or -1, makes less better. The quantity is a metric of the plans, an axis of the study, the
+field's main metric (`FIGURE`), that of current practice (`BASELINE`), or the plan's `GAIN` over it.
 """
 
 from collections.abc import Iterator
@@ -45,6 +49,7 @@ class Limit:
 
     def violation(self, value: float) -> float:
         """Return by which share of the limit a value misses it; it is not positive otherwise."""
+        # For a limit of zero, the violation is absolute.
         return self.series.sign * (value - self.value) / (abs(self.value) or 1)
 
     def is_missed_by(self, value: float) -> bool:
@@ -57,30 +62,32 @@ class Limit:
         metric = table.series(name)  # With its own direction, which may be opposite to the limit's.
         is_axis = name in table.study.axes and name not in table.metrics
         if is_axis or name in (BASELINE, "seconds"):
-            return False  # No plan changes these.
+            return False  # The choice of plan changes no axis, baseline or solving time.
         if self.is_relative:
             return False  # It only ranks the plans that were found.
         if metric.sense == self.series.sense and _is_optimised(table, name):
             return False  # The solver has already sought the best value.
 
         # The solver knows of a limit only if the instance has a field for it, on the same side.
+        # `table.measures` has the definition of each metric, which names that field.
         side = "at_most" if self.series.sense == "min" else "at_least"
         field = table.measures[name].limit_field if name in table.measures else None
         if field is None or field.side != side:
             return True
 
         # Not every instance can have that field. A feasible plan beyond the limit reveals this.
+        # Each entry of the table is a case, which `holds` if it has a feasible plan.
         feasible_values = [metric.values[entry.number] for entry in table if entry.holds]
         return any(self.is_missed_by(value) for value in feasible_values if value is not None)
 
     def under_practice(self, table: CaseTable, case: int) -> float | None:
-        """Return the limited value of a case under its best baseline, where that has one."""
+        """Return the limited quantity of a case under current practice; `None` if it is unknown."""
         if table.performances.has_baseline(self.series):
-            table.performances.compare([case])
+            table.performances.compare([case])  # Runs its baselines, unless they are stored.
         return table.performances.value_under_practice(self.series, case)
 
     def margin(self, case: int, *, is_adverse: bool = True) -> float:
-        """Return by how much the violation may rise within the likely range, or else fall."""
+        """Return how far the violation moves at the adverse, or the other, end of the range."""
         if self.is_relative:
             return 0.0
 
@@ -96,26 +103,32 @@ class Limit:
         metrics = self.series.metrics[case] if self.series.metrics else {}
         is_one_sided = self.margin(case) > ONE_SIDED * self.margin(case, is_adverse=False)
 
-        # Cases stored by release 0.2.0 or earlier lack the metric `RANGE_COVERAGE`. They keep the
-        # rule of those releases, under which only a one-sided range counts.
+        # Cases stored by release 0.2.0 or earlier lack the metric `RANGE_COVERAGE`, and their
+        # ranges describe only tuned benchmarks. So that a stored study keeps its decision, such a
+        # range counts only if it is one-sided, as it did in those releases.
         range_counts = RANGE_COVERAGE in metrics or is_one_sided
         return range_counts and self.excess(case, with_error=True) > 0
 
 
 def read_limits(choose: Choose, choices: Choices) -> Iterator[Limit]:
-    """Yield the limits of `choose`. Their series have one value for each of the `choices`."""
+    """Yield the limits of `choose`.
+
+    A choice is a group of cases among which the study does not decide, such as several seeds.
+    `choices.pooled` gives a series with one value per choice, and `None` for the other cases.
+    """
     for name, written in choose.at_most.items():
         yield _absolute_limit(choices, "at_most", name, written)
     for name, written in choose.at_least.items():
         yield _absolute_limit(choices, "at_least", name, written)
 
+    # `near_best: {cost: 5 %}` sets a limit 5 % worse than the best value of any choice.
     for name, share in choose.near_best.items():
         series = choices.pooled(name)
         costs = (series.sign * value for value in series.values if value is not None)
         best_cost = min(costs, default=0.0)
-        threshold = series.sign * (best_cost + share * abs(best_cost))
+        limit_value = series.sign * (best_cost + share * abs(best_cost))
         text = f"keep the {series.label} within {shown.percent(share)} of the best"
-        yield Limit(series, threshold, text, is_relative=True)
+        yield Limit(series, limit_value, text, is_relative=True)
 
 
 def _absolute_limit(choices: Choices, side: str, name: str, written: object) -> Limit:
@@ -124,16 +137,17 @@ def _absolute_limit(choices: Choices, side: str, name: str, written: object) -> 
 
     # If no case has a value, nothing is compared with the limit, so it is not converted.
     has_values = any(value is not None for value in series.values)
-    threshold = choices.table.study.threshold(side, name, series.unit) if has_values else 0.0
+    limit_value = choices.table.study.threshold(side, name, series.unit) if has_values else 0.0
+    # A ratio has the unit "1". It is shown in percent if the user wrote the limit so.
     if series.unit == "1" and str(written).endswith("%"):
         series = replace(series, unit=PERCENT)
 
     amount = str(written)
     if has_values and not isinstance(written, str):
-        amount = shown.quantity(threshold, series.unit)
+        amount = shown.quantity(limit_value, series.unit)
     action = "finish" if series.name == "duration" else f"keep the {series.label}"
     relation = "within" if side == "at_most" else "at or above"
-    return Limit(series, threshold, f"{action} {relation} {spelt_out(amount)}")
+    return Limit(series, limit_value, f"{action} {relation} {spelt_out(amount)}")
 
 
 def _is_optimised(table: CaseTable, name: str) -> bool:

@@ -31,7 +31,10 @@ from another version of the planner, or a second attempt after a crash."""
 
 
 def need_of(row: Row, time_limit: float, *, retry_failed: bool) -> Need | None:
-    """Return what is left to do for a case that has a row; `None` if it is finished."""
+    """Return what is left to do for a case that has a row; `None` if it is finished.
+
+    The row records the latest attempt, with the time limit that it had and what stopped it.
+    """
     if row.has_crashed and row.attempts == 1:
         return "retry"
 
@@ -110,7 +113,11 @@ class Backlog:
                     yield replace(self._batch, tasks=tasks)
 
     def _tasks(self, identities: Sequence[str], *, is_chain: bool) -> tuple[Task, ...]:
-        """Return the tasks of one batch, each with the result that it is offered."""
+        """Return the tasks of one batch, each with the result that it is offered.
+
+        A follower gets its leader's result as `equal`. A case in a chain gets its predecessor's
+        stored result as `neighbour`, or has `follows` set if that is solved in the same batch.
+        """
         tasks: list[Task] = []
         donor = functools.cache(self._donor)
         for index, identity in enumerate(identities):
@@ -130,7 +137,10 @@ class Backlog:
         return tuple(tasks)
 
     def _task(self, identity: str) -> Task:
-        """Return the task of a case, with its own stored result where it needs that."""
+        """Return the task of a case, with its own stored result (`document`) where it needs that.
+
+        The worker verifies a result given as `stored`, and tries to beat one given as `previous`.
+        """
         task = Task.for_case(identity, self._cases[identity])
         need = self.needs[identity]
         if need == "solve":
@@ -146,4 +156,5 @@ class Backlog:
         if not document:
             return None
         case = self._cases[identity]
+        # `base` is the index of the instance from which the case's variant was derived.
         return Donor(name=case_title(case), base=case.variant.base, document=document)

@@ -1,7 +1,8 @@
 """Read-only access to an SQLite file, which neither changes nor creates anything in its folder.
 
-An ordinary connection recovers a journal or a write-ahead log whose writer holds no lock. Where
-locks are local to each host, that writer may be alive, and the recovery would damage the file.
+A writer keeps a second file beside the database: a rollback *journal* or a write-ahead *log*. An
+ordinary connection that sees no lock takes the writer to be dead, and recovers from that file.
+Where locks are local to each host, the writer may be alive, and recovery would damage the database.
 So the file is opened in one of three ways:
 
 - read-only, which is the normal case;
@@ -24,11 +25,11 @@ from typing import Any, NamedTuple
 LOCK_TIMEOUT = 30.0
 """Seconds for which a statement waits for another process's lock."""
 TO_COMMIT = 1.0
-"""Seconds after which a journal without a visible lock counts as that of a killed writer."""
+"""Seconds that a commit may take. A journal without a lock then counts as a killed writer's."""
 
 
 class Stamp(NamedTuple):
-    """The size and modification time of a database, its log and its journal; `None` if empty."""
+    """The size and modification time of each of three files; `None` if it is missing or empty."""
 
     file: tuple[int, int] | None
     log: tuple[int, int] | None
@@ -62,7 +63,11 @@ class RecoveredCopy:
 
 
 class Reader:
-    """One thread's connection to a file; `copy` is that of an earlier reader, to be used again."""
+    """One thread's connection to a file; `copy` is that of an earlier reader, to be used again.
+
+    Reading from another host was tested only with a process that shares neither memory nor locks
+    with the writer. The caches of a network file system may show an old or inconsistent state.
+    """
 
     def __init__(self, path: Path, copy: RecoveredCopy | None) -> None:
         self._path = path.resolve()
@@ -101,8 +106,8 @@ class Reader:
         if not self.copy and (must_copy or self._stamp.log):
             self.copy = RecoveredCopy(self._path)
 
-        # Releases up to 0.4.0 left a store in write-ahead mode, in which even a read-only
-        # connection creates a log and its index.
+        # In write-ahead mode, only an immutable connection creates no files beside the database.
+        # Users may still have databases in that mode, since releases up to 0.4.0 wrote them so.
         self._is_immutable = not self.copy and _is_in_log_mode(self._path)
         source = self.copy.path if self.copy else self._path
         self._db = connect(source, "immutable=1" if self._is_immutable else "mode=ro")
@@ -116,7 +121,7 @@ def connect(path: Path, parameters: str) -> sqlite3.Connection:
 
 
 def lenient_text(raw: bytes) -> str:
-    """Decode a stored text; damage fails the row's digest instead of the query."""
+    """Decode a stored text, replacing invalid bytes so that one damaged row fails no query."""
     return raw.decode(errors="replace")
 
 

@@ -35,7 +35,7 @@ _INTERIOR_HEADER = 12
 _LEAF_HEADER = 8
 _LOG_HEADER = 32
 _FRAME_HEADER = 24
-_PAGE_NUMBER = 4
+_PAGE_NUMBER_SIZE = 4
 _DEFAULT_PAGE_SIZE = 4096
 _PAGE_SIZES = {2**power: 2**power for power in range(9, 16)} | {1: 65536}
 """The page size for each valid value in the file header, whose two bytes cannot hold 65536."""
@@ -47,8 +47,8 @@ _CELL_COUNT_AT = 3
 _RIGHTMOST_CHILD_AT = 8
 
 # The serial types of values. From `_FIRST_STRING` on, even types are blobs and odd ones texts.
-_CONSTANTS = {0: None, 8: 0, 9: 1}
-_INTEGER_BYTES = {1: 1, 2: 2, 3: 3, 4: 4, 5: 6, 6: 8}
+_CONSTANTS = {0: None, 8: 0, 9: 1}  # These types stand for a value, which then takes no bytes.
+_INTEGER_BYTES = {1: 1, 2: 2, 3: 3, 4: 4, 5: 6, 6: 8}  # The length of each type of integer.
 _FLOAT = 7
 _FIRST_STRING = 12
 
@@ -103,10 +103,10 @@ class Pages:
         while trunk in used:
             used.remove(trunk)
             page = self._page(trunk)
-            count = _number(page, _PAGE_NUMBER)
-            start = 2 * _PAGE_NUMBER
-            end = min(start + count * _PAGE_NUMBER, self._size)
-            used -= {_number(page, at) for at in range(start, end, _PAGE_NUMBER)}
+            count = _number(page, at=_PAGE_NUMBER_SIZE)
+            start = 2 * _PAGE_NUMBER_SIZE
+            end = min(start + count * _PAGE_NUMBER_SIZE, self._size)
+            used -= {_number(page, at) for at in range(start, end, _PAGE_NUMBER_SIZE)}
             trunk = _number(page, 0)
         return used
 
@@ -134,7 +134,7 @@ class Pages:
         """Return the record of the cell at an offset, joined with its overflow pages."""
         at = cell
         if kind == _INDEX_INTERIOR:
-            at += _PAGE_NUMBER  # Skip the child.
+            at += _PAGE_NUMBER_SIZE  # Skip the child.
         length, at = _varint(page, at)
         if kind == _TABLE_LEAF:
             _rowid, at = _varint(page, at)
@@ -153,14 +153,15 @@ class Pages:
                 raise ValueError("the chain of overflow pages is broken")
             seen.add(following)
             overflow = self._page(following)
-            payload += overflow[_PAGE_NUMBER:]
+            payload += overflow[_PAGE_NUMBER_SIZE:]
             following = _number(overflow, 0)
         return bytes(payload[:length])
 
     def _bytes_in_cell(self, kind: int, length: int) -> int:
         """Return how many bytes of a record are in its cell; the rest is on overflow pages.
 
-        The formulas are those for X, M and K in the section "B-tree Pages" of the specification.
+        The formulas and their constants are fixed by the section "B-tree Pages" of the
+        specification, which calls `max_local` X, `min_local` M and `local` K.
         """
         if kind == _TABLE_LEAF:
             max_local = self._size - 35
@@ -171,7 +172,7 @@ class Pages:
 
         # If it can, the cell keeps just so much that the rest fills whole overflow pages.
         min_local = (self._size - 12) * 32 // 255 - 23
-        local = min_local + (length - min_local) % (self._size - _PAGE_NUMBER)
+        local = min_local + (length - min_local) % (self._size - _PAGE_NUMBER_SIZE)
         return local if local <= max_local else min_local
 
 
@@ -233,6 +234,7 @@ def _decode(record: bytes) -> list[Any]:
             length = 8
             values += struct.unpack(">d", record[start : start + length])
         else:
+            # A blob of n bytes has the type 12 + 2 n, and a text 13 + 2 n.
             length, is_text = divmod(serial_type - _FIRST_STRING, 2)
             raw = record[start : start + length]
             values.append(raw.decode() if is_text else raw)
