@@ -43,6 +43,7 @@ def signature(sample: Sample) -> Match:
     """Match a line of counts that is followed by links with a rate and a latency."""
     counts = sample.words[0] if sample.words else []
     has_counts = len(counts) >= 3 and all(word.isdecimal() for word in counts[:3])
+    # The start of a line such as `0 2 400Gbps 0.0005ms 0`.
     link = r"^[ \t]*\d+[ \t]+\d+[ \t]+[\d.]+[A-Za-z/]+[ \t]+[\d.]"
     return Match.of(has_counts and sample.has(link))
 
@@ -55,6 +56,7 @@ def read(source: Path, options: Options) -> InstanceData:
     """
     file = Source(source)
     wiring, lossy_links = _read_wiring(file)
+    # `add_error` only collects errors in `file.findings`; they are raised together here.
     file.stop_if_faulty()
 
     shape = shape_of(wiring)  # A leaf-spine fabric if the cables form one, and otherwise a graph.
@@ -153,11 +155,12 @@ def _read_link(
         file.add_error("import-syntax", message, _LINK_FIX, line=line)
         return None, 0.0
 
-    source_word, target_word, rate_word, latency_word, loss_word = words
+    source_word, target_word, rate_word, latency_word, error_rate_word = words
+    # Each parser returns `None` for an invalid word. `share` reads a number from 0 to below 1.
     source, target = whole(source_word), whole(target_word)
     rate = read_rate(rate_word)
     latency = read_time(latency_word)
-    loss = share(loss_word)
+    error_rate = share(error_rate_word)
 
     errors = []
     for word, device in ((source_word, source), (target_word, target)):
@@ -170,12 +173,16 @@ def _read_link(
         errors.append(("import-syntax", f"`{rate_word}` is not a rate above zero"))
     if latency is None:
         errors.append(("import-syntax", f"`{latency_word}` is not a latency"))
-    if loss is None:
-        errors.append(("import-syntax", f"`{loss_word}` is not an error rate between 0 and 1"))
+    if error_rate is None:
+        errors.append(
+            ("import-syntax", f"`{error_rate_word}` is not an error rate between 0 and 1")
+        )
     for code, message in errors:
         file.add_error(code, message, _LINK_FIX, line=line)
 
     # The tests after `errors` only narrow the types.
-    if errors or source is None or target is None or not rate or latency is None or loss is None:
+    if errors or source is None or target is None:
         return None, 0.0
-    return Cable(source, target, rate, latency), loss
+    if not rate or latency is None or error_rate is None:
+        return None, 0.0
+    return Cable(source, target, rate, latency), error_rate

@@ -4,7 +4,7 @@ Two tiers become a leaf-spine fabric, three tiers a graph with the hosts as node
 """
 
 # A `.topo` file has settings such as `Nodes 16` and `Tiers 2`. A `.cm` file has a line such as
-# `0->1 id 1 start 0 size 1000000` for each connection. Their parsers show whole examples.
+# `0->1 id 1 start 0 size 1000000` for each connection, and may also list failed links.
 
 from fractions import Fraction
 from pathlib import Path
@@ -62,6 +62,7 @@ def read(source: Path, options: Options) -> InstanceData:
         fix = "Name the .cm file with `connections`, or leave `round` out."
         raise options.refuse("round", "there are no connections", fix)
 
+    # `shape` has the instance's `topology` for these cables, and `notes` for the head of its file.
     shape = shape_of(tree.wiring, name=tree.name)
     if matrix is None:
         workload, comment = default_workload(shape, options)
@@ -82,6 +83,7 @@ def read(source: Path, options: Options) -> InstanceData:
 def _after_failures(file: Source, tree: FatTree, matrix: Matrix) -> FatTree:
     """Return the network without the links that the connection matrix takes down."""
     for failure in matrix.failures:
+        # A failure names an aggregation switch and one of its uplinks; `None` if there is no such.
         reduced = tree.without(failure.switch, failure.link)
         if reduced is None:
             message = (
@@ -103,7 +105,7 @@ def _listed_workload(matrix: Matrix, options: Options) -> tuple[dict[str, object
     connections = matrix.connections
     round_count = 1 + max(connection.round for connection in connections)
 
-    # The option is required if there is more than one round.
+    # With more than one round the option is required, so its default is the invalid "".
     chosen_round = options.text("round", "0" if round_count == 1 else "")
     if chosen_round not in ["all", *map(str, range(round_count))]:
         message = f"the connections start one after the other in {round_count} rounds"

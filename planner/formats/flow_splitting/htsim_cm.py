@@ -1,7 +1,8 @@
 """The queue pairs of a plan as a connection matrix of htsim, which chooses their paths itself."""
 
-# Each execution of a step of the workload is a round of concurrent connections. A barrier starts a
-# round once all connections of the round before have been sent. For two rounds:
+# The workload is a list of steps, each a set of flows that runs `repeat` times. The plan splits
+# flows into subflows (queue pairs), and each subflow becomes a connection. Each execution of a step
+# is a round, which a barrier starts once the round before has been sent. For two rounds:
 #
 #     Nodes 2
 #     Connections 2
@@ -40,6 +41,7 @@ FORMAT = Format(
 
 
 _ALL_STEPS = -1
+"""The value of the option `step` if it is not given."""
 
 
 class _Connection(NamedTuple):
@@ -55,6 +57,7 @@ def write(result: "Result", instance: "FlowSplitting", path: Path, options: Opti
 
     steps = instance.view.steps
     subflows = whole_bytes(traffic_rows(instance, result.plan))
+    # A general graph has no `fabric`, and a normalised instance has sizes without units.
     has_rails = getattr(instance.topology, "rails", None)
     if instance.view.fabric is None or instance.is_normalised or has_rails:
         raise CapabilityError(
@@ -91,7 +94,10 @@ def write(result: "Result", instance: "FlowSplitting", path: Path, options: Opti
 def _connections(
     flows: "Flows", subflow_sizes: dict[int, list[float]], nic_count: int
 ) -> list[_Connection]:
-    """Return a connection of at least one byte for each subflow of a step."""
+    """Return a connection of at least one byte for each subflow of a step.
+
+    The arrays of `flows` have one entry per flow, and `subflow_sizes` is keyed by that index.
+    """
     # The host is -1 where a flow starts or ends at a leaf switch.
     if min(flows.source_host.min(), flows.target_host.min()) < 0:
         raise CapabilityError("htsim needs flows between hosts, and some end at a leaf")

@@ -6,6 +6,8 @@
 #     spine1.json  lists the neighbour on its port swp7: the port swp1 of leaf1
 #
 # These two entries are one cable. A neighbour without a file, such as a server, is imported too.
+# An entry is a `Neighbour`: the local `port`, the `peer` device, and the `peer_port`. The last is
+# the name that the peer sends, which may be empty, or an alias instead of its own `port`.
 
 import re
 from collections import Counter
@@ -46,6 +48,7 @@ _AFFIX = re.compile(r"^(lldp[a-z]*[-_.])?(neighbou?rs[-_.])?|([-_.](lldp[a-z]*|n
 
 def signature(sample: Sample) -> Match:
     """Match lldpd's outermost key, in a file or in one of a folder."""
+    # The pattern matches `"lldp": {"interface"`, `"lldp": [{"interface"` and `"lldp": {}`.
     return Match.of(
         sample.inside("[!.]*.json", "[!.]*").has(r'"lldp"\s*:[\s\[]*\{\s*("interface"|\})')
     )
@@ -65,7 +68,8 @@ def read(source: Path, options: Options) -> InstanceData:
         neighbours_of[device] = read_neighbours(file)
     cables = list(_cables(_with_reported_names(neighbours_of)))
 
-    # What follows concerns the whole folder, so the last file is made to stand for it.
+    # Errors from here on concern the whole folder. A `Source` reports errors under its `path`, so
+    # the last one is reused with the folder's path, and without a text.
     file.path = source.resolve()
     file.text = ""
     cables_at_port = Counter(end for link in cables for end in (link.near, link.far))
@@ -124,6 +128,7 @@ def _cables(neighbours_of: dict[str, list[Neighbour]]) -> Iterator[Link]:
 
             # If the peer's port has no name, it is called after the local port.
             far = port_of(peer, peer_port, f"{device} {port}")
+            # The speed and line number are placeholders: the option `rate` applies to all cables.
             yield Link(port_of(device, port), far, speed="", line=0)
 
 
@@ -136,5 +141,5 @@ def _reverse_entry(
         if other.port == entry.peer_port or other.peer_port == entry.port:
             return other
 
-    # Both devices send aliases instead of port names, so their cables are paired in order.
+    # No name matches, as when both devices send aliases. Their cables are then paired in order.
     return candidates[0] if candidates else None

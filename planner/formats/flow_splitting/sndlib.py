@@ -51,6 +51,7 @@ FORMAT = Format(
 
 def signature(sample: Sample) -> Match:
     """Match SNDlib's XML elements, or the section `NODES (` of its native format."""
+    # The patterns match `<networkStructure>` or `<ns:demandValue>`, and the line `NODES (`.
     is_xml = sample.has(r"<(\w+:)?(networkStructure|demandValue)\b")
     return Match.of(is_xml or sample.has(r"^[ \t]*NODES[ \t]*\("))
 
@@ -73,6 +74,7 @@ def read(source: Path, options: Options) -> InstanceData:
         file.add_error("import-syntax", "every node needs a unique name", FIX)
     if not contents.links:
         file.add_error("import-syntax", "there are no links", FIX)
+    # Each edge is (source, target, installed capacity), where 0 means that none is installed.
     edges = _ends_and_amounts(file, node_number, "link", contents.links)
     file.stop_if_faulty()
 
@@ -86,6 +88,7 @@ def read(source: Path, options: Options) -> InstanceData:
         demand_contents = read_contents(demand_file)
         origin = f"{source.name} with the demands of {demand_file.name} (SNDlib)"
 
+    # The option `uniform` replaces the file's demands by one between every pair of nodes.
     if not demand_contents.demands and "uniform" not in options:
         fix = "Name a file that has some with the option `demands`, or give `uniform`."
         demand_file.add_error("import-syntax", "there are no demands", fix)
@@ -137,7 +140,10 @@ def _check_installed_capacities(edges: list[tuple[int, int, float]], options: Op
 def _ends_and_amounts(
     file: Source, node_number: dict[str, int], kind: str, entries: list[Entry]
 ) -> list[tuple[int, int, float]]:
-    """Return the source, target and amount of each link or demand; add errors for invalid ones."""
+    """Return the source, target and amount of each link or demand; add errors for invalid ones.
+
+    The amount is an entry's `value` times its `unit`, the routing unit of a demand or else 1.
+    """
     valid = []
     for name, source, target, value, unit in entries:
         path = f"{kind} {name}"
