@@ -1,7 +1,7 @@
 """Verifies a proof by shaving that a project cannot end by a horizon (Martin, Shmoys 1996).
 
-Each activity has a *window* of possible starts, which constraint propagation shrinks. The proof is
-a list of *facts*, each a row of three integers:
+Each activity has a *window* of possible starts, from `early` to `late`, which constraint
+propagation shrinks. The proof is a list of *facts*, each a row of three integers:
 
     (NOT_BEFORE, i, t)   activity i starts at time t or later
     (NOT_AFTER, i, t)    activity i starts at time t or earlier
@@ -39,6 +39,7 @@ def refuted_value(view: View, horizon: int, facts: IntArray) -> int | None:
     The caller has checked `is_shaped`, and that the project has neither a positive cycle of lags
     nor a demand above a capacity.
     """
+    # `coarse` divides all times by that divisor.
     if not _refutes(view.coarse(), horizon, facts):
         return None
     return (horizon + 1) * view.period
@@ -51,7 +52,8 @@ def most_steps(view: View, horizon: int) -> int:
 
 def is_shaped(view: View, horizon: int, facts: IntArray) -> bool:
     """Return whether the facts are well formed, and the proof is small enough to be verified."""
-    if not fits(view, horizon) or len(facts) > most_steps(view, horizon):
+    is_small_enough = fits(view, horizon)  # Propagation limits the activities and the horizon.
+    if not is_small_enough or len(facts) > most_steps(view, horizon):
         return False
     if not len(facts):
         return True
@@ -68,7 +70,11 @@ def is_shaped(view: View, horizon: int, facts: IntArray) -> bool:
 
 
 def follows(frame: Frame, windows: Windows, fact: list[int]) -> bool:
-    """Return whether the negation of a fact propagates to a contradiction."""
+    """Return whether the negation of a fact propagates to a contradiction.
+
+    `frame` has the data that propagation does not change. Its `apart[i, j]` says that two
+    activities can never overlap, so that one of the two orders must hold.
+    """
     kind, activity, operand = fact
     if kind == NOT_BEFORE:
         negation = [NOT_AFTER, activity, operand - 1]
@@ -101,6 +107,7 @@ def with_fact(frame: Frame, windows: Windows, fact: list[int]) -> Windows:
 def _refutes(view: View, horizon: int, facts: IntArray) -> bool:
     frame = frame_of(view, horizon)
 
+    # `opening` gives the first windows, from the longest paths before and after each activity.
     # Propagation returns `None` on a contradiction, which completes the proof.
     windows = propagate(frame, opening(frame))
     for fact in facts.tolist():

@@ -9,8 +9,9 @@ or a utilisation) and three *costs*: memory overhead, period and staleness. A ce
 - `ring`: for sites with different links, that no ring through them exceeds some bandwidth, together
   with one of the other certificates for that bandwidth.
 
-No stored value is trusted. Variants are simulated again by `verification.py`, which shares no code
-with the solvers' simulation.
+No stored value is trusted: variants are simulated again, by code that the solvers do not share.
+Values must agree to the relative tolerance `COMBINATORIAL`. `lower` and `upper` move a bound to the
+safe side by the error of a given number of floating-point operations.
 """
 
 from collections.abc import Iterator
@@ -54,6 +55,7 @@ class EnumerationCertificate(Certificate):
     """Best objective: bandwidth in B/s, or compute utilisation."""
     variants: int
     """Number of variants within the limits."""
+    # The fields `front_*` are columns, with one entry per variant and the best objective first.
     front_variant: tuple[str, ...]
     """The Pareto-optimal variants."""
     front_value: Floats
@@ -104,6 +106,7 @@ def check_certificate(instance: WanTraining, certificate: WanCertificate) -> Che
     one), `certificate-shape` (the columns of the front differ in length) and `certificate-kind`
     (the certificate does not suit the instance).
     """
+    # `link.between` lists links by pair of sites. Without it, all sites have the same link.
     if isinstance(certificate, RingCertificate) != bool(instance.link.between):
         message = "a `ring` certificate is needed exactly when `link.between` is given"
         return refused("certificate-kind", message)
@@ -120,6 +123,7 @@ def _check_enumeration(
 ) -> CheckedBound:
     """Repeat the enumeration. The bounds on costs hold for the variants with the best objective."""
     variant_count = sum(1 for _ in variants_within_limits(instance))
+    # The true front, and possibly some dominated variants; empty if none reaches the target.
     candidates = pareto_candidates(instance)
 
     claims_feasible = isinstance(certificate, EnumerationCertificate)
@@ -140,6 +144,7 @@ def _check_enumeration(
     else:
         best = min(values)
         bound = lower(best, ROUNDED_OPERATIONS)
+    # Among the variants with the best objective, the costs are compared in lexicographic order.
     best_costs = min(candidate.costs for candidate in candidates if agrees(candidate.value, best))
 
     # The solver may pick any variant within `COMBINATORIAL` of the best, so allow twice that.
@@ -190,6 +195,7 @@ def _front_violations(
             continue
 
         variant, true_costs = by_name[name]
+        # A variant that is not a candidate is simulated now; `None` if it cannot reach the target.
         true_value = known_values.get(variant) or objective_of(instance, variant)
         claimed = (values[index], *claimed_costs[index])
         if true_value is None or not all(map(agrees, claimed, (true_value, *true_costs))):
@@ -223,7 +229,7 @@ def _check_ring(instance: WanTraining, certificate: RingCertificate) -> CheckedB
     checked = check_certificate(on_best_ring, certificate.schedules)
 
     # No real ring need be that fast, so the bounds on costs hold only for plans that attain the
-    # bound on the objective.
+    # bound on the objective. `holds_at` records this condition.
     return checked.model_copy(update={"holds_at": checked.bounds.get(instance.objective)})
 
 

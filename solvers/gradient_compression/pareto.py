@@ -1,8 +1,9 @@
 """Beam search over Pareto sets of (error, finish time), with Lagrangian pruning.
 
 Each layer takes one compression choice, and the errors must stay within a budget. The objective is
-the time at which the link has sent all layers. If it is the total size instead, costs are bytes and
-all release times are zero. A plan is an array `chosen` with the column of each layer's choice.
+the time at which the link has sent all layers in order. A layer is ready at its *release* time, and
+takes `cost[layer, choice]` to send. If the objective is the total size instead, costs are bytes and
+all release times are zero. A plan is an array `chosen` with the index of each layer's choice.
 
 1. The Lagrangian relaxation gives a lower bound and a first plan.
 2. Dynamic programming extends partial plans layer by layer. It drops those that are dominated, or
@@ -48,6 +49,7 @@ def solve(instance: GradientCompression, run: Run) -> Answer:
 
     view = instance.view
     budget = usable_budget(instance)
+    # `proof` stores the multipliers, and `relaxation` computes bounds from them.
     chosen, proof = relax(instance, run)
     relaxation = Lagrangian(instance, proof)
 
@@ -60,7 +62,7 @@ def solve(instance: GradientCompression, run: Run) -> Answer:
             break
         better, is_final = _beam_search(relaxation, value, budget, width, run)
         if better is not None:
-            chosen = improve(view, better, budget, run)
+            chosen = improve(view, better, budget, run)  # Local search.
 
     answer = make_answer(view, run, chosen, proof)
     value = view.value(chosen)
@@ -84,11 +86,16 @@ def _beam_search(
 ) -> _BeamResult:
     """Search for a plan with an objective below `target` and an error within `budget`."""
     view = relaxation.view
+    # For each layer, the choices whose reduced cost allows a plan below the target.
     choices = relaxation.viable_choices(target)
+    # The layers keep their sending order, unless that does not affect the objective.
     order = relaxation.enumeration_order(np.arange(len(choices)), choices)
     remainder_bounds = RemainderBounds(relaxation, order)
 
-    # By step, with one more entry for the end, where no layer is left to wait for.
+    # The finish time is the maximum, over the layers l, of release[l] + the costs from l on. The
+    # relaxation replaces it by a weighted mean, in which l's term has the share
+    # weight[l] - weight[l - 1]. So the weights rise to at most 1, and l's cost counts weight[l]
+    # times. Both arrays are by step, with one more entry for the end, where no layer is left.
     release = np.append(view.release[order], 0)
     weight = np.append(relaxation.weights[order], relaxation.weights[order[-1]])
 
@@ -110,8 +117,9 @@ def _beam_search(
         finish = np.add.outer(view.cost[layer, choices[layer]], next_start).ravel()
         next_start = finish.clip(release[step + 1])
 
-        # The bound on the remaining layers counts the next one's release time, times the increase
-        # in weight. Its start time is now known, and replaces that term with the full weight.
+        # `remainder_bounds.after` bounds the later layers' part of that mean, given the error left.
+        # It includes `release_term` for the next layer, whose actual start is now known, so
+        #     bound = weight[step + 1] * next_start + (remainder bound - release_term).
         release_term = (weight[step + 1] - weight[step]) * release[step + 1]
         bound = weight[step + 1] * next_start - release_term
         bound += remainder_bounds.after(step, budget - error)

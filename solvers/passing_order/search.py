@@ -1,6 +1,7 @@
 """The search for passing orders without a solver, and two baselines.
 
-`Search` keeps the best plan and the best lower bound, and offers three steps:
+Robots follow fixed paths, and a plan gives the order in which they pass each shared place. `Search`
+keeps the best plan and the best lower bound, and offers three steps:
 
 1. `begin` finds a first plan. To *book* the robots is to give each in turn the earliest times that
    delay none of those before it.
@@ -43,11 +44,16 @@ _SECONDS_PER_EVENT = 4e-5
 
 
 def orders_at(view: View, times: Times, *, per_tick: int = 1) -> OrdersPlan:
-    """Return the orders in which robots come and go at these times, `per_tick` units to a tick."""
+    """Return the orders in which robots enter each place, and leave each hall, at these times.
+
+    `times` has the time of each event, in units of which `per_tick` make a tick.
+    """
+    # The clearance is the least time from one robot's leaving to the next one's entering.
     clearance = view.clearance * per_tick
     orders = {}
     leaving = {}
     for place, stays in view.stays_in.items():
+        # A key is (entry time, false if it starts inside, leaving time, index of the stay).
         keys = sorted([stay_key(view, times, stay) for stay in stays])
         by_entry = [stay for _, _, _, stay in keys]
         orders[place] = tuple(view.names[view.stays[stay].robot] for stay in by_entry)
@@ -79,16 +85,18 @@ def _release_key(view: View, times: Times, clearance: int, index: int) -> tuple[
     """
     stay = view.stays[index]
     cleared = (math.inf if stay.ends_inside else times[stay.leave] + clearance,)
-    if index in view.re_entry:
+    if index in view.re_entry:  # It maps a stay to the next that may take its space over.
         return min(cleared, stay_key(view, times, view.re_entry[index]))
     return cleared
 
 
 def planned_orders(view: View) -> OrdersPlan:
-    """Return the orders of the path planner's `planned` times."""
-    # Planned times need not be multiples of a tick, so this works in microseconds.
+    """Return the orders of the `planned` times, which the user's path planner has supplied."""
+    # Planned times need not be multiples of a tick, so this works in microseconds, of which a tick
+    # has `view.tick`. The unhindered time of an event is its time if the robot never waits.
     unhindered = [tick * view.tick for tick in view.unhindered]
     times = unhindered.copy()
+    # A visit is one leg of a path. It begins with `event`, and ends with `event + 1`.
     for robot, leg, event in view.visits:
         # A visit without a planned time keeps the delay of the visit before it.
         visit = view.fields.robots[robot].path[leg]
@@ -102,13 +110,18 @@ def planned_orders(view: View) -> OrdersPlan:
 
 
 def bottlenecks(view: View, heads: list[int]) -> tuple[str, ...]:
-    """Choose places whose queues cost most, greedily, so that no robot uses two of them."""
+    """Choose places whose queues cost most, greedily, so that no robot uses two of them.
+
+    `queue_cost` bounds the cost of a place's robots, given that they pass it one at a time. For
+    places without a common robot, these bounds combine to one for the fleet.
+    """
     fleet_cost = view.cost(heads)
     added_cost = {}
     for place in view.stays_in:
         if view.capacity[place] > 1:  # The bound on a queue does not apply to halls.
             continue
         stays = last_stays(view, place)  # By robot.
+        # For the mean arrival only these robots count; a last arrival must exceed the fleet's.
         cost_without_queue = view.cost(heads, stays.keys()) if view.is_mean else fleet_cost
         added_cost[place] = queue_cost(view, heads, place, stays.values()) - cost_without_queue
 
@@ -140,13 +153,14 @@ class Search:
         self.cost = math.inf
 
         self.groups: tuple[Group, ...] = ()
+        """Disjoint groups of robots, each with the branchings (`splits`) of its search tree."""
         self.bottlenecks: tuple[str, ...] = ()
         self.bound = math.inf
         """The bound that `groups` and `bottlenecks` prove; infinite if every order deadlocks."""
 
         # The robots that start or end in each other's way may already force a deadlock.
         with contextlib.suppress(BlockedError):
-            self.heads = free_travel(view)
+            self.heads = free_travel(view)  # From only the orders that every plan shares.
             self.bottlenecks = bottlenecks(view, self.heads)
             self.bound = bottleneck_bound(view, self.heads, self.bottlenecks)
 
@@ -239,6 +253,7 @@ class Search:
         view = self.view
         is_over = self._stopping_rule(share)
         if not is_over():
+            # `merged` joins groups that conflict, and yields the trees of each coarser partition.
             for trees in merged(view, self.heads, is_over):
                 self._use_trees(trees)
 
@@ -248,7 +263,8 @@ class Search:
 
     def _use_trees(self, trees: list[Tree]) -> None:
         """Update the bound, and possibly the plan, from the search trees of disjoint groups."""
-        # Each tree has the times of its cheapest leaf, or none if its group always deadlocks.
+        # Each tree has the times of its cheapest leaf. If a group always deadlocks, its tree comes
+        # alone and has no times. `combine` gives the sum or the maximum, as the cost requires.
         times = {event: tick for tree in trees for event, tick in tree.times.items()}
         bound = self.view.combine(tree.cost for tree in trees) if times else math.inf
         if bound > self.bound:
@@ -301,6 +317,6 @@ def first_come(instance: PassingOrder, run: Run) -> Answer:
 
 
 def planned(instance: PassingOrder, run: Run) -> Answer:
-    """Return the planned orders, which an action dependency graph keeps whoever is late."""
+    """Return the baseline that keeps the path planner's orders, however late a robot is."""
     answer = Search(instance.view, run).answer()
     return answer if answer.infeasible else replace(answer, plan=planned_orders(instance.view))

@@ -12,7 +12,11 @@ The files of a folder are successive windows, in the natural order of their name
 #     {"loads": [[120, 35, 80], [60, 95, 80]]}
 #     {"load_history": [{"logical_expert_load": [[120, 35, 80], [60, 95, 80]]}]}
 #
-# `recorded` gives the shape of each kind of array, and `routing_table` reads the tables.
+# A recording is an array of one of three kinds:
+#
+# - `trace` [tokens, layers, k]: the k experts that each token chose;
+# - `loads` [steps, layers, experts]: the tokens of each expert, where leading axes are optional;
+# - `transitions`: the tokens that went from each expert to each expert of the next layer.
 
 import re
 from pathlib import Path
@@ -72,22 +76,23 @@ def signature(sample: Sample) -> Match:
     names_its_contents = (
         npz_arrays & set(_KINDS)
         or sample.has_keys("load_history")
-        or sample.has(rf'"({any_kind})"\s*:\s*\[\s*\[')
+        or sample.has(rf'"({any_kind})"\s*:\s*\[\s*\[')  # As in `"loads": [[`.
         or sample.has_columns({"layer": ("layer_id",), "expert": _EXPERT_COLUMNS})
         or sample.has(_TWO_EXPERT_HEADINGS)
     )
 
     is_array = npz_arrays or is_torch_file or sample.head.startswith(_NPY_MAGIC)
-    is_nested_list = sample.has(r"\A\s*\[\s*\[[\s\[]*\d")
+    is_nested_list = sample.has(r"\A\s*\[\s*\[[\s\[]*\d")  # As in `[[120, 35`.
     has_bare_numbers = is_array or is_nested_list or _is_count_table(sample)
     return Match.of(names_its_contents, possible=has_bare_numbers)
 
 
 def _is_count_table(sample: Sample) -> bool:
     """Return whether the text is a rectangle of integers, apart from its first row and column."""
+    # `sample.words` has the words of the first lines. A word such as `0,120;"35"` has three cells.
     rows = [re.findall(r'[^\s,;"]+', " ".join(words)) for words in sample.words[1:]]
     is_rectangle = len({len(row) for row in rows}) == 1 and len(rows[0]) > 1
-    if not is_rectangle or _is_edge_list(rows):
+    if not is_rectangle or _is_edge_list(rows):  # Two columns of small numbers suggest a graph.
         return False
     return all(re.fullmatch(r"\d+(\.0)?", cell) for row in rows for cell in row[1:])
 
@@ -95,7 +100,7 @@ def _is_count_table(sample: Sample) -> bool:
 def _is_edge_list(rows: list[list[str]]) -> bool:
     """Return whether the lines after the first could be the edges of a connected graph."""
     # A connected graph has at most one node more than edges. Its nodes count from 0 or from 1.
-    edge_count = len(rows) + 1
+    edge_count = len(rows) + 1  # The first line may be an edge too.
     max_nodes = edge_count + 1
     node_numbers = set(map(str, range(max_nodes + 1)))
     return all(len(row) == 2 and node_numbers.issuperset(row) for row in rows)
@@ -110,7 +115,9 @@ def read(source: Path, options: Options) -> InstanceData:
 
     if len(paths) > 1:
         names = [path.name for path in paths]
+        # `reading` turns a `ValueError` into an `InputError` that says what was expected.
         with reading(source, "one file per time window, each with all ranks and layers"):
+            # Names such as `rank0.npy` and `rank1.npy` suggest parts of one window.
             ranks_or_layers = re.findall(r"(?i)(?:rank|gpu|layer)[-_ ]?\d+", "/".join(names))
             if len(set(ranks_or_layers)) > 1:
                 raise ValueError(f"{choices(names)} are named after ranks or layers")
@@ -125,6 +132,7 @@ def read(source: Path, options: Options) -> InstanceData:
 
 def _read_file(path: Path, options: Options) -> tuple[str, NDArray[Any]]:
     """Return the kind of the recording in a file, and its array."""
+    # Without the option, the kind is inferred from the names of the columns or arrays.
     kind = options.choice("kind", _KINDS, "") if "kind" in options else None
     with reading(path, _EXPECTED):
         if _is_table(Sample(path)):
@@ -149,11 +157,13 @@ def _select_array(
     Arrays that the option `array` names are stacked. By default the file's only array is read, or
     else the one that is named after the kind.
     """
+    # The option reads `a`, `a,b` or `['a', 'b']`.
     requested = tuple(re.findall(r"[^\s,\[\]']+", options.text("array", "")))
     candidates = requested or tuple(arrays)
     kind = kind or only_kind([name for name in _KINDS if name in candidates], options)
     array = from_archive(arrays, requested[0] if len(requested) == 1 else requested, kind)
 
+    # Tell the user which of the file's arrays were not read.
     used = candidates
     if not requested and kind in arrays:
         used = (kind,)

@@ -59,13 +59,14 @@ _NPY_MAGIC = b"\x93NUMPY"
 _NPY_IN_BASE64 = base64.b64encode(_NPY_MAGIC).decode()
 _RAW_ID = np.dtype("<i4")
 _BETWEEN = re.compile(r"(?:\s+|data:|\[DONE\])*")
-"""What stands between responses, in a stream of server-sent events too."""
+"""What stands between responses: white space, and `data:` or `[DONE]` in server-sent events."""
 
 
 def signature(sample: Sample) -> Match:
     """Match responses with the key `routed_experts`."""
     responses = sample.inside("*.json", "*.jsonl")
-    # The value tells it from `n_routed_experts`, a count in model configurations.
+    # The value must be a string or a list, as in `"routed_experts": "k05V`. That excludes
+    # `"n_routed_experts": 256`, a count in model configurations.
     return Match.of(responses.has(r'routed_experts"\s*:\s*["\[]'))
 
 
@@ -73,9 +74,11 @@ def read(source: Path, options: Options) -> InstanceData:
     """Return the instance with the tokens of all responses in their order; raises `InputError`."""
     traces: list[NDArray[Any]] = []
     unused_keys: set[str] = set()
+    # How the replicas of an expert share its tokens: evenly, or each token goes to the nearest.
     split: Split = "even"
 
     for path in sources(source, "*.json", "*.jsonl"):
+        # `reading` turns errors of parsing into an `InputError` for that file and line.
         with reading(path, _EXPECTED):
             for line, response in _responses(pasted_text(read_bytes(path))):
                 with reading(path, _EXPECTED, line):
@@ -91,6 +94,7 @@ def read(source: Path, options: Options) -> InstanceData:
         note_unused_keys(sorted(unused_keys - {"routed_experts"}), is_warning=False)
         note(f"Responses with routed experts: {len(traces)}.", is_warning=False)
         data = instance_of(source, options, "trace", np.concatenate(traces), split=split)
+        # The responses cover every decoder layer, so the instance needs no further dense layers.
         return of_whole_decoder(data)
 
 
@@ -163,6 +167,8 @@ def _from_bytes(raw: bytes, options: Options, token_shape: tuple[int, ...] | Non
 def _token_shape_from_options(options: Options) -> tuple[int, int]:
     """Return the number of decoder layers and k, from their options or from the named model."""
     model = named_model(options)
+    # `model.layers` counts only MoE layers, and `dense_layers` lists the others. Without the option
+    # `model` both are `None`, and a default of 0 then means unknown.
     model_layers = (model.layers or 0) + len(model.dense_layers or ())
     layers = options.whole("decoder_layers", model_layers, least=1, most=MAX_SIZE)
     top_k = options.whole("experts_per_token", model.experts_per_token or 0, least=1, most=64)

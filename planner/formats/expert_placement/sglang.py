@@ -10,8 +10,9 @@ The loader of SGLang 1.0.1 checks neither the number of rows nor the number of s
 #                                  [2, 1, 0, 2]]}
 #
 # The file does not say how the replicas of an expert share its tokens. That follows from the
-# server's flags, which `write` logs. A plan with uneven shares needs `--ep-dispatch-algorithm lp`,
-# with which SGLang solves a linear program (LP) for the shares.
+# server's flags, which `write` logs. The planner models two such rules (`Split`): `even`, and the
+# `nearest` replica. A plan may instead set its own `shares`, one per slot. It then needs
+# `--ep-dispatch-algorithm lp`, with which SGLang solves a linear program (LP) for the shares.
 
 import logging
 import re
@@ -59,14 +60,15 @@ FORMAT = Format(
 )
 
 WITH_LP = re.compile("deepseek-(v2|v3|r1)|glm-5|kimi-k2$")
-"""Known models with an architecture in SGLang's `_LPLB_SUPPORTED_MODEL_ARCHS`."""
+"""Names such as `deepseek-v3`: the known models in SGLang's `_LPLB_SUPPORTED_MODEL_ARCHS`."""
 UNKNOWN = Family(models=(), precision="BF16", sglang="replicas", allows_more_gpus_than_experts=True)
-"""What is assumed, with a warning, of a model that is not in the table of engine support."""
+"""What is assumed, with a warning, of an unknown model. A `Family` says what engines support for
+some models; `sglang="replicas"` means that SGLang follows any map, even one with replicas."""
 _BACKENDS: dict[str, tuple[str, Split]] = {
     "deepep": ("In SGLang with an all-to-all backend such as DeepEP", "nearest"),
     "none": ("With `--moe-a2a-backend none`", "even"),
 }
-"""The start of the sentence on the balance, and how replicas share their tokens."""
+"""For each backend, the start of the sentence on the balance, and how replicas share tokens."""
 
 log = logging.getLogger(__name__)
 
@@ -79,7 +81,7 @@ def check(result: Any, instance: ExpertPlacement) -> None:
 
 def _launch(result: Any, view: View) -> Launch:
     """Return the server's settings; raises `CapabilityError` if it would not follow the map."""
-    maps.placement_of(result, view)
+    maps.placement_of(result, view)  # Called only to refuse a plan that no engine can run.
     maps.need_whole_model(view)
     name = view.model.name
     family = family_of(name) or UNKNOWN
@@ -89,6 +91,7 @@ def _launch(result: Any, view: View) -> Launch:
 
     uses_lp = _has_uneven_shares(view, result.plan)
     if uses_lp and name and not WITH_LP.match(name):
+        # Suggest the rule of the backend that this model can use; see `_BACKENDS`.
         split = "nearest" if family.has_deepep else "even"
         raise CapabilityError(
             f"uneven shares need `--ep-dispatch-algorithm lp`, which SGLang lacks for {name}; "
@@ -103,7 +106,7 @@ def _has_uneven_shares(view: View, plan: Placement) -> bool:
 
 def _decoder_map(result: Any, view: View, options: Options) -> tuple[IntArray, IntArray]:
     """Return the map [decoder layers, slots] and its MoE layers; raises `CapabilityError`."""
-    placed = maps.placement_of(result, view)
+    placed = maps.placement_of(result, view)  # [MoE layer, GPU, slot of the GPU]: the expert.
     moe_layers, layer_count = maps.decoder_rows(view, options)
 
     # Dense layers need a row too. Theirs lists the experts cyclically over all `width` slots.
@@ -154,7 +157,7 @@ def _state_settings(view: View, plan: Placement, launch: Launch) -> None:
 
 def _state_balances(view: View, plan: Placement, launch: Launch) -> None:
     """Log the load balance under each way in which the server may choose among replicas."""
-    gpus_per_node = np.bincount(view.node)
+    gpus_per_node = np.bincount(view.node)  # `view.node` has the node of each GPU.
     if gpus_per_node.min() != gpus_per_node.max():
         log.warning(
             "SGLang assumes equal nodes, so its balance is unknown. In `topology.failed_gpus` "
@@ -181,11 +184,14 @@ def _lp_shares(view: View, plan: Placement) -> FloatArray:
     assert plan.shares is not None
     placed = plan.by_gpu(view)
 
-    # These arrays have one entry per replica; `run_totals` sums over the replicas of an expert.
+    # These arrays have one entry per replica, sorted by layer and expert. `pinned` counts the ranks
+    # that are pinned to each, and every rank is taken to send the same number of tokens.
+    # `run_totals` gives each replica the sum over all replicas of its expert.
     replicas = Replicas(placed)
     pinned_share = Nearest(ranks=view.gpus, node=view.node).pinned(replicas) / view.gpus
     unpinned_share = 1 - run_totals(replicas.is_first, pinned_share)
 
+    # `replicas.slot` is each replica's index in the flattened array.
     shares = plan.shares.flatten()
     shares[replicas.slot] = pinned_share + unpinned_share * shares[replicas.slot]
     return shares.reshape(placed.shape)

@@ -20,7 +20,7 @@ from planner.formats.fabrics.wiring import Wiring, most_common
 MOST_MISPLACED = 0.05
 """The share of a Clos network's cables that may run within a tier; a tuning value."""
 MOST_ON_SPINES = 0.25
-"""The share of end ports that may then be on spines; a tuning value."""
+"""The share of end ports that may be on spines if some cables are misplugged; a tuning value."""
 STARTS = 8
 """The most starts of the local search. A start near a misplugged cable can mislead it."""
 
@@ -45,7 +45,7 @@ class Pattern(NamedTuple):
 
 def usual_count(counts: Iterable[int]) -> int:
     """Return the most frequent count; of several the highest, and 1 if there are none."""
-    return most_common(sorted(counts, reverse=True) or [1])
+    return most_common(sorted(counts, reverse=True) or [1])  # A tie goes to the earliest value.
 
 
 class Switches:
@@ -54,6 +54,7 @@ class Switches:
     def __init__(self, wiring: Wiring) -> None:
         self.neighbours: Neighbours = {switch: Counter() for switch in wiring.switches}
         self.end_ports: Counter[int] = Counter()
+        # Hosts and switches are numbered together, and a cable joins the devices `a` and `b`.
         for cable in wiring.cables:
             if cable.a in self.neighbours:
                 self.neighbours[cable.a][cable.b] += 1
@@ -134,10 +135,12 @@ class Switches:
         for group in self._block_members(outer, spines, between_tiers):
             block_outer = sorted(outer.intersection(group))
             block_spines = sorted(spines.intersection(group))
+            # The number of cables of each pair of an outer switch and a spine that has any.
             pair_cables = [n for switch in block_outer for n in between_tiers[switch].values()]
             usual = usual_count(pair_cables)
 
-            # A pattern needs a number of cables that recurs, and most of a full block's cables.
+            # A block is regular if at least two pairs have the usual number of cables, and if it
+            # has more than the share `LEAST_LINKED` (a half) of the cables of a full block.
             is_recurring = pair_cables.count(usual) > 1
             cables_if_full = usual * len(block_outer) * len(block_spines)
             if is_recurring and sum(pair_cables) > LEAST_LINKED * cables_if_full:
@@ -155,6 +158,7 @@ class Switches:
         pods_with_leaves = [pod for pod in pods if not leaves.isdisjoint(pod)]
         if len(pods_with_leaves) <= 1:
             return [list(outer | spines)]
+        # Likewise, it falls apart into groups of cores without its leaves.
         return [*pods, *_components(cores | spines, between_tiers)]
 
 

@@ -9,7 +9,10 @@
 #         'up': [[Shard(0), Replicate()], [Replicate(), Shard(1)]],
 #     }
 #
-# In the plan, these placements are written with the symbols `B`, `S<axis>` and `P` (partial sum).
+# In the plan, a `Layout` has one pair (symbol, order) per mesh dimension. A tensor's symbols are
+# `B` (replicated), `S<axis>` (sharded) and `P` (partial sum). An operator's layout, its signature,
+# instead names a split axis by its letter in the operator's einsum equation. If several mesh
+# dimensions split one axis, the order says which is first. DTensor takes them from left to right.
 
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -50,6 +53,9 @@ from torch.distributed.device_mesh import init_device_mesh
 from torch.distributed.tensor import DTensor, Partial, Replicate, Shard, distribute_tensor
 '''
 
+# This code is copied into the exported file, below the tables that it reads: MESH (the size of each
+# dimension), AXES (the axis letters of each tensor), the placements of INPUTS, PARAMETERS, OPERANDS,
+# OUTPUTS and GRADIENTS, and PINS (the placements that the user has fixed).
 _FUNCTIONS = '''
 def device_mesh(device="cuda"):
     return init_device_mesh(device, tuple(MESH.values()), mesh_dim_names=tuple(MESH))
@@ -149,21 +155,23 @@ def _operand_gradients(sharding: "Sharding") -> dict[str, list[list[script.Code]
     for node in sharding.view.nodes:
         signature_symbols = {symbol for symbol, _ in sharding.chosen[node]}
         if signature_symbols.isdisjoint(_non_local_axes(node)):
-            slots = range(len(node.operands))
+            operands = range(len(node.operands))
             gradients[node.name] = [
-                _placements_code(sharding.gradient(node, slot)) for slot in slots
+                _placements_code(sharding.gradient(node, operand)) for operand in operands
             ]
     return gradients
 
 
 def _non_local_axes(node: "Node") -> set[str]:
     """Return the axis letters along which a shard alone is not enough to run an operator."""
+    # `form.letters` has the terms of the einsum equation, such as ("bh", "hf", "bf").
     form = node.form
     if form.kind in ("embedding", "dispatch", "combine"):
         # These index into the axes that they add or remove, so they need their shard's offset.
         *operand_letters, output_letters = form.letters
         return set("".join(operand_letters)) ^ set(output_letters)
-    # A norm, for example, needs the other shards of the axis that it works along.
+    # A norm, for example, needs the other shards of the `axis` that it works along. For an operator
+    # without such an axis it is empty, and so matches no symbol.
     return {form.axis}
 
 
@@ -173,6 +181,7 @@ def _unusual_shard_orders(sharding: "Sharding") -> dict[str, dict[str, list[str]
 
     mesh = sharding.view.mesh
     orders = {}
+    # The owner is an operator or a parameter; `is_state` marks a parameter's optimizer state.
     for owner, layout, is_state in sharding.choices():
         if layouts.is_in_order(layout):
             continue

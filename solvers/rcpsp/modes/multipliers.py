@@ -9,7 +9,8 @@ mode and start of every activity. Any non-negative multipliers give a bound, so 
 - `overruns` bounds the makespan. It makes every activity due at the horizon, so that a positive
   bound on the total tardiness shows that no plan ends by then.
 
-There are n activities with M modes in all. All constants are tuning values.
+There are n activities with M modes in all: `project.first` (n,) has each activity's first mode, and
+`project.owner` (M,) each mode's activity. A *budget* is a resource that is not renewable.
 """
 
 import math
@@ -29,6 +30,7 @@ from planner.solvers.rcpsp.modes.proofs import Trees
 Proved = tuple[int, TardinessProof]
 """A lower bound on the weighted tardiness, and its proof."""
 
+# These constants are tuning values.
 _MOMENTUM = 0.7
 """Share of the last direction in the next one; it damps the zigzag of subgradients."""
 _INITIAL_STEP_FACTOR = 0.5
@@ -54,6 +56,7 @@ class Guide:
 
 def without_resources(project: Project) -> Proved:
     """Return the weighted tardiness if every activity ends as early as lags and breaks allow."""
+    # All multipliers are zero, and no arc is `kept` as a constraint.
     empty = np.zeros(0, np.int64)
     proof = TardinessProof(
         periods=empty,
@@ -62,7 +65,7 @@ def without_resources(project: Project) -> Proved:
         arcs=np.zeros(len(project.arcs), np.int64),
         kept=empty,
     )
-    return tardiness.proved(project, proof, 0), proof
+    return tardiness.proved(project, proof, claimed=0), proof
 
 
 def lagrangian(
@@ -81,7 +84,7 @@ def lagrangian(
     proof = TardinessProof(**dict(multipliers))
     if not tardiness.is_shaped(project, proof):
         return without_resources(project), guide
-    return (tardiness.proved(project, proof, 0), proof), guide
+    return (tardiness.proved(project, proof, claimed=0), proof), guide
 
 
 def overruns(
@@ -93,11 +96,11 @@ def overruns(
     """
     low = lower_bound
     high = min(upper_bound, tardiness.longest_horizon(project) + 1)
-    target = 0.6 * project.duration.mean()
+    estimate = 0.6 * project.duration.mean()  # Of the best bound; it scales the steps.
     while low < high and not stop():
         # A success ends the ascent early and a failure does not, so try a horizon near `low`.
         horizon = (3 * low + high) // 4
-        multipliers, guide = _ascend(project, horizon, target, _SAFELY_POSITIVE, steps, stop)
+        multipliers, guide = _ascend(project, horizon, estimate, _SAFELY_POSITIVE, steps, stop)
         proof = OverrunProof(**dict(multipliers))
         if tardiness.is_shaped(project, proof) and tardiness.overruns(project, proof):
             low = horizon + 1
@@ -110,17 +113,18 @@ def overruns(
 def _ascend(
     project: Project,
     horizon: int,
-    target: float,
+    estimate: float,
     good_enough: float,
     steps: int,
     stop: Callable[[], bool],
 ) -> tuple[Lagrangian, Guide]:
     """Return the best multipliers of up to `steps` subgradient steps, and the guide.
 
-    The step length follows Polyak's rule, which needs `target`, an estimate of the best bound. The
-    ascent ends early once the bound exceeds `good_enough`.
+    The step length follows Polyak's rule, factor * (estimate - bound) / |direction|^2, where
+    `estimate` is a guess at the best bound. The ascent ends once the bound exceeds `good_enough`.
     """
     forest = _tightest_forest(project)
+    # The relaxation's resources are the renewable ones, and redundant copies of them.
     rounded_copies = _useful_rounded_copies(project)
     relaxation = Relaxation(project, horizon, forest, rounded_copies)
     resources = len(relaxation.capacity)
@@ -138,9 +142,11 @@ def _ascend(
     best_bound = -math.inf
     step_factor = _INITIAL_STEP_FACTOR
     stalled_steps = 0
+    # Before the first solution, the guide has the earliest starts.
     guide = Guide(np.zeros(len(project.owner)), project.early.astype(float))
     for step in range(1, steps + 1):
-        # Solve the relaxation. `cost` (M, horizon + 1) is by mode and start.
+        # Solve the relaxation. `cost` (M, horizon + 1) is by mode and start, and `least` is its
+        # minimum sum over one mode and start per activity, subject to the forest's arcs.
         periods, budgets, arcs = np.split(multipliers, sections)
         by_period = periods.reshape(horizon, resources)
         cost, constant = relaxation.priced(Multipliers(by_period, budgets, arcs))
@@ -167,7 +173,7 @@ def _ascend(
         direction[(multipliers == 0) & (direction < 0)] = 0
         if not direction.any():
             break
-        step_length = step_factor * (target - bound) / float(np.square(direction).sum())
+        step_length = step_factor * (estimate - bound) / float(np.square(direction).sum())
         change = (1 - _MOMENTUM) * step_length * direction / typical_violation
         multipliers = np.maximum(multipliers + change, 0)
 
@@ -191,7 +197,8 @@ def by_trees(
     """Yield ever higher bounds on the weighted tardiness, by branch and bound.
 
     The multipliers of the `known` proof bound each node. `work` limits the effort of all trees
-    together; one pass of propagation at a node costs `tree.effort`.
+    together; one pass of propagation at a node costs `tree.effort`. Projects that are too large
+    for a tree yield nothing.
     """
     if not tree.fits(project, project.horizon):
         return
@@ -203,6 +210,8 @@ def by_trees(
     max_goal = upper_bound
     goal = upper_bound
     while bound < goal and passes_left > 0 and not stop():
+        # A tree that refutes every plan with a tardiness of at most `goal - 1` proves the goal. The
+        # search may use two thirds of the passes left, and returns `None` if it finds no such tree.
         rules = tardiness.Rules(project, proof, goal - 1)
         branches = trees.search(rules, passes_left * 2 // 3)
         passes_left -= rules.passes + 1
@@ -219,6 +228,9 @@ def _violations(
 ) -> FloatArray:
     """Return by how much a solution violates each relaxed constraint; negative for slack."""
     modes = project.first + local_mode
+
+    # `usage_change` is [period, resource]. Each activity takes the units `held[mode, resource]` at
+    # its start, and returns them in the period `end[mode, start]`.
     usage_change = np.zeros((horizon + 1, len(relaxation.capacity)))
     np.add.at(usage_change, start, relaxation.held[modes])
     np.subtract.at(usage_change, relaxation.end[modes, start], relaxation.held[modes])
@@ -254,6 +266,7 @@ def _useful_rounded_copies(project: Project) -> IntArray:
 
 def _tightest_forest(project: Project) -> IntArray:
     """Return the arcs of a spanning forest with little slack at the earliest starts (Kruskal)."""
+    # Each of these arcs demands start[target] >= start[source] + weight, in whichever modes.
     source, target, weight = project.relaxed.arcs.T
     slack = project.early[target] - project.early[source] - weight
     component = np.arange(len(project.first))
