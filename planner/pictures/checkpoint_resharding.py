@@ -2,6 +2,9 @@
 
 Under a `DirectPlan`, devices send each other ranges of parameters. Under any other plan, each
 device loads its shard from storage. Plans count parameters, and `view.weight` is the bytes of one.
+
+A `DirectPlan` has the arrays `sender`, `receiver` and `amount`, with one entry per transfer.
+`view.names` and `view.node` have the name and the node of each device.
 """
 
 from collections.abc import Sequence
@@ -41,6 +44,7 @@ def pictures(result: Result) -> tuple[Picture, ...]:
 def _transfers(view: View, plan: DirectPlan) -> Picture:
     """Draw the bytes between groups of devices, leaving out the groups without a transfer."""
     groups = _device_groups(view)
+    # `row` and `column` give each transfer's cell in the matrix [sending group, receiving group].
     senders, row = np.unique(groups.of_device[plan.sender], return_inverse=True)
     receivers, column = np.unique(groups.of_device[plan.receiver], return_inverse=True)
     matrix = np.zeros((len(senders), len(receivers)))
@@ -61,9 +65,10 @@ def _transfers(view: View, plan: DirectPlan) -> Picture:
         for i, j in zip(*np.unravel_index(largest, matrix.shape), strict=True)
         if matrix[i, j]
     ]
+    new_layout_bytes = view.total * view.weight  # All new shards, including replicas.
     caption = (
         f"{text(matrix.sum(), 'B')} move in {counted(len(plan.sender), 'transfer')}, "
-        f"{text(matrix.sum() / (view.total * view.weight), SHARE)} of the data in the new layout."
+        f"{text(matrix.sum() / new_layout_bytes, SHARE)} of the data in the new layout."
     )
     return Picture("transfers", "Transfers between devices", caption, figure, table)
 
@@ -72,7 +77,9 @@ class _Groups(NamedTuple):
     """The devices that share a row or a column of the heat map."""
 
     kind: str
+    """The word for a group in the labels of the axes."""
     of_device: IntArray
+    """The group of each device, as an index into `names`."""
     names: Sequence[str]
 
 
@@ -105,6 +112,7 @@ def _ranges(kind: str, number_of_device: IntArray) -> _Groups:
 def _devices(view: View, plan: ReshardingPlan) -> Picture:
     """Draw the bytes that each device sends, receives, and keeps from its old shard."""
     device_count = len(view.names)
+    # For each new shard, `plan.device` has its device and `view.size` its parameters.
     needed = np.bincount(plan.device, weights=view.size, minlength=device_count)
     if isinstance(plan, DirectPlan):
         sent = np.bincount(plan.sender, weights=plan.amount, minlength=device_count)

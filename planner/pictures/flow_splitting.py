@@ -1,7 +1,11 @@
 """Plots of a routing: the load of each link, beside that under the baseline.
 
-A graph is drawn as a map, and a switched fabric by `fabric`. Both also get their sorted link loads.
-`links.time` is each link's load divided by its rate, which is a busy time or a utilisation.
+A general graph is drawn as a map, and a switched fabric as tiers, wiring or matrices. Both also get
+their sorted link loads. A `Comparison` has the routings of the plan and of any baseline, in the
+busiest step of the workload, and the `links` of each routing have its loads.
+
+`links.time` is each link's load divided by its rate, and NaN for a missing link. It is a busy time
+if loads are bytes, and a utilisation, with the unit `SHARE`, if they are rates.
 """
 
 from dataclasses import replace
@@ -23,11 +27,11 @@ PERCENTILES = {"busiest": 100, "95th percentile": 95, "median": 50, "least loade
 def pictures(result: Result) -> tuple[Picture, ...]:
     """Return `fabric` or, for a graph that is small enough, `map`; then `loads`."""
     compared = compared_loads(result)
-    if compared is None:
+    if compared is None:  # The plan's loads are undefined.
         return ()
 
     graph = compared.plan.links.view.network
-    if graph is None:
+    if graph is None:  # The topology is a switched fabric.
         return _fabric_plot(compared), _loads(compared)
     link_count = len(graph.rate) // 2  # The graph has an arc for each direction.
     if network.has_map(graph.nodes, link_count):
@@ -37,12 +41,14 @@ def pictures(result: Result) -> tuple[Picture, ...]:
 
 def _fabric_plot(compared: Comparison) -> Picture:
     links = compared.plan.links
-    if links.routes is not None:  # A fat-tree, or a fabric with parallel planes.
+    is_tiered = links.routes is not None  # A fat-tree, or a fabric with parallel planes.
+    if is_tiered:
         return fabric.tiers(compared)
 
-    # Striped flows use several separate copies of the fabric. Wiring would join these at their
-    # spines, which share only their numbers.
-    _, leaves, spines, _ = links.load.shape
+    _, leaves, spines, _ = links.load.shape  # [up or down, leaf, spine, parallel cable]
+
+    # Striped flows are divided among separate copies of the fabric, whose spines have the same
+    # numbers. A wiring diagram would wrongly join the copies at those spines.
     if leaves * spines > MAX_WIRED_PAIRS or links.view.is_striped:
         return fabric.matrices(compared)
     return fabric.wiring(compared)
@@ -55,7 +61,8 @@ def _map(compared: Comparison) -> Picture:
     # A host has a sending and a receiving vertex with one name, which are drawn as one node.
     names = list(dict.fromkeys(links.labels.ends))
 
-    # Arcs between the same two nodes become one link, which takes their maximum.
+    # Arcs between the same two nodes become one link, which takes their maximum. Sorting the two
+    # nodes of each arc makes both directions equal. `ends` is [link, 2].
     ends, link_of_arc = np.unique(np.sort(links.view.arc_ends()), axis=0, return_inverse=True)
     time = np.zeros(len(ends))
     np.maximum.at(time, link_of_arc.ravel(), links.time)
@@ -70,11 +77,12 @@ def _map(compared: Comparison) -> Picture:
         overloaded = positions[ends[time > FULL_UTILISATION]]
         network.mark(axes, overloaded, color=SKY, linestyle=":", linewidth=2, label="above 100 %")
 
-    # The nodes at the busiest links are labelled first.
+    # The nodes at the busiest links are labelled first. Each link counts at both of its ends.
     busiest_at_node = np.zeros(len(names))
     np.maximum.at(busiest_at_node, ends, time[:, None])
     network.nodes(axes, positions, names, busiest_at_node)
 
+    # `scope` has sentences on which step is drawn. Those about the baseline do not apply here.
     plan_only = replace(compared, baseline=None)
     caption = sentences(links.busiest_sentence(), plan_only.scope)
     if compared.baseline:
@@ -94,7 +102,8 @@ def _loads(compared: Comparison) -> Picture:
     if links.unit == SHARE:
         charts.capacity(axes)
 
-    # The hosts' time is that of their NICs or of their scale-up links, whichever is longer.
+    # A line marks `nic_time`, the time that the hosts themselves need. It is that of their NICs or
+    # of the scale-up links within a server, whichever is longer.
     if links.nic_time:
         is_scale_up = links.nic_time == links.step.scale_up_time
         label = "busiest link within a server" if is_scale_up else "busiest NIC"

@@ -3,6 +3,9 @@
 In asynchronous gossip, the two ends of a link average their states at the link's *rate*. In
 synchronous gossip all links mix in each round, and the arrays `rate` hold their weights, which may
 be negative. A plan may also list links that it has `dropped` from the network.
+
+`view.nodes` and `view.edges` are counts, and `view.ends` [link, 2] has the two nodes of each link.
+A *scale* is the name and the unit of a plotted quantity; the unit "1" is that of a pure number.
 """
 
 import math
@@ -63,6 +66,7 @@ def pictures(result: Result) -> tuple[Picture, ...]:
 
 
 def _link_rates(view: NetworkView, plan: GossipPlan) -> FloatArray:
+    """Return the rate of each link, which for a plan of matchings is a mean over its rounds."""
     return matching_rates(view, plan) if isinstance(plan, MatchingPlan) else plan.rate
 
 
@@ -78,6 +82,7 @@ def _map(
 
     figure, (axes,) = canvas(3.8 if view.nodes > 10 else 2.7)
     is_solid = is_shown & ~is_dropped
+    # Each segment gets a colour from its rate, and a width from the absolute value.
     network.links(axes, positions[view.ends[is_solid]], rate[is_solid], abs(rate[is_solid]), scale)
     dropped_segments = positions[view.ends[is_shown & is_dropped]]
     network.mark(axes, dropped_segments, color=BLUE, ls="--", lw=1, label="dropped")
@@ -186,7 +191,7 @@ def _times_to_agree(instance: GossipRates, result: Result) -> dict[str, Any]:
     is_synchronous = view.objective in SYNCHRONOUS
     key = "rounds_to_1e-6" if is_synchronous else "consensus_time"
     metrics: Mapping[str, Any] = result.metrics
-    if key not in metrics:  # A result of an earlier version.
+    if key not in metrics:  # Results of earlier releases did not store it, so it is recomputed.
         metrics = evaluate(instance, cast("GossipPlan", result.plan)).metrics
     if not metrics.get(key):
         return {}
@@ -194,6 +199,7 @@ def _times_to_agree(instance: GossipRates, result: Result) -> dict[str, Any]:
     times: dict[str, Any] = {"plan": metrics[key]}
     baseline = baseline_of(result)
     if baseline and is_synchronous:
+        # The synchronous baseline is Metropolis weights, whose rounds are among the plan's metrics.
         times[baseline.name] = metrics["metropolis_rounds"]
     elif baseline and baseline.method in BASELINE_PLANS:
         baseline_metrics = evaluate(instance, BASELINE_PLANS[baseline.method](view)).metrics

@@ -1,8 +1,10 @@
 """Plots of a rank order: the leaf switch at each position, and the time or traffic of each phase.
 
 An `order` gives the node at each position of the job, with `job.width` positions per pipeline
-stage. A *phase* is a set of flows that run together. An instance without the fabric's cables only
-divides its nodes into groups. These then replace the leaves, and bytes replace the times.
+stage. `job.leaves` names the leaf of each node. A *phase* is a set of flows that run together.
+
+An instance without the fabric's cables has a `grouping`, which only divides its nodes into groups.
+These then replace the leaves, and bytes replace the times.
 """
 
 from typing import cast
@@ -28,11 +30,12 @@ from planner.pictures.ticks import name_axis
 from planner.results.instance import instance_of
 from planner.results.result import Result
 
+# Beyond these sizes, the lines between leaves and the numbers in the cells are left out.
 MAX_BORDERS = 512
 MAX_NUMBERED_CELLS = 512
 MAX_NUMBERED_COLUMNS = 32
 DARK_COLOURS = 3
-"""The first of the `COLOURS`, on which text must be white."""
+"""How many of the `COLOURS`, from the first, are so dark that text on them must be white."""
 
 
 def pictures(result: Result) -> tuple[Picture, ...]:
@@ -102,10 +105,11 @@ def _write_numbers(axes: Axes, grid: IntArray) -> None:
 
 @guarded
 def _phases(cables: Cables, order: IntArray, bound: float | None) -> Picture:
+    """Draw the time of each phase for the plan, and for the nodes sorted by leaf and by name."""
     job = cables.allocation
     orders = {"plan": order, "by leaf": job.by_leaf(), "by name": job.by_name()}
     times = {name: cables.times(nodes) for name, nodes in orders.items()}
-    if cables.forwarding is not None:
+    if cables.forwarding is not None:  # The times above follow fixed forwarding tables.
         times["plan, adaptive routing"] = cables.adaptive_times(order)
 
     figure, table = _bars(job, times, ("communication time per step", DURATION), bound)
@@ -115,6 +119,7 @@ def _phases(cables: Cables, order: IntArray, bound: float | None) -> Picture:
 
 @guarded
 def _traffic(grouping: Grouping, order: IntArray, bound: float | None) -> Picture:
+    """Draw the bytes of each phase that leave their group, for the plan and two baselines."""
     job = grouping.allocation
     orders = {"plan": order, "by group": grouping.best_fit(), "by name": job.by_name()}
     sizes = {name: grouping.leaving(nodes) for name, nodes in orders.items()}
@@ -129,6 +134,7 @@ def _bars(
 ) -> tuple[Figure, list[dict[str, str]]]:
     """Return a stacked bar and a table row for each order, whose `values` are given by phase."""
     phases = [phase.name for phase in job.phases]
+    # Transpose [order, phase], so that each phase has its segment of every bar.
     parts = dict(zip(phases, np.transpose(list(values.values())), strict=True))
     figure, (axes,) = canvas(rows=len(values))
     charts.stacked_bars(axes, list(values), parts, axis)

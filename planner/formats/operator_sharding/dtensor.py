@@ -54,8 +54,8 @@ from torch.distributed.tensor import DTensor, Partial, Replicate, Shard, distrib
 '''
 
 # This code is copied into the exported file, below the tables that it reads: MESH (the size of each
-# dimension), AXES (the axis letters of each tensor), the placements of INPUTS, PARAMETERS, OPERANDS,
-# OUTPUTS and GRADIENTS, and PINS (the placements that the user has fixed).
+# dimension), AXES (the axis letters of each tensor), the placements of INPUTS, PARAMETERS,
+# OPERANDS, OUTPUTS and GRADIENTS, and PINS (the placements that the user has fixed).
 _FUNCTIONS = '''
 def device_mesh(device="cuda"):
     return init_device_mesh(device, tuple(MESH.values()), mesh_dim_names=tuple(MESH))
