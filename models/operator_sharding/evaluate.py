@@ -1,5 +1,8 @@
 """Evaluates a plan: its step time, memory and violations, without the solvers' cost tables.
 
+A `SignaturePlan` gives each operator a *signature*, which says how it is split over the device
+mesh, and each parameter a *placement*. A `StagePlan` instead pipelines a graph neural network.
+
 The step time is the sum of the operators' compute, the collectives inside operators, and the
 *moves*, which reshard tensors between operators. Only the moves of parameters and their gradients
 can overlap with compute; the rest of their time is *exposed*.
@@ -101,6 +104,8 @@ def evaluate(instance: OperatorSharding, plan: SignaturePlan | StagePlan) -> Eva
     if violations:
         return _invalid(*violations)
 
+    # A move runs `times` times per step, and its `seconds` include all of them. A `Work` has the
+    # seconds of an operator's `compute`, and of the collectives `inside` it.
     moves = list(sharding.moves(view.tensors.values()))
     works = [sharding.work(node) for node in view.nodes]
     parameter_moves = [move for move in moves if move.tensor.role == "parameter"]
@@ -110,7 +115,7 @@ def evaluate(instance: OperatorSharding, plan: SignaturePlan | StagePlan) -> Eva
     activation_time = math.fsum(activation_seconds + [work.inside for work in works])
     parameter_time = math.fsum(move.exposed for move in parameter_moves)
     unhidden_parameter_time = math.fsum(move.seconds for move in parameter_moves)
-    memory = sharding.memory()
+    memory = sharding.memory()  # Bytes by category: parameters, states, saved and working.
     metrics: dict[str, Metric] = {
         "compute_time": compute_time,
         "activation_time": activation_time,
@@ -125,7 +130,9 @@ def evaluate(instance: OperatorSharding, plan: SignaturePlan | StagePlan) -> Eva
     hidden_time = math.fsum(move.seconds - move.exposed for move in parameter_moves)
     warnings = list(uncounted_time(sharding, compute_time, hidden_time))
 
-    # Megatron-LM does not shard gradients, so it may need more memory than was counted above.
+    # Megatron-LM does not shard gradients, so it may need more memory than was counted above,
+    # unless the instance already counts in its way (`has_megatron_memory`). `settings` is `None`
+    # if Megatron-LM cannot run the plan, and `settings.tensor` is the tensor-parallel degree.
     settings = megatron.settings_of(instance, sharding)
     if settings and view.training and not view.has_megatron_memory:
         megatron_memory = megatron.peak_memory(sharding, settings)
@@ -148,8 +155,8 @@ def _sent_bytes(works: list[Work], moves: list[Move]) -> list[float]:
     by_dimension = zip(*(work.sent for work in works), strict=True)
     sent = [math.fsum(by_operator) for by_operator in by_dimension]
     for move in moves:
-        for step in move.path or ():
-            sent[step.dimension] += move.times * step.sent
+        for collective in move.path or ():
+            sent[collective.dimension] += move.times * collective.sent
     return sent
 
 
@@ -175,11 +182,13 @@ def read_plan(view: View, plan: SignaturePlan) -> tuple[Sharding, list[Violation
     for parameter in plan.parameters:
         read(view.tensors[parameter.name], parameter.placement)
     for parameter in plan.parameters:
+        # The optimizer state has the parameter's placement, unless the plan gives another.
         read(view.tensors[parameter.name], parameter.state or parameter.placement, is_state=True)
     if violations:
         return sharding, violations
 
-    # Collectives can reach every placement except a partial sum.
+    # A move's `path` lists its collectives, and is `None` if none reach the target placement. That
+    # can happen only if the target is a partial sum.
     for move in sharding.moves(view.tensors.values()):
         if move.path is None:
             where = f"{move.tensor.name}: from {text(move.source)} to {text(move.target)}"
@@ -209,6 +218,7 @@ def _constraint_violations(sharding: Sharding, memory: dict[str, float]) -> Iter
         yield Violation(code="sharding-forbidden", constraint=field, where=where)
 
     total_memory = sum(memory.values())
+    # `view.capacity` is the user's limit plus a small tolerance.
     if view.limit is not None and total_memory > view.capacity:
         yield Violation(
             code="memory-over-limit",
@@ -220,10 +230,11 @@ def _constraint_violations(sharding: Sharding, memory: dict[str, float]) -> Iter
 
 
 def _evaluate_stages(instance: OperatorSharding, plan: StagePlan) -> Evaluation:
+    """Evaluate a pipeline with `plan.layers` layers in each stage; its step is one epoch."""
     assert instance.model.gnn is not None
     layers = instance.model.gnn.layers
     stages = len(plan.layers)
-    epochs = offers(instance)
+    epochs = offers(instance)  # The cost of an epoch, for each allowed number of stages.
     if stages not in epochs:
         return _invalid(_incomplete(f"{stages} stages; allowed: {', '.join(map(str, epochs))}"))
     if sum(plan.layers) != layers or max(plan.layers) > math.ceil(layers / stages):

@@ -1,7 +1,8 @@
 """The first sentence of an answer: the decision and its gain, or why there is no plan.
 
 For a feasible plan, the problem supplies the wording as a `Headline`, here called `parts`, and a
-`Performance` holds the comparison with baselines. The sentence has one of two forms:
+`Performance` holds the comparison with baselines. Each baseline is a `Practice`, and they are
+compared in the `figure`, the field's main metric. The sentence has one of two forms:
 
     short:  <decision>: <gain over a baseline>.
     long:   <decision>: <outcome>, <gain> (<baseline's value>). <remark>
@@ -41,7 +42,7 @@ def headline(result: ResultRecord, seconds: float | None = None) -> str:
 
     performance = performance_of(result, seconds)
     parts = headline_parts(result)
-    if performance is None or parts is None:
+    if performance is None or parts is None:  # There is no comparison, or no wording for it.
         return _undescribed(result)
     if parts.outcome:
         return _with_values(result, performance, parts)
@@ -50,6 +51,7 @@ def headline(result: ResultRecord, seconds: float | None = None) -> str:
     clause = parts.reason or _gain(performance, parts)
     if not clause:
         return f"{parts.decision}."
+    # `text_as_written` replaces the names of fields by those in the user's file.
     return f"{parts.decision}: {text_as_written(result, clause)}."
 
 
@@ -69,7 +71,7 @@ def _without_decision(result: ResultRecord) -> str | None:
 
     if result.objective is None:
         return f"The plan of `{result.method}` has not been verified; run `planner verify`."
-    if is_outdated(warnings_of(result)):
+    if is_outdated(warnings_of(result)):  # A stored plan that no longer passes verification.
         return "The stored plan is no longer valid: solve the instance again."
     return _violating(result) if result.violations else None
 
@@ -79,8 +81,8 @@ def _gain(performance: Performance, parts: Headline) -> str | None:
     best = performance.baseline
     sense = performance.figure.sense
     if best is None:
-        return performance.infeasible_baseline
-    if best.is_advised:
+        return performance.infeasible_baseline  # A clause such as "DDP does not fit in memory".
+    if best.is_advised:  # The answer recommends this baseline instead of the plan.
         return _against_advised(best, parts, sense)
 
     # The problem may name another baseline to compare with, such as the status quo.
@@ -107,10 +109,12 @@ def _with_values(result: ResultRecord, performance: Performance, parts: Headline
     objective = result.objective
     assert objective is not None
 
-    # In the template, the first `{}` stands for the objective, and `{figure}` for the metric in
-    # which plans are compared.
+    # `parts.outcome` is a template, whose first `{}` stands for the value of the objective, and
+    # `{figure}` for that of the figure. With `is_share`, the objective is shown in percent.
     figure = performance.figure
-    value = shown.brief(objective.value, result.problem, objective, {}, is_share=parts.is_share)
+    value = shown.brief(
+        objective.value, result.problem, objective, metrics={}, is_share=parts.is_share
+    )
     figure_value = shown.figure_text(result.problem, figure, figure.value)
     outcome = parts.outcome.replace("{figure}", figure_value).replace("{}", value, 1)
 
@@ -123,7 +127,7 @@ def _with_values(result: ResultRecord, performance: Performance, parts: Headline
 
     if performance.infeasible_baseline:
         outcome += f"; {text_as_written(result, performance.infeasible_baseline)}"
-    if performance.skipped:
+    if performance.skipped:  # The code of the reason why baselines were not run.
         outcome += f"; {SKIPPED[performance.skipped]}"
     return f"{parts.decision}: {outcome}. {parts.remark}".strip()
 
@@ -132,11 +136,11 @@ def _undescribed(result: ResultRecord) -> str:
     """Return a generic headline, for a plan for which the problem supplies no wording."""
     assert result.objective is not None
     label = shown.label_in(result.problem, result.objective.name)
-    is_prediction = shown.ERROR in result.metrics
+    is_prediction = shown.ERROR in result.metrics  # Only predictions have an expected error.
     if is_prediction:
         value = shown.predicted(result.objective, result.problem, result.metrics)
         return f"The plan of `{result.method}` has predicted {label} {value}."
-    value = shown.brief(result.value, result.problem, result.objective, {})
+    value = shown.brief(result.value, result.problem, result.objective, metrics={})
     return f"The plan of `{result.method}` has {label} {value}."
 
 
@@ -154,7 +158,7 @@ def _conflict(result: ResultRecord) -> str | None:
 def _infeasible(result: ResultRecord) -> str:
     """Return the headline of an infeasible result, with the first sentence of its first cause."""
     # `is_extended` means that the user has changed the model. `bound_scope` names the class of
-    # plans that the claim is restricted to, if any.
+    # plans that the claim is restricted to, if any, and `no_plan` words "no plan" of that class.
     claim = "exists" if result.is_extended else "satisfies the constraints"
     verdict = f"Infeasible: {no_plan(result.bound_scope)} {claim}"
     if conflict := _conflict(result):
@@ -170,7 +174,8 @@ def _infeasible(result: ResultRecord) -> str:
     if not declares_figures(result.problem):
         return f"{verdict}. First cause ({place}): {sentence}."
 
-    # Problems that declare their own figures have short answers, in which the cause comes first.
+    # A problem that defines main metrics of its own (`declares_figures`) prints a shorter answer,
+    # which starts with the cause.
     if result.bound_scope is None:
         return f"Infeasible: {sentence} ({place})."
     return f"Infeasible: {no_plan(result.bound_scope)} exists; {sentence} ({place})."
@@ -179,7 +184,8 @@ def _infeasible(result: ResultRecord) -> str:
 def further_reasons(result: ResultRecord) -> list[Reason]:
     """Return the causes of infeasibility to list below the headline.
 
-    A short answer does not repeat the sentence that its headline quotes from the first cause.
+    The shorter answer of a problem with its own main metrics does not repeat the sentence that its
+    headline quotes from the first cause.
     """
     reasons = list(reasons_of(result))
     drops_first_sentence = (
@@ -197,7 +203,8 @@ def further_reasons(result: ResultRecord) -> list[Reason]:
 
 def _split_message(reason: Reason) -> tuple[str, str]:
     """Return the first sentence of a message without its full stop, and the rest."""
-    # A sentence ends at a full stop before a space and a capital letter or a backtick.
+    # A sentence ends at a full stop before a space and a capital letter or a backtick, as after
+    # "GB" in "It needs 1.5 GB. `limit` is lower."
     sentence, *rest = re.split(r"(?<=\.) (?=[A-Z`])", reason.message, maxsplit=1)
     return sentence.removesuffix("."), "".join(rest)
 

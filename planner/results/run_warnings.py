@@ -64,7 +64,7 @@ WARNINGS = {
 
 def failure_warnings(answer: Answer) -> tuple[PlanWarning, ...]:
     """Return one warning if a solver crashed or ran out of memory."""
-    causes = answer.failures
+    causes = answer.failures  # One sentence for each solver that failed during the run.
     if not causes and answer.stopped_by in ("crash", "memory"):
         causes = (f"It was stopped by {STOPS[answer.stopped_by]}",)
     if not causes:
@@ -97,12 +97,15 @@ def _replaced_defaults(instance: Instance) -> Iterator[PlanWarning]:
     if instance.schema_version != 1:
         return
 
+    # Old files must keep their meaning, so version 1 keeps its defaults. Each `default` describes a
+    # field in which the versions differ.
     for default in instance._own_defaults():
         is_omitted = default.is_unset(instance) and not instance._is_written(default.path)
         if not is_omitted:
             continue
 
-        # Compare the field's present value with the one that version 2 would give it.
+        # `stored` reads the field from an instance, and `applied` sets it as version 2 would.
+        # `matters` is the problem's own test of whether the difference deserves a warning.
         old = default.stored(instance)
         new = default.stored(default.applied(instance))
         if old != new and default.matters(instance):
@@ -116,6 +119,8 @@ def _replaced_defaults(instance: Instance) -> Iterator[PlanWarning]:
 
 def _overruled_sizes(instance: Instance) -> Iterator[PlanWarning]:
     """Warn if `--set` resizes a pool, while `cluster.nodes` or `cluster.hosts` fixes the job."""
+    # The overrides are keyed by paths such as `cluster.pools[0].nodes`. A pool is a group of nodes
+    # of the site, from which `cluster.nodes` or `cluster.hosts` selects those of the job.
     overrides = instance.origin.overrides
     resized_paths = [
         path for path in overrides if re.fullmatch(r"cluster\.pools\[.+\]\.(nodes|hosts)", path)
@@ -123,6 +128,7 @@ def _overruled_sizes(instance: Instance) -> Iterator[PlanWarning]:
     if not resized_paths:
         return
 
+    # `_written` has the input as the user wrote it; it may be `None`.
     cluster = (instance._written or {}).get("cluster", {})
     if not isinstance(cluster, dict):  # The user gave only the name of a cluster.
         return
@@ -141,6 +147,7 @@ def _unused_fields(instance: Instance) -> Iterator[PlanWarning]:
     """Warn of fields that the user wrote and that have no effect, once for each reason."""
     paths_by_reason: dict[str, list[str]] = {}
     for path, reason in instance._unused():
+        # A section written as `{}` sets nothing, so it gets no warning.
         is_empty_section = instance._written and instance._written.get(path) == {}
         if instance._is_written(path) and not is_empty_section:
             paths_by_reason.setdefault(reason, []).append(path)

@@ -6,6 +6,7 @@
 
 A path is a tuple of *steps*. A step is a list position, a key, or a `Selector`, the subclass of
 `str` for a name in brackets. A plain key also selects by name, as in `resources.crew`.
+`inside(data, step)` and `at(data, path)` return the value there, or `None` if there is none.
 """
 
 import contextlib
@@ -47,7 +48,10 @@ def selected_paths(data: Any, path: Path, walked: Path = ()) -> Iterator[Path]:
 
 
 def parent_paths(data: Any, paths: Iterable[Path]) -> Iterator[Path]:
-    """Yield the paths of the values around those that `paths` select, outermost first."""
+    """Yield the paths of the values that contain those that `paths` select, outermost first.
+
+    For `links[*].rate`, these are `links`, and then `links[0]`, `links[1]` and so on.
+    """
     for path in paths:
         with contextlib.suppress(NoEntryError):  # Applying the change reports it.
             parents: list[Path] = [()]
@@ -75,7 +79,8 @@ def _steps(data: Any, step: str | int, walked: Path) -> list[str | int]:
     entries = data if isinstance(data, list) else []
     if positions := _positions_of(entries, step):
         return positions
-    if any(map(_names, entries)):
+    has_named_entries = any(map(_names, entries))
+    if has_named_entries:
         raise _unknown_name(entries, step, where)
     if isinstance(step, Selector) and isinstance(data, list):
         fix = "Select an entry by its position, as in `[0]`, or all of them with `[*]`."
@@ -122,7 +127,7 @@ def _names(entry: Any) -> list[str]:
         return []
     names = [str(entry[key]) for key in _NAME_KEYS if entry.get(key) is not None][:1]
 
-    # The keys of the ends may be `from` and `to`, or synonyms such as `source` and `target`.
+    # `same_end` finds the entry's key for an end: `from` or `to`, or a synonym such as `source`.
     from_key = same_end("from", entry)
     to_key = same_end("to", entry)
     if from_key is not None and to_key is not None:
