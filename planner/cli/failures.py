@@ -18,7 +18,8 @@ import click
 
 from planner.cli import show
 
-# These two tables document codes for the reference, as (meaning, example, suggested fix).
+# These two tables document the codes of entries for the reference manual, as (meaning, example,
+# suggested fix). `ENDS` has those that stand for a whole kind of exception, with their exit code.
 INPUT_ERRORS = {
     "output": (
         "stdout is full or closed (exit code 1).",
@@ -83,13 +84,13 @@ def reported(*, as_json: bool, debug: bool) -> Iterator[None]:
 
             traceback.print_exception(error)
 
-        code, entries = describe(error)
+        exit_code, entries = describe(error)
         # The code `output` means that stdout itself has failed, so it cannot take the JSON.
         if as_json and entries[0]["code"] != "output":
             click.echo(json.dumps({"errors": entries}, indent=2, ensure_ascii=False))
         else:
             _write_to_stderr(error, entries)
-        sys.exit(int(code))
+        sys.exit(int(exit_code))
 
 
 def describe(error: BaseException) -> tuple[Exit, list[dict[str, Any]]]:
@@ -97,9 +98,10 @@ def describe(error: BaseException) -> tuple[Exit, list[dict[str, Any]]]:
     from planner.models.base import errors
 
     if isinstance(error, errors.InputError):
+        # Each finding is one error. A full disk is raised in this way too, but is not bad input.
         is_full = any(finding.code == "disk-full" for finding in error.findings)
-        code = Exit.INTERNAL if is_full else Exit.INPUT
-        return code, [finding.as_dict() for finding in error.findings]
+        exit_code = Exit.INTERNAL if is_full else Exit.INPUT
+        return exit_code, [finding.as_dict() for finding in error.findings]
     if isinstance(error, errors.CapabilityError):
         return Exit.INPUT, [_entry("capability", error)]
     if isinstance(error, errors.AuditError):
