@@ -45,7 +45,7 @@ def _fabric_plot(compared: Comparison) -> Picture:
     if is_tiered:
         return fabric.tiers(compared)
 
-    _, leaves, spines, _ = links.load.shape  # [up or down, leaf, spine, parallel cable]
+    _, leaves, spines, _ = links.load.shape  # [up or down, leaf, spine, parallel link or plane]
 
     # Striped flows are divided among separate copies of the fabric, whose spines have the same
     # numbers. A wiring diagram would wrongly join the copies at those spines.

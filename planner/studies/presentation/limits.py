@@ -113,8 +113,8 @@ class Limit:
 def read_limits(choose: Choose, choices: Choices) -> Iterator[Limit]:
     """Yield the limits of `choose`.
 
-    A choice is a group of cases among which the study does not decide, such as several seeds.
-    `choices.pooled` gives a series with one value per choice, and `None` for the other cases.
+    A choice is a group of cases that differ only in what the user cannot choose, such as the seed.
+    `choices.pooled` gives a series with each choice's value at its first case, and else `None`.
     """
     for name, written in choose.at_most.items():
         yield _absolute_limit(choices, "at_most", name, written)
