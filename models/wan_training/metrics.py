@@ -1,4 +1,9 @@
-"""Metrics of a synchronisation plan: required bandwidth, utilisation, overlap and memory."""
+"""Metrics of a synchronisation plan: required bandwidth, utilisation, overlap and memory.
+
+Sites train one model and synchronise it over a slow link, once in a period of `plan.inner_steps`
+steps. The layers are sent in groups, called *fragments*. *Utilisation* is the fraction of time that
+the sites compute, and `curve_of` returns it as a function of an array of bandwidths in B/s.
+"""
 
 import numpy as np
 
@@ -106,18 +111,20 @@ def plan_metrics(
         utilisation = float(curve(np.array([bandwidth]))[0])
 
     model = instance.model
+    # Even without a slow link, a site keeps `INNER_COPIES` copies: parameters and Adam's moments.
     inner_state_bytes = INNER_COPIES * model.copy_bytes * model.parameters
-    grid_points = grid(instance.search)
+    grid_points = grid(instance.search)  # Bandwidths in B/s.
+    fragment_count = len(plan.send_step)  # Each fragment has one step at which it is sent.
     return {
         "schedule": plan.schedule,
         "bits": plan.bits,
-        "fragments": len(plan.send_step),
+        "fragments": fragment_count,
         "overlap_steps": plan.overlap_steps,
         "utilisation": utilisation,
         **_target_metrics(instance, plan),
         "memory_overhead_ratio": memory_overhead(instance, plan) / inner_state_bytes,
         "bytes_per_step": all_reduce_bytes(instance, plan) / plan.inner_steps,
-        "peak_bandwidth_cut": model.layers / largest_fragment(plan),
+        "peak_bandwidth_cut": model.layers / largest_fragment(plan),  # Both count layers.
         **_overlap_metrics(instance, plan, bandwidth),
         "curve_gbit_s": (grid_points / GBIT).tolist(),
         # The running maximum removes dips that are due to rounding.
@@ -161,7 +168,11 @@ def _target_metrics(instance: WanTraining, plan: SchedulePlan) -> dict[str, Metr
 def _overlap_metrics(
     instance: WanTraining, plan: SchedulePlan, bandwidth: float | None
 ) -> dict[str, Metric]:
-    """Return how long each fragment may take without stalling training, and how long it takes."""
+    """Return how long each fragment may take without stalling training, and how long it takes.
+
+    The first time is the fragment's *window*. A fragment is *hidden* if its transfer fits into it,
+    and `hiding.bandwidth` is the lowest bandwidth that hides all fragments, if any does.
+    """
     # The first two metrics do not depend on the bandwidth, so any placeholder will do for them.
     hiding = hiding_of(instance, plan, bandwidth or GBIT)
     metrics: dict[str, Metric] = {
@@ -191,8 +202,8 @@ def _closed_form_utilisation(
         )
         return float(utilisation[0])
 
-    # The formula for DiLoCo assumes one all-reduce per layer, as the rules `table` have it. Data
-    # parallelism is its special case with a period of one step.
+    # The formula for DiLoCo assumes one all-reduce per layer, as do the simulation rules `table`,
+    # which are those of Streaming DiLoCo's table. Data parallelism is DiLoCo with a period of 1.
     if instance.rules == "table" and plan.schedule in ("dp", "diloco"):
         return diloco_utilisation(plan.inner_steps, model.layers, model.step_time, all_reduce_time)
     return None

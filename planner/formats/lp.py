@@ -54,6 +54,8 @@ def _lines(program: NamedProgram) -> Iterator[str]:
          x
         End
     """
+    # The program minimises cost @ x subject to row_lower <= matrix @ x <= row_upper and
+    # col_lower <= x <= col_upper. A missing bound is infinite, and `integral` is a mask of columns.
     arrays = program.arrays
     names = program.columns
     for comment in program.comments:
@@ -117,6 +119,7 @@ def _number(value: float) -> str:
 
 
 def _wrapped(words: list[str]) -> Iterator[str]:
+    """Yield the words in lines of about `_WIDTH` characters; continuation lines are indented."""
     line = ""
     for word in words:
         if line and len(line) + len(word) > _WIDTH:

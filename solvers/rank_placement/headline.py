@@ -1,7 +1,11 @@
-"""The headline: the order against the usual ones, and what adaptive routing changes.
+"""The first sentences of an answer: the planned order of a job's nodes against the usual orders.
 
-With cables the objective is the communication time of a step. On groups of nodes it is the traffic
-between the groups, level by level. A node's *path* lists its groups from the top level down.
+If `instance.grouping` is `None`, the objective is the communication time of a training step on the
+fabric's cables. Otherwise it is the traffic between groups of nodes. A *level* is one partition
+into groups, and `grouping.further` holds the levels after the first, which break ties.
+
+A node's *path* lists its switches or groups from the top level down. `by_leaf` sorts the nodes by
+path; the user reads this as "by leaf", "by group" or "by path", depending on the topology.
 """
 
 import math
@@ -31,8 +35,9 @@ def headline(instance: RankPlacement, plan: OrderPlan, outcome: Outcome) -> Head
     else:
         sort_key = "group"
 
-    nodes = counted(len(job.names), "node")
-    nodes = f"{job.nodes:,} of {nodes}" if job.nodes < len(job.names) else f"the {nodes}"
+    # The job needs `job.nodes` of the candidate nodes `job.names`.
+    candidates = counted(len(job.names), "node")
+    nodes = f"{job.nodes:,} of {candidates}" if job.nodes < len(job.names) else f"the {candidates}"
     description = _describe_order(instance, plan, sort_key)
     decision = f"Use {nodes} {description}"
 
@@ -43,6 +48,7 @@ def headline(instance: RankPlacement, plan: OrderPlan, outcome: Outcome) -> Head
         if description != f"sorted by {key}"
     ]
 
+    # In the template `outcome`, `{}` stands for the value of the objective.
     if not grouping:
         remarks = [_step_remark(instance, outcome), _adaptive_remark(instance, outcome)]
         return Headline(
@@ -72,6 +78,7 @@ def _describe_order(instance: RankPlacement, plan: OrderPlan, sort_key: str) -> 
     job = instance.allocation
     usual = [("sorted by name", job.by_name()), (f"sorted by {sort_key}", job.by_leaf())]
     if instance.grouping:
+        # `best_fit` also sorts by path, but first chooses the candidates from few groups.
         usual.append((f"sorted by {sort_key}", instance.grouping.best_fit()))
     # The given order comes last, since an import may have sorted the hosts.
     usual.append(("in the given order", job.as_given()))
@@ -86,7 +93,7 @@ def _level_remarks(grouping: Grouping, order: IntArray) -> Iterator[str]:
     """Yield the traffic of each further level; the status of a result covers only the first."""
     by_path = grouping.best_fit()
     for number, level in enumerate(grouping.further, start=2):
-        traffic = float(level.leaving(order).sum())
+        traffic = float(level.leaving(order).sum())  # The bytes that leave this level's groups.
         status = "optimal" if traffic <= level.bound.value * (1 + 1e-9) else "not proved optimal"
         groups = counted(len(level.members), "group")
         text = f"Level {number} ({groups}): {readable(traffic, SIZE)}, {status}"
@@ -115,7 +122,7 @@ def _adaptive_remark(instance: RankPlacement, outcome: Outcome) -> str:
     cables = instance.cables
     by_leaf = float(cables.adaptive_times(cables.allocation.by_leaf()).sum())
 
-    # The plan was made for forwarding tables, so say whether it would still pay without them.
+    # If the plan was made for static forwarding tables, say whether it would pay without them.
     if cables.forwarding is not None:
         planned = outcome.metrics["adaptive_time"]
         if math.isclose(planned, by_leaf, rel_tol=0.005):
@@ -124,6 +131,7 @@ def _adaptive_remark(instance: RankPlacement, outcome: Outcome) -> str:
             comparison = f"and the order by leaf {readable(by_leaf, DURATION)}"
         return f"With adaptive routing it would take {readable(planned, DURATION)}, {comparison}."
 
+    # Routing is adaptive already. Compare with a lower bound on the time of any order.
     bound = counting_bound(instance).value
     if by_leaf <= bound * (1 + 1e-6):
         return "With adaptive routing no order is faster than sorting by leaf."
