@@ -2,7 +2,9 @@
 
 An *event* is a robot's step from one leg of its path to the next, and its *head* is a tick before
 which it cannot happen. A *stay* lasts from the event at which a robot enters a shared place to the
-event at which it leaves. The *cost* of some robots is the sum or the last of their arrivals.
+event at which it leaves. An *exclusive* place holds one robot, and a *lane* is left in the order of
+entry. The *cost* of some robots (`view.cost`) is the sum of their arrivals if `view.is_mean`, and
+otherwise the last. `view.combine` joins the costs of disjoint sets of robots in the same way.
 
 The bound is the largest of three:
 
@@ -78,7 +80,7 @@ class Case(NamedTuple):
     def split(self, view: View, stays: Sequence[int]) -> Iterator["Case"]:
         """Yield the children that do not deadlock.
 
-        `stays` are k + 1 stays in a place for k robots, so one of them must follow another.
+        `stays` are the indices of k + 1 stays in a place for k robots, so one must follow another.
         """
         for u, v in permutations(stays, 2):
             child = Case(self.times.copy(), self.arcs.copy())
@@ -89,7 +91,7 @@ class Case(NamedTuple):
         """Decide that stay u comes before stay v; return false if that deadlocks."""
         # The two robots must keep this order along the whole stretch of places that they share.
         for ahead, behind in view.stretch(u, v):
-            arcs = view.arcs(ahead, behind)
+            arcs = view.arcs(ahead, behind)  # `None` if this order is impossible.
             if arcs is None or not all(self._add(view, arc) for arc in arcs):
                 return False
         return True
@@ -104,6 +106,7 @@ class Case(NamedTuple):
         queue = [arc]
         for earlier, later, gap in queue:
             # Delay the rest of the robot's path, up to the first event that is late enough.
+            # `view.events[robot]` is the range of a robot's events, in the order of its path.
             delay = times[earlier] + gap - unhindered[later]
             for event in range(later, view.events[view.robot_of[later]].stop):
                 if unhindered[event] + delay <= times[event]:
@@ -122,7 +125,7 @@ def free_travel(view: View) -> list[int]:
     Only the orders that all plans share count: a robot that starts inside a place comes first
     there, and one that ends inside comes last.
     """
-    forced: set[tuple[int, int]] = set()
+    forced: set[tuple[int, int]] = set()  # Pairs of stays: (ahead, behind).
     for u, stay in enumerate(view.stays):
         if not (stay.starts_inside or stay.ends_inside) or view.capacity[stay.place] > 1:
             continue
@@ -130,6 +133,7 @@ def free_travel(view: View) -> list[int]:
             pair = (u, v) if stay.starts_inside else (v, u)
             if u != v and pair not in forced:
                 forced.update(view.stretch(*pair))
+    # Turn the pairs into arcs, and take the longest path to each event.
     return earliest(view, waits_for(view, sorted(forced)))
 
 
@@ -181,7 +185,8 @@ def last_stays(view: View, place: str) -> dict[int, Stay]:
 
 def queue_cost(view: View, heads: list[int], place: str, stays: Collection[Stay]) -> int:
     """Return a lower bound on the cost of the robots of `stays` in an exclusive place or a lane."""
-    # Each end of a lane is like an exclusive place that a robot holds for the headway.
+    # Robots pass each end of a lane at least `headway` ticks apart, so an end is a single machine.
+    # `view.remaining` gives the ticks from an event to the robot's arrival, if it never waits.
     if place in view.lanes:
         costs = []
         for events in ([stay.enter for stay in stays], [stay.leave for stay in stays]):
@@ -192,7 +197,7 @@ def queue_cost(view: View, heads: list[int], place: str, stays: Collection[Stay]
             costs.append(_single_machine(view, passages))
         return max(costs)
 
-    # A robot blocks an exclusive place for the clearance after it has driven on.
+    # A robot blocks an exclusive place while it crosses it, and for `clearance` ticks afterwards.
     passages = [
         Passage(
             head=heads[stay.enter],
@@ -210,6 +215,7 @@ def place_bound(view: View, heads: list[int]) -> int:
     bound = cost_without_queues
     for place in view.exclusive:
         stays = last_stays(view, place)
+        # A sum needs the robots that avoid this place. For a maximum, `bound` covers them already.
         other_robots = 0
         if view.is_mean:
             other_robots = cost_without_queues - view.cost(heads, stays.keys())
@@ -235,6 +241,8 @@ def check_certificate(instance: PassingOrder, certificate: CasesCertificate) -> 
         heads = free_travel(view)
     except BlockedError as error:
         return _infeasible(str(error))
+
+    # `view.capacity` lists only the shared places, and has 1 for a lane.
     if not all(view.capacity.get(place) == 1 for place in certificate.bottlenecks):
         return refused("certificate-shape", "a bottleneck is no shared lane or exclusive place")
 
@@ -258,7 +266,7 @@ def check_certificate(instance: PassingOrder, certificate: CasesCertificate) -> 
         place_bound(view, heads),
         bottleneck_bound(view, heads, certificate.bottlenecks),
     )
-    value = view.objective(cost)
+    value = view.objective(cost)  # The mean or the last arrival, in seconds.
 
     if certificate.value is None:  # The certificate claims that every order deadlocks.
         return refused("certificate-kind", "every group has a leaf without deadlock")
@@ -274,7 +282,8 @@ def _leaves(view: View, heads: list[int], group: Group) -> list[Case] | None:
     leaves = {0: Case.root(view, heads, group.robots)}
     node_count = 1
     for split in group.splits:
-        # A split names a leaf, and then k + 1 distinct stays of the group in one place for k.
+        # A split names a leaf, then k + 1 distinct stays of the group in a place of capacity k.
+        # A stay from outside the group gets the place "", whose infinite capacity fails the test.
         stays = split[1:]
         places = {place_of.get(stay, "") for stay in stays}
         if len(places) != 1 or split[0] not in leaves:

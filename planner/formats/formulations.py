@@ -32,6 +32,7 @@ INPUT_ERRORS = {
     ),
 }
 
+# The problems with a linear model. `problem.linear` is the name that this formulation would have.
 PROBLEMS = tuple(problem.name for problem in problems() if problem.linear in problem.formulations)
 OPTIONS = {"scale": "factor on the objective, such as 1e6 for microseconds (default 1)"}
 
@@ -93,14 +94,14 @@ def target(name: str) -> Target:
 
 
 def needs_result(instance: "Instance") -> bool:
-    """Return whether the linear model of an instance is built around a plan."""
+    """Return whether the linear model of an instance fixes some decisions to those of a plan."""
     kind = get(instance.problem).linear
     return instance.problem in PROBLEMS and builder_of(instance, kind).needs_plan(instance)
 
 
 def check(result: "Result | None", instance: "Instance") -> None:
     """Raise `CapabilityError` if there is no linear model to write."""
-    if result is not None and result.is_extended:
+    if result is not None and result.is_extended:  # The user changed the model before solving it.
         raise CapabilityError("a result does not store a changed model; use `model.writeMPS`")
     if needs_result(instance) and (result is None or result.plan is None):
         raise CapabilityError("this formulation is built around a plan, and the result has none")
@@ -120,15 +121,20 @@ def named_program(result: "Result | None", instance: "Instance", options: Option
         formulation = builder.build(instance, result.plan)
     else:
         formulation = builder.build(instance)
-    model = formulation.model
-    cost_scale = formulation.scale * user_scale  # From the model's costs to those of the file.
+    model = formulation.model  # A PuLP problem.
+
+    # `formulation.scale` converts the model's objective into the unit of the result.
+    cost_scale = formulation.scale * user_scale
     largest_cost = cost_scale * max(map(abs, model.objective.values()), default=0.0)
 
     # Readers disagree on how a file asks for a maximum.
-    goal = "minimise" if sense_of(model) > 0 else "minimise the negative of"
+    is_minimisation = sense_of(model) > 0
+    goal = "minimise" if is_minimisation else "minimise the negative of"
     title = f"{instance.problem}: {goal} {formulation.objective} [{formulation.unit}]"
     if user_scale != 1:
         title += f", times {user_scale:g}"
+
+    # `accuracy` is a word such as `exact` or `relaxation`, and `scope` names the plans covered.
     comments = [title, f"{formulation.accuracy}: {formulation.scope}"]
     if formulation.accuracy != "exact":
         log.warning("The model is not exact (%s): %s.", formulation.accuracy, formulation.scope)

@@ -37,7 +37,10 @@ def asides(rows: Iterable[Sequence[str]]) -> list[Row]:
 
 
 def _selected(rows: Iterable[Sequence[str]], *, is_aside: bool) -> list[Row]:
-    """Return the asides or the other rows; a label moves to the first of its texts that remains."""
+    """Return the asides or the other rows.
+
+    If a labelled row is dropped, its label moves to the first remaining row that continues it.
+    """
     selected = []
     unused_label = ""
     for label, text in rows:
@@ -55,10 +58,14 @@ class Section:
 
     title: str
     head: Sequence[str] = ()
+    """The headings of the columns."""
     rows: Sequence[Sequence[str]] = ()
     note: str = ""
+    """A remark below the table and the listing."""
     listing: str = ""
+    """Preformatted text, such as an instance file."""
     is_folded: bool = False
+    """Whether a report shows only the title until the reader opens the section."""
     chosen: int | None = None
     """The position of a row to highlight."""
     details: Sequence[str] = ()
@@ -87,6 +94,7 @@ class Section:
             return "p"
 
         has_heading = bool(self.head and self.head[column])
+        # A number may have a sign, or be an upper limit such as `< 0.0001 %`.
         numbers = [cell for cell in cells if cell[0] in "0123456789+-<"]
         is_mostly_numbers = 2 * len(numbers) > len(cells)
         return "n" if has_heading and is_mostly_numbers else "w"
@@ -109,6 +117,7 @@ class Outline:
     headline: str
     warnings: Sequence[str]
     question: Sequence[str]
+    """Lines that restate what was asked."""
     metrics: Sequence[KeyMetric]
     answer: Sequence[Section]
     """The plan and its alternatives."""

@@ -1,9 +1,12 @@
-"""Greedy placement, model by model: the baselines, and the routing step of the method `fill`.
+"""Greedy placement of models on the nodes of an inference cluster, one model at a time.
 
 A *copy* of a model on a node serves a share of the model's requests, and takes that share of the
 model's `work` from the node's time. A resident copy also takes GPU memory and a slot. An on-demand
 copy takes host memory instead, and makes its requests wait for a load. A model may require a number
 of resident `replicas`, and *pins* name nodes on which it must be resident.
+
+A model's `work` is its request `rate` times the run time of a request, or 0 without run times.
+`view.capacity` [nodes, resources] has the columns `MEMORY`, `SLOTS`, `HOST` and `TIME`.
 """
 
 from typing import NamedTuple
@@ -22,7 +25,8 @@ ROUNDING = 1e-12
 MIN_FREE_TIME = 100 * ROUNDING
 """A node with less time left than this is full."""
 
-# A node's cost for a model is the waiting on demand, which is not negative, or else one of these.
+# `complete` sends requests to the node of the lowest cost. An on-demand copy costs zero or more, so
+# these two cases are preferred to it. Infinity marks an infeasible node, and NaN an excluded one.
 _HAS_RESIDENT_COPY = -2
 _FITS_RESIDENT_COPY = -1
 
@@ -31,7 +35,9 @@ class Score(NamedTuple):
     """The objectives of a plan; as tuples, better plans compare as smaller."""
 
     waiting: float
+    """The mean time that a request waits for its model to load."""
     nodes: int
+    """The number of nodes in use."""
 
 
 INFEASIBLE = Score(np.inf, 0)
@@ -49,7 +55,7 @@ def pinned_copies(view: View, max_copy_time: float = np.inf) -> Placement:
 
     `max_copy_time` is the fraction of a node's time that one copy may take.
     """
-    model, node = np.nonzero(view.pins)
+    model, node = np.nonzero(view.pins)  # The mask is [models, nodes]; both arrays are [copies].
     copies_needed = np.maximum(view.replicas, np.ceil(view.work / max_copy_time - ROUNDING))
     share = 1 / copies_needed[model]
 
@@ -80,13 +86,14 @@ def complete(
     order
         The order in which models are handled; those that require replicas still come first.
     on_demand_cost
-        [models, kinds of node]: an on-demand copy goes where this cost is lowest.
+        [models, kinds of node]: an on-demand copy goes where this cost is lowest. `view.kind` gives
+        the kind of each node.
     by_host
         Whether ties between nodes for an on-demand copy go to the most free host memory, instead
         of to the most free time.
     """
     free = (view.capacity * (1 + ROUNDING) - start.used(view)).T.copy()  # [resources, nodes]
-    routed_rate = np.zeros(len(view.nodes))
+    routed_rate = np.zeros(len(view.nodes))  # The requests per second that the loop below assigns.
 
     # For each model, by node: the share of its copy, and 1 if that copy is resident.
     shares_by_model: list[dict[int, float]] = [{} for _ in view.models]
@@ -95,7 +102,8 @@ def complete(
         shares_by_model[model][node] = share
         resident_by_model[model][node] = 1
 
-    for model in order[np.argsort(view.replicas[order] == 0, kind="stable")]:
+    replicated_first = order[np.argsort(view.replicas[order] == 0, kind="stable")]
+    for model in replicated_first:
         shares = shares_by_model[model]
         resident = resident_by_model[model]
         size = view.size[model]
@@ -104,6 +112,7 @@ def complete(
         unserved = 1.0 - sum(shares.values())
 
         while len(shares) < replicas or unserved > ROUNDING:
+            # The missing replicas divide the unserved requests equally.
             missing_replicas = replicas - len(shares)
             share = max(unserved, 0.0) / max(missing_replicas, 1)
 
@@ -119,8 +128,9 @@ def complete(
             # Of the cheapest nodes, take the least busy. Without run times, count requests instead.
             min_cost = np.nanmin(cost)
             preference = free[TIME] if work else -routed_rate
-            if by_host and 0 <= min_cost < np.inf:
-                # Free time is at most 1, so adding 1 puts the nodes with enough time first.
+            if by_host and 0 <= min_cost < np.inf:  # The cheapest choice is a copy on demand.
+                # Rank the nodes with enough time by host memory. Adding 1 puts them before the
+                # others, which are ranked by their free time of at most 1.
                 preference = np.where(free[TIME] >= work * share, 1 + free[HOST], free[TIME])
             node = np.where(cost == min_cost, preference, -np.inf).argmax()
 

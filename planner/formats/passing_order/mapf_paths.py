@@ -43,16 +43,20 @@ _FORM = (
     "map or scenario."
 )
 _CELL = re.compile(r"\((-?\d+),(-?\d+)(,[\w.+-]+)?\)")
-"""Two coordinates and an optional heading."""
+"""Two coordinates and an optional heading, as in `(1,2)` or `(1,2,90)`."""
 _STEP = re.compile(rf"(?P<step>\d{{1,15}}):(?:{_CELL.pattern},?)+")
 """A line such as `0:(2,1),(0,4),`."""
 _SETTING = re.compile(r"(\w[\w-]*)=(.*)")
+"""A line of the header, such as `agents=2`."""
 
 
 def signature(sample: Sample) -> Match:
     """Match a line per robot, a line per time step, or a `schedule` with coordinates."""
+    # Such as `Agent 0: (1,2)->` or, with vertex numbers, `Agent 0: 17->`.
     per_robot = r"^[^:\n]{1,80}:[ \t]*(\([-\w., ]+\)|\d+)[ \t]*->"
+    # Such as `0:(2,1`.
     per_step = r"^[ \t]*(Agent[ \t]*)?\d+[ \t]*:[ \t]*\(-?\d+,[ \t]*-?\d+"
+    # Each key as in `x:` or `"x":`.
     has_schedule = all(sample.has(rf'\b{key}"?[ \t]*:') for key in ("schedule", "x", "y", "t"))
     return Match.of(sample.has(per_robot) or sample.has(per_step) or has_schedule)
 
@@ -63,7 +67,7 @@ def read(source: Path, options: Options) -> InstanceData:
     step_seconds = options.quantity("step", DURATION, "1 s")
     stays_at_goal = options.choice("at_goal", ("stay", "leave"), "stay") == "stay"
 
-    is_schedule = re.search(r'\bschedule"?\s*:', file.text)
+    is_schedule = re.search(r'\bschedule"?\s*:', file.text)  # `schedule:` or `"schedule":`.
     paths = _read_schedule(file) if is_schedule else _read_text(file)
     if not paths:
         file.stop("import-syntax", "the file has no paths", _FORM)
@@ -83,7 +87,11 @@ def read(source: Path, options: Options) -> InstanceData:
 
 
 def _robot(name: str, steps: Steps, step_seconds: float, stays_at_goal: bool) -> dict[str, Any]:
-    """Return a robot's fields. Consecutive steps on one cell become a single visit of one step."""
+    """Return a robot's fields, with one visit for each run of time steps on the same cell.
+
+    A visit lasts `step_seconds`, since waiting is planned anew. Its field `planned` keeps the time
+    at which the file has the robot enter the cell.
+    """
     path: list[dict[str, Any]] = []
     previous_cell = None
     for cell, step in steps:
@@ -98,7 +106,7 @@ def _robot(name: str, steps: Steps, step_seconds: float, stays_at_goal: bool) ->
 
     _, first_step = steps[0]
     return {
-        "name": re.sub(r"[\s,;]+", "_", name),
+        "name": re.sub(r"[\s,;]+", "_", name),  # `robot 1` becomes `robot_1`.
         "start": path[0]["planned"],
         "starts_inside": first_step == 0,
         "ends_inside": stays_at_goal,
@@ -146,7 +154,7 @@ def _line_per_robot(file: Source, lines: dict[int, str]) -> Paths:
 def _line_per_step(file: Source, lines: dict[int, str]) -> Paths:
     """Read lines such as `0:(2,1),(0,4),`, which have the cell of every robot at one step."""
     settings, solution = _sections(file, lines)
-    robot_count = whole(settings.get("agents", ""))
+    robot_count = whole(settings.get("agents", ""))  # `None` unless the text is an integer.
     cells_at: dict[int, list[str]] = {}
     for line, text in solution.items():
         match = _STEP.fullmatch(text)
@@ -182,7 +190,8 @@ def _line_per_step(file: Source, lines: dict[int, str]) -> Paths:
 def _sections(file: Source, lines: dict[int, str]) -> tuple[dict[str, str], dict[int, str]]:
     """Return the `key=value` settings, and the lines of the solution by their number.
 
-    Lifelong solvers list goals or tasks in the same form as steps, under keys of their own.
+    Lifelong solvers, whose robots keep getting new goals, list these in the same form as steps. So
+    if there is a line `solution=`, only the lines from there to the next setting count.
     """
     has_solution_key = "solution=" in lines.values()
     is_in_solution = not has_solution_key
@@ -237,7 +246,8 @@ def _read_schedule(file: Source) -> Paths:
 
     # The keys one level below `schedule` are the robots' names, so they are not unknown.
     known = ("x", "y", "z", "t")
-    note_unused_keys(unknown_keys(document.data, known, {"schedule": 1}), is_warning=False)
+    levels_of_names = {"schedule": 1}
+    note_unused_keys(unknown_keys(document.data, known, levels_of_names), is_warning=False)
     return paths
 
 
