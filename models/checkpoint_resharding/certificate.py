@@ -1,6 +1,7 @@
 """Certificates of checkpoint resharding: LP duality for the assignment problem.
 
-Each new shard s needs a device d of its own. It *keeps* the overlap[s, d] parameters that d already
+A model's state is divided into new shards, which are to be placed so that little data moves. Each
+new shard s needs a device d of its own. It *keeps* the overlap[s, d] parameters that d already
 holds, and the rest must move. A certificate gives dual variables, called prices in its fields,
 
     u[s] >= 0 and v[d] >= 0 with u[s] + v[d] >= overlap[s, d] for all pairs.
@@ -108,12 +109,13 @@ def _refuse_infeasible_duals(
         if len(duals) != length:
             return refused("certificate-shape", f"{name}: {len(duals)} entries, not {length}")
 
-        # No overlap exceeds the state, and larger duals could make the sums overflow.
+        # No overlap exceeds the state's `view.parameters`, and larger duals could overflow a sum.
         if ((duals < 0) | (duals > view.parameters)).any():
             where = f"{name}: a dual variable is negative or above {view.parameters}"
             return refused("certificate-price", where)
 
     # `overlaps` lists only the pairs with a positive overlap; the others are covered anyway.
+    # Each pair has a `shard`, the `position` of its device in `view.new_devices`, and an `amount`.
     overlaps = instance.overlaps
     dual_sums = shard_duals[overlaps.shard] + device_duals[overlaps.position]
     violated_pairs = np.flatnonzero(dual_sums < overlaps.amount)
@@ -143,12 +145,13 @@ def _check_shortage(
 def moved_bound(view: View, shard_duals: IntArray, device_duals: IntArray) -> int:
     """Return the lower bound on the number of moved parameters that feasible duals prove."""
     max_kept = int(shard_duals.sum()) + int(device_duals.sum())
-    return max(0, view.total - max_kept)
+    return max(0, view.total - max_kept)  # `total` counts the parameters of all new shards.
 
 
 def in_bytes(view: View, parameters: int) -> float:
     """Convert a number of parameters to bytes, rounding down."""
-    return lower(parameters * view.weight, ROUNDED_OPERATIONS)
+    bytes_per_parameter = view.weight
+    return lower(parameters * bytes_per_parameter, ROUNDED_OPERATIONS)
 
 
 def time_bound(view: View, rates: Rates, overlaps: Overlaps, min_moved: int) -> float | None:
@@ -160,17 +163,19 @@ def time_bound(view: View, rates: Rates, overlaps: Overlaps, min_moved: int) -> 
         return None
 
     # A shard's device receives at least what the shard would lack on its best device.
+    # `view.size` [shards] and all loads below count parameters.
     best_overlap = np.zeros(view.shard_count, dtype=np.int64)
     np.maximum.at(best_overlap, overlaps.shard, overlaps.amount)
     largest_shortfall = int((view.size - best_overlap).max(initial=0))
 
     # Only devices that hold data can send, and there is one receiver per shard. Some device in the
     # smaller of these two groups carries at least the mean load.
-    senders = len(distinct(view.held.owner))
+    senders = len(distinct(view.held.owner))  # `owner` is the device of each range that is held.
     mean_load = min_moved / min(senders, view.shard_count)
 
     busiest_load = max(largest_shortfall, mean_load)
-    return lower(busiest_load * view.weight / rates.device_bandwidth, ROUNDED_OPERATIONS + 1)
+    busiest_bytes = busiest_load * view.weight
+    return lower(busiest_bytes / rates.device_bandwidth, ROUNDED_OPERATIONS + 1)
 
 
 def explain_shortage(layout: Layout, shards: int, devices: int) -> tuple[Reason, ...]:

@@ -78,7 +78,8 @@ METRICS = {
     ),
 }
 
-# The violation code and the unit of each resource, in the order of `LIMITS`.
+# A node's resources are GPU memory, slots for resident models, host memory and time. These are
+# their violation codes and units; `LIMITS` has the input fields that limit them.
 _RESOURCE_CODES = ("node-memory", "node-slots", "node-host-memory", "node-busy")
 _RESOURCE_UNITS = ("B", "1", "B", "1")
 
@@ -92,7 +93,8 @@ def evaluate(instance: ModelPlacement, plan: Placement) -> Evaluation:
     if violations := tuple(malformed(view, plan)):
         return Evaluation(objectives=_objectives(None, None), metrics={}, violations=violations)
 
-    # Requests and loads are both given as indices of copies.
+    # `requests` has the copy that serves each request. For each eviction rule, `loads` has the
+    # copy of each request that needed a load. `plan.load_times` is in seconds, by copy.
     requests = route_requests(view, plan)
     loads_by_rule = replay(view, plan, requests)
     replayed: dict[str, float] = {"requests": len(requests)}
@@ -100,6 +102,8 @@ def evaluate(instance: ModelPlacement, plan: Placement) -> Evaluation:
         replayed[f"{rule}_misses"] = len(loads)
         replayed[f"{rule}_waiting"] = float(plan.load_times(view)[loads].sum() / len(requests))
 
+    # `scope` names the class of plans to which this one belongs; bounds hold only for `STATIC`.
+    # `plan.traffic` is each copy's share of all requests, and `plan.resident` is 1 or 0 by copy.
     if plan.policy == "static":
         scope = STATIC
         plan_loads = loads_by_rule["plan"]
@@ -135,8 +139,9 @@ def _objectives(waiting: float | None, nodes: int | None) -> tuple[Objective, ..
 
 def _models_per_batch(view: View, plan: Placement, batch: int) -> FloatArray:
     """Return for each node the expected number of models among `batch` independent requests."""
-    traffic = plan.traffic(view)
-    node_traffic = np.bincount(plan.node, weights=traffic).clip(1e-300)  # An idle node has none.
+    traffic = plan.traffic(view)  # [copies]
+    # The lower limit avoids 0 / 0 on an idle node.
+    node_traffic = np.bincount(plan.node, weights=traffic).clip(1e-300)
     share_of_node = traffic / node_traffic[plan.node]
     chance_in_batch = 1 - (1 - share_of_node) ** batch
     return np.asarray(np.bincount(plan.node, weights=chance_in_batch, minlength=len(view.nodes)))
@@ -146,6 +151,8 @@ def malformed(view: View, plan: Placement) -> Iterator[Violation]:
     """Yield the violations that keep a plan from serving every request exactly once."""
     shape_violation = partial(Violation, code="plan-shape", constraint="plan")
     copies = len(plan.model)
+
+    # Each of the plan's arrays has one entry per copy. `SLACK` is a factor just above 1.
     maxima = {"model": len(view.models) - 1, "node": len(view.nodes) - 1, "resident": 1, "share": 1}
     for name, maximum in maxima.items():
         column = getattr(plan, name)
@@ -168,7 +175,7 @@ def malformed(view: View, plan: Placement) -> Iterator[Violation]:
 
 def exceeded(view: View, plan: Placement) -> Iterator[Violation]:
     """Yield the limits that a well-formed plan breaks; `SLACK` is the tolerance for rounding."""
-    used = plan.used(view)
+    used = plan.used(view)  # [nodes, resources], like `view.capacity`.
     for node, resource in np.argwhere(used > view.capacity * SLACK):
         yield Violation(
             code=_RESOURCE_CODES[resource],
@@ -191,7 +198,7 @@ def exceeded(view: View, plan: Placement) -> Iterator[Violation]:
             where = f"{view.models[model]} on {view.nodes[node]}"
             yield Violation(code="pin-not-resident", constraint="pin", where=where)
 
-    # The view marks with infinity where a model may not be loaded on demand.
+    # `on_demand_waiting` [models, kinds of node] is infinite where loading on demand is forbidden.
     must_be_resident = np.isinf(view.on_demand_waiting[plan.model, view.kind[plan.node]])
     for copy in np.flatnonzero(must_be_resident & (plan.resident == 0)):
         where = f"{view.models[plan.model[copy]]} on {view.nodes[plan.node[copy]]}"

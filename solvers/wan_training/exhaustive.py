@@ -1,9 +1,12 @@
 """Complete enumeration of synchronisation schedules, and the published methods as baselines.
 
-A *variant* is one combination of the instance's choices. Simulating it gives a *score*: the
-objective (a required bandwidth or a utilisation), and three costs that break ties (memory overhead,
-period and staleness). `solve` scores every variant within the limits, and returns the best with the
-Pareto front as its certificate. A baseline scores only the variants of one published method.
+Sites train one model over a slow link. A *variant* is one combination of the instance's choices,
+such as schedule, period and precision. Simulating it gives a *score*. Its `value` is the objective:
+a utilisation, or the bandwidth that a target utilisation requires (`None` if none suffices). Its
+three `costs` break ties: memory overhead, period and staleness.
+
+`solve` scores every variant within the user's limits, and returns the best with the Pareto front as
+its certificate. A baseline scores only the *family* of variants of one published method.
 
 DiLoCo: arXiv 2311.08105. Streaming, with overlap and with 4 bits: arXiv 2501.18512, sections 2.2
 and 2.3. CO2: arXiv 2401.16265.
@@ -40,7 +43,7 @@ def _exhaustive(instance: WanTraining, run: Run) -> Answer:
     best_value: float | None = None
     stopped_by = None
     for plan in plans:
-        stopped_by = search.stopping()
+        stopped_by = search.stopping()  # The reason to stop, such as the time limit, or `None`.
         if stopped_by is not None:
             break
 
@@ -58,7 +61,7 @@ def _exhaustive(instance: WanTraining, run: Run) -> Answer:
             stopped_by=stopped_by,
             notes=(f"{len(scores)} of {len(plans)} variants were simulated.",),
         )
-    if best is None:
+    if best is None:  # No variant within the limits reaches the target.
         return Answer(
             infeasible=True,
             certificate=ExhaustedCertificate(variants=len(variants)),
@@ -97,7 +100,7 @@ def _published(name: str, instance: WanTraining, run: Run) -> Answer:
     )
 
 
-# The entry points that `METHODS` names. If the sites have different links, `with_ring` first finds
+# The methods that a user can select. If the sites have different links, `with_ring` first finds
 # the fastest ring through them, and runs the method at that ring's bandwidth.
 solve = functools.partial(with_ring, _exhaustive)
 dp = functools.partial(with_ring, functools.partial(_published, "dp"))
@@ -129,7 +132,7 @@ def _enumeration_certificate(
 
 
 def capacity_certificate(instance: WanTraining) -> CapacityCertificate | None:
-    """Return the bound that needs no simulation; `None` if no variant is within the limits."""
+    """Return a bound from the link's load alone; `None` if no variant is within the limits."""
     variants = [variant for variant, _ in candidates(instance)]
     if not variants:
         return None
@@ -171,11 +174,11 @@ def _pareto_front(instance: WanTraining, scores: list[Score]) -> list[int]:
         for index, score in enumerate(scores)
         if score.value is not None
     }
-    table = np.array(list(points.values()), dtype=np.float64)
+    table = np.array(list(points.values()), dtype=np.float64)  # [points, 4]
 
     front = []
     for row, index in enumerate(points):
-        # Both masks compare every point with this one.
+        # Both masks [points] compare every point with this one, at a relative tolerance.
         tolerance = COMBINATORIAL * np.abs(table[row])
         is_never_worse = (table <= table[row] + tolerance).all(axis=1)
         is_better_somewhere = (table < table[row] - tolerance).any(axis=1)

@@ -1,7 +1,8 @@
 """The summary of a stored training result, whose runners-up and advice are searched again.
 
 A result holds its instance and its plan, but not the arguments of `train`. Advice solves variants
-of the job and prints their commands, so `question_of` first reconstructs those arguments.
+of the job and prints their commands, so `question_of` first reconstructs those arguments. They form
+a `Question`: an instance's `data`, `overrides` of its fields by path, and the `gpus` asked for.
 
 Some stored results are *narrowed*: their instance allows only the layout of their plan. For these,
 the restrictions are lifted before any alternative is sought.
@@ -36,20 +37,24 @@ SEARCH_SECONDS = 20.0
 
 
 def summary_of(result: Result, seconds: float = SEARCH_SECONDS) -> TrainingSummary | None:
-    """Return what `train` would say of a result, or `None`; no search starts after `seconds`."""
+    """Return what `train` would say of a result; no search starts after `seconds`.
+
+    Returns `None` if `train` does not plan such instances, if the plan can no longer be timed or
+    verified, or if the result is *extended*, which means that the user changed the solver's model.
+    """
     instance = summarised_instance(result)
     if instance is None or result.is_extended:
         return None
 
     question = question_of(result, instance)
-    open_instance = instance
+    open_instance = instance  # The instance without any narrowing.
     if is_narrowed(result):
         with without_notes():
             open_instance = question.instance() if question else unpinned(instance)
 
     # A time limit would select other searches than those of `train`, and so other plans. Instead,
     # a timer stops the run.
-    fields: dict[str, Any] = {}
+    fields: dict[str, Any] = {}  # The fields of the summary that need a search.
     run = Run()
     timer = Timer(seconds, run.stop)
     timer.start()
@@ -57,7 +62,9 @@ def summary_of(result: Result, seconds: float = SEARCH_SECONDS) -> TrainingSumma
         with suppress(StoppedError):
             fields = ranking_fields(open_instance, result, run)
 
-            # Against a slow plan, a change would be credited with the gain of a better layout.
+            # Give no advice if a runner-up is clearly faster than the stored plan: each suggested
+            # change would be credited with the gain of the better layout. The margin is the share
+            # by which a plan may be slower for the sake of simplicity.
             cutoff = (result.value or 0) / (1 + SIMPLICITY_MARGIN)
             is_slow = any(other.step_time < cutoff for other in fields.get("runners_up", ()))
             if question and not result.violations and not is_slow:
@@ -81,6 +88,7 @@ def question_of(result: Result, instance: HeterogeneousTraining) -> Question | N
     Returns `None` unless the user wrote `cluster`, `model` and `job`, and these still give the
     result's `instance`.
     """
+    # A result stores the user's input without its bulky fields. Restore them from the loaded data.
     written = unabridged(result.instance.written, result.instance.data)
     if not {"cluster", "model", "job"} <= written.keys() or not _describes(written, result):
         return None
@@ -91,8 +99,8 @@ def question_of(result: Result, instance: HeterogeneousTraining) -> Question | N
     data = dict(question.data)
     overrides = {}
     for section in ("search", "limits", "training"):
-        fields = data.pop(section, None) or {}
-        for name, value in fields.items():
+        section_values = data.pop(section, None) or {}
+        for name, value in section_values.items():
             path = f"{section}.{name}"
             if path not in added_paths:
                 overrides[path] = value
@@ -102,18 +110,19 @@ def question_of(result: Result, instance: HeterogeneousTraining) -> Question | N
 def _with_command_options(
     question: Question, result: Result, instance: HeterogeneousTraining
 ) -> Question:
-    """Return the question with `--gpus` and `--price`, if these describe its very nodes.
+    """Restate the question's cluster as `--gpus` and `--price`, if that gives the same instance.
 
-    Remedies can then be given as commands.
+    Advice can then be given as commands.
     """
-    pools = instance.clusters
+    pools = instance.clusters  # Groups of identical nodes.
     prices = {pool.gpu.name: pool.price for pool in pools if pool.price is not None} or None
-    entries = []
+    entries = []  # Such as `H100:4x8` for four nodes of eight GPUs.
     for pool in pools:
         count = f"{pool.nodes}x{pool.gpus_per_node}" if pool.nodes > 1 else str(pool.gpus)
         entries.append(f"{pool.gpu.name}:{count}")
 
     with suppress(InputError):
+        # `--gpus` gives only types and counts, so everything else about the nodes is a default.
         on_usual_nodes = question.on(read_gpus(",".join(entries)))
         if _describes(on_usual_nodes.data, result, {"cluster.pools[*].price": prices}):
             model = question.data["model"]

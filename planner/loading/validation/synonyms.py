@@ -1,4 +1,4 @@
-"""Suggestions for an unknown key: the field that it misspells, or that other tools call so.
+"""Suggestions for an unknown key: the field that it misspells, or another tool's name for one.
 
 A key matches a field if the table `SYNONYMS` lists it, or if it is one typing error away. General
 string similarity is not used, since `microbatches` resembles `micro_batch_size` but means something
@@ -125,22 +125,29 @@ _TRANSLATIONS = {
         "its concurrent exchanges."
     ),
 }
-"""Advice for quantities that have no single field. The key (field, names) means that the advice
-applies to an unknown key among `names`, in a place whose context has `field`."""
+"""Advice for quantities that have no single field, by (field, names separated by spaces).
+
+The advice applies to an unknown key among the names, if the field is known at the top of the file
+or beside that key. The field thus tells which problem and section the user is writing: `pools`
+stands for a description of GPU nodes, and `confidence` for a demand in a quantum network."""
 
 _UNITS = {"gbps": "Gbit/s", "mbps": "Mbit/s"} | {
     unit.lower(): unit for unit in ("GB", "GiB", "MB", "MiB", "km", "Hz", "s", "ms", "us")
 }
+"""The units that may end a key, by their lower-case spelling there."""
 _FALSE_FRIENDS = ({"gpu", "gpus"}, {"mode", "model"}, {"mode", "node"}, {"expert", "experts"})
 """Different quantities whose names differ by one letter."""
 _COUNT_OR_UNIT = re.compile(f"^(num|n|number_of)_|_(count|{'|'.join(_UNITS)})$", re.I)
 """The affix in keys such as `num_layers`, `gpu_count` and `bandwidth_gbps`."""
 _SHORTEST_TYPO = 4
-"""Letters from which a word is still recognisable with one of them wrong."""
+"""The fewest letters that a word needs to be recognisable with one of them wrong."""
 
 
 def is_synonym(key: str, path: tuple[str | int, ...]) -> bool:
-    """Return whether `key` is a name of the field at `path`, such as `num_layers` of `layers`."""
+    """Return whether `key` is a name of the field at `path`, such as `num_layers` of `layers`.
+
+    A path lists the keys and list positions from the top, as in `("cluster", "pools", 0, "gpu")`.
+    """
     # The top of the file counts as a section with an empty name. Positions in lists are ignored.
     steps = ["", *(step for step in path if isinstance(step, str))]
     field = steps[-1]
