@@ -87,8 +87,8 @@ class View:
     ready: FloatArray
     """[layers]: when each gradient is ready."""
 
-    # Both objectives are a finish time: the total size is that of layers that are all ready at 0,
-    # and take their size as their time.
+    # One formula serves both objectives: the finish time of layers that are sent in turn, each from
+    # its `release` on and for the duration `cost`. With sizes and zeros, this is the total size.
     cost: FloatArray
     """`size` or `time`, depending on the objective."""
     release: FloatArray
@@ -101,22 +101,23 @@ class View:
 
     def value(self, chosen: IntArray) -> float:
         """Return the objective of a plan."""
-        return float(finish_bounds(self.release, of(self.cost, chosen)).max())
+        layer_costs = of(self.cost, chosen)
+        return float(finish_bounds(self.release, layer_costs).max())
 
     def uniform(self, name: str) -> IntArray:
-        """Return the plan with one choice everywhere; a layer without it takes its most exact."""
+        """Return the plan with one choice everywhere; a layer without it takes its least error."""
         most_exact = self.error.argmin(axis=1).tolist()
         layers = zip(self.choices, most_exact, strict=True)
         return np.array([column_of.get(name, fallback) for column_of, fallback in layers])
 
 
 def of(table: FloatArray, chosen: IntArray) -> FloatArray:
-    """Return the chosen entry of each row."""
+    """Return the entry [layers] that a plan chooses from each row of a table [layers, choices]."""
     return table[np.arange(len(table)), chosen]
 
 
 def finish_bounds(ready: FloatArray, time: FloatArray) -> FloatArray:
-    """Return for each layer its ready time plus the times of it and all later layers.
+    """Return ready[i] + sum(time[i:]) for each layer i, in sending order.
 
     Each is a lower bound on the time at which the last layer has been sent. The largest equals that
     time, because from some layer on the link is never idle.
@@ -198,6 +199,7 @@ def _compile_view(instance: GradientCompression) -> View:
     """Arrange the rows of `choices` as tables; raises `RowError`."""
     # Sizes may omit their unit if there is no link, since the plan then does not depend on it.
     default_unit = None if instance.link else "B"
+    # `Rows` reads the list or the CSV file; its `columns` hold each field's values by row.
     rows = Rows(instance.choices, Choice, "choices", default_unit)
     rows_by_layer, ready_by_layer = _group_by_layer(rows)
 

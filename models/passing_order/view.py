@@ -1,7 +1,8 @@
 """The fleet as the alternative graph of a blocking job shop.
 
-Robots follow fixed paths through places. A shared place is one of three kinds: an *exclusive* place
-holds one robot, a *hall* holds a given number, and a *lane* is left in the order of entry.
+Robots follow fixed paths. Each *leg* of a path (a `visit` in the input) takes some time and
+occupies some places. A shared place is one of three kinds: an *exclusive* place holds one robot, a
+*hall* holds a given number, and a *lane* (marked `following`) is left in the order of entry.
 
 The graph's nodes are *events*: a robot begins or ends a leg of its path. A *stay* is the time from
 the event at which a robot enters a place to the event at which it leaves. Deciding that stay u
@@ -93,8 +94,11 @@ class View:
         """How many robots each shared place holds; 1 for a lane."""
         self.lanes = {name for name, place in fields.places.items() if place.following}
         self.exclusive = {name for name in shared - self.lanes if self.capacity[name] == 1}
+
+        # With `own_clearance`, a robot that re-enters a hall needs a second space there until the
+        # clearance of its first has passed. Loading replaces `None` by false wherever it matters.
         self.re_entry = self._re_entries() if fields.own_clearance is False else {}
-        """For a stay in a hall, the robot's next stay there, which may take over its space."""
+        """For a stay in a hall, the robot's next stay there, if that may take over its space."""
 
         self._stretch_cache: dict[tuple[int, int], list[tuple[int, int]]] = {}
         # The exclusive places that a robot enters, and that it leaves, at each event.
@@ -106,6 +110,7 @@ class View:
                 self._left[stay.leave].add(stay.place)
 
     def _re_entries(self) -> dict[int, int]:
+        """Map each stay in a hall to the same robot's next stay there, if it has one."""
         next_stay = {}
         for place, stays in self.stays_in.items():
             if self.capacity[place] == 1:
@@ -127,8 +132,8 @@ class View:
         unhindered.append(0 if robot.starts_inside else clock)
 
         stays = []
-        entered_at: dict[str, int] = {}  # The places that the robot keeps from the previous leg.
-        steps_aside = self.fields.waiting == "between"
+        entered_at: dict[str, int] = {}  # The entry event of each place kept from the previous leg.
+        steps_aside = self.fields.waiting == "between"  # Otherwise it waits inside its places.
         for leg, visit in enumerate(robot.path):
             # A leg begins at the event that ends the previous leg, unless the robot can wait
             # between the two without blocking anything.
@@ -177,7 +182,9 @@ class View:
             at_exit = (ahead.leave, behind.leave, self.headway)
             return at_entrance, at_exit
 
-        # One tick turns a forbidden swap into a positive cycle, and delays no other plan.
+        # The next robot enters after the clearance. Without one, two robots that swap places would
+        # form a cycle of length 0. If swaps are forbidden, a gap of one tick makes that a deadlock,
+        # and delays no other plan.
         gap = self.clearance
         if not gap and not self.allows_swaps and self.head_on(ahead, behind):
             gap = 1
@@ -204,6 +211,7 @@ class View:
             return pairs
 
         # Breadth-first search from each pair (a, b) to the stays (c, d) next to it on both paths.
+        # They join the stretch if the robots deadlock whenever their order differs at the two.
         seen = {(u, v)}
         for a, b in pairs:
             for c, d in product((a - 1, a + 1), (b - 1, b + 1)):
@@ -227,6 +235,7 @@ class View:
         b. If both do so at one event, they swap places, which takes no time and may be allowed.
         """
         stays = self.stays
+        # Differences of event numbers: positive if the stays overlap, and 0 if they just meet.
         overlaps = stays[a].leave - stays[c].enter, stays[d].leave - stays[b].enter
         return min(overlaps) >= 0 and (max(overlaps) > 0 or not self.allows_swaps)
 

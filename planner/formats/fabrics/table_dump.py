@@ -24,21 +24,26 @@ from planner.formats.source import Source
 from planner.loading.words import quote
 
 LARGEST_TABLES = 512 * 2**20
-"""Bytes after unpacking: about six million entries, or 8,192 ports on 640 switches."""
+"""The most bytes after unpacking: about six million entries, or 8,192 ports on 640 switches."""
 SAME_TIME = "Dump the fabric and its tables at the same time."
 
 _OPENER_BY_MAGIC = {b"\x1f\x8b": gzip.open, b"\xfd7": lzma.open}
-"""By the first two bytes of a file."""
+"""The function that opens an archive, by the first two bytes of the file."""
+
+# Such as `Unicast lids [0x0-0x2] of switch Lid 1 guid 0x0002c90300000001 (leaf1):`.
 _HEADER = re.compile(
     r"^[ \t]*Unicast\s+lids\s+\[\w+-(?P<highest_lid>0x[0-9a-f]{1,4}|[1-9]\d{0,4}|0)\].{0,300}?"
     r"guid\s+0x(?P<guid>[0-9a-f]{1,16})\b.*:[ \t]*$",
     re.MULTILINE | re.IGNORECASE,
 )
+# Such as `0x0001 000 : (Switch portguid 0x0002c90300000001: 'leaf1')`, or just `0x0001 000`.
 _ENTRY = re.compile(
     r"0x(?P<lid>[0-9a-fA-F]{4})\s+(?P<port>\d{3})"
     r"(?:\s+[:#].*?portguid\s+0x(?P<guid>[0-9a-fA-F]{16}).*|\s+[:#].*|)"
 )
+# Such as `2 valid lids dumped`, or OpenSM's `2 lids dumped`.
 _FOOTER = re.compile(r"(?P<count>\d{1,5})\s+(?P<valid>valid\s+)?lids\s+dumped")
+# The two lines of column headings: `Lid  Out   Destination` and `Port     Info`.
 _TITLES = re.compile(r"Lid\s+Out\s+Destination|Port\s+Info")
 
 
@@ -46,6 +51,7 @@ class PackedSource(Source):
     """A text file that may be packed with gzip or xz."""
 
     def _content(self) -> bytes:
+        """Return the unpacked bytes. `stop` raises `InputError`; `AGAIN` asks for a new dump."""
         with self.path.open("rb") as file:
             magic = file.read(2)
         unpack = _OPENER_BY_MAGIC.get(magic, open)
@@ -127,6 +133,7 @@ def _read_body(file: Source, body: str, table: SwitchTable, owners: dict[int, Li
                 message = f"the table has {len(table.ports)} entries, not {footer['count']}"
                 file.stop("import-count", message, AGAIN, line=number)
         elif not (is_noise(line) or _TITLES.fullmatch(line)):
+            # Noise is a blank line, a comment, a shell prompt or a tool's message.
             message = f"{quote(line)} is not an entry of a forwarding table"
             file.stop("import-syntax", message, AGAIN, line=number)
     return has_footer
@@ -135,6 +142,7 @@ def _read_body(file: Source, body: str, table: SwitchTable, owners: dict[int, Li
 def _add_entry(
     file: Source, table: SwitchTable, owners: dict[int, LidOwner], entry: re.Match[str], line: int
 ) -> None:
+    """Record an entry's port and, if it names one, its GUID; refuse contradictory entries."""
     lid_digits, port_digits, port_guid = entry.groups()
     lid = int(lid_digits, 16)
     port = int(port_digits)

@@ -6,6 +6,9 @@ The layout is evaluated twice:
 2. On an instance that also allows other layouts, and whose predictions are corrected by measured
    runs. These are the runs that the user gives, and the file itself if it is a log. Proposals are
    compared with this second result.
+
+A `Question` holds the data of an instance and overrides of its fields; its `changes` are these
+overrides as (path, value). A *pool* is a group of identical nodes, listed in `clusters`.
 """
 
 import math
@@ -41,15 +44,17 @@ from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.results.result import Result
 from planner.solvers.heterogeneous_training.search.layouts.narrowing import pinned_fields
 
-_RECOMMENDED_ONLY = re.compile(
+_FOR_PROPOSALS_ONLY = re.compile(
     r"search\b|(job|training)\.(?!memory_share|expert_load|global_batch|sequence)"
 )
-"""Matches the paths of overrides that leave the file's own layout alone: all of `search`, and all
-fields of the job except the four that are listed."""
+"""Matches the paths of overrides that apply to proposals, but not to the file's own layout.
+
+It matches `search.tensor` and `job.precision`, but not `job.sequence` or `cluster.nodes`."""
 _POOL_ORDERS = 24
 """The most orders of the pools that are tried, which are all orders of four pools."""
 _ORDER_MARGIN = 0.1
-"""The user's order of the pools stays unless another is closer to the log by this share."""
+"""The user's order of the pools stays unless another lowers |ln(logged / predicted time)| by more
+than this."""
 
 
 class FileLayout(NamedTuple):
@@ -88,12 +93,12 @@ def evaluate_file(
 ) -> FileLayout:
     """Place a configuration on the GPUs of the question `asked`, and evaluate its layout.
 
-    `configuration` was read from `path` with the values `supplied`. `measurements` are as for
-    `train`.
+    `configuration` was read from `path`, with the values that the user `supplied` beside the file.
+    `measurements` is a result or an instance that holds earlier measured runs.
     """
     earlier_runs = asked.with_measurements(measurements).data.get("measurements", [])
     shared_overrides = [
-        (field, value) for field, value in asked.changes if not _RECOMMENDED_ONLY.match(field)
+        (field, value) for field, value in asked.changes if not _FOR_PROPOSALS_ONLY.match(field)
     ]
     question = replace(asked, overrides=shared_overrides)
 
@@ -107,14 +112,14 @@ def evaluate_file(
     (job, plan, remarks), current = _best_placement(configuration, model, pool_gpus, question)
     question = question.with_job(job)
 
-    # A layout that lacks only memory can start, and so its log is a measurement.
+    # If the layout breaks no limit except that on memory, it can start, so its log is a valid run.
     logged_seconds = _logged_seconds(configuration, current)
     can_start = all(violation.code == "memory-over-limit" for violation in current.violations)
     logged_runs = _as_measurements(current, logged_seconds) if logged_seconds and can_start else []
     runs = [run for run in earlier_runs if run not in logged_runs] + logged_runs
     runs_override: OverrideList = [("measurements", runs)] if runs else []
 
-    # 2. The corrected prediction.
+    # 2. The corrected prediction. `admitted` evaluates a plan after widening `search` to allow it.
     question = replace(question, overrides=question.changes + runs_override)
     editable_instance = _editable_instance(question, configuration, plan)
     corrected = admitted(editable_instance, plan) if can_start else current
@@ -145,7 +150,7 @@ def _best_placement(
     A file does not say in which order its ranks fill the pools. Take the user's order, unless
     another explains the logged step time clearly better.
     """
-    logged = configuration.step_time
+    logged = configuration.step_time  # `None` unless the file is a log with step times.
     orders = islice(permutations(pool_gpus.items()), _POOL_ORDERS if logged else 1)
     placements = [reading.place(configuration, model, dict(order)) for order in orders]
     results = [_predicted(question.with_job(placed.job), placed.plan) for placed in placements]
@@ -162,7 +167,7 @@ def _best_placement(
 def _predicted(question: Question, plan: PipelinePlan) -> Result:
     """Return the result of a plan, also of one that the default search leaves out."""
     only_this_layout = overrides_of("search", pinned_fields(plan))
-    if plan.spread:
+    if plan.spread:  # Some pools spread each pipeline stage over as many nodes as possible.
         only_this_layout.append(("search.spread_stages", True))
 
     with without_notes():
@@ -177,6 +182,7 @@ def _logged_seconds(configuration: Configuration, current: Result) -> float | No
     """Return the logged step time, if it can be compared with the prediction `current`."""
     if not current.value:
         return None
+    # The logged run must have had as many GPUs as the prediction, unless the file does not say.
     if configuration.gpus in (None, current.metrics.get("gpus")):
         return configuration.step_time
 
@@ -205,6 +211,8 @@ def _editable_instance(
     question: Question, configuration: Configuration, plan: PipelinePlan
 ) -> HeterogeneousTraining:
     """Return the file's job, with all layouts that edits of the file can express."""
+    # Both `sharding` and `configuration.search` are fields of `search`. The latter allows all that
+    # the file can express, and the former only the sharding that needs the fewest edits.
     sharding, must_keep_sharding = preferred_sharding(configuration, plan)
     search = overrides_of("search", sharding if must_keep_sharding else configuration.search)
     with without_notes():
