@@ -33,6 +33,7 @@ class FlowCertificate(Certificate):
     flow: Floats
     """Seconds on each arc of `network`."""
     weights: tuple[float, float, float] = (1.0, 1.0, 1.0)
+    """The weights of the times on the device, on the link and in the cloud."""
 
 
 class EnumerationCertificate(Certificate):
@@ -55,7 +56,8 @@ def network(
     the source, and the nodes on its side of a cut are on the device.
 
     `must_stay` [n] marks the nodes that may not leave the device. `prices` has the cost of a
-    second on the device, of a byte on the link and of a second in the cloud.
+    second on the device, of a byte on the link and of a second in the cloud. They apply to the
+    arrays [n] `view.device` and `view.cloud` (run times) and `view.output` (bytes of the tensor).
     """
     n = len(view.names)
     nodes = np.arange(n)
@@ -91,6 +93,7 @@ def check_certificate(
     if best_value is None:
         return refused("certificate-kind", "there are too many splits to enumerate")
 
+    # `goal` is the name of the objective: `latency` or `period`.
     mismatches = tuple(compare_values(instance.goal, proof.value, best_value))
     operations = len(instance.view.names) + 4  # The evaluator rounds a sum of about so many terms.
     bounds = {instance.goal: lower(best_value, operations)}
@@ -103,8 +106,9 @@ def _check_flow(instance: NetworkSplit, flow: FloatArray, weights: FloatArray) -
     if weights.min() < 0 or not weights.any() or not keeps_digits(np.append(weights, flow)):
         return refused("certificate-price", "weights or flows")
 
-    # `pace` converts the load of device, link and cloud into seconds.
-    tail, head, capacity = network(instance.view, instance.stays, weights * instance.pace)
+    # `pace` is (1, seconds per byte on the link, 1), so all capacities are weighted seconds.
+    prices = weights * instance.pace
+    tail, head, capacity = network(instance.view, must_stay=instance.stays, prices=prices)
     if len(flow) != len(tail):
         return refused("certificate-shape", f"{len(flow)} flows on {len(tail)} arcs")
     violates_capacity = (flow < 0) | (flow > capacity)
@@ -122,6 +126,7 @@ def _check_flow(instance: NetworkSplit, flow: FloatArray, weights: FloatArray) -
         return refused("certificate-flow", f"conservation at node {is_unbalanced.argmax() + 1}")
 
     # Every cut carries the flow that reaches the sink, less the flow that inner nodes create.
+    # `lower` and `upper` move a sum of so many terms down or up by its worst rounding error.
     degree = np.bincount(np.r_[head, tail])[inner]
     rounding_error = (outflow + inflow)[inner] * degree * np.finfo(float).eps
     max_created = upper((created.clip(0) + rounding_error).sum(), len(flow))
@@ -131,7 +136,8 @@ def _check_flow(instance: NetworkSplit, flow: FloatArray, weights: FloatArray) -
         # The largest of the three times is at least their weighted mean.
         bound = weighted_sum / weights.sum()
     else:
-        # Only the split with all layers on the device does not pay the link's latency.
+        # The sum of the three times is at least the weighted sum over the largest weight. Every
+        # split also pays the link's latency, except the one with all layers on the device.
         with_cloud = weighted_sum / weights.max() + instance.uplink.latency
         bound = min(with_cloud, instance.view.device.sum())
     return CheckedBound(bounds={instance.goal: lower(float(bound), len(flow))})

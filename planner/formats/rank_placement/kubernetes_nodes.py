@@ -64,7 +64,9 @@ _SIZE_FIX = (
 )
 
 
-class _Node(BaseModel, defer_build=True):
+class _KubernetesNode(BaseModel, defer_build=True):
+    """The fields that are read from one item of the file."""
+
     name: Name = Field(validation_alias=AliasPath("metadata", "name"))
     labels: dict[str, object] = Field({}, validation_alias=AliasPath("metadata", "labels"))
     is_cordoned: bool = Field(False, validation_alias=AliasPath("spec", "unschedulable"))
@@ -97,31 +99,39 @@ class _Node(BaseModel, defer_build=True):
         return sum(whole(str(count)) or 0 for count in counts)
 
 
-class _List(BaseModel, defer_build=True):
-    items: tuple[_Node, ...]
+class _NodeList(BaseModel, defer_build=True):
+    """The whole file; `next_page` is set if the API server has more nodes to send."""
+
+    items: tuple[_KubernetesNode, ...]
     next_page: str | None = Field(None, validation_alias=AliasPath("metadata", "continue"))
 
 
 def signature(sample: Sample) -> Match:
     """Match a list of nodes."""
+    # Such as `kind: Node` or `"kind": "NodeList"`.
     return Match.of(sample.has(r"""\bkind"?\s*:\s*["']?Node(List)?\b""") and sample.has("metadata"))
 
 
 def read(source: Path, options: Options) -> InstanceData:
     """Return a cluster description or a `rank_placement` instance; raises `InputError`."""
     file = Source(source, _SIZE_FIX)
-    listed = file.record(_List, file.document(_FIX), _FIX)
+    listed = file.record(_NodeList, file.document(_FIX), _FIX)
     if listed.next_page:
         message = "this is only one page of the nodes"
         file.stop("import-count", message, _FIX, path="metadata.continue")
 
     items = _usable_nodes(file, listed.items, options)
+
+    # For the NVLink domains, take the label key that most nodes have.
     label_counts = Counter(key for item in items for key in item.labels if item.label(key))
     domain_key = max(_DOMAINS, key=label_counts.__getitem__)
     level_keys = _level_keys(label_counts, domain_key, options)
+
+    # `only` keeps the nodes that pass a test, and names the others in a note with this reason.
     items = only(items, lambda item: any(map(item.label, level_keys)), "have no topology labels")
 
-    # The zone is the top level, but does not by itself count as a topology label.
+    # Unless the user chose the labels, the zone is the top level. It is added only now, since a
+    # node that has nothing but a zone is left out above.
     if label_counts[_ZONE] and "labels" not in options:
         level_keys.insert(0, _ZONE)
 
@@ -145,19 +155,23 @@ def read(source: Path, options: Options) -> InstanceData:
     return cloud_data(file, nodes, options)
 
 
-def _usable_nodes(file: Source, listed: Sequence[_Node], options: Options) -> list[_Node]:
+def _usable_nodes(
+    file: Source, listed: Sequence[_KubernetesNode], options: Options
+) -> list[_KubernetesNode]:
     """Return the nodes that can run a GPU job, with notes on the others."""
-    items = only(listed, _Node.is_usable, "are cordoned or not ready")
+    items = only(listed, _KubernetesNode.is_usable, "are cordoned or not ready")
 
-    # A user who names the hosts may have a job that tolerates the taint of a dedicated pool.
+    # The option `hosts` selects the job's nodes by name. That job may tolerate their taints.
     if "hosts" not in options:
-        items = only(items, _Node.keeps_pods, "have a NoExecute taint and are not in `hosts`")
+        items = only(
+            items, _KubernetesNode.keeps_pods, "have a NoExecute taint and are not in `hosts`"
+        )
     elif tainted := [item.name for item in items if not item.keeps_pods()]:
         note(f"warning: `hosts` may select nodes with a NoExecute taint: {choices(tainted)}")
 
     # If no node lists a GPU resource, the file does not tell which nodes have GPUs.
     if any(item.lists_gpus() for item in listed):
-        items = only(items, _Node.gpus, "have no allocatable GPUs")
+        items = only(items, _KubernetesNode.gpus, "have no allocatable GPUs")
 
     if not items:
         fix = f"{_FIX} The option `hosts` admits tainted nodes."

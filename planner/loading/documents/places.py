@@ -1,7 +1,8 @@
 """Source positions of the keys and values of a document, for error messages.
 
 A `Place` is a line and a column. A `Spot` holds the places of one value and its key, and the spots
-form a tree of the same shape as the data.
+form a tree of the same shape as the data. A `Path` is not a file name here, but the keys and list
+positions (*steps*) that lead from the root to a value.
 """
 
 import bisect
@@ -74,7 +75,8 @@ class Spot:
         if spot is not None or not isinstance(step, str):
             return spot
 
-        # Demands `{pairs: [...]}` may be written as the bare list, which is then this spot.
+        # A user may write `demands: [...]` for `demands: {pairs: [...]}`. The path then has a step
+        # `pairs` that the text lacks, and the list that it means is this very spot.
         keys = [key for key in self.inside if isinstance(key, str)]
         if step == "pairs" and not keys:
             return self
@@ -99,7 +101,7 @@ class Lines:
     """Turns offsets into a text into places."""
 
     def __init__(self, text: str) -> None:
-        self._starts = [0]
+        self._starts = [0]  # The offset at which each line begins.
         position = text.find("\n")
         while position >= 0:
             self._starts.append(position + 1)

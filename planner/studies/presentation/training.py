@@ -1,6 +1,10 @@
 """What a study of training jobs shows besides the compared values: duration, cost and idle GPUs.
 
-Such a study is recognised by its metrics, above all `idle_gpus`. For any other study, these
+A study solves one *case* for each combination of the values on its *axes*. A `CaseTable` has an
+`Entry` per case, whose `row` holds the metrics, or is `None` if the case has not run. A `Series` is
+one metric over all cases, and `table.metrics` names the metrics that occur.
+
+A training study is recognised by its metrics, above all `idle_gpus`. For any other study, these
 functions add nothing. The modules of the training problem are imported only when they are needed.
 """
 
@@ -40,7 +44,10 @@ def run_totals(table: CaseTable) -> list[str]:
 
 
 def duration_and_cost(compared: Sequence[Series], case: int) -> str | None:
-    """Return `about 17.5 days, at a cost of 134,000`, with ranges; `None` for other metrics."""
+    """Return a phrase such as `about 17.5 days, at a cost of 134,000`, with likely ranges.
+
+    Returns `None` unless the `compared` metrics are the duration and either cost or GPU-hours.
+    """
     texts = {series.name: series.with_error(case) for series in compared}
     if set(texts) not in ({"duration", "cost"}, {"duration", "gpu_hours"}):
         return None
@@ -50,7 +57,7 @@ def duration_and_cost(compared: Sequence[Series], case: int) -> str | None:
 
 
 def columns(table: CaseTable, without: Collection[str]) -> Iterator[Column]:
-    """Yield GPU-hours and idle GPUs, as far as the cases have them, except those `without`."""
+    """Yield columns of GPU-hours and idle GPUs, if the cases have any and `without` lacks them."""
     if "gpu_hours" in table.metrics and "gpu_hours" not in without:
         yield table.series("gpu_hours").column()
     if any(map(idle_gpus, table)) and IDLE not in without:
@@ -58,7 +65,7 @@ def columns(table: CaseTable, without: Collection[str]) -> Iterator[Column]:
 
 
 def as_layouts(table: CaseTable, plans: Column) -> Column:
-    """Return the plans of training jobs as layouts, or else why a run has no duration."""
+    """Return the column of plans under the name `layout`; a case that cannot train says why."""
     if IDLE not in table.metrics:
         return plans
 
@@ -70,6 +77,8 @@ def as_layouts(table: CaseTable, plans: Column) -> Column:
             texts.append("does not fit")
         else:
             texts.append(plan)
+
+    # A narrow terminal may hide a column whose role is `detail`.
     return Column("layout", texts, role="detail" if len(table.axes) > 1 else "value")
 
 
@@ -110,6 +119,7 @@ def remarks(table: CaseTable) -> Iterator[str]:
 
 def _hourly_prices(table: CaseTable) -> set[tuple[str, str]]:
     """Return the pairs of GPU type and price per GPU-hour that occur in the cases."""
+    # The GPU type of a case is known only if some axis varies the GPUs, as its title tells.
     gpu_axes = (axis for axis in table.axes if table.titles[axis].endswith(("GPU", "GPUs")))
     gpu_axis = next(gpu_axes, None)
 

@@ -13,7 +13,8 @@ the makespan M, or the weighted tardiness sum_i w_i T_i. The constraints have th
     capacity    a cumulative constraint for each renewable resource
     tardiness   T_i = max(0, E_i - due date)
 
-The modes of all activities are numbered consecutively; `project.owner` gives each one's activity.
+The modes of all activities are numbered consecutively. `project.first` [activities] has the first
+mode of each, and `project.modes(i)` lists those of activity i that capacities and breaks allow.
 """
 
 from collections import Counter
@@ -31,13 +32,14 @@ from planner.solvers.engines.cp_model import load_cp_model
 
 def count_breaks(project: Project, horizon: int) -> int:
     """Return the breaks before a horizon, summed over the modes. They set the model's size."""
+    # A mode's *shift* is the set of periods in which all its resources work.
     total = 0
     for shift, mode_count in Counter(project.shifts).items():
         if shift is None:  # These modes have no breaks.
             continue
-        # `worked` counts the working periods so far. A break begins where its slope falls.
-        works = np.diff(shift.worked(np.arange(horizon + 1)))
-        total += mode_count * int((np.diff(works) < 0).sum())
+        # `worked(t)` counts the working periods before t. A break begins where 1 is followed by 0.
+        is_working = np.diff(shift.worked(np.arange(horizon + 1)))
+        total += mode_count * int((np.diff(is_working) < 0).sum())
     return total
 
 
@@ -61,7 +63,8 @@ class MultiModeModel:
     stop
         Called while the model is built; `TimeoutError` is raised if it returns true.
     horizon
-        A limit on the makespan. By default it excludes no optimal plan.
+        A limit on the makespan. The default is `max_objective` or, for tardiness,
+        `project.horizon`, by which some optimal plan ends.
     """
 
     def __init__(
@@ -80,7 +83,8 @@ class MultiModeModel:
         self.is_chosen: dict[int, Any] = {}
         """The Boolean of each usable mode."""
 
-        # Without a hint, a placeholder supplies values that never reach the solver.
+        # Without a hint, a placeholder (first modes, starts at 0) supplies values that never reach
+        # the solver. The three hinted arrays have one entry per activity.
         self._has_hint = hint is not None
         hinted = hint or project.plan(np.zeros_like(project.first), project.first)
         self._hinted_mode: list[int] = project.chosen(hinted).tolist()
@@ -97,6 +101,7 @@ class MultiModeModel:
         if horizon is not None:
             max_makespan = horizon
 
+        # Start windows from longest paths in `relaxed`: the shortest modes, without breaks.
         earliest = earliest_starts(project.relaxed, project.dates.earliest_start).tolist()
         latest = latest_starts(project.relaxed, np.minimum(deadline, max_makespan)).tolist()
         times = [
@@ -166,7 +171,7 @@ class MultiModeModel:
 
     def _add_precedences(self) -> None:
         """Add the arcs of the lag graph, and those from the ends to the makespan."""
-        has_successor = set()
+        has_successor = set()  # Activities whose end precedes another activity.
         for source, target, lag, from_end in self._project.arcs.tolist():
             if from_end:
                 source_time = self.ends[source]
@@ -192,8 +197,10 @@ class MultiModeModel:
             return
         self.model.add(total_load <= capacity * self.makespan).with_name("energy")
 
+        # `held` [modes, resources] has the units in use while a mode runs, and `most` takes the
+        # maximum over each activity's modes. The users are the activities that may need some.
         mode_demand = project.held[:, resource].tolist()
-        users = np.flatnonzero(project.most(mode_demand)).tolist()  # Some mode of theirs needs it.
+        users = np.flatnonzero(project.most(mode_demand)).tolist()
         demands = []
         for user in users:
             options = [(mode_demand[mode], self.is_chosen[mode]) for mode in project.modes(user)]
@@ -203,7 +210,7 @@ class MultiModeModel:
 
     def _weighted_tardiness(self, max_makespan: int) -> Any:
         """Add the tardiness of each activity that has a weight, and return the weighted sum."""
-        dates = self._project.dates
+        dates = self._project.dates  # Its `tardiness` maps ends to a tardiness per activity.
         max_tardiness = dates.tardiness(max(max_makespan, self._project.horizon))
         hinted_tardiness = dates.tardiness(self._hinted_end)
         weighted = np.flatnonzero(dates.weight).tolist()
@@ -247,14 +254,14 @@ def _lengths_by_start(
     project: Project, mode: int, earliest: int, latest: int
 ) -> Iterator[tuple[int, list[list[int]]]]:
     """Yield each length of a mode, pauses included, with the ranges of starts that give it."""
-    # The length 0 marks a start that a break forbids.
+    # `missed` is positive for a start that a break forbids. Mark such starts with the length 0.
     start = np.arange(earliest, latest + 1)
     length = np.where(project.missed(mode, start) == 0, project.end(mode, start) - start, 0)
 
     # Split the starts into runs of equal length.
     run_first = np.flatnonzero(np.diff(length, prepend=-1))
     run_last = np.r_[run_first[1:], len(start)] - 1
-    ranges = earliest + np.c_[run_first, run_last]
+    ranges = earliest + np.c_[run_first, run_last]  # [runs, 2]: the first and the last start.
     run_length = length[run_first]
     for value in sorted(set(run_length.tolist()) - {0}):
         yield value, ranges[run_length == value].tolist()
