@@ -106,9 +106,9 @@ class JobScheduling(Instance):
     jobs: Annotated[tuple[Job, ...], Field(min_length=1, max_length=20_000)]
     """The jobs to run."""
     scheduler: Literal["spark", "custom"] | None = None
-    """`spark`: only `fifo` and `fair`, and ready stages of a job run in the order listed.
-    `custom`: any rule, critical path first. If left out, as `custom`, with a warning where Spark
-    would be slower."""
+    """The scheduler that will run the plan. `spark` allows only the rules `fifo` and `fair`, and
+    runs the ready stages of a job in the order listed. `custom` allows any rule, and runs the
+    critical path first. The default is like `custom`, but warns where Spark would be slower."""
     objective: Literal["mean_completion", "executors"] = "mean_completion"
     """Minimise the mean job completion time, or the `executors` that meet
     `limits.mean_completion`."""
@@ -117,7 +117,7 @@ class JobScheduling(Instance):
 
     @functools.cached_property
     def view(self) -> "View":
-        """Jobs and stages by number, times in ticks."""
+        """The numbered jobs and stages, with times in integer nanoseconds (*ticks*)."""
         return View(self)
 
     @functools.cached_property
@@ -242,6 +242,7 @@ class View:
             nodes[stage.name] = Node(stage.name, job_number, runs, ticks(stage.wait), position)
 
         # Find the longest path from the start of each stage to the job's end, children first.
+        # A stage counts with its longest task. Until its turn, its entry holds the path after it.
         path = dict.fromkeys(parents_of, 0)
         for name in reversed(list(TopologicalSorter(parents_of).static_order())):
             longest_task, _ = max(nodes[name].runs)

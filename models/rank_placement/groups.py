@@ -1,8 +1,10 @@
 """A job on groups of nodes whose cables and rates are unknown: the bytes that leave the groups.
 
-`Groups` is the input, and `Grouping` evaluates orders on it. An `order` gives each position of the
-job one of the candidate nodes. A *level* is one partition of the nodes into groups, such as pods or
-leaves. A node's *path* lists its groups from the coarsest level down, and then its own name.
+`Groups` is the input, and `Grouping` evaluates orders on it. A job has `allocation.nodes`
+*positions* to fill from the *candidate* nodes, and an `order` [positions] gives the candidate at
+each. A *level* is one partition of the nodes into groups, such as pods or leaves. A node's *path*
+lists its groups from the coarsest level down, and then its own name; `allocation.by_path` has all
+candidates sorted by path.
 """
 
 import functools
@@ -88,7 +90,7 @@ class Grouping:
     @functools.cached_property
     def group(self) -> IntArray:
         """The group of each candidate; groups are numbered in the order of their paths."""
-        group_names = self.allocation.leaves  # On groups, a node's group stands in for its leaf.
+        group_names = self.allocation.leaves  # Here this field names each candidate's group.
         distinct = dict.fromkeys(group_names[node] for node in self.allocation.by_path)
         number = {name: index for index, name in enumerate(distinct)}
         return np.array([number[name] for name in group_names])
@@ -106,8 +108,12 @@ class Grouping:
         return lower_bound(self.traffic, self.allocation.nodes, np.bincount(self.group).tolist())
 
     def leaving(self, order: IntArray) -> FloatArray:
-        """Return the bytes of each phase that leave their group."""
-        group = self.group[order]
+        """Return the bytes of each phase that leave their group.
+
+        A *phase* is a set of concurrent flows. Its arrays [flows] give the `size` of each, and the
+        positions `source` and `target`.
+        """
+        group = self.group[order]  # [positions]
         sizes = [
             phase.size[group[phase.source] != group[phase.target]].sum()
             for phase in self.allocation.phases
@@ -130,10 +136,11 @@ class Grouping:
         return min(orders, key=lambda order: [float(f"{x:.12g}") for x in self.by_level(order)])
 
     def best_fit(self) -> IntArray:
-        """Return the order by path of a best-fit choice of nodes.
+        """Choose the job's nodes from few groups, and return them in the order of their paths.
 
-        Each position needs a node of a given pool. For each pool, this takes the groups with most
-        such candidates, and last the smallest group that suffices.
+        A *pool* is a kind of node. `job.pool` has the pool of each candidate, and position i needs
+        a node of the same pool as candidate i. For each pool, this takes the groups with most such
+        candidates, and last the smallest group that suffices.
         """
         job = self.allocation
         is_chosen = np.zeros(len(job.pool), bool)
@@ -151,4 +158,5 @@ class Grouping:
                 is_chosen[chosen] = True
                 missing -= len(chosen)
 
+        # `fill` gives each position the next of these candidates that is in its pool.
         return job.fill(job.by_path[is_chosen[job.by_path]])

@@ -2,6 +2,10 @@
 
 An activity that pauses during a break of its resources has one bar for each stretch of work.
 Columns for modes, pauses, time windows and dates appear only if the project uses these features.
+
+A *mode* is one way to run an activity. The modes of all activities are numbered consecutively, and
+index `project.duration` and `project.demand` [modes, resources]. `project.chosen(plan)` gives each
+activity's mode, and `project.realised(plan)` a *view* of the project with only these modes.
 """
 
 from typing import Any
@@ -29,6 +33,7 @@ def table(instance: Rcpsp, plan: RcpspPlan) -> Table:
     by_start = np.argsort(plan.start, kind="stable")
 
     def make_columns(rows: IntArray) -> list[Column]:
+        """Build only the requested rows; each array below has one entry for each of them."""
         activity = by_start[rows]
         mode = modes[activity]
         start = plan.start[activity]
@@ -63,15 +68,16 @@ def timeline(instance: Rcpsp, plan: RcpspPlan) -> Timeline:
     by_start = np.argsort(plan.start, kind="stable")
 
     bars = []
-    for number, member in enumerate(by_start):
-        for stretch in _stretches(project, modes[member], plan.start[member]):
-            bars.append((number, *stretch))
+    for lane_number, index in enumerate(by_start):
+        for stretch in _stretches(project, modes[index], plan.start[index]):
+            bars.append((lane_number, *stretch))
     # From here on, these four arrays have one entry per bar.
     lane, start, end = np.array(bars, np.int64).T
     activity = by_start[lane]
 
     details = {"duration": end - start}
-    # With breaks, durations depend on starts, so longest paths would not give the slack.
+    # The slack is how much later an activity could start, by its precedences. With breaks,
+    # durations depend on starts, so longest paths would not give it.
     if not project.has_breaks:
         deadline = _harmless_ends(project, activity_end)
         details["slack"] = latest_starts(view, deadline)[activity] - start
@@ -80,7 +86,7 @@ def timeline(instance: Rcpsp, plan: RcpspPlan) -> Timeline:
         details[column.name] = np.array(values)
     details |= _mode_and_date_texts(instance, modes[activity], start, end)
 
-    # A budget is charged only to the first bar of an activity, so that its column adds up.
+    # A non-renewable resource is charged only to an activity's first bar, so that its total holds.
     is_first_bar = np.diff(lane, prepend=-1) > 0
     for resource, name in enumerate(view.resource_names):
         is_charged = project.renewable[resource] | is_first_bar
@@ -89,7 +95,7 @@ def timeline(instance: Rcpsp, plan: RcpspPlan) -> Timeline:
 
     is_critical = np.isin(activity, critical(project, plan))
     return Timeline(
-        lanes=[view.names[member] for member in by_start],
+        lanes=[view.names[index] for index in by_start],
         groups=("other activities", "critical path"),
         lane=lane,
         group=is_critical.astype(np.int64),
@@ -97,13 +103,14 @@ def timeline(instance: Rcpsp, plan: RcpspPlan) -> Timeline:
         end=end,
         lane_kind="activity",
         unit="periods",
+        # The periods per day, and the function from a period to the date at which it begins.
         dates=None if calendar is None else (calendar.per_day, calendar.begins),
         details=details,
     )
 
 
 def _harmless_ends(project: Project, end: IntArray) -> IntArray:
-    """Return the latest ends (n,) that keep the deadlines, the makespan and the objective."""
+    """Return each activity's latest end that keeps its deadline, the makespan and the objective."""
     latest: IntArray = np.minimum(project.dates.latest_end, end.max())
     if project.minimises_tardiness:
         # An activity may slip until its due date, or not at all if it is late already.
@@ -118,13 +125,14 @@ def _stretches(project: Project, mode: int, start: int) -> list[tuple[int, int]]
     if shift is None:
         return [(start, project.end(mode, start))]
 
+    # `worked(t)` counts the working periods before t, and `period(k)` is the k-th, from 0.
     working_periods = shift.period(shift.worked(start) + np.arange(project.duration[mode]))
     after_pause = np.flatnonzero(np.diff(working_periods) > 1) + 1
     return [(run[0], run[-1] + 1) for run in np.split(working_periods, after_pause)]
 
 
 def _due_and_window_columns(dates: Dates, activity: IntArray, end: IntArray) -> list[Column]:
-    """Return the time windows, due dates and tardiness of some activities (k,) with these ends.
+    """Return the time windows, due dates and tardiness of some activities with these ends.
 
     A cell is NaN if the activity has no such date.
     """
@@ -132,6 +140,7 @@ def _due_and_window_columns(dates: Dates, activity: IntArray, end: IntArray) -> 
     def column(name: str, values: IntArray, is_given: NDArray[np.bool_], unit: Unit) -> Column:
         return Column(name, np.where(is_given[activity], values, np.nan), unit)
 
+    # These masks cover all activities. `OPEN` is a huge time that stands for a date not given.
     has_release = dates.earliest_start > 0
     has_deadline = dates.latest_end < OPEN
     has_due = dates.due < OPEN
@@ -161,7 +170,8 @@ def _mode_and_date_texts(
 
     calendar = instance.calendar
     if calendar is not None:
-        # An end is dated by the period before it, so a milestone would end before it begins.
+        # An end gets the date of the period before it. An activity without duration could then
+        # end on an earlier date than it starts, so it takes its end date for both.
         end_date = calendar.ends(end)
         texts["start_date"] = np.where(end > start, calendar.begins(start), end_date)
         texts["end_date"] = end_date

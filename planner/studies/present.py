@@ -1,4 +1,8 @@
-"""`plot` and `report`, of one result or of a whole study."""
+"""`plot` and `report`, of one result or of a whole study.
+
+A `Study` defines many *cases* to solve, and keeps their results in a file, its *store*. A
+`StudyRun` holds the cases that have been solved, as `rows`, and their comparison, as `answer`.
+"""
 
 from collections.abc import Sequence
 from pathlib import Path
@@ -68,6 +72,7 @@ def plot(
         raise CapabilityError(f"`{path}` ends in none of .svg, .png and .pdf.")
 
     picture = drawn(opened(source, path, data_dir), name)[0]
+    # A plot that fails comes back as a placeholder, whose caption gives the reason.
     if isinstance(picture, Undrawn):
         raise CapabilityError(picture.caption)
 
@@ -90,6 +95,8 @@ def report(
     if isinstance(subject, Result):
         text = result_report(subject)
     else:
+        # The number of cases that the run did not have to solve again. There is no `tally` if the
+        # store was only read.
         reused = subject.tally.reused if subject.tally else None
         text = study_report(subject.answer, reused=reused)
 
@@ -109,14 +116,15 @@ def opened(
     `output` is the file that the caller is about to write; it is refused if it is one of the files
     that were read. `store` replaces a study's default store. The errors are those of `plot`.
     """
+    # Resolve `source` in steps: a path gives a result or a study, and a study gives its run.
     input_files: list[Path] = []
     if isinstance(source, str | Path):
         file = Path(source)
-        stored = stored_result(file)
+        stored = stored_result(file)  # `None` if the file holds no result.
         if stored is None:
             source = study(file)
         else:
-            source = stored.parse_intact(Result)
+            source = stored.parse_intact(Result)  # Refuses a file that was edited.
             folder = Path(data_dir or file.parent)
             input_files = [file, *(folder / name for name in source.instance._input_files)]
     if isinstance(source, Study):

@@ -30,7 +30,9 @@ if TYPE_CHECKING:
 
 FIX = "Give a network file of SNDlib, as XML or in the native form."
 _SECTION = re.compile(r"(?P<name>[A-Z_]+)\s*\(\s*\)?")
+"""The first line of a section, such as `LINKS (`, or an empty section, such as `META ( )`."""
 _ROW = re.compile(r"(?P<id>\S+)\s*\(\s*(?P<source>\S+)\s+(?P<target>\S+)\s*\)\s*(?P<values>.*)")
+"""A link or a demand, such as `D1 ( A B ) 1 5.0 UNLIMITED`."""
 
 
 class Entry(NamedTuple):
@@ -65,6 +67,7 @@ def _read_xml(file: Source) -> Contents:
     from planner.formats.graphs.xml_text import descendants, parse
 
     def text(element: "Element", tag: str, default: str = "") -> str:
+        """Return the text of the first element with this tag, at any depth inside `element`."""
         matches = descendants(element, tag)
         return (matches[0].text or "").strip() if matches else default
 
@@ -112,7 +115,7 @@ def _read_native(file: Source) -> Contents:
 
     if unread_lines:
         note(f"Not used, as outside `NODES`, `LINKS` and `DEMANDS`: {in_lines(unread_lines)}.")
-    file.stop_if_faulty()
+    file.stop_if_faulty()  # Raises the errors that `_add_entry` has collected, if there are any.
     return contents
 
 
@@ -120,6 +123,7 @@ def _add_entry(file: Source, line: int, row: str, section: str, contents: Conten
     """Add the link or demand of a native row to `contents`, or an error to `file`."""
     match = _ROW.fullmatch(row)
     values = match["values"].split() if match is not None else []
+    # A demand needs its unit and its value, and a link has at least as many numbers.
     if match is None or len(values) < 2:
         message = f"unexpected line `{row[:60]}` in `{section}`"
         file.add_error("import-syntax", message, FIX, line=line)
