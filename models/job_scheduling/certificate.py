@@ -8,9 +8,10 @@ time of a job runs from its arrival to its end. There are three bounds on the su
   first (SRPT) is optimal.
 - *joint*: the k-th job to end does so no sooner than in either of these relaxations.
 
-The bounds ignore move delays, and are also valid for fewer cores. Times are in integer *ticks*, so
-the arithmetic is exact. `view.mean` turns a sum of ticks into seconds per job, and `view.allowed`
-is the largest sum that meets the user's limit on the mean.
+The bounds ignore the *move delay* of a core that changes jobs, and are also valid for fewer cores.
+An *executor* has `instance.cores` cores. Times are in integer *ticks*, so the arithmetic is exact.
+`view.mean` turns a sum of ticks into seconds per job, and `view.allowed` is the largest sum that
+meets the user's limit on the mean. The view numbers the jobs in order of arrival.
 """
 
 from bisect import bisect_left
@@ -118,6 +119,7 @@ def check_certificate(instance: JobScheduling, certificate: WorkCertificate) -> 
         reason = _infeasibility_reason(instance, min_mean)
         return CheckedBound(bounds={}, infeasible=True, reasons=(reason,))
     if instance.objective == "executors":
+        # The fewest executors that meet the limit are sought. Only a miss says anything about that.
         return CheckedBound(bounds={"executors": executors + 1 if misses_limit else 1})
     if not covers_all_executors:
         where = f"it is valid for {executors} of {instance.executors} executors"
@@ -170,9 +172,12 @@ def totals(view: View, cores: int) -> Totals:
 def completion_alone(view: View, cores: int) -> list[int]:
     """Return a lower bound on the completion time of each job if it has all cores to itself.
 
-    A stage's *head* is the longest path before it, and its *tail* the longest path after it. Any
-    set of stages needs its least head, plus its work over the cores, plus its least tail (Carlier
-    1987). The sets tried are the stages with the k largest heads, or tails, for every k.
+    A stage's *head* is the longest path before it, its *tail* the longest path after it, and its
+    *work* the sum of its task times. For any set of a job's stages (Carlier 1987),
+
+        completion time >= min(head) + sum(work) / cores + min(tail).
+
+    The sets tried are the stages with the k largest heads, or tails, for every k.
     """
     # The view numbers parents before their children. `wait` is a delay before the stage.
     stages = view.stages
@@ -205,10 +210,11 @@ def completion_alone(view: View, cores: int) -> list[int]:
 def _min_stage_length(stage: Node, cores: int) -> int:
     """Return a bound on a stage's time: some core runs ceil(k / cores) of its k longest tasks."""
     bound = stage.work // cores
-    longest_tasks = 0
+    task_count = 0
+    # `runs` lists the tasks as (ticks per task, number of tasks).
     for time, count in sorted(stage.runs, reverse=True):
-        longest_tasks += count
-        on_busiest_core = -(-longest_tasks // cores)
+        task_count += count
+        on_busiest_core = -(-task_count // cores)
         bound = max(bound, on_busiest_core * time)
     return bound
 
@@ -241,7 +247,8 @@ def _srpt_ends(view: View, cores: int) -> list[int]:
 def makespan(view: View, cores: int) -> int:
     """Return a lower bound on the end of the last job.
 
-    After each arrival, that job must still run, and so must the work of all later arrivals.
+    From a job's arrival, that job must still run, and the cores must do its work and that of all
+    later jobs.
     """
     alone = completion_alone(view, cores)
     bound = 0

@@ -2,6 +2,7 @@
 
 Output is reproducible: the same figure gives the same bytes. Lengths are in inches, and are tuning
 values. A plot that fails is replaced by a sentence, so that the rest of a report survives.
+Inside `styled()`, matplotlib uses the project's style instead of the user's settings.
 """
 
 import functools
@@ -27,13 +28,15 @@ MOST_ROWS = 20
 DPI = 192
 
 _UNDATED = {"svg": {"Date": None}, "png": {}, "pdf": {"CreationDate": None}}
+"""By kind of file, the metadata that keeps matplotlib from writing the current date."""
 _LINE = 0.2
 """The height of a line in the title or the legend."""
 _CAPTION_LINE = 0.16
 _TITLE_LETTERS_PER_INCH = 9.5
 _CAPTION_LETTERS_PER_INCH = 13.5
 _RESERVED_MARKS = 400
-"""The part of `MOST_MARKS` that is set aside for ticks, grid lines and the legend."""
+"""A picture may have `MOST_MARKS` vector shapes, since browsers are slow with more. This many of
+them are set aside for ticks, grid lines and the legend."""
 _Given = ParamSpec("_Given")
 _Drawn = TypeVar("_Drawn")
 
@@ -74,7 +77,9 @@ class Picture:
         """
         saved = self._saved("svg", facecolor="none")
         plain = plain_svg(saved, self.name, self.title, self.caption)
-        return plain.replace(f'="{GROUND}"', '="Canvas"')  # CSS's name for the page's background.
+
+        # `GROUND` is the colour behind labels, and `Canvas` is CSS's name for the page's colour.
+        return plain.replace(f'="{GROUND}"', '="Canvas"')
 
     def file(self, kind: str) -> bytes:
         """Return a file of one of the `KINDS`: title, figure and caption on white."""
@@ -142,7 +147,7 @@ def guarded(draw: Callable[_Given, _Drawn]) -> Callable[_Given, _Drawn | Picture
 
 
 def _freeze_layout(figure: Figure) -> None:
-    """Lay the figure out once: each further pass would cost as much, and shift the panels."""
+    """Compute the layout once and fix it; otherwise each save would redo it, and shift panels."""
     engine = figure.get_layout_engine()
     if engine is None:
         return
@@ -153,7 +158,7 @@ def _freeze_layout(figure: Figure) -> None:
     for legend in figure.legends:
         legend.set_bbox_to_anchor((0, 0, 1, 1), figure.transFigure)
 
-    # The last digits of a position depend on addresses in memory, and would get into the SVG's ids.
+    # Round the positions: their last digits vary between runs, and would change the SVG's ids.
     for axes in figure.axes:
         corners = axes.get_position(original=True).get_points()
         axes.set_position(Bbox(corners.round(5)))
@@ -169,7 +174,8 @@ def _add_legend(figure: Figure) -> None:
     if not handles or figure.legends:
         return
 
-    # An entry is as wide as its letters and its symbol, and a column as its widest entry.
+    # Find the fewest rows with which the legend fits. An entry is as wide as its letters, at most
+    # 56, plus its symbol, and a column is as wide as its widest entry.
     labels = [short(label, 56) for label in handles]
     entry_widths = np.array([0.08 * len(label) + 0.45 for label in labels])
     for rows in range(1, len(labels) + 1):
@@ -189,6 +195,7 @@ def _limit_marks(figure: Figure) -> None:
         groups.append((len(axes.patches), list(axes.patches)))
         for collection in axes.collections:
             if not collection.get_rasterized():
+                # A collection has many paths or, as in a scatter plot, one at many positions.
                 positions = np.shape(collection.get_offsets())[0]
                 groups.append((max(len(collection.get_paths()), positions), [collection]))
         for line in axes.lines:

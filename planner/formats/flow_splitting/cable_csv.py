@@ -7,6 +7,10 @@
 #     gpu1,eth0,leaf1,swp1,400G,connected
 #     leaf1,swp[25-28],spine1,swp[1-4],400G,connected
 #     leaf1,swp29,spine2,swp1,400G,planned
+#
+# Whatever the headings, a row's cells are keyed by the names of the options, such as `from_column`.
+# `DEVICE_COLUMNS` and `PORT_COLUMNS` each hold two such keys, one for each end. A missing column
+# gives empty cells. A *rate* is a number of bit/s, and a *speed* is the text that shows it.
 
 import re
 from collections import defaultdict
@@ -79,9 +83,11 @@ def read(source: Path, options: Options) -> InstanceData:
     file = Source(source)
     links, rate_of_speed = _read_links(file, read_sheet(file, options), options)
 
-    # Two rows that name the same two ports are one cable. Rows from A to B and from B to A whose
-    # ports do not match may be one cable too, so the user is warned of them.
+    # Two rows that name the same two ports are one cable.
     cables, listed_once = merge_ends(file, links)
+
+    # Rows from A to B and from B to A whose ports do not match may be one cable too, so the user is
+    # warned of them. A link's `near` end is the one that its row names first.
     pairs = {(link.near.device, link.far.device) for link in listed_once}
     both_ways = [f"{a} and {b}" for a, b in sorted(pairs) if a < b and (b, a) in pairs]
     title = "Devices listed in both directions without matching ports; each row counts as a cable"
@@ -91,10 +97,10 @@ def read(source: Path, options: Options) -> InstanceData:
 def _read_links(
     file: Source, table: Table, options: Options
 ) -> tuple[list[Link], dict[str, Fraction]]:
-    """Return the working cables, and the bit/s of each of their speeds, which are texts."""
+    """Return the working cables, and the rate for each speed that occurs among them."""
     unit = rate_unit(table, options)
     rows = {line: defaultdict(str, cells) for line, cells in table.records()}
-    skip_reason = skip_reasons(file, rows, options)
+    skip_reason = skip_reasons(file, rows, options)  # By line; empty for a working cable.
 
     # `Ethernet1-2` could be a range. If the sheet also has `Ethernet1-1`, which cannot be one, then
     # `Ethernet` is a dashed prefix: the dash is part of its ports' names.
@@ -146,6 +152,7 @@ def _port_pairs(
     counts = {}
     ports_by_end = []
     for column in PORT_COLUMNS:
+        # `NO_PORT` matches fillers such as `n/a` and `TBD`.
         cell = "" if NO_PORT.fullmatch(cells[column]) else cells[column]
         ports = [cell] if dashed is None else ports_in(cell, dashed)
         ports_by_end.append(ports)
@@ -175,7 +182,7 @@ def _links_of_row(
     links = []
     for index, (near_port, far_port) in enumerate(port_pairs):
         suffix = f".{index}" if index else ""
-        stand_in = f"{UNNAMED_PORT} {line}{suffix})"
+        stand_in = f"{UNNAMED_PORT} {line}{suffix})"  # The constant is `(line`.
         near = _end(file, line, cells["from_column"], near_port or stand_in)
         far = _end(file, line, cells["to_column"], far_port or stand_in)
         links.append(Link(near, far, speed, line))
@@ -200,7 +207,7 @@ def _bits_per_second(file: Source, line: int, cell: str, unit: str, options: Opt
     if not cell and "rate" in options:
         return 8 * Fraction(options.quantity("rate", LINK_RATE, ""))
 
-    is_bare_number = re.fullmatch(r"[\d.]+([eE]\+?\d+)?", cell)
+    is_bare_number = re.fullmatch(r"[\d.]+([eE]\+?\d+)?", cell)  # Such as `400` or `4E+05`.
     if is_bare_number:
         if not unit:
             fix = "Give it with the option `rate_unit`, such as `Gbit/s`."

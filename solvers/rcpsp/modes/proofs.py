@@ -46,18 +46,22 @@ def best_prices(project: Project, horizon: int, run: Run) -> PricesProof:
     """
     from scipy import sparse
 
+    # `owner` (M,) is the activity of each mode, and `first` (n,) the first mode of each activity.
     mode_count, activities = len(project.owner), len(project.first)
     source, target, lag, from_end = project.arcs.T
     is_budget = ~project.renewable
 
-    # Multiplied by the shares or the starts, these matrices give one value per activity.
+    # `share_sum` and `duration` (n, M) map the shares to each activity's total share and to its
+    # d_i. `start` (n, n) selects its S_i.
     share_sum = sparse.csr_array((np.ones(mode_count), (project.owner, np.arange(mode_count))))
     duration = (share_sum * project.duration).tocsr()
     start = sparse.eye_array(activities, format="csr")
 
-    # The rows of the resources are divided by their capacities.
+    # The rows of the resources are divided by their capacities. With the variables on the left:
+    #     -load @ x + supply_per_period * T >= 0 for a renewable resource,
+    #     -load @ x >= -supply for a budget.
     scale = np.maximum(project.capacity, 1)
-    negative_load = sparse.csr_array(-(project.load / scale).T)
+    negative_load = sparse.csr_array(-(project.load / scale).T)  # (resources, M)
     supply = np.array(project.supply(horizon), float) / scale
     supply_per_period = supply * project.renewable / max(horizon, 1)
     negative_budget = -supply * is_budget
@@ -111,7 +115,7 @@ def _solve_for_duals(
 
     lower = np.zeros(variables)
     upper = np.full(variables, np.inf)
-    upper[np.flatnonzero(~project.usable)] = 0
+    upper[np.flatnonzero(~project.usable)] = 0  # Modes that capacities or breaks rule out.
     has_starts = variables > len(project.owner) + 1
     if has_starts:
         lower[len(project.owner) : -1] = project.dates.earliest_start
@@ -128,7 +132,8 @@ def resource_prices(project: Project) -> PricesProof:
     renewable = project.renewable
     load = project.load.astype(float)  # (M, resources)
 
-    # The supply is per period for a renewable resource, and in total for a budget.
+    # The supply is per period for a renewable resource, and in total for a budget. It is averaged
+    # up to `project.horizon`, a time by which some optimal plan ends.
     periods = np.where(renewable, project.horizon or 1, 1)
     supply = np.maximum(np.array(project.supply(project.horizon), float) / periods, 1e-9)
 
@@ -143,11 +148,15 @@ def resource_prices(project: Project) -> PricesProof:
         modes = project.most(np.where(is_cheapest, np.arange(len(cost)), 0))
         used = load[modes].sum(axis=0)
 
-        # The bound is the makespan at which the supply is worth as much as the cheapest modes cost.
-        bound = price @ (used - supply * ~renewable) / (price @ (supply * renewable))
+        # No plan costs less than the cheapest modes, and none uses more than the supply. So its
+        # makespan T satisfies  price @ used <= price @ budgets + T * price @ per_period.
+        budgets = supply * ~renewable
+        per_period = supply * renewable
+        bound = price @ (used - budgets) / (price @ per_period)
         if bound > best_bound:
             best_bound, best_price = bound, price
 
+        # A price rises if the use exceeds the supply until `best_bound`, and otherwise falls.
         utilisation = used / supply / np.where(renewable, max(best_bound, 1), 1)
         price = price * np.exp(step * np.clip(_OVERUSE_GAIN * (utilisation - 1), -1, 1))
 
@@ -180,7 +189,7 @@ class Trees:
     A node is a Boolean table (M, horizon + 1) of the starts that each mode still has. The search
     branches on the activity and rule whose children have recently been smallest. These ratings
     carry over from one tree to the next. *Work* is the number of propagation passes times
-    `tree.effort`, the cost of one pass.
+    `tree.effort`, the cost of one pass. Propagation also uses `prices` to exclude modes.
     """
 
     def __init__(self, project: Project, prices: PricesProof, stop: Callable[[], bool]) -> None:
@@ -199,7 +208,8 @@ class Trees:
         Each tree gets a share of the remaining `work`. The shares are tuning values.
         """
         low, high = lower_bound, upper_bound
-        # If the upper bound is likely to be optimal, most of the work goes into proving that.
+        # If the upper bound is likely to be optimal, most of the work goes into proving that. All
+        # other trees try the horizon a third of the way from `low` to `high`.
         horizon = high - 1 if is_likely_optimal else (2 * low + high) // 3
         while low < high and not self._stop():
             is_first_tree = self._work_done == 0
@@ -214,6 +224,7 @@ class Trees:
 
     def refute(self, horizon: int, work: int) -> TreeProof | None:
         """Return a proof that no plan ends by the horizon, if one is found within `work`."""
+        # `tree.fits` and `tree.WORK` limit the tree to a size that can be verified quickly.
         if not tree.fits(self._project, horizon):
             return None
         rules = tree.Rules(self._project, horizon, self._prices)
@@ -243,6 +254,7 @@ class Trees:
             branches.append(branch)
             stack += children
 
+            # A child's size is the square of the fraction of starts that it keeps; 0 if infeasible.
             size = sum((child.sum() / node.sum()) ** 2 for child in children if child is not None)
             rated = branch.rule, branch.activity
             self._rating[rated] += _RATING_STEP * (size - self._rating[rated])
@@ -254,7 +266,7 @@ class Trees:
         is_open_mode = node.any(axis=1)
         is_open_start = project.most(node)  # (n, horizon + 1): in any mode of the activity.
 
-        # The rows are in the order of the rules, `BY_MODE` and `BY_START`.
+        # `choices` (2, n) counts the open modes in row `BY_MODE`, and the starts in `BY_START`.
         modes_left = np.add.reduceat(is_open_mode, project.first)
         choices = np.array([modes_left, is_open_start.sum(axis=1)])
         rating = np.where(choices > 1, self._rating, np.inf)
