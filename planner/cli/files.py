@@ -42,7 +42,7 @@ def check_output(path: Path | None, inputs: Sequence[Path] = (), *, with_npz: bo
     from planner.api.exchange import keep_inputs
     from planner.loading.output import is_stream
 
-    keep_inputs(path, inputs, with_npz=with_npz)
+    keep_inputs(path, inputs, with_npz=with_npz)  # Raises `file-is-input`.
 
     # A device or a pipe is written directly, so the checks of files do not apply.
     if is_stream(path):
@@ -91,7 +91,7 @@ def hand_over(
     output
         The file to write; with `None`, the instance is printed.
     document
-        With `--json`, the document that is printed instead of any other text.
+        With `--json`, the JSON data that are printed instead of any other text; otherwise `None`.
     next_subcommand
         The subcommand that is suggested as the next step for the written file.
     beside
@@ -105,7 +105,7 @@ def hand_over(
     elif output is None:
         click.echo(text, nl=False)
     else:
-        sys.stderr.flush()  # A report on the input comes first, also where stderr is buffered.
+        sys.stderr.flush()  # Earlier messages on stderr must appear before this line.
         show.line(f"wrote {output}; next: {show.command(next_subcommand, output)}")
 
 
@@ -128,7 +128,7 @@ def save(path: Path, text: str, beside: "Mapping[Path, Content] | None" = None) 
 
 
 def unwritable(path: Path, error: OSError) -> InputError:
-    """Return the error for a file that cannot be written, with the output as its `path`."""
+    """Return the error for a failed write, with the file's name as the `path` of each finding."""
     from planner.loading import output
 
     findings = output.unwritable(path, error).findings
@@ -138,7 +138,8 @@ def unwritable(path: Path, error: OSError) -> InputError:
 def result_name(instance: Path, previous: Path | None = None) -> Path:
     """Return the default name of a result: `<stem>.result.json` in the current folder.
 
-    If that file is the warm start `previous`, the name is `<stem>.2.result.json` instead.
+    `previous` is an earlier result from which the solver starts. If it has that name, the new
+    result is called `<stem>.2.result.json`, so as not to replace it.
     """
     # A result may be solved again with changes: `a.result.json` gives `a.changed.result.json`.
     stem = re.sub(r"\.result$", ".changed", instance.stem)

@@ -1,7 +1,8 @@
 """Plots of training over a slow link: utilisation by bandwidth, and the waits within one period.
 
 Sites compute on their own, and synchronise once in a *period* of several steps. Compute utilisation
-is the share of the time in which they do not wait for the link.
+is the share of the time in which they do not wait for the link. The model is sent in groups of
+layers, called *fragments*; `plan.send_step` has one entry for each.
 """
 
 from typing import cast
@@ -33,9 +34,13 @@ LANES = ("sites compute", "sites wait", "link sends")
 
 
 def pictures(result: Result) -> tuple[Picture, ...]:
-    """Return `period` and `utilisation`, at the bandwidth that is given or else required."""
+    """Return the plots `period` and `utilisation`; `guarded` replaces one that fails by a note."""
     plan = cast("SchedulePlan", result.plan)
+
+    # If the plan orders the sites in a ring, the link takes the bandwidth of its slowest hop.
     instance = on_ring(cast("WanTraining", instance_of(result)), plan)
+
+    # Without a given bandwidth, the objective is the one that the target utilisation requires.
     bandwidth = cast("float", instance.link.bandwidth or result.value)
     return _period(instance, plan, bandwidth), _utilisation(instance, plan, bandwidth)
 
@@ -45,6 +50,7 @@ def _utilisation(instance: WanTraining, plan: SchedulePlan, bandwidth: float) ->
     # Each curve is a function from bandwidths to utilisations.
     curves = {"plan": curve_of(instance, plan)}
     for method, label in BASELINES.items():
+        # A method has a variant for each combination of the instance's choices, such as the period.
         first_variant = family(instance, method)[0]
         curves[label] = curve_of(instance, plan_of(first_variant, instance.model.layers))
 
@@ -63,6 +69,7 @@ def _utilisation(instance: WanTraining, plan: SchedulePlan, bandwidth: float) ->
     shares = {name: curve(table_rates) for name, curve in curves.items()}
     plan_at_factor = dict(zip(TABLE_FACTORS, shares["plan"], strict=True))
     rate = text(bandwidth, LINK_RATE)
+    # Circle the plan's point on its curve.
     charts.ring(axes, (bandwidth, plan_at_factor[1.0]), f"{_bandwidth_label(instance)}: {rate}")
     if instance.target_utilisation is not None:
         charts.limit(axes, instance.target_utilisation, "target")
@@ -83,7 +90,8 @@ def _utilisation(instance: WanTraining, plan: SchedulePlan, bandwidth: float) ->
 def _bandwidth_label(instance: WanTraining) -> str:
     if instance.link.bandwidth:
         return "given"
-    # The published rule names the last point of the grid that misses the target.
+    # The rule `published` follows the Streaming DiLoCo paper: of a grid of bandwidths, it reports
+    # the highest that still misses the target utilisation.
     if instance.search.rule == "published":
         return "required, rounded down"
     return "required"
@@ -93,6 +101,8 @@ def _bandwidth_label(instance: WanTraining) -> str:
 def _period(instance: WanTraining, plan: SchedulePlan, bandwidth: float) -> Picture:
     """Draw one period as a Gantt chart with the three `LANES`."""
     intervals = _intervals(instance, plan, bandwidth)
+
+    # `lane`, `start` and `end` have one entry per bar.
     lane = np.repeat([COMPUTE, WAIT, SEND], [len(of_lane) for of_lane in intervals.values()])
     start, end = np.array([interval for of_lane in intervals.values() for interval in of_lane]).T
     bars = Timeline(
@@ -130,11 +140,13 @@ def _intervals(
     instance: WanTraining, plan: SchedulePlan, bandwidth: float
 ) -> dict[str, list[tuple[float, float]]]:
     """Return the (start, end) of each bar under `compute`, `wait` and `send`, in this order."""
+    # The time to all-reduce the whole model, without latency.
     transfer_time = float(transfer_seconds(instance, plan, np.array([bandwidth]))[0])
     if plan.schedule != "co2":
+        # Simulate, and take the first period that needs the results of an earlier one.
         return second_period(timing_of(instance, plan), transfer_time)
 
-    # CO2 is not simulated. Its closed form overlaps one transfer with the steps of a whole period.
+    # The schedule CO2 needs no simulation: it sends the whole model while the next period runs.
     compute_end = plan.inner_steps * instance.model.step_time
     send_end = transfer_time + instance.link.latency
     waits = [(compute_end, send_end)] if send_end > compute_end else []

@@ -4,6 +4,9 @@ A *pool* is a group of identical nodes; an instance lists them as `clusters`. Th
 connect it to a *fabric*, such as InfiniBand. A pool lists the `switches` of a fabric if their
 uplinks may be a bottleneck. Each switch belongs to a *tier*, which is `leaf` or `pod`.
 
+`instance.view` holds derived data, and lists the pools in the same order. Its `network.hop(pair)`
+is the path between two pools on the fastest fabric that joins them, or `None` if there is none.
+
 A sentence that is marked as an `Aside` is left out of short answers.
 """
 
@@ -36,7 +39,7 @@ def hardware_assumptions(instance: HeterogeneousTraining) -> Iterator[str]:
 
 def _pool_sentence(pool: Cluster, *, has_network: bool) -> str:
     parts = [f"{counted(pool.nodes, 'node')} of {pool.gpus_per_node} {pool.gpu.name}"]
-    if package := pool.gpu.package:
+    if package := pool.gpu.package:  # Set if several dies share a package, and each is one GPU.
         rate = readable(package.bandwidth, RATE)
         parts.append(f"each GPU one of the {package.dies} dies of a package ({rate} inside)")
 
@@ -67,6 +70,7 @@ def _fabric_sentences(instance: HeterogeneousTraining, tiers: list[str]) -> Iter
     view = instance.view
     used_pools = view.alive  # The indices of the pools that have nodes.
 
+    # `network.nics` is indexed [pool][fabric]. `efficiency` is the achieved share of the line rate.
     nics = [nic for pool in used_pools for nic in view.network.nics[pool].values()]
     percentages = [round(100 * nic.efficiency) for nic in nics]
     if percentages:
@@ -80,6 +84,7 @@ def _fabric_sentences(instance: HeterogeneousTraining, tiers: list[str]) -> Iter
         for tier in tiers:
             yield _oversubscription(instance, tier)
 
+    # `_is_written` tells whether the user gave a field, and did not leave it to a default.
     describes_cabling = instance._is_written("cluster.fabrics")
     if tiers and describes_cabling:
         yield "`cluster.nodes` selects nodes without recabling; a pool's `nodes` changes the site."
@@ -99,7 +104,8 @@ def _fabric_sentences(instance: HeterogeneousTraining, tiers: list[str]) -> Iter
 
 def _oversubscription(instance: HeterogeneousTraining, tier: str) -> str:
     """Return the most nodes below a switch of a tier, and the worst ratio of NICs to uplinks."""
-    # Pools may share a switch, so add up by its fabric and name.
+    # Pools may share a switch, so add up by its fabric and name. `switch.gpus` counts the pool's
+    # GPUs below it, and `switch.uplinks` is the total rate of its uplinks.
     nodes_by_switch = defaultdict[object, float](float)
     ratio_by_switch = defaultdict[object, float](float)
     for pool in instance.clusters:
@@ -126,7 +132,8 @@ def _connection_sentences(instance: HeterogeneousTraining, tiers: list[str]) -> 
         names = " and ".join(view.clusters[pool].name for pool in pair)
         pairs_by_connection.setdefault(_connection(instance, pair), []).append(names)
 
-    # It is only a detail if all pools reach each other without a described bottleneck.
+    # It is only a detail if all pools reach each other, and the user describes no bottleneck:
+    # neither switches nor `links`, each of which joins the two pools named `a` and `b`.
     is_detail = not instance.links and not tiers and all(map(view.network.hop, pairs))
     for connection, named_pairs in pairs_by_connection.items():
         subject = "Pools " + "; ".join(named_pairs)
@@ -150,6 +157,6 @@ def _connection(instance: HeterogeneousTraining, pair: tuple[int, int]) -> str:
         limit = "through its uplinks" if has_switches else "with no bottleneck between them"
         return f"share the fabric `{hop.fabric}`, {limit}"
 
-    # A trunk is the bandwidth that all transfers between the two pools share.
+    # A trunk is the bandwidth that all transfers between the two pools share; it may be infinite.
     trunk = f"a trunk of {readable(hop.trunk, LINK_RATE)}, " if hop.trunk < float("inf") else ""
     return f"are linked on `{hop.fabric}`: {trunk}{readable(hop.latency, DURATION)} one way"
