@@ -6,6 +6,7 @@ Each model has a *builder*, which declares how it uses an existing plan, the *ba
   optimises only the rest. Unless the user gives a plan, the instance is solved first.
 - `takes_plan == "start"`: the plan is a warm start.
 - `takes_plan == "mode"`: the plan only selects the kind of model.
+- `takes_plan is None`: the model has no use for an optional plan.
 """
 
 import inspect
@@ -76,6 +77,7 @@ def formulate(
     base = None
     if around is not None:
         loaded, plan = prepared_with_plan(around, loaded)
+        # Evaluate the user's plan into a result. Violated limits are recorded, and are no error.
         base = judge(loaded, Answer(plan=plan), Circumstances(method=GIVEN, may_break_limits=True))
 
     builder = builder_of(loaded, kind)
@@ -94,17 +96,21 @@ def formulate(
     elif base is not None and builder.takes_plan is None:
         raise CapabilityError("this formulation takes nothing from a plan; omit `around`")
 
+    # Fill in the fields that need a search of their own, such as the periods of a timetable.
+    loaded = loaded._prepared()
     # Added constraints may require candidates that our own search prunes, such as detours.
-    loaded = builder.unpruned(loaded._prepared())
+    loaded = builder.unpruned(loaded)
     built = builder.build(loaded, *plan_arguments, **options)
 
     if builder.takes_plan == "mode":
         if kind is None and base is None:
             # The user has not chosen the kind of model, so a warning says which plans it omits.
+            # The argument is the model's objective value, which is not known yet.
             for warning in built.warnings(None):
                 log.warning("%s", warning.message)
         base = None  # Its plan may be of another kind than the model, and so is no warm start.
 
+    # Record the model as it was built, so that `Formulation.solve` can tell what the user changes.
     origin = Origin(loaded, builder, base, snapshot(built.library, built.model), rows_of(built))
     attributes = {field.name: getattr(built, field.name) for field in fields(built)}
     return Formulation(**attributes, _origin=origin)
@@ -129,7 +135,7 @@ def solve_formulation(instance: Instance, run: Run) -> Answer:
     needs_plan = builder.needs_plan(instance)
     if needs_plan or builder.takes_plan == "start":
         base = solve_by_auto(instance, run, is_in_worker=True)
-        if base.value is not None:
+        if base.value is not None:  # The objective value; `None` if `auto` found no plan.
             # A reported plan becomes the answer if the run is stopped before the solver has one.
             note = f"The solver found no plan, so this is that of `{base.method}`."
             fallback = Answer(plan=base.plan, objective=base.value, notes=(note,))

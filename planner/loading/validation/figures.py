@@ -27,7 +27,7 @@ class _FieldValues(NamedTuple):
 
 
 def figures(instance: BaseModel) -> dict[str, str]:
-    """Return the quantities of an instance or description as text, by the path of their field.
+    """Return the quantities of an instance, or of another record, as text by field path.
 
     The values of a field in a list become one range: `{"workload.flows.size": "1 MB to 64 MB"}`.
     """
@@ -47,12 +47,12 @@ def figures(instance: BaseModel) -> dict[str, str]:
 def written_figures(instance: Instance) -> dict[str, str]:
     """Return the `figures` of the fields that the user wrote.
 
-    If the instance was derived from the shared descriptions `cluster`, `model` and `job`, their
-    quantities are listed in place of the derived ones.
+    A user may write *descriptions* (`cluster`, `model` and `job`), from which the loader derives
+    the problem's own fields. The quantities of the descriptions then replace the derived ones.
     """
-    written = dict(instance._written or {})
+    written = dict(instance._written or {})  # The data of the file, before anything was derived.
     problem = get(instance.problem)
-    description_paths = shared_paths(written, problem)
+    description_paths = shared_paths(written, problem)  # Such as `[("cluster",), ("job",)]`.
     if not description_paths:
         return figures(instance)
 
@@ -60,8 +60,8 @@ def written_figures(instance: Instance) -> dict[str, str]:
 
     texts = figures(descriptions_in(written, problem))
     for field, text in figures(instance).items():
-        # The user may have added only some fields to a section that is otherwise derived, so in a
-        # mapping the second key of the path must have been written too.
+        # Add the fields that the user wrote beside the descriptions. A section may be partly
+        # derived, so `workload.flows.size` counts only if `workload.flows` was written.
         keys = tuple(field.split("."))
         path = keys[:2] if isinstance(written.get(keys[0]), dict) else keys[:1]
         if exists(written, path) and path not in description_paths:
