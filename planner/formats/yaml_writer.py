@@ -36,8 +36,8 @@ WIDTH = 90
 class InstanceData(dict[str, Any]):
     """The values of an instance, with the comments its file shows.
 
-    `header` stands at the top, one line per entry; `comments` stand above a top-level key. `plan`
-    holds the data of a plan that the source describes too.
+    `header` has the comment lines at the top of the file, and `comments` the text above each
+    top-level key. If the imported file also describes a plan, `plan` holds its data.
     """
 
     def __init__(
@@ -89,7 +89,10 @@ def arrays_file(instance: Path) -> Path:
 
 
 def split_arrays(data: Mapping[str, Any], file: str) -> tuple[InstanceData, dict[str, Any]]:
-    """Return the data with `{file, array}` in place of each numpy array, and the arrays by key."""
+    """Return the data with a reference in place of each numpy array, and the arrays by name.
+
+    An array is named after its own key: `size: <array>` becomes `size: {file: ..., array: size}`.
+    """
     arrays: dict[str, Any] = {}
 
     def with_references(key: str, value: Any) -> Any:

@@ -28,9 +28,10 @@ _SKIPS_GENERATED = ContextVar("skips_generated", default=False)
 
 @contextmanager
 def skipping_generated() -> Iterator[None]:
-    """Make `write_files`, in this thread, skip files whose content a function generates.
+    """Make trial exports cheap, by not writing large files in this thread.
 
-    Those are the large ones. Others are still written, as some exporters read them back.
+    A file counts as large if its content is given as a function. A call of `write_files` with such
+    a file then writes nothing. Other calls still write, as some exporters read their files back.
     """
     token = _SKIPS_GENERATED.set(True)
     try:
@@ -102,7 +103,8 @@ def _write_draft(draft: Path, target: Path, content: Content) -> None:
     old = _status_if_replaceable(target)
     with draft.open("xb") as file:
         if old is not None and os.name == "posix":
-            # Separately: anyone may choose among their groups, but only root may set the owner.
+            # Group and owner are set separately (-1 leaves the other as it is), since anyone may
+            # choose among their groups, but only root may set the owner.
             with suppress(OSError):
                 os.fchown(file.fileno(), -1, old.st_gid)
             with suppress(OSError):

@@ -58,15 +58,16 @@ _LAST_SURROGATE = 0xDFFF
 def read_npz(raw: bytes, file: str) -> tuple[dict[str, NDArray[Any]], Sequence[int]]:
     """Return the arrays of an archive by name, read-only and in native byte order.
 
-    The second result, the line of each row of a text file, is empty. `file` is the name for
-    messages. Arrays may hold booleans, integers and floats of at most 64 bits, and text of fixed
-    width.
+    Arrays may hold booleans, integers and floats of at most 64 bits, and text of fixed width.
+    `file` is the name for messages. The second result is always empty: it is where the reader of
+    CSV files, which has the same signature, returns line numbers.
 
     Raises errors (`sidecar-corrupt`, `sidecar-too-large`, `sidecar-pickle`, `sidecar-dtype`,
     `sidecar-not-finite`).
     """
-    # zipfile reads the whole directory at once, so its length is bounded beforehand. The count
-    # is only an upper bound, as the signature can also occur in the data, so it gets a margin.
+    # An archive may hold at most `ARRAYS` arrays. zipfile reads its whole directory at once, so the
+    # members are counted beforehand, by their signature. That can also occur by chance in the
+    # data, hence the factor of 2.
     if raw.count(_ZIP_DIRECTORY_ENTRY) > 2 * ARRAYS:
         raise _too_large(file, f"more than {2 * ARRAYS} members")
 
@@ -148,6 +149,8 @@ def _header(stream: Any, where: str) -> tuple[tuple[int, ...], bool, np.dtype[An
         fix = "Convert names with `array.astype(str)` and numbers with `array.astype(float)`."
         raise field_error("sidecar-pickle", message, fix)
 
+    # The kinds are boolean, signed integer, unsigned integer, float, and (`U`) Unicode text.
+    # `CELL` is the maximum number of characters in one entry.
     is_number = dtype.kind in "biuf" and dtype.itemsize <= 8
     is_text = dtype.kind == "U" and 0 < dtype.itemsize <= _BYTES_PER_CHARACTER * CELL
     has_nested_arrays = bool(dtype.shape)
