@@ -58,7 +58,8 @@ class Base:
     about: Mapping[str, str | None] = field(default_factory=dict)
     """The values of the fields in `ABOUT`."""
     limits: Mapping[str, float] = field(default_factory=dict)
-    """The study's limits (from `choose`) that the solver can enforce, by metric, in base units."""
+    """Limits on metrics, by name and in base units. They are those from the study's section
+    `choose` that the solver can enforce."""
 
     def __reduce__(self) -> tuple[Any, ...]:
         """Pickle the base for a worker, which needs neither `reader` nor `about`."""
@@ -71,12 +72,18 @@ class Base:
         return self.sidecars[file]
 
     def changed(self, changes: Sequence[Override]) -> Instance:
-        """Return the instance with `changes` and `limits` applied; raises `InputError`."""
+        """Return the instance with `changes`, pairs of a path and a value, and `limits` applied.
+
+        Raises `InputError`.
+        """
         instance, _ = self.limited(changes)
         return instance
 
     def limited(self, changes: Sequence[Override]) -> tuple[Instance, Sequence[Override]]:
-        """Return the instance of `changed`, and `changes` followed by those that apply `limits`."""
+        """Apply `changes` and then `limits`; return the instance, and all changes that were made.
+
+        Each limit that takes effect adds one change to the given ones.
+        """
         instance = self._built(changes)
         for metric, limit in self.limits.items():
             # The solver enforces a limit on a metric through a field of the instance.
@@ -147,7 +154,11 @@ def variants(base: Base, start: Variant, axes: Sequence[Axis]) -> Iterator[Varia
 
 
 def _levels_of(axis: Axis, base: Base, start: Variant) -> Iterable[Level]:
-    """Return the levels of an axis; a scenario generates them from the instance of `start`."""
+    """Return the levels of an axis, which either lists them or has a `scenario`.
+
+    A scenario is a function that generates levels, such as link failures, from an instance. It gets
+    the instance with the earlier axes applied, as they are in `start`.
+    """
     if axis.scenario is None:
         return axis.levels
 
@@ -155,7 +166,7 @@ def _levels_of(axis: Axis, base: Base, start: Variant) -> Iterable[Level]:
         instance = base.changed(start.changes)
     except InputError as error:
         # A placeholder carries the error, which is reported when the variants are validated.
-        return [Level(UNCHANGED, (), ("axes", axis.name), obstacle=error)]
+        return [Level(label=UNCHANGED, changes=(), place=("axes", axis.name), obstacle=error)]
     return axis.scenario(instance)
 
 
@@ -175,7 +186,7 @@ def all_cases(
         for index, (label, base) in enumerate(bases.items()):
             levels = {}
             if len(bases) > 1:  # Several bases form an axis of their own.
-                levels["instance"] = Level(label, (), ("instance", index))
+                levels["instance"] = Level(label, changes=(), place=("instance", index))
             for variant in variants(base, Variant(index, levels), axes):
                 for method, method_seeds in seeds.items():
                     for seed in method_seeds:
@@ -215,7 +226,7 @@ def labels_by_axis(cases: Sequence[Case], ordered_as: Sequence[Case] = ()) -> di
 def resolved(
     partial: Mapping[str, Any], axes: Mapping[str, Sequence[str]], document: Document, place: Path
 ) -> dict[str, str]:
-    """Return the label that the study has for each value of `partial`, by axis.
+    """Translate the values by which a user selects cases into the study's labels, by axis.
 
     `partial` has the user's values for some axes, written at `place` in the study file, and `axes`
     the labels of each axis. `1000 Mbit/s` matches the label `1 Gbit/s`. Raises `InputError`.

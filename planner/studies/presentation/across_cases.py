@@ -32,8 +32,10 @@ LISTED = 5
 def with_best_bounds(rows: Sequence[Row | None], variants: Sequence[object]) -> list[Row | None]:
     """Return the rows, each measured against the best bound that any method has for its variant.
 
-    A verified bound is preferred to a solver-reported one. A bound with a `bound_scope` is valid
-    for one class of plans, so only rows of the same scope can use it.
+    `rows` has the stored result of each case, or `None`, and `variants` the variant of each case.
+    A verified bound is preferred to a solver-reported one. A bound whose `bound_scope` is `None` is
+    valid for all plans. Any other is valid for one class of plans, so only rows of the same scope
+    can use it.
     """
     best_by_scope: dict[tuple[object, str | None], Row] = {}
     for variant, row in zip(variants, rows, strict=True):
@@ -42,6 +44,7 @@ def with_best_bounds(rows: Sequence[Row | None], variants: Sequence[object]) -> 
             best_by_scope[key] = max(best_by_scope.get(key, row), row, key=_preference)
 
     def with_best_bound(variant: object, row: Row | None) -> Row | None:
+        # Only a `feasible` row, whose plan is not proved optimal, has a gap to tighten.
         if row is None or row.status != "feasible" or row.objective is None:
             return row
 
@@ -72,11 +75,12 @@ def _preference(row: Row) -> tuple[bool, float]:
 
 
 def about_input(table: CaseTable, chosen: int | None) -> list[PlanWarning]:
-    """Return one warning for each field with a replaced default or an overruled size.
+    """Return the warnings that concern the input and not a plan, one per field.
 
-    Stored warnings may be incomplete or outdated, so they are derived again from the instances.
-    Only a sample of these is loaded: the last case, one for each field with a stored warning, and
-    the chosen case or else the first.
+    Their codes (`ABOUT_INPUT`) say that a default was replaced or a size overruled. Stored warnings
+    may be incomplete or outdated, so they are derived again from the instances. Only a sample of
+    these is loaded: the last case, one for each field with a stored warning, and the case that the
+    study has `chosen` as its answer, or else the first.
     """
     case_by_field = {}
     for entry in table:
@@ -96,7 +100,11 @@ def about_input(table: CaseTable, chosen: int | None) -> list[PlanWarning]:
 
 
 def warnings(table: CaseTable, chosen: int | None) -> Iterator[PlanWarning]:
-    """Yield the warnings of the chosen case, then one per code with the worst case's message."""
+    """Yield the warnings about the plans of a study, merged by their code.
+
+    After a warning of outdated results come those of the case that the study has `chosen`, if any.
+    Each other code is reported once, with the message of the case whose objective is worst.
+    """
     if outdated := [entry.number for entry in table if entry.is_outdated]:
         message = (
             f"{_cases(outdated, len(table))}: shown as stored, but the built-in data or "

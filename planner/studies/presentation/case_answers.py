@@ -34,33 +34,40 @@ def with_answers(
 ) -> Sheet:
     """Return a sheet of some cases with their answers. This runs the baselines of the rows shown.
 
-    The `asked` metrics come first, and the sheet's own columns follow the figure. Metrics that the
-    headline has `stated` are never hidden.
+    `table` holds the results of all cases, and a `Series` is one metric over them. `sheet` is the
+    output so far: the rows to show, and any columns of its own, which will follow the figure. The
+    `asked` metrics come first. Those that the headline above the table has `stated` are kept.
     """
+    # `performances` has each case's figures, baselines and plan in words. Baselines are computed
+    # only for the rows that are kept when a long table is cut short.
     performances = table.performances
     performances.compare(sheet.kept())
 
-    # Divide the metrics into three groups of falling importance, with each metric in one of them.
+    # Divide the metrics into three disjoint groups of falling importance: `leading`, `totals` (the
+    # duration and cost of a whole training run) and `details`. A problem may declare several
+    # figures, of which the first is the one that cases are compared by.
     figure, *other_figures = performances.figures
     objectives = [table.series(objective.name) for objective in table.objectives]
     leading = _distinct(table, [*asked, figure, *(objectives if len(objectives) > 1 else [])])
     totals = _distinct(table, [table.series(name) for name in run_totals(table)], without=leading)
     varying = varying_metrics(table)
+    objective_series = table.series()
     if other_figures:  # The problem has chosen these as its most useful metrics.
-        further = [*other_figures, table.series()]
+        further = [*other_figures, objective_series]
     else:
-        further = [table.series(), *varying]
+        further = [objective_series, *varying]
     details = _distinct(table, further, without=[*leading, *totals])
 
     # Both forms of the table start with the same columns.
     asked_names = {series.name for series in asked}
     with_baseline = next(filter(performances.has_baseline, leading), figure)
-    practice = performances.columns(with_baseline)
+    baseline = performances.columns(with_baseline)  # Three columns: `value`, `gain` and `name`.
     keys, status = keys_and_status(table)
     common = [*keys, *_columns(leading), *sheet.columns]
     if RUNNING not in asked_names:
+        # In a study of failures, this adds the value that results if nobody replans.
         common += running_columns(table, asked[0])
-    for column in (practice.value, practice.gain):
+    for column in (baseline.value, baseline.gain):
         if column.name not in asked_names:
             common.append(column)
 
@@ -70,7 +77,7 @@ def with_answers(
         *_columns(totals),
         performances.plans(),
         *status,
-        practice.name,
+        baseline.name,
         *_columns(details),
         stored_column(table, "gap"),
         Column("proof", [proof(entry) for entry in table]),
@@ -82,7 +89,10 @@ def with_answers(
 def _under_metric_names(
     table: CaseTable, varying: Sequence[Series], present: Sequence[Column]
 ) -> list[Column]:
-    """Return the figures and varying metrics that programs cannot yet find by their own names."""
+    """Return a column for each figure or varying metric whose name no `present` column has.
+
+    Programs look columns up by the metric's name, whereas a column may be called just `figure`.
+    """
     names = [figure.name for figure in table.performances.declared if figure.name in table.metrics]
     names += [series.name for series in varying]
     present_names = {column.name for column in present}
@@ -111,13 +121,16 @@ def _display(
     columns = [*common.columns, *_columns(essential), notes]
     columns += [replace(column, role="detail") for column in optional]
 
-    # A partial metric would seem to contradict the figure, so only one of the two is shown.
+    # A partial metric, such as a time without start-up, would seem to contradict the figure. So it
+    # is hidden or, if the user asked for it, the figure and its gain are hidden instead.
     asked_names = {series.name for series in asked}
     hidden = partial_metrics(table)
     if hidden & asked_names:
         hidden = {figure.name, GAIN} - asked_names
     visible = [column for column in columns if column.role == "key" or column.name not in hidden]
 
+    # `facts` are the lines below the table. `folded` moves a column there if it is the same in all
+    # feasible rows, unless it is among `fixed_names`.
     sheet = replace(common, columns=visible, facts=qualifications(table, asked, common.kept()))
     fixed_names = {column.name for column in (*common.columns, notes)}
     feasible_rows = [row for row in sheet.rows if table[row].holds]
@@ -131,13 +144,13 @@ def _notes(table: CaseTable) -> Column:
 
     def words(case: int) -> str:
         entry = table[case]
-        row = entry.row
-        if row is None or not entry.holds:
+        row = entry.row  # The stored result, if any.
+        if row is None or not entry.holds:  # There is no feasible plan.
             return entry.status_words
 
         # A gap is unusual only beside optimal cases, and only for the planner's own search.
         is_gap_unusual = some_are_optimal and entry.labels["method"] == "auto"
-        notes = [table.caveat(case)]
+        notes = [table.caveat(case)]  # Such as "3 of 7 demands rejected"; may be empty.
         if entry.status == "feasible" and row.stopped_by:
             notes.append(f"stopped by {row.stopped_by}")
         elif (row.gap or 0.0) > SMALL_GAP and is_gap_unusual:
@@ -161,7 +174,10 @@ def partial_metrics(table: CaseTable) -> set[str]:
 
 
 def varying_metrics(table: CaseTable) -> list[Series]:
-    """Return the first few main metrics that differ between cases and are none of the figures."""
+    """Return the first few metrics that differ between cases and are none of the figures.
+
+    Only *main* metrics count, which are those that `planner solve` shows.
+    """
     figure_names = {figure.name for figure in table.performances.declared}
     varying = []
     for name in table.metrics:
@@ -180,8 +196,8 @@ def _distinct(
 ) -> list[Series]:
     """Return one series per label, except for the labels of those `without`.
 
-    Axes and the gap are left out, since they have columns anyway. So is a series that is still
-    called `objective`, since it mixes different objectives.
+    The axes (the parameters that the study varies) and the gap are left out, since they have
+    columns anyway. So is a series with the generic name `objective`, which mixes different ones.
     """
     by_label: dict[str, Series] = {}
     for series in candidates:

@@ -1,9 +1,9 @@
 """Main effects: how each axis changes a metric, over pairs of cases that differ only in it.
 
-Each label of an axis is compared with its first label, at every setting of the other axes. Seeds
-are averaged. The changes are summarised by their range, as in `H200 instead of H100: 9 to 11 %
-higher`. If the metric changes only at some settings, the line says so, as in `but only with 16
-nodes`.
+An *axis* is a parameter that a study varies, and its *labels* are its values as text. Each label is
+compared with the axis's first label, at every setting of the other axes. Seeds are averaged. The
+changes are summarised by their range, as in `H200 instead of H100: 9 to 11 % higher`. If the metric
+changes only at some settings, the line says so, as in `but only with 16 nodes`.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -21,7 +21,7 @@ from planner.studies.presentation.table import CaseTable
 MOST_VALUES = 5
 """Of a longer axis, only the ends are compared, and only if it is numeric."""
 NEGLIGIBLE = 0.1
-"""A change within `NEAR` counts as none if it is also at most this share of the largest."""
+"""A change counts as none if it is at most `NEAR` (2 %) and at most this share of the largest."""
 
 Setting = tuple[str, ...]
 """The labels of a case on the other axes."""
@@ -48,12 +48,15 @@ class Pair(NamedTuple):
 
 
 def effects(table: CaseTable, series: Series) -> Iterator[str]:
-    """Yield a line for each axis and label; nothing unless at least two axes vary."""
+    """Yield a line on the metric `series` for each axis and label, if at least two axes vary."""
+    # An `ignored` axis has no effect on the model. An `incomparable` one changes a condition that
+    # two cases must share for their values to be compared.
     axes = [axis for axis in table.axes if axis not in ("seed", *table.ignored)]
     incomparable = table.performances.incomparable
     if len(axes) < 2 or series.name in axes:
         return
 
+    # An entry is one case, which `holds` if it has a feasible plan.
     usable = [entry for entry in table if entry.holds and series.values[entry.number] is not None]
     error = max((series.error(entry.number) for entry in usable), default=0.0)
     for axis in axes:
@@ -78,7 +81,8 @@ def _effects_of_axis(
 
     labels = [label for label in table.study.axes[axis] if label in means]
     if len(labels) > MOST_VALUES:
-        if None in table.axis_series(axis).values:
+        is_numeric = None not in table.axis_series(axis).values
+        if not is_numeric:
             return
         labels = [labels[0], labels[-1]]
 
@@ -107,9 +111,12 @@ def _pairs(old: Mapping[Setting, Mean], new: Mapping[Setting, Mean]) -> list[Pai
 
 def _replacement_words(table: CaseTable, axis: str, old_label: str, new_label: str) -> str:
     """Return for example `16 nodes instead of 8`."""
-    old = readable_label(old_label, is_failure=axis in table.intact)
-    new = readable_label(new_label, is_failure=axis in table.intact)
-    if new != "-":  # `case_name` would omit this label.
+    lists_failures = axis in table.intact  # On such an axis, the empty list reads `intact`.
+    old = readable_label(old_label, is_failure=lists_failures)
+    new = readable_label(new_label, is_failure=lists_failures)
+
+    # `case_name` adds the axis's title where needed, as in `16 nodes`, but would drop a lone dash.
+    if new != "-":
         new = case_name({axis: new}, [axis], table.titles)
     return f"{new} instead of {old}"
 
@@ -117,7 +124,11 @@ def _replacement_words(table: CaseTable, axis: str, old_label: str, new_label: s
 def _interaction(
     table: CaseTable, other_axes: Sequence[str], pairs: list[Pair]
 ) -> tuple[list[Pair], str]:
-    """Return the pairs at the labels of other axes that an effect needs, and a clause on these."""
+    """Find out whether the metric changes only at some labels of the other axes.
+
+    If so, return the pairs at those labels, and a clause such as `, but only with 16 nodes`.
+    Otherwise return all pairs and an empty clause.
+    """
     largest_change = max(pair.change for pair in pairs)
     if largest_change <= NEAR:
         return pairs, ""
@@ -128,6 +139,7 @@ def _interaction(
     conditions = []
     needs_first_label = False
     for axis in other_axes:
+        # For each label at which the metric changes, one case from which `named` can word it.
         case_by_needed_label = {table[case].labels[axis]: case for case in changed_cases}
         matching = [pair for pair in pairs if table[pair.case].labels[axis] in case_by_needed_label]
         if len(matching) < len(pairs):
@@ -138,8 +150,8 @@ def _interaction(
     if not conditions:
         return pairs, ""
 
-    # The first label of an axis is the starting point. Any other is a second change, which must be
-    # made together with this one.
+    # The first label of an axis is the starting point, so an effect occurs simply "with" it. Any
+    # other label is a second change, "together with" which the first must be made.
     preposition = "with" if needs_first_label else "together with"
     return pairs, f", but only {preposition} {' and '.join(conditions)}"
 

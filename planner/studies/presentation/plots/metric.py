@@ -37,7 +37,10 @@ class Spread(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class PlottedMetric:
-    """A series over all cases, with its `values` as an array by case number."""
+    """One metric of the cases in `table`.
+
+    `series` has its name, label and unit, and `values` [cases] the numbers to plot.
+    """
 
     table: CaseTable
     series: Series
@@ -83,6 +86,7 @@ class PlottedMetric:
 
     def mark_limit(self, draw_line: Callable[..., object]) -> None:
         """Draw the 100 % line of a utilisation, if some case reaches half of it."""
+        # The problem's declaration of the metric, whose `limit` is the value at 100 % of capacity.
         measure = measures_of(self.table.study.problem.name).get(self.series.name)
         is_dimensionless = self.series.unit in ("1", PERCENT)
         if measure is None or measure.limit is None or not is_dimensionless:
@@ -105,7 +109,9 @@ class PlottedMetric:
         return Spread(float(np.mean(known)), low, high)
 
     def baseline(self) -> "PlottedMetric | None":
-        """Return the values of each case's best baseline, if the cases are few and some has one."""
+        """Return the same metric for each case's best baseline plan; `None` if there is none."""
+        # Baselines are computed on demand. `compare_if_few` does so, and returns true, only if the
+        # cases are few enough for one table.
         performances = self.table.performances
         if not (performances.has_baseline(self.series) and performances.compare_if_few()):
             return None
@@ -122,16 +128,18 @@ class PlottedMetric:
 
 def caveats(table: CaseTable) -> str:
     """Return how many cases are unproved, without a plan or warned of, as the end of a sentence."""
+    # `is_proved` means optimal by a verified proof. Any other optimal case rests on the solver.
     words = {"optimal": "optimal by a solver-reported bound", "feasible": "not proved optimal"}
     counts = Counter(
         words[entry.status] if entry.holds else entry.status.replace("_", " ")
         for entry in table
         if not is_proved(entry)
     )
-    if table.warned:
+    if table.warned:  # The number of cases with a warning.
         counts["with warnings"] = table.warned
     if not counts:
         return ""
 
+    # `method_changes` adds a clause if `auto` picked different methods for different cases.
     summary = ", ".join(f"{count:,} {kind}" for kind, count in counts.items())
     return f"; among {counted(len(table), 'case')}: {summary}{method_changes(table)}"
