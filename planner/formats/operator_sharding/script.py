@@ -8,7 +8,10 @@ A table is a dictionary in the exported Python file:
         'gpu': 8,
     }
 
-A parameter's *state* is its gradient and optimizer state, which may be sharded differently from it.
+A *placement* says how a tensor is split over the device mesh. A plan (`Sharding`) has `chosen` one
+for each parameter, and for each operator a *signature*, which places its operands and its output.
+Both have the type `Layout`. A parameter's *state* is its gradient and optimizer state, whose
+placement is in `states`.
 """
 
 import logging
@@ -59,6 +62,8 @@ def obstacle(framework: str, instance: "OperatorSharding", sharding: "Sharding")
     if not supports_instance(framework, instance):
         return f"it requires {RULES[framework]}"
 
+    # Each decision is the layout of an `owner`, which is an operator or a parameter, or of a
+    # parameter's state. `RULES` has in words what each framework can express.
     for owner, layout, is_state in sharding.choices():
         if instance.view.expresses(framework, owner, layout, is_state=is_state):
             continue
@@ -71,6 +76,8 @@ def obstacle(framework: str, instance: "OperatorSharding", sharding: "Sharding")
             )
         return f"{name} is `{text(layout)}`, and its rule is: {RULES[framework]}"
 
+    # A move reshards a tensor by a `path` of collectives. One of them may turn it into partial sums
+    # across the devices, which the exports cannot do.
     for move in sharding.moves(sharding.view.tensors.values()):
         if any(step.collective == "to_partial" for step in move.path or ()):
             return f"`{move.tensor.name}` is made partial, which needs `policy.to_partial`"
@@ -88,9 +95,9 @@ def refusal(target: str, why: str, framework: str) -> CapabilityError:
 def warn_of_state(sharding: "Sharding", *, places_parameters: bool = True) -> None:
     """Warn if a plan fits only with sharding that the exported file leaves to the user.
 
-    A standard optimizer keeps the state in the same placement as the parameter. If the file
-    `places_parameters`, that is the placement in the plan. Otherwise it is the placement in which
-    the parameter's first operator reads it.
+    `places_parameters` says whether the file stores parameters in the placements of the plan. If
+    not, each stays in the placement in which its first operator reads it. In both cases, a standard
+    optimizer keeps the state in the same placement as the parameter.
     """
     from planner.models.base.quantities import SIZE
     from planner.models.base.readable import readable
@@ -100,8 +107,8 @@ def warn_of_state(sharding: "Sharding", *, places_parameters: bool = True) -> No
     as_exported = Sharding(view, dict(sharding.chosen))
     for parameter in view.parameters:
         if parameter.readers and not places_parameters:
-            first_reader, slot = sharding.readers(parameter)[0]
-            as_exported.chosen[parameter] = sharding.placement(first_reader, slot)
+            first_operator, operand_index = sharding.readers(parameter)[0]
+            as_exported.chosen[parameter] = sharding.placement(first_operator, operand_index)
         as_exported.states[parameter] = as_exported.chosen[parameter]
 
     needed = sum(as_exported.memory().values())
@@ -134,9 +141,9 @@ def tables(sharding: "Sharding", translate: "Callable[[Layout], object]") -> lis
     for name, tensor in view.tensors.items():
         if tensor.role == "activation":
             continue
-        axes[name] = tensor.letters
+        axes[name] = tensor.letters  # One letter per axis, as in `einsum`.
         if tensor.role == "input":
-            inputs[name] = translate(sharding.home(tensor))
+            inputs[name] = translate(sharding.home(tensor))  # Where the input is stored.
         else:
             parameters[name] = translate(sharding.chosen[tensor])
             if view.training:
@@ -145,11 +152,11 @@ def tables(sharding: "Sharding", translate: "Callable[[Layout], object]") -> lis
     operands = {}
     outputs = {}
     pins = {}
-    for node in view.nodes:
+    for node in view.nodes:  # The operators.
         slots = range(len(node.operands))
         operands[node.name] = [translate(sharding.placement(node, slot)) for slot in slots]
         outputs[node.name] = translate(sharding.placement(node, OUTPUT))
-        if node.output in view.pins:
+        if node.output in view.pins:  # The instance prescribes its placement.
             pins[node.name] = translate(view.pins[node.output])
 
     return [

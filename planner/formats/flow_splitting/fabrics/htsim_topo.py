@@ -37,7 +37,10 @@ _TIER_KEYS = {
     "downlink_latency_ns": "latency",
     "switch_latency_ns": "switch_latency",
 }
-"""The settings of a tier, with the short names that the code and its messages use."""
+"""The settings of a tier, with the short names that the code and its messages use.
+
+`down` and `up` count the ports of one switch towards the tier below and the tier above.
+"""
 _UNUSED_KEYS = {"oversubscribed", "queue_down", "queue_up"}
 
 _Settings = dict[str, int]
@@ -51,14 +54,18 @@ class FatTree:
     wiring: Wiring
     name: Callable[[int], str]
     first_agg: int
+    """The device number of the first aggregation switch."""
     first_core: int
+    """The device number of the first core switch."""
     aggs_per_pod: int
 
     def without(self, agg: int, link: int) -> "FatTree | None":
         """Return the network without uplink `link` of aggregation switch `agg`; `None` if absent.
 
-        Of a bundle, only one link fails. The core switch of the link is computed as in htsim.
+        `agg` counts from the first aggregation switch. Of a bundle, only one link fails.
         """
+        # This is htsim's formula for the core switch of a failed link. It differs from the wiring,
+        # in which core c serves position c % aggs_per_pod, so the cable may not exist.
         agg_in_pod = agg % self.aggs_per_pod
         core = agg_in_pod * self.aggs_per_pod + link
         ends = (self.first_agg + agg, self.first_core + core)
@@ -139,7 +146,7 @@ def _read_settings(file: Source) -> tuple[_Settings, list[_Settings]]:
     first_line_of: dict[tuple[int | None, str], int] = {}
     for line, words in file.lines():
         key = words[0].lower()
-        value = whole(words[1]) if len(words) == 2 else None
+        value = whole(words[1]) if len(words) == 2 else None  # `None` unless an integer.
         if value is None:
             message = f"`{' '.join(words)[:60]}` is not a name and an integer"
             file.add_error("import-syntax", message, _FORM, line=line)

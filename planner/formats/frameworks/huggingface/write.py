@@ -34,12 +34,17 @@ class TrainerJob:
 
     Attributes
     ----------
+    layout
+        The batch sizes and degrees: of the `data` GPUs, each `shards` share one copy of the state.
+    recipe
+        The further training options, such as the number formats and the LoRA `adapter`, if any.
     checkpoint
         The repository or folder of the model's weights; empty if it is unknown.
     label
-        All names of the checkpoint, including the user's, which may show a vision encoder.
+        `checkpoint` and the export option `model` as one text, from which the LoRA settings tell
+        whether the model has a vision encoder.
     needs_sockets
-        Whether the pools have different networks, so that all must use TCP.
+        Whether the pools of nodes have different networks, so that all must use TCP.
     pool_variables
         The environment variables that select the NICs, for each pool.
     """
@@ -49,6 +54,8 @@ class TrainerJob:
 
         self.layout = launch.costs.layouts[0]
         self.recipe = self.layout.recipe
+
+        # An instance that gives measured `profiles` has neither a model nor a sequence length.
         if not (launch.model and launch.sequence and self.recipe.uses_trainer):
             fix = "plan with `--framework transformers` (`training.framework` in a file)"
             raise launch.refusal("a plan for another framework, or for `profiles`", fix)
@@ -68,6 +75,8 @@ class TrainerJob:
 
         self.needs_sockets = launch.costs.transports.is_mixed
         self.pool_variables = pool_variables(launch, options)
+
+        # Refuse a plan that has an obstacle, or uses a feature other than those named here.
         launch.allow_only("mixed", "fsdp", "experts", "fine_tuning", obstacles=self._obstacles())
 
     def _obstacles(self) -> Iterator[Obstacle]:
@@ -79,8 +88,9 @@ class TrainerJob:
         if recipe.frozen_encoder:
             yield Obstacle("images with a frozen encoder in a file for text", advice=own_file)
 
-        # Trainer's bytes per parameter follow from the other settings. Only DeepSpeed's 32-bit
-        # gradients have a setting of their own.
+        # Trainer has no setting for the bytes of a parameter, its gradient or its optimizer state,
+        # so the plan must have those that its other options imply. The exception is DeepSpeed,
+        # which can be told to keep 32-bit gradients.
         implied = recipe.implied_bytes
         if self.uses_deepspeed and recipe.gradient_bytes == 4:
             del implied["gradient_bytes"]
@@ -89,20 +99,25 @@ class TrainerJob:
             changes = tuple(f"training.{name}={implied[name]:g}" for name in differing)
             yield Obstacle(other_bytes(*layout.byte_widths), changes)
 
-        # A plan has fp16 only on old GPUs, which lack bf16.
+        # A plan has fp16 only on old GPUs, which lack bf16. `master_weights` means that trained
+        # weights and their state have 32 bits.
         if self.precision == "fp16" and not (recipe.master_weights or recipe.adapter):
             yield Obstacle("optimizer state in fp16", ("training.master_weights=true",))
         if self.precision == "fp16" and recipe.flash_attention:
             yield Obstacle("FlashAttention on these GPUs", ("training.flash_attention=false",))
 
-        if self.needs_sockets and layout.shards < layout.data:
+        is_hybrid_sharded = layout.shards < layout.data
+        if self.needs_sockets and is_hybrid_sharded:
             yield Obstacle("HSDP across fabrics", (f"search.shard_group={layout.data}",))
         yield from self._weight_obstacles()
 
     def _weight_obstacles(self) -> Iterator[Obstacle]:
+        """Yield the obstacles in how weights are quantised, loaded, offloaded and adapted."""
         from planner.models.costs.adapters import adapts_experts, trained_copies
 
         recipe = self.recipe
+
+        # Only Axolotl has these two options. They are harmless in a plan that they do not affect.
         has_effect = {
             "quantised_experts": bool(self.model.moe_layers),
             "sharded_loading": self.is_quantised and self.uses_fsdp,
@@ -136,8 +151,9 @@ class TrainerJob:
         if self.recipe.flash_attention:
             return attention_kernel(self.model)
 
-        # On GPUs without bf16, SDPA stores the scores as eager attention does, but in 32 bits,
-        # which do not overflow. It has neither sinks nor a soft cap.
+        # Without FlashAttention, the choice is eager attention, except in fp16. There PyTorch's
+        # SDPA also stores all scores, but in 32 bits, which do not overflow. However, SDPA supports
+        # neither attention sinks nor a soft cap on the scores.
         settings = self.model.settings
         needs_eager = has_sinks(self.model) or (settings and settings.attention_soft_cap)
         return "sdpa" if self.precision == "fp16" and not needs_eager else "eager"
@@ -151,9 +167,9 @@ class TrainerJob:
             "attn_implementation": self._attention(),
             "use_liger_kernel": recipe.effective_kernels == "fused",
             "max_length": self.sequence,
-            # Without a mean length, the plan is priced with full sequences.
+            # A plan without a mean sequence length assumes full sequences, which packing gives.
             "packing": recipe.packing or not recipe.mean_sequence,
-            "packing_strategy": "bfd",
+            "packing_strategy": "bfd",  # Best fit decreasing.
             "per_device_train_batch_size": layout.micro_batch,
             "gradient_accumulation_steps": layout.micro_batches,
             # FSDP has its own switch, in `fsdp`.
@@ -213,7 +229,7 @@ class TrainerJob:
             return f"Start it with:\n  {command}"
 
         first_host = self.nodes[0][0].host
-        is_placeholder = first_host.startswith("<")
+        is_placeholder = first_host.startswith("<")  # `<POOL:NODE>`, if no hosts were named.
         address = "FIRST_HOST" if is_placeholder else first_host
         return (
             f"Start it on each node I, from 0 to {len(self.nodes) - 1} in the order of the export "

@@ -33,7 +33,10 @@ MEMORY_TOLERANCE = 0.1
 _MIB = 2**20
 
 _VARIANTS = "PCIE|NVL|ADA|MAX|SUPER| TI"
-"""Words that tell the cards of one model apart, in the catalog and for nvidia-smi."""
+"""Words that tell the cards of one model apart, such as `PCIE` in `NVIDIA H100 PCIE`.
+
+The pattern is applied to upper-case names, from the GPU catalog and from nvidia-smi.
+"""
 
 TRIAL_ARGUMENTS = (
     "--lr 1e-4 --eval-iters 0 --eval-interval 1000 --log-interval 1 --log-throughput --manual-gc"
@@ -120,9 +123,11 @@ and may be missing."""
 def launch_script(launch: Launch, command: Command, usage: str = _USAGE, start: str = "") -> str:
     """Return the script for each node.
 
-    `usage` begins the comment at the top. A batch job gives its own lines as `start`, which must
-    set `hosts`.
+    `launch` assigns the ranks to GPUs, and `command` is what every rank runs. `usage` begins the
+    comment at the top. A batch job gives its own lines as `start`, which must set `hosts`.
     """
+    # `nodes` lists the ranks of each node, even where their numbers are not consecutive. A *pool*
+    # (a `Cluster`) is a set of identical nodes, and `pools` has that of each node.
     nodes = launch.nodes(may_renumber=True)
     pools = [launch.pools[ranks[0].cluster] for ranks in nodes]
     if not start:
@@ -137,7 +142,8 @@ def launch_script(launch: Launch, command: Command, usage: str = _USAGE, start: 
         usage = f"For {VERSION}, in its checkout. {usage} Without data: 20 steps on mock data."
         setup += _MOCK_RUN
 
-    # The script writes the entry point, so that it is the only file to copy.
+    # Patches are Python code that must run before the program, so an entry point wraps both. The
+    # script writes that file itself, and so remains the only file to copy.
     program = command.program
     if command.patches:
         program = '"$folder/entry_point.py"'
@@ -218,11 +224,12 @@ def _short_name(host: str) -> str:
 def _expected_gpu(gpu: "Gpu") -> dict[str, object]:
     """Return the values that `_CHECK` compares with each GPU; an empty or zero one is skipped."""
     least_mib = round(gpu.memory * (1 - MEMORY_TOLERANCE) / _MIB)
-    keys = names.matches(gpu.name, hardware.catalog("gpus"))
+    keys = names.matches(gpu.name, hardware.catalog("gpus"))  # The entries that the name may mean.
     if not keys:  # A GPU that is not in the catalog only needs its memory.
         return {"model": "", "variant": "", "least_mib": least_mib, "most_mib": 0}
 
-    # The model is the first word with a digit, such as `A100`. The check calls any Instinct "AMD".
+    # The model is the first word with a digit: `A100` in `A100-80G`. Keys that start with `MI` are
+    # AMD Instinct GPUs, all of which `_CHECK` names "AMD".
     key = keys[0]
     model = "AMD" if key.startswith("MI") else re.findall(r"[A-Z]*\d\w*", key)[0]
 
@@ -231,7 +238,8 @@ def _expected_gpu(gpu: "Gpu") -> dict[str, object]:
     largest_memory = max(gpu.memory, *(entry.memory for entry in entries))
     most_mib = round(largest_memory * (1 + MEMORY_TOLERANCE) / _MIB)
 
-    # If the user gave other links than the catalog has, the name may stand for another variant.
+    # The variant is checked only if the GPU's link bandwidth is the catalog's. A user who gave
+    # another one may mean another variant of the card.
     variant = ""
     if all(entry.link_bandwidth == gpu.link_bandwidth for entry in entries):
         word = re.search(_VARIANTS, key.upper().replace("-", " "))

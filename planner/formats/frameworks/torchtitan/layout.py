@@ -47,11 +47,14 @@ that copy as the parameter. So (2, 4, 12) and (4, 4, 8) have the same formats.
 
 @dataclass(frozen=True)
 class TorchTitanJob:
-    """A layout that meets TorchTitan's rules; `sequence_parallel` is off for one tensor rank."""
+    """A plan that meets TorchTitan's rules, from which its settings are derived."""
 
     layout: "Layout"
+    """The parallel degrees (`tensor`, `data`, `pipeline`, `context`, `expert`), the batch sizes,
+    and the `recipe` of further training options."""
     chunks: Sequence[int]
-    """Layers of each chunk, in the order of the model; empty for a single stage."""
+    """Layers of each chunk, in the order of the model; empty for a single stage. A chunk is a run
+    of consecutive layers, and each pipeline stage holds `layout.interleave` of them."""
 
     @property
     def dtypes(self) -> Dtypes:
@@ -62,8 +65,8 @@ class TorchTitanJob:
         """Return the degrees by the names in TorchTitan's `parallelism`."""
         layout = self.layout
 
-        # TorchTitan shards over its shard degree times the context degree, whereas `layout.shards`
-        # is that whole product.
+        # `layout.shards` GPUs share one copy of the state. TorchTitan shards over context ranks
+        # too, so shards = shard degree * context degree.
         shard_degree = 1 if layout.sharding == "none" else layout.shards // layout.context
         return {
             "tensor_parallel_degree": layout.tensor,
@@ -76,7 +79,7 @@ class TorchTitanJob:
 
     @property
     def reshard(self) -> str:
-        """Whether gathered parameters are freed after the forward pass."""
+        """Whether gathered parameters are freed after the forward pass, as in ZeRO stage 3."""
         return "always" if self.layout.sharding == "parameters" else "never"
 
     @property
@@ -95,7 +98,10 @@ class TorchTitanJob:
         return parts
 
     def obstacles(self) -> Iterator[Obstacle]:
-        """Yield what neither version can do, each with the changes that avoid it."""
+        """Yield what neither version can do, each with the values of `--set` that avoid it.
+
+        With an obstacle that is not fatal the job would start, but miss the planned time or memory.
+        """
         layout = self.layout
         if layout.micro_batches < layout.pipeline:
             advice = "allow fewer stages in `search.pipeline`"
@@ -122,15 +128,19 @@ class TorchTitanJob:
             what = f"`{layout.recipe.dispatcher}` by flags"
             yield Obstacle(what, ("training.dispatcher=alltoall",))
         if self.dtypes.reduction != "float32" and layout.pipeline > 1:
-            # The flags leave the reduction in float32, and a stage keeps whole gradients in the
-            # format of their reduction.
+            # No flag selects a 2-byte reduction. A pipeline stage keeps whole gradients in the
+            # format of their reduction, so they would take 4 bytes instead of the planned 2.
             yield Obstacle("2-byte gradients on several stages", USUAL_BYTES, is_fatal=False)
         if layout.recipe.cuda_graphs == "full" and (layout.pipeline > 1 or layout.expert > 1):
             what = "CUDA graphs with several stages or expert parallelism"
             yield Obstacle(what, ("training.cuda_graphs=none",))
 
     def flags(self, sequence: int | None) -> str:
-        """Return the flags that override a job of TorchTitan 0.3, as one line."""
+        """Return the flags that override a job of TorchTitan 0.3, as one line.
+
+        `sequence` is the sequence length. It is `None` if the plan comes from measured profiles,
+        and not from the cost model.
+        """
         layout = self.layout
 
         # A pipeline divides the local batch into micro-batches. Without a pipeline, the trainer
@@ -153,8 +163,8 @@ class TorchTitanJob:
         if self.dtypes.has_16_bit_moments:
             settings["optimizer.implementation"] = "fused_opt_states_bf16"
 
-        # Asynchronous tensor parallelism needs the compiler. So does a prediction by the cost model
-        # for TorchTitan, since the runs on which it was calibrated were compiled.
+        # Asynchronous tensor parallelism (`overlaps_tensor`) needs the compiler. A job also needs
+        # it to reach the time that our cost model predicts, which was calibrated on compiled runs.
         is_predicted_for_torchtitan = layout.framework == "torchtitan" and sequence is not None
         if layout.overlaps_tensor or is_predicted_for_torchtitan:
             settings["compile.enable"] = True
@@ -163,6 +173,7 @@ class TorchTitanJob:
 
         for name, value in self._parallelism_flags().items():
             settings[f"parallelism.{name}"] = value
+        # Settings that are `False` or `None` get no flag.
         line = arguments({name: value for name, value in settings.items() if value})
         return f"{line.rstrip()} activation-checkpoint:{layout.recompute}\n"
 
