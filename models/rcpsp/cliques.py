@@ -4,8 +4,10 @@ The members of such a *clique* run in sequence, so that
 
     makespan >= smallest head + sum of the durations + smallest time after an end.
 
-An activity's *head* is the earliest start that the lags allow. Its *tail* is the least time from
-its start to the end of the project, so the time after its end is its tail minus its duration.
+A *lag* is a least time between the starts of two activities. An activity's *head* is the earliest
+start that the lags allow. Its *tail* is the least time from its start to the end of the project, so
+the time after its end is its tail minus its duration. A `View` holds the project's n activities and
+m resources as the arrays `duration` (n,), `demand` (n, m) and `capacity` (m,).
 
 A *machine* is a resource of which each user needs more than half. Its users form a clique, which
 can be recognised without comparing all pairs of activities.
@@ -29,7 +31,8 @@ def incompatible(view: View) -> NDArray[np.bool_]:
         demand = view.demand[:, resource]
         exceed_capacity |= demand[:, None] + demand > view.capacity[resource]
 
-    # Activity i ends before j starts if the least time between their starts covers i's duration.
+    # `distances` [i, j] is the least time from the start of i to the start of j. If that covers
+    # the duration of i, then i ends before j starts.
     precedes = distances(view) >= view.duration[:, None]
 
     takes_time = view.duration > 0
@@ -53,7 +56,7 @@ def clique_value(view: View, members: IntArray) -> int | None:
 
 def share_a_machine(view: View, members: IntArray) -> bool:
     """Return whether all `members` (k,) take time and need more than half of the same resource."""
-    needs_over_half = 2 * view.demand[members] > view.capacity
+    needs_over_half = 2 * view.demand[members] > view.capacity  # (k, m)
     return bool((view.duration[members] > 0).all() and needs_over_half.all(axis=0).any())
 
 
@@ -67,14 +70,14 @@ def one_machine(view: View) -> tuple[int, IntArray]:
     best_members: IntArray = np.zeros(0, np.int64)
 
     users_by_machine = []
-    for work in view.energy.T:
+    for work in view.energy.T:  # For each resource, duration times demand (n,).
         users = np.flatnonzero(work)
         if len(users) > 1 and share_a_machine(view, users):
             users_by_machine.append(users)
     if not users_by_machine:
         return best_bound, best_members
 
-    head = heads(view).length
+    head = heads(view).length  # (n,), the lengths of longest paths of lags.
     after_end = tails(view).length - view.duration
     for users in users_by_machine:
         # In this order, the last member of each prefix has the least time after its end.

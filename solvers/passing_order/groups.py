@@ -4,11 +4,9 @@ Ignoring the conflicts between groups relaxes the problem, so the groups' optima
 cost (the sum or the last of the arrivals). `grow` solves one group by best-first branch and bound.
 `merged` starts with single robots, and merges the groups whose solutions conflict.
 
-A *stay* is a robot's time in a shared place, and a *conflict* is k + 1 overlapping stays in a place
-for k robots. A *case* is a node of the search tree: the earliest tick of each event on the paths,
-given the orders decided so far. At the root these ticks are `heads`. A *split* branches on which
-stay of a conflict follows which. A *stretch* is a run of adjacent places, such as an aisle, along
-which two robots cannot change their order.
+Each robot follows a fixed path. A *stay* is its time in a shared place, and an *event* is a point
+on the path, such as entering or leaving that place. Stays and events are given by their numbers,
+and times in ticks. A *conflict* is a list of k + 1 overlapping stays in a place for k robots.
 """
 
 import heapq
@@ -22,9 +20,9 @@ from planner.models.passing_order.view import Times, View
 from planner.solvers.passing_order.booking import conflicts_in
 
 SPLITS = 60
-"""Splits per group; beyond them, other groups gain more in the same time."""
+"""Branchings per group; beyond them, other groups gain more in the same time."""
 LARGEST_HALL = 8
-"""No split is made in a place for more robots, since one for k robots has k (k + 1) children."""
+"""The largest capacity k of a place whose conflicts are split, each into k (k + 1) children."""
 _IMPOSSIBLE = 2**63
 """The delay that stands for an order which no plan can keep."""
 
@@ -33,6 +31,7 @@ class Tree(NamedTuple):
     """The search tree of a group, with the cost and times of its cheapest leaf."""
 
     group: Group
+    """The `robots`, and the `splits` of the tree: each is a node's number and then a conflict."""
     cost: int
     times: dict[int, int]
     """The tick of each event; empty if every branch deadlocks."""
@@ -47,7 +46,12 @@ def grow(
     max_splits: int,
     is_over: Callable[[], bool],
 ) -> Tree:
-    """Split the cheapest case until it has no conflict, about `max_splits` times at most."""
+    """Solve a group of robots by best-first branch and bound, with about `max_splits` at most.
+
+    A *case* is a node of the tree. Its `times` are the earliest tick of each event, given the
+    orders decided so far; at the root they are `heads`. A *split* branches on which stay of a
+    conflict follows which. The cheapest case is split, until it has no conflict.
+    """
     stays_by_place = view.by_place(robots)
     splits: list[tuple[int, ...]] = []
 
@@ -74,7 +78,11 @@ def grow(
 
 
 def conflicts(view: View, times: Times, stays_by_place: dict[str, list[int]]) -> list[list[int]]:
-    """Return the conflicts in all places, but only one per stretch."""
+    """Return the conflicts in all places, but only one per stretch.
+
+    A *stretch* is a run of adjacent places, such as an aisle, along which two robots cannot change
+    their order. `view.stretch(u, v)` lists their pairs of stays along it, including (u, v).
+    """
     by_stretch = {}
     for place, stays in stays_by_place.items():
         for conflict in conflicts_in(view, times, place, stays):
@@ -86,17 +94,20 @@ def conflicts(view: View, times: Times, stays_by_place: dict[str, list[int]]) ->
 def _resolution_costs(view: View, times: Times, conflict: list[int]) -> list[int]:
     """Return an estimate of the cost of each way to resolve a conflict, in increasing order.
 
-    That is the new arrival of the robot that gives way or, if arrivals are summed, its increase.
+    The cost is the new arrival of the robot that gives way. If the objective is the mean arrival
+    (`view.is_mean`), it is the increase of that arrival.
     Only the first three stays of a larger conflict are considered.
     """
     costs = []
     for u, v in permutations(conflict[:3], 2):
         # Putting u before v adds arcs (earlier event, later event, gap) along their whole stretch.
+        # An arc requires later >= earlier + gap. A pair that cannot have this order gives `None`.
         arcs_by_pair = [view.arcs(*pair) for pair in view.stretch(u, v)]
         if None in arcs_by_pair:
             costs.append(_IMPOSSIBLE)
             continue
 
+        # `remaining` is the time from an event to its robot's arrival, if the robot never waits.
         arrivals = [
             times[earlier] + gap + view.remaining(later)
             for arcs in arcs_by_pair
@@ -117,6 +128,7 @@ def merged(view: View, heads: list[int], is_over: Callable[[], bool]) -> Iterato
     tree_of = [grow(view, heads, (robot,), SPLITS, is_over) for robot in range(len(view.names))]
     tried = set()
     while not is_over():
+        # Take the times of each robot's events from the tree of its group.
         times = {
             event: tree.times[event]
             for tree, events in zip(tree_of, view.events, strict=True)
@@ -146,6 +158,7 @@ def merged(view: View, heads: list[int], is_over: Callable[[], bool]) -> Iterato
             if not union.times:
                 yield [union]
                 return
+            # Keep the merger if it is solved, or raises the bound above that of its separate parts.
             if union.is_solved or union.cost > view.combine(tree.cost for tree in trees):
                 merged_robots.update(robots)
                 for robot in robots:

@@ -1,6 +1,10 @@
 """The search for a rank order on a fabric with cables.
 
-It takes the best of the usual orders: as given, by name and by leaf. If that misses the lower
+An *order* gives each position of a training job a node. Its *time* is the duration of one step's
+communication, summed over the phases of the step. Traffic follows the fabric's `forwarding` tables
+or, where these are `None`, is routed adaptively.
+
+The search takes the best usual order: as given, by name or by leaf. If that misses the lower
 bound, a tiny job is enumerated, and any other is improved by guided local search (`Descent`). The
 search is limited by its *effort*, a count of array entries that is the same on every machine.
 """
@@ -26,7 +30,10 @@ _EFFORT_PER_NODE = 500_000
 _MAX_EFFORT = 400_000_000
 """A tuning value."""
 _MAX_TRADE_ROUTES = 1024
-"""Trade-off rounds evaluate whole orders, so they run only on tables with up to so many routes."""
+"""The most routes with which the search also has *trade-off rounds*.
+
+These let one phase take longer if the others gain more. They evaluate whole orders, which is slow.
+"""
 _TRADE_EFFORT = 90_000
 """The effort of trade-off rounds per squared node count, up to about 5 s."""
 _WITH_TIME_LIMIT = 10
@@ -36,6 +43,8 @@ _WITH_TIME_LIMIT = 10
 def solve_on_cables(instance: RankPlacement, run: Run) -> Answer:
     """Return the best order found. A usual order is kept unless another is strictly better."""
     cables, job = instance.cables, instance.allocation
+
+    # The lower bound counts the traffic that must pass the NICs and the uplinks of leaves and pods.
     bound = counting_bound(instance).value
     good_enough = bound * (1 + max(run.budget.gap, 1e-9))
     proof: Proof = PodCountingCertificate(value=bound)
@@ -51,8 +60,8 @@ def solve_on_cables(instance: RankPlacement, run: Run) -> Answer:
     order = cables.best_of([job.as_given(), job.by_name(), job.by_leaf()])
     time = report("usual orders", order)
 
-    # Under adaptive routing an evaluation is slow, so keep time for that of the final order. It is
-    # closer to its limits than the usual orders, and takes longer to balance.
+    # Under adaptive routing, evaluating an order means balancing its traffic, which is slow. So
+    # reserve seconds for the final order, which takes longer to balance than the usual ones.
     reserve = 4 * (run.elapsed() - started_at) if cables.forwarding is None else 0.0
 
     stopped_by = run.stopping() if time > good_enough else None
@@ -88,21 +97,25 @@ def _local_search(
 ) -> tuple[IntArray, StopReason | None]:
     """Return the best order of the local search, and the reason if the run cut it short.
 
-    It ends at the time `good_enough`, at its limit on effort, or `reserve` seconds before the run.
+    It ends when an order's time is at most `good_enough`, when its effort is used up, or `reserve`
+    seconds before the run's time limit.
     """
     cables, job = instance.cables, instance.allocation
     has_tables = cables.forwarding is not None
-    expert_group = instance.workload.training.expert_group
+    expert_group = instance.workload.training.expert_group  # Nodes per all-to-all exchange.
     start = best_start(cables, usual_order, expert_group)
     descent = Descent(cables, start, expert_group, run.rng("descent"))
 
-    # A period has descent rounds and then, for small tables, trade-off rounds.
+    # A *period* is the effort of one cycle of the search: descent rounds, which exchange nodes to
+    # relieve the busiest links, and then trade-off rounds if the routes are few. There is a route
+    # from each site (a set of nodes on the same switches) to each candidate node.
     descent_effort = min(_EFFORT_PER_NODE * job.nodes, _MAX_EFFORT)
     period = descent_effort
     if has_tables and len(cables.sites.switches) * len(job.names) <= _MAX_TRADE_ROUTES:
         period += _TRADE_EFFORT * min(job.nodes, 32) ** 2
     max_effort = period if run.budget.time_limit is None else period * _WITH_TIME_LIMIT
 
+    # `descent.order` is the best order so far, and `descent.best` has the times of its phases.
     for is_better in descent.steps(descent_effort, period):
         # Under adaptive routing the search sees only lower bounds, and a true time is costly.
         if is_better and has_tables:

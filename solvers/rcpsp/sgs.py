@@ -5,7 +5,9 @@ urgent. The method tries each priority rule in both schemes, and then random pri
 *justifies* every schedule: it shifts all activities as late as possible and back again, which
 often shortens the schedule (Valls 2005).
 
-An activity's *tail* is the longest path from its start to the end of the project.
+A schedule is the array `start` (n,) of the n activities. The *arcs* of a project are its time lags,
+each a least time between two starts. An activity's *head* is the longest path of arcs to its start,
+and its *tail* the longest path from its start to the end of the project.
 """
 
 from collections.abc import Iterator
@@ -16,6 +18,7 @@ from numpy.typing import NDArray
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.errors import refuse
 from planner.models.rcpsp.bounds import best_bound, find_impossible
+from planner.models.rcpsp.certificate import Proof
 from planner.models.rcpsp.instance import Rcpsp
 from planner.models.rcpsp.lags import heads, tails
 from planner.models.rcpsp.view import View
@@ -45,13 +48,16 @@ def refuses(instance: Rcpsp) -> str | None:
 
 
 def fits(instance: Rcpsp) -> str | None:
-    """Return why `auto` should choose this method, if its first schedule is optimal, or `None`."""
+    """Return why `auto` should choose this method, or `None` if it should not.
+
+    It should if the instance is plainly infeasible, or if the first schedule is provably optimal.
+    """
     view = instance.view
     if find_impossible(view) is not None:
         return IMPOSSIBLE
 
     start = serial(network(view), priorities(view, "lft"))
-    quick_bound, _ = best_bound(view, 0)
+    quick_bound, _ = _quick_bound(view)
     if makespan(view, start) <= quick_bound:
         return "a generated schedule meets a bound"
     return None
@@ -65,7 +71,7 @@ def solve(instance: Rcpsp, run: Run) -> Answer:
         return infeasible
 
     samples = count_option(run, "samples", SAMPLES)
-    quick_bound, quick_proof = best_bound(view, 0)
+    quick_bound, quick_proof = _quick_bound(view)
     best: IntArray | None = None
     for start in schedules(view, run, samples):
         if best is None or makespan(view, start) < makespan(view, best):
@@ -75,11 +81,17 @@ def solve(instance: Rcpsp, run: Run) -> Answer:
             break
     assert best is not None  # The first rule is tried whatever the limits.
 
-    # Given a makespan to reach, `best_bound` also tries slower bounds, so it needs time left.
+    # If time is left, the slower bounds are tried too, until one reaches the makespan.
     stopped_by = run.stopping()
     if stopped_by is not None:
         return answer_for(view, best, (quick_bound, quick_proof), stopped_by=stopped_by)
     return answer_for(view, best, best_bound(view, makespan(view, best)))
+
+
+def _quick_bound(view: View) -> tuple[int, Proof]:
+    """Return the best of the cheap lower bounds on the makespan, with its proof."""
+    # The slower bounds are tried only while the bound is below `ceiling`, so 0 skips them.
+    return best_bound(view, ceiling=0)
 
 
 def count_option(run: Run, name: str, default: int) -> int:
@@ -100,12 +112,13 @@ def makespan(view: View, start: IntArray) -> int:
 
 def schedules(view: View, run: Run, samples: int) -> Iterator[IntArray]:
     """Yield one schedule at once, then justified ones: two per rule, and `samples` random ones."""
-    forward, backward = network(view), mirrored(view)
+    forward, backward = network(view), mirrored(view)  # `mirrored` reverses time.
     best = serial(forward, priorities(view, "lft"))
     yield best
 
     for scheme, values in _trials(view, run, samples):
         if scheme == "near":
+            # The priorities are the starts of the best schedule, each moved by about one duration.
             noise = values * (view.duration.mean() + 1.0)
             start = serial(forward, best + noise)
         elif scheme == "parallel":
@@ -120,9 +133,10 @@ def schedules(view: View, run: Run, samples: int) -> Iterator[IntArray]:
 
 
 def _trials(view: View, run: Run, samples: int) -> Iterator[tuple[str, FloatArray]]:
-    """Yield "serial" or "parallel" with priorities (n,), or "near" with standard normal noise (n,).
+    """Yield the schedules to try, each as a scheme and its values (n,).
 
-    The noise is for the starts of the best schedule so far.
+    For "serial" and "parallel", the values are priorities. "near" asks for a serial schedule near
+    the best one so far, and its values are standard normal noise for that schedule's starts.
     """
     for rule in RULES:
         priority = priorities(view, rule)
@@ -177,7 +191,7 @@ def priorities(view: View, rule: str) -> FloatArray:
         value = -_transitive_successors(view).sum(axis=1).astype(np.float64)
     else:  # "grpw"
         successor_duration = np.zeros((view.activities,), np.float64)
-        source, target, _ = view.arcs.T
+        source, target, _ = view.arcs.T  # Each arc is (source, target, lag).
         np.add.at(successor_duration, source, view.duration[target])
         value = -(view.duration + successor_duration)
 

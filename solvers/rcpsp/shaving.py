@@ -12,8 +12,8 @@ proof, which the verifier checks by repeating only the successful probes. A fact
     [NOT_AFTER, i, t]    activity i starts at t or earlier
     [IN_ORDER, i, j]     activity i ends before activity j starts
 
-Horizons and facts count time in `view.period`, the greatest common divisor of durations and lags,
-as `view.coarse()` does. `fits` says whether a project and horizon are small enough to propagate.
+Horizons and facts count time in units of `view.period`, the greatest common divisor of the
+project's durations and time lags. `view.coarse()` is the project in these units.
 """
 
 from collections.abc import Callable, Iterator
@@ -50,15 +50,20 @@ def improved_bounds(
 ) -> Iterator[tuple[int, Proof]]:
     """Yield ever higher bounds with their proofs, from the `known` one up to `upper_bound`.
 
-    The step between horizons doubles after each success, and returns to 1 after a failure.
+    The bounds given and yielded are in the project's own time. The step between horizons doubles
+    after each success, and returns to 1 after a failure.
     """
     period = view.period
     known_bound, _ = known
+
+    # `bound` and `max_bound` count units of `period`. Propagation handles horizons up to `HORIZON`,
+    # and `fits` says whether the project is small enough for it at a given horizon.
     bound = -(-known_bound // period)  # Rounded up.
     max_bound = min(upper_bound // period, HORIZON + 1)
     if bound >= max_bound or not fits(view, bound) or stop():
         return
 
+    # A `Frame` holds what stays fixed during propagation: the project, its tables and the horizon.
     problem = frame(view.coarse(), bound)
     step = 1
     while bound < max_bound and not stop():
@@ -91,7 +96,7 @@ def proof_of(view: View, bound: int, stop: Stop) -> tuple[int, Proof] | None:
 def refuted(view: View, stop: Stop) -> Answer | None:
     """Return the answer "infeasible" if shaving refutes a horizon that suffices for any plan."""
     coarse = view.coarse()
-    horizon = longest(coarse)
+    horizon = longest(coarse)  # If there is any plan, there is one that ends by then.
     if not fits(view, horizon):
         return None
     facts = refute(coarse, horizon, stop)
@@ -129,6 +134,7 @@ class _Shaver:
     def __init__(self, problem: Frame, stop: Stop) -> None:
         self._problem = problem
         self._stop = stop
+        # `opening` gives the initial windows, with the `early` and `late` start of each activity.
         self.windows: Windows | None = propagate(problem, opening(problem))
         self.facts: list[list[int]] = []
         self._failures = np.ones(problem.view.activities)
@@ -142,6 +148,8 @@ class _Shaver:
         assert self.windows is not None
         view = self._problem.view
         enough_facts = len(self.facts) + _MIN_FACTS_PER_PASS + len(self.facts) // 2
+
+        # `energy` (activities, resources) is duration times demand.
         work = (view.energy / np.maximum(1, view.capacity)).sum(axis=1)
         slack = self.windows.late - self.windows.early
         score = work / (slack + 1) / self._failures
@@ -158,11 +166,13 @@ class _Shaver:
     def shave_orders(self) -> None:
         """Try to fix the order of each two activities that cannot overlap."""
         duration = self._problem.view.duration
+        # `apart[i, j]` says that i and j cannot overlap. It is symmetric, so both orders are tried.
         for first, second in np.argwhere(self._problem.apart).tolist():
             if self.windows is None:
                 return
 
-            # `min_gap[i, j]` is the least time from the start of i to the start of j.
+            # `min_gap[i, j]` is the least time from the start of i to the start of j. Skip
+            # a pair whose order is already decided.
             min_gap = self.windows.between
             if min_gap[first, second] >= duration[first]:
                 continue
