@@ -3,6 +3,9 @@
 Validation has two steps. The first checks the source of the times, which is either the measured
 `operations` or a roofline `estimate`. The second needs valid times, and checks the *splits*: the
 ways to divide each batch into parts.
+
+The base class `Fields` declares the input. It derives `batches`, the batch sizes to plan in tokens;
+`splits`, a list of tuples of part sizes for each of them; and the `names` of a layer's operations.
 """
 
 from collections.abc import Iterator
@@ -32,7 +35,10 @@ class BatchOverlap(Fields):
     """
 
     def _named_figures(self) -> dict[str, Any]:
-        """Return `estimate` without its GPU preset, whose values are already filled in."""
+        """Return the fields that name catalog entries, with the entries' values instead.
+
+        The values of the GPU's `preset` are already filled in, so only its name is removed.
+        """
         if self.estimate is None:
             return {}
         gpu = self.estimate.gpu.model_copy(update={"preset": None})
@@ -46,7 +52,7 @@ class BatchOverlap(Fields):
 
     def cross_check(self) -> Iterator[Issue]:
         """Yield the errors of the times or, if they have none, of the splits."""
-        if self.is_normalised:
+        if self.is_normalised:  # `units: normalised`, under which quantities are bare numbers.
             yield _issue("units-physical", "times need physical units", "Remove `units`.", "units")
             return
         if bool(self.operations) == bool(self.estimate):
@@ -73,6 +79,7 @@ def _operation_issues(fields: Fields) -> Iterator[Issue]:
     """Yield repeated names, unknown predecessors, missing times and misspelt resources."""
     yield from repeated(("operations",), (operation.name for operation in fields.operations))
 
+    # An operation's `times` are by size in tokens, and `after` names its predecessors.
     sizes = {size for operation in fields.operations for size in operation.times}
     earlier_names: set[str] = set()
     first_spellings: dict[str, str] = {}
@@ -102,7 +109,8 @@ def _operation_issues(fields: Fields) -> Iterator[Issue]:
 
 def _estimate_issues(estimate: Estimate) -> Iterator[Issue]:
     """Yield inconsistent parameter counts, missing GPU data, and a model that does not fit."""
-    # The FFN's weights are the active parameters less those of attention, so they can be negative.
+    # `model.weights` divides a layer's active parameters among attention and the feed-forward
+    # network. The latter gets what attention leaves, which is negative if the input is wrong.
     model = estimate.model
     if model.active > model.parameters or min(model.weights) <= 0:
         message = (
@@ -116,12 +124,13 @@ def _estimate_issues(estimate: Estimate) -> Iterator[Issue]:
     if missing:
         message = f"the GPU has no {', '.join(missing)}"
         yield _issue("missing-key", message, "Give these, or a `preset`.", "estimate", "gpu")
-    elif estimate.largest_batch < 1:
+    elif estimate.largest_batch < 1:  # The tokens whose KV cache fits beside the weights.
         yield _too_few_gpus(estimate)
 
 
 def _too_few_gpus(estimate: Estimate) -> Issue:
     """Return the error that the weights and the KV cache of a one-token batch do not fit."""
+    # `cache` is the bytes of KV cache per token of a batch.
     needed_bytes = estimate.model.value_bytes * estimate.model.parameters + estimate.cache
     min_gpus = needed_bytes // estimate.gpu.memory + 1
     suggested_gpus = estimate.gpu.count
@@ -138,7 +147,7 @@ def _too_few_gpus(estimate: Estimate) -> Issue:
 
 
 def _slowdown_issues(fields: Fields) -> Iterator[Issue]:
-    """Yield the keys of `slowdown` that name no resource."""
+    """Yield an error for each key of `slowdown`, a factor per resource, that names no resource."""
     # An estimate for one GPU has no network operation, but may still name that resource.
     known = ["compute", "memory", "network"] if fields.estimate else fields.resources
     for name in sorted(fields.slowdown.keys() - known):
@@ -148,6 +157,7 @@ def _slowdown_issues(fields: Fields) -> Iterator[Issue]:
 
 def _split_issues(fields: Fields) -> Iterator[Issue]:
     """Yield the first reason, if any, why the splits cannot be searched."""
+    # A task is one operation of one part, and `choices.parts` lists the allowed numbers of parts.
     tasks = len(fields.names) * max(fields.choices.parts)
     if tasks > MAX_TASKS:
         message = f"operations x parts is {tasks}, above the limit of {MAX_TASKS}"
@@ -170,7 +180,8 @@ def _split_issues(fields: Fields) -> Iterator[Issue]:
         yield _issue("time-unmeasured", message, fix, "choices", "parts")
         return
 
-    # A layer with one part of every size holds all the times that the search will use.
+    # `layer(sizes).time` has the time of each operation for each size. Passing all sizes at once
+    # thus gives the range of the times that the search will use.
     part_sizes = {size for split in all_splits for size in split}
     times = fields.layer((*part_sizes, *fields.batches)).time
     if times.max() > MAX_TIME_RATIO * times.min():

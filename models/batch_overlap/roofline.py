@@ -73,7 +73,8 @@ class ServedModel(Record):
     @property
     def weights(self) -> tuple[float, float, float]:
         """The active parameters of one layer in KQV, O and the FFN, which has all the rest."""
-        # The key and value projections produce exactly the values that are cached.
+        # The key and value projections produce exactly the values that are cached, so their
+        # joint width follows from the cache. The query projection is hidden x hidden.
         key_value_width = self.kv_per_token / self.value_bytes / self.layers
         kqv = self.hidden * (self.hidden + key_value_width)
         output = self.hidden**2
@@ -120,6 +121,7 @@ class Estimate(Record):
     def gather(self) -> float:
         """Seconds per token of one all-gather of activations, without latency."""
         token_bytes = self.model.hidden * self.model.value_bytes
+        # Each of the N GPUs already holds 1 / N of the activations, and receives the rest.
         return token_bytes * (1 - 1 / self.gpu.count) / self.gpu.link_bandwidth
 
     def figures(self) -> dict[str, float]:
@@ -129,13 +131,14 @@ class Estimate(Record):
         compute_per_token = flops_per_token / (gpu.count * gpu.peak)
         # A layer has two all-gathers, and an all-reduce that takes as long as two more.
         network_per_token = 4 * model.layers * self.gather
+        # At the largest batch, weights and KV cache fill the memory, and one pass reads all of it.
         memory_read_time = gpu.memory / gpu.memory_bandwidth
 
         return {
             "largest_batch": int(self.largest_batch),
             "network_to_compute": network_per_token / compute_per_token,
             "memory_to_compute": memory_read_time / (self.largest_batch * compute_per_token),
-            "best_throughput": gpu.peak / flops_per_token,
+            "best_throughput": gpu.peak / flops_per_token,  # Tokens per second and GPU.
         }
 
     def operations(self, tokens: int, *, is_part: bool = False) -> list[tuple[str, str, float]]:
@@ -148,7 +151,9 @@ class Estimate(Record):
         bandwidth = gpu.count * gpu.memory_bandwidth
         kqv_weights, output_weights, ffn_weights = model.weights
 
-        # With uniform routing, an expert stays unread only if every one of the tokens skips it.
+        # In a mixture of experts, only the experts that some token uses are read. With uniform
+        # routing, a token skips an expert with the probability q = inactive / all FFN weights, so
+        # a share q^tokens stays unread. A dense model has q = 0.
         inactive_weights = (model.parameters - model.active) / model.layers
         all_ffn_weights = ffn_weights + inactive_weights
         unread_share = (inactive_weights / all_ffn_weights) ** tokens
@@ -165,7 +170,8 @@ class Estimate(Record):
             max(times) for times in zip(compute_times, memory_times, strict=True)
         )
 
-        # Beside another part's dense operations, attention has only the bandwidth that they leave.
+        # If the batch is split, attention runs beside the dense operations of another part and
+        # shares the memory bandwidth with them. So their memory times are added to its own.
         attention_time = tokens * self.cache / model.layers / bandwidth
         if is_part:
             attention_time += sum(memory_times)

@@ -25,7 +25,13 @@ from planner.models.checkpoint_resharding.strided import Strided, rows_at
 
 
 class Bands:
-    """The bands of some groups of ranges; only ranges of these groups can be renumbered."""
+    """The bands of some groups of ranges; only ranges of these groups can be renumbered.
+
+    `state` lists the model's tensors, whose parameters are numbered consecutively. `Strided` has
+    arrays with one entry per range: the `length` parameters from `start` on, which occur `repeats`
+    times at the distance `stride`, and belong to an `owner`. `Ranges` has plain ranges, each from
+    `start` to `stop`.
+    """
 
     def __init__(self, state: State, *groups: Strided) -> None:
         self._state = state
@@ -33,7 +39,8 @@ class Bands:
         plain = all_ranges.take(all_ranges.repeats == 1)
         repeated = all_ranges.take(all_ranges.repeats > 1)
 
-        # A row inside which a plain range starts or stops must be a band of its own.
+        # A row inside which a plain range starts or stops must be a band of its own. `rows_at`
+        # gives the `start` and `length` of the row that contains each position.
         plain_ends = distinct(np.concatenate([plain.start, plain.start + plain.length]))
         end_rows = rows_at(state, plain_ends)
         is_inside_row = end_rows.start < plain_ends
@@ -41,7 +48,7 @@ class Bands:
 
         # Bands also end above and below each repeated range.
         top, bottom = self._row_span(repeated)
-        state_ends = [0, round(state.count())]
+        state_ends = [0, round(state.count())]  # The number of parameters.
         edges = np.concatenate([state_ends, top, bottom, end_rows.start, split_row_stops])
         self._edges = distinct(edges)
         """Band k runs from `_edges[k]` to `_edges[k + 1]`; a last, empty one follows the state."""
@@ -66,7 +73,8 @@ class Bands:
         # Plain ranges cover whole bands, or parts of bands of height 1, and so keep their ends.
         plain = ranges.take(ranges.repeats == 1)
 
-        # A repeated range becomes one range in each band that it crosses.
+        # A repeated range becomes one range in each band that it crosses. For each new range,
+        # `entry` is the index of the repeated range and `band` that of the band.
         repeated = ranges.take(ranges.repeats > 1)
         top, bottom = self._row_span(repeated)
         first_band, stop_band = np.searchsorted(self._edges, (top, bottom))
@@ -91,11 +99,14 @@ class Bands:
         first_band = np.searchsorted(self._edges, ranges.start, side="right") - 1
         last_band = np.searchsorted(self._edges, ranges.stop, side="right") - 1
 
+        # There is a head if the range starts inside a renumbered band. It ends with that band, or
+        # with the range if that is earlier.
         has_head = (self._height[first_band] > 1) & (ranges.start > self._edges[first_band])
         band_after_head = np.where(has_head, first_band + 1, first_band)
         head_stop = np.minimum(self._edges[band_after_head], ranges.stop)
         middle_start = np.where(has_head, head_stop, ranges.start)
 
+        # The tail is what the head leaves of the range's part in its last band, if renumbered.
         tail_start = np.maximum(self._edges[last_band], middle_start)
         middle_stop = np.where(self._height[last_band] > 1, tail_start, ranges.stop)
 

@@ -6,8 +6,8 @@ batch size and a lower bound for each split. The first bound is the split's *loa
 busiest resource, or its longest chain of operations.
 
 A split is *open* while its bound is below the best period of its batch size. For an open split,
-branch and bound (`decide_period`) tests a period in between. It finds a better schedule, or refutes
-the period and so raises the bound, or runs out of steps.
+branch and bound (`decide_period`) tests a period in between. It finds a better schedule, or runs
+out of steps, or refutes the period and so raises the bound; its search *tree* is then the proof.
 """
 
 from dataclasses import replace
@@ -27,7 +27,7 @@ STEP_LIMITS = 2_000, 16_000, 128_000, 512_000
 MAX_WASTED_STEPS = 250_000
 """Steps in undecided trees after which a run without a time limit ends. A tuning value."""
 FALLBACK_BISECTIONS = 3
-"""Attempts to raise the bound of a split whose target could not be decided. A tuning value."""
+"""Shorter periods tested for a split after a test has run out of steps. A tuning value."""
 REPORT_INTERVAL = 0.2
 """Minimum seconds between progress reports."""
 
@@ -52,10 +52,11 @@ def halves(instance: Fields, run: Run) -> Answer:
 
 def solve(instance: Fields, run: Run) -> Answer:
     """Return the best schedules found, with the trees that refute shorter periods."""
-    # The splits of a batch are listed with the fewest and the most even parts first.
+    # `instance.splits` lists the splits by batch size, with the fewest and most even parts first.
     search = _Search(instance, run, [splits[0] for splits in instance.splits.values()])
 
-    # The most even split in round-robin order needs no search, and brings most of the gain.
+    # `layer(split)` is the scheduling problem of a split, and `in_turns` its round-robin schedule.
+    # That needs no search, and for the most even split it brings most of the gain.
     for first, *others in reversed(instance.splits.values()):
         starts_unsplit = len(first) == 1
         if starts_unsplit and others:
@@ -77,6 +78,7 @@ def solve(instance: Fields, run: Run) -> Answer:
         )
         return replace(answer, stopped_by=search.stopped_by, notes=(note,))
 
+    # All splits are closed. Any gap that remains is the one that the user has allowed.
     bound = fmean(search.bound_by_batch().values())
     has_gap = (answer.objective or 0) > bound * (1 + DEFAULT_GAP)
     return replace(answer, stopped_by="gap" if has_gap else None)
@@ -149,15 +151,18 @@ class _Search:
         if self.stopped_by or has_given_up:
             return False
 
+        # End the search early enough to verify the answer within the time limit.
         run.reserve = self.verification_time
         layer = self.instance.layer(split)
         verdict = decide_period(layer, period, max_steps, run)
         self.stopped_by = run.stopping()
 
         if verdict.start is not None:
-            # The starts are in periods. Their order of tasks may allow an even shorter period.
+            # A schedule was found, with its start times in units of the period. Keeping its order
+            # of tasks and starting each as early as possible may give an even shorter period.
             self.keep_if_better(split, layer.earliest_schedule(verdict.start, draft_period=1.0))
         elif verdict.cases is not None:
+            # The period was refuted; `cases` are the nodes of the tree that proves it.
             self.bound[split] = period
             self.proofs[split] = Refutation(tokens=split, period=period, cases=verdict.cases)
             self.verification_time += SECONDS_PER_CASE * len(verdict.cases)

@@ -1,13 +1,15 @@
 """Lagrangian relaxation of gradient compression by bisection, and a plan rounded from it.
 
-Each layer takes one choice, with a cost and an error. A plan is an array `chosen` with the column
-of each layer's choice, and `of` reads these entries from a table. With a multiplier (*price*) p on
-the error budget, each layer minimises cost + p * error on its own. A lower price compresses more,
-and bisection finds the lowest price whose plan is within the budget.
+Each layer takes one choice of compression, with a cost (bytes or seconds) and an error. The tables
+`view.cost` and `view.error` are [layers, choices], with short rows padded by infinity. A plan is
+the array `chosen` of each layer's column, and `of(table, chosen)` reads these entries. With a
+multiplier (*price*) p on the error budget, each layer minimises cost + p * error on its own. A
+lower price compresses more, and bisection finds the lowest price whose plan is within the budget.
 
-If costs are times and the layers are released at different times, compressing an early layer helps
-only until the link falls idle, waiting for a later layer. The price at which that happens is the
-layer's *idle price*. The layer is then priced at the higher of p and its idle price.
+The layers are sent in order over one link, each no earlier than its time in `view.release`. If
+these times differ, compressing an early layer helps only until the link falls idle, waiting for a
+later layer. The price at which that happens is the layer's *idle price*. The layer is then priced
+at the higher of p and its idle price.
 """
 
 import math
@@ -70,13 +72,15 @@ def relax(instance: GradientCompression, run: Run) -> tuple[IntArray, PricesCert
     cost = view.cost
     error = np.where(np.isfinite(view.error), view.error, 0)  # Padding keeps its infinite cost.
 
-    # No layer needs more error than its choice at its idle price has.
+    # Compressing a layer beyond its choice at its idle price gains nothing, so forbid that.
     idle_prices = None
-    if np.ptp(view.release) > 0:
+    has_different_releases = np.ptp(view.release) > 0
+    if has_different_releases:
         idle_prices = _idle_prices(view, run)
         max_useful_error = of(error, _cheapest(view, idle_prices[:, None]))
         cost = np.where(error <= max_useful_error[:, None], cost, np.inf)
 
+    # This is a multiple-choice knapsack. Its uses are [layers, choices, budgets], with one budget.
     price = best_price(Knapsack(cost, error[:, :, None], np.array([budget])))
     chosen = _round_relaxation(cost, error, price, budget)
 
@@ -115,8 +119,9 @@ def _idle_prices(view: View, run: Run) -> FloatArray:
     regression. Try one price on a block of consecutive layers. The layers before the link's last
     idle period are already compressed enough, so their idle price is higher; the others' is lower.
     """
+    # `TINY` and `HUGE` stand for the prices 0 and infinity, so that geometric means exist.
     idle_prices = np.full(len(view.layers), TINY)
-    release = np.append(view.release, -np.inf)
+    release = np.append(view.release, -np.inf)  # A sentinel for the layer after the last.
 
     # The layers first to end - 1 of a block have their idle prices between low and high.
     blocks = [(0, len(idle_prices), TINY, HUGE)]
@@ -129,8 +134,9 @@ def _idle_prices(view: View, run: Run) -> FloatArray:
         layers = slice(first, end)
         time = of(view.cost[layers], _cheapest(view, price, layers))
 
-        # The link is busy from the layer whose release determines the finish time. That may be the
-        # layer after the block, which is included with a time of zero.
+        # `finish_bounds` gives release[i] + sum(time[i:]) for each layer i. The link is busy
+        # without a break from the layer with the largest value. That may be the layer after the
+        # block, which is included with a time of zero.
         finish_by_layer = finish_bounds(release[first : end + 1], np.append(time, 0))
         busy_from = first + int(finish_by_layer.argmax())
         idle_prices[first:busy_from] = price
@@ -142,8 +148,10 @@ def _finish_time_multipliers(
     view: View, idle_prices: FloatArray, budget: float
 ) -> PricesCertificate:
     """Return the optimal price of error, and the weight of each layer's time in the bound."""
-    # Consecutive layers at one idle price mix their choices so that they exactly fill the time to
-    # the next release. At that price, saving one second adds an error of 1 / price.
+    # In the relaxation, a run of layers with one idle price takes fractions of choices, so that it
+    # exactly fills the time to the next release. At that price, saving one second adds an error of
+    # 1 / idle price. So, summed over the run, the error is that of its integral choices plus
+    # excess time / idle price.
     idle_choices = _cheapest(view, idle_prices[:, None])
     time_to_next_release = np.diff(view.release, append=view.release[-1])
     excess_time = of(view.cost, idle_choices) - time_to_next_release
@@ -172,8 +180,9 @@ def improve(view: View, chosen: IntArray, budget: float, run: Run) -> IntArray:
         extra_cost = view.cost - cost[:, None]  # [layers, choices]
         extra_error = view.error - error[:, None]
 
-        # The objective is the largest of the terms release + costs from that layer on. A layer's
-        # cost enters its own term and the earlier ones, and leaves the later ones unchanged.
+        # The objective is the largest of terms[i] = release[i] + sum(cost[i:]). The cost of layer i
+        # enters only terms[:i + 1]. So lowering it saves at most objective - max(terms[i + 1:]),
+        # and raising it is free up to the slack, objective - max(terms[:i + 1]).
         terms = finish_bounds(view.release, cost)
         objective = terms.max()
         max_later_term = np.append(np.maximum.accumulate(terms[:0:-1])[::-1], 0)
