@@ -57,11 +57,14 @@ class _Edge(NamedTuple):
     source: int
     target: int
     attributes: "Row"
+    """The values by name, such as `{"distance": ("250",)}`. Each is a tuple because other graph
+    formats may repeat an attribute; in GraphML it holds one text."""
     is_directed: bool
 
 
 def signature(sample: Sample) -> Match:
     """Match the root element `graphml`."""
+    # For example `<graphml xmlns="...">`, or `<g:graphml>` with a namespace prefix.
     return Match.of(sample.has(r"<(\w+:)?graphml[\s>]"))
 
 
@@ -131,7 +134,7 @@ def _read_edges(
 
         quantities, other_labels = _edge_labels(element)
         ignored_labels += other_labels
-        attributes = {**quantities, **reader.read(element)}
+        attributes = {**quantities, **reader.read(element)}  # Attributes override labels.
         _check_edge_attributes(file, index, attributes)
 
         is_directed = is_directed_by_default
@@ -166,7 +169,7 @@ def _edge_labels(edge: "Element") -> "tuple[Row, list[str]]":
             text = line.strip()
             if not text:
                 continue
-            quantity = measured(text)
+            quantity = measured(text)  # The attribute's name; `None` if it is no known quantity.
             if quantity is None:
                 other_lines.append(text)
             else:

@@ -1,7 +1,9 @@
 """Plots of a model placement: where the models are, how full the nodes are, and a replay.
 
-A plan lists replicas, each with a `model` and a `node`. A *resident* replica is kept in GPU memory,
-and any other is loaded on demand, which delays its request.
+A plan has the arrays `model`, `node` and `resident`, each with one entry per replica. The first two
+are indices into the names `view.models` and `view.nodes`. A *resident* replica is kept in GPU
+memory, and any other is loaded on demand, which delays its request. If the plan's `policy` is
+`lru`, the resident replicas are only the initial state of an LRU cache.
 """
 
 from typing import cast
@@ -24,7 +26,7 @@ MAX_BAR_GROUPS = 8
 """With more nodes, their utilisations are drawn as sorted curves."""
 TABLE_NODES = 10
 RESOURCES = ("GPU memory", "model slots", "host memory", "compute time")
-"""The columns of `view.capacity` and of `plan.used`."""
+"""The columns of `view.capacity` and of `plan.used`, which are both [nodes, resources]."""
 
 
 def pictures(result: Result) -> tuple[Picture, ...]:
@@ -37,9 +39,9 @@ def pictures(result: Result) -> tuple[Picture, ...]:
 @guarded
 def _placement(view: View, plan: Placement) -> Picture:
     """Draw a grid of models and nodes, with a mark for each replica."""
-    models_by_rate = np.argsort(-view.rate, kind="stable")
+    models_by_rate = np.argsort(-view.rate, kind="stable")  # `rate` is requests per second.
     row_of_model = np.argsort(models_by_rate)  # The inverse permutation.
-    row = row_of_model[plan.model]
+    row = row_of_model[plan.model]  # [replicas]
     is_resident = plan.resident > 0
 
     figure, (axes,) = canvas(rows=min(len(view.models), MAX_NAMED_MODELS) + 1)
@@ -109,9 +111,11 @@ def _nodes(view: View, plan: Placement) -> Picture:
 def _waiting(result: Result, plan: Placement) -> Picture:
     """Draw the mean wait for a model in replays of the requests under three eviction policies.
 
-    The objective is not drawn, because it assumes that a model loaded on demand never stays.
+    The objective is not comparable with these replays, and so is not drawn: it assumes that a model
+    loaded on demand is dropped again after its request.
     """
-    # The keys are those of the metrics `<policy>_waiting`, where `plan` evicts residents last.
+    # The result has a metric `<policy>_waiting` for each key. The policy called `plan` evicts the
+    # resident replicas last, and is the one in use unless the plan asks for LRU.
     labels = {"plan": "residents evicted last", "lru": "LRU", "belady": "Belady (offline)"}
     if plan.policy == "lru":
         chosen = "lru"

@@ -22,6 +22,7 @@ MAX_NODES, MAX_LINKS = 500, 3_000
 MAX_NAMED_NODES = 100
 """A map with more nodes shows no names."""
 MAX_NAMES = 40
+"""The most names that any map shows."""
 MAX_ROUTES = 2 * len(COLOURS)
 """Each colour serves one solid and one dashed route."""
 LAYOUT_ITERATIONS = 60
@@ -76,10 +77,10 @@ def _minimise_stress(distances: FloatArray, start: FloatArray) -> FloatArray:
     # L is singular. Adding 1 / n to each entry selects the solution that is centred on 0.
     inverse = np.linalg.inv(laplacian + 1 / len(distances))
 
-    # Points are complex numbers here, of which `np.sign` gives the unit vector.
+    # Each point (x, y) becomes the complex number x + iy, of which `np.sign` gives the unit vector.
     points = start @ [1, 1j]
     for _ in range(LAYOUT_ITERATIONS):
-        directions = np.sign(points[:, None] - points)
+        directions = np.sign(points[:, None] - points)  # [i, j], from z_j to z_i.
         points = inverse @ (reciprocal * directions).sum(axis=1)
     return np.asarray(np.c_[points.real, points.imag])
 
@@ -87,7 +88,10 @@ def _minimise_stress(distances: FloatArray, start: FloatArray) -> FloatArray:
 def links(
     axes: Axes, segments: FloatArray, value: FloatArray, width: FloatArray, amount: charts.Scale
 ) -> None:
-    """Draw links with relative `width`, coloured by `value`. Links of value 0 are dotted."""
+    """Draw links with relative `width` [links], coloured by `value` [links]; dotted where it is 0.
+
+    `amount` has the label and the unit of the colour bar.
+    """
     is_unused = abs(value) <= 1e-6 * abs(value).max()
     mark(axes, segments[is_unused], **UNUSED)
 
@@ -110,10 +114,12 @@ def routes(
     strand_count = np.bincount([link for _, route in named for link in route], minlength=len(ends))
     mark(axes, segments[strand_count == 0], **UNUSED)
 
-    # The step [links, 2] between strands is at a right angle to the link on paper. As complex
-    # numbers, `np.sign` gives the link's unit vector, and the factor 1j turns that by 90 degrees.
-    inches = np.array(axes.figure.bbox.size) / axes.figure.dpi
-    direction = np.sign((segments[:, 1] - segments[:, 0]) * inches @ [1, 1j])
+    # The step [links, 2] between strands must be at a right angle to the link on paper. The figure
+    # need not be square, so the step is computed in inches and converted back.
+    inches = np.array(axes.figure.bbox.size) / axes.figure.dpi  # The width and the height.
+    link_vectors = (segments[:, 1] - segments[:, 0]) * inches
+    # With (x, y) written as x + iy, `np.sign` gives the unit vector, and 1j turns it by 90 degrees.
+    direction = np.sign(link_vectors @ [1, 1j])
     normal = 1j * direction
     step = STRAND_SPACING * np.c_[normal.real, normal.imag] / inches
 
@@ -121,8 +127,8 @@ def routes(
     strands_drawn = np.zeros(len(ends))
     for name, route in named:
         steps_from_centre = strands_drawn - (strand_count - 1) / 2
-        offset = steps_from_centre[:, None] * step
-        shifted = segments + offset[:, None]
+        offset = steps_from_centre[:, None] * step  # [links, 2]
+        shifted = segments + offset[:, None]  # Both ends of a link move alike.
 
         index = distinct_names.index(name)
         style = "-" if index < len(COLOURS) else "--"
@@ -161,12 +167,14 @@ def nodes(
         label = short(names[int(node)], 14)
         if counts is not None:
             label += f": {counts[node]}"
+        # An estimate of half the label's width and height, in the units of `positions`.
         half_size = np.array([0.0095 * len(label) + 0.004, 0.023])
 
         # Try above and below the node, then beside it, each first away from the map's centre.
         outwards = np.where(positions[node] < 0.5, -1, 1)
         for side in ((0, 1), (0, -1), (1, 0), (-1, 0)):
             centre = positions[node] + outwards * side * (half_size + gap)
+            # Two boxes are clear of each other if they are apart in x or in y.
             is_clear_of_box = (abs(box_centres - centre) >= box_half_sizes + half_size).any(axis=1)
             if is_clear_of_box.all():
                 x, y = centre

@@ -1,7 +1,8 @@
 """Plots of a sharded model: its step time by operator, and its memory by kind of tensor.
 
-`operator_graph` draws one of its layers. A plan that divides a graph neural network into pipeline
-stages instead gets a comparison of the possible numbers of stages.
+A third plot, from `operator_graph`, shows the operators of one layer. A plan that divides a graph
+neural network into pipeline stages (`StagePlan`) instead gets a single plot, which compares the
+possible numbers of stages.
 """
 
 from collections import defaultdict
@@ -35,14 +36,17 @@ def pictures(result: Result) -> tuple[Picture, ...]:
     """Return `layer`, `time` and `memory`, or `stages` for a pipeline."""
     instance = cast("OperatorSharding", instance_of(result))
     if isinstance(result.plan, StagePlan):
-        return (_stages(instance, len(result.plan.layers)),)
+        stage_count = len(result.plan.layers)  # `layers` has the layer count of each stage.
+        return (_stages(instance, stage_count),)
 
+    # A `Sharding` is the plan resolved against the operator graph; it computes times and memory.
     sharding, _ = read_plan(instance.view, cast("SignaturePlan", result.plan))
     return operator_graph.layer(sharding), _time(sharding), _memory(sharding)
 
 
 @guarded
 def _time(sharding: Sharding) -> Picture:
+    """Draw a stacked bar of the `TIME_TERMS` for each of the slowest operators."""
     seconds = _seconds_by_role(sharding)
     slowest = sorted(seconds, key=lambda role: -sum(seconds[role].values()))[:MAX_BARS]
 
@@ -74,15 +78,18 @@ def _seconds_by_role(sharding: Sharding) -> dict[str, dict[str, float]]:
         by_term[COMPUTE] += work.compute
         by_term[ACTIVATIONS] += work.inside  # The collectives inside the operator.
 
-        # Of the reshardings of its tensors, only the time that compute does not hide counts.
+        # A move reshards a tensor, and its `exposed` time is what compute does not hide. An
+        # operator owns its output, and the inputs and parameters that it is the first to read.
         for move in sharding.moves(sharding.owned(node)):
-            term = PARAMETERS if move.tensor.role == "parameter" else ACTIVATIONS
+            is_parameter = move.tensor.role == "parameter"
+            term = PARAMETERS if is_parameter else ACTIVATIONS
             by_term[term] += move.exposed
     return seconds
 
 
 @guarded
 def _memory(sharding: Sharding) -> Picture:
+    """Draw the bytes per device of each kind of tensor, their total, and any memory limit."""
     sizes = {MEMORY_LABELS.get(term, term): size for term, size in sharding.memory().items()}
     total = sum(sizes.values())
 
@@ -102,7 +109,8 @@ def _memory(sharding: Sharding) -> Picture:
 @guarded
 def _stages(instance: OperatorSharding, chosen: int) -> Picture:
     """Draw the epoch time for each number of stages, with the `chosen` one in colour."""
-    # By the number of stages. Within a stage, the devices divide the graph into `parts`.
+    # For each possible number of stages, an epoch's `seconds` and the `volume` of bytes sent. The
+    # devices of a stage divide the graph into `parts`, so a single stage is pure graph parallelism.
     epochs = offers(instance)
     names = [
         f"{counted(stages, 'stage')}, {counted(epoch.parts, 'partition')}"

@@ -3,6 +3,9 @@
 A fabric dump shows only the names and ports of servers, and includes storage and login nodes. The
 user can select the GPU nodes with the option `hosts`. Otherwise they are guessed, and the import
 reports its guess. Nodes with the same number and rate of ports form one pool.
+
+The dump is given as an `Inventory`. Its `selected` servers are the user's, and are empty without
+the option. Its `unnamed` ones are single ports whose description names no server.
 """
 
 import logging
@@ -29,7 +32,10 @@ _SERVICE_NAME = re.compile(
     r"|(?<![a-z])(oss|mds|nfs|nsd|ddn|vast|head|gw)(?![a-z])",
     re.IGNORECASE,
 )
-"""Names that suggest a storage, login or management node."""
+"""Names that suggest a storage, login or management node, such as `storage01` or `oss-3`.
+
+The short words must stand alone, so that `crossbar1` does not match `oss`.
+"""
 
 log = logging.getLogger(__name__)
 
@@ -44,16 +50,17 @@ class NodeGroup(NamedTuple):
 
 
 def gpu_node_groups(fabric: Inventory, options: Options) -> list[NodeGroup]:
-    """Return the selected or guessed GPU nodes in groups, the one with most ports in all first."""
+    """Return the selected or guessed GPU nodes in groups, by falling total number of ports."""
     gpu_nodes = fabric.selected or _guess_gpu_nodes(fabric)
     if not gpu_nodes:
         fix = "Use `ibnetdiscover --node-name-map`, or import with `workload=all_to_all`."
         raise options.refuse("hosts", "no port has the name of a server", fix)
 
+    # `wiring.servers` has the numbers of each server's ports, which are the keys of `ports`.
     ports = fabric.host_ports()
     servers_by_kind = defaultdict(list)
     for server in gpu_nodes:
-        rates = [ports[host].rate for host in fabric.wiring.servers[server]]
+        rates = [ports[number].rate for number in fabric.wiring.servers[server]]
         servers_by_kind[len(rates), min(rates)].append(server)
 
     groups = [NodeGroup(count, rate, names) for (count, rate), names in servers_by_kind.items()]
@@ -63,6 +70,8 @@ def gpu_node_groups(fabric: Inventory, options: Options) -> list[NodeGroup]:
 def _guess_gpu_nodes(fabric: Inventory) -> list[str]:
     """Return the named servers that have over half of the usual ports, and no service's name."""
     servers = fabric.named_servers()
+    # The usual port count is the one that accounts for the most ports: with 4 servers of 8 ports
+    # and 10 servers of 1 port, it is 8.
     usual = usual_ports(servers)
     well_connected = [name for name, ports in servers.items() if len(ports) > usual / 2]
     without_services = [name for name in well_connected if not _SERVICE_NAME.search(name)]
@@ -98,7 +107,10 @@ def report_guess(fabric: Inventory, gpu_nodes: Sequence[str]) -> str:
 def pool_fields(
     fabric: Inventory, options: Options, protocol: str
 ) -> tuple[list[dict[str, object]], str]:
-    """Return the pools of a cluster description, and a comment if their servers were guessed."""
+    """Return the pools of a cluster description, and a comment if their servers were guessed.
+
+    Beyond `MOST_POOLS` groups, a user's selection is refused, whereas a guess drops the smallest.
+    """
     groups = gpu_node_groups(fabric, options)
     if fabric.selected and len(groups) > MOST_POOLS:
         message = f"the servers have {len(groups)} combinations of port count and rate"
