@@ -57,6 +57,7 @@ class ChoicesPlan(Plan):
 
     def chosen(self, view: View) -> IntArray:
         """Return the column of each layer's choice in the view, or -1 if it has no valid choice."""
+        # `view.choices[layer]` maps the name of each choice to its column.
         choice_of = dict(zip(self.layer, self.choice, strict=False))
         columns = []
         for layer, column_of in zip(view.layers, view.choices, strict=True):
@@ -75,6 +76,7 @@ def evaluate(instance: GradientCompression, plan: ChoicesPlan) -> Evaluation:
     metrics: dict[str, float] = {}
     if not violations:
         metrics = _metrics(instance, chosen)
+        # `error_limit` is `error_budget` plus a tolerance for rounding.
         if metrics["error"] > instance.error_limit:
             over_budget = Violation(
                 code="error-over-budget",
@@ -90,7 +92,7 @@ def evaluate(instance: GradientCompression, plan: ChoicesPlan) -> Evaluation:
         objectives=(objective,),
         metrics=metrics,
         violations=tuple(violations),
-        notes=tuple(instance.view.lookalikes()),
+        notes=tuple(instance.view.lookalikes()),  # On names that differ only in spelling.
         warnings=tuple(warnings(instance, chosen)) if metrics else (),
     )
 
@@ -114,11 +116,15 @@ def _metrics(instance: GradientCompression, chosen: IntArray) -> dict[str, float
     error = math.fsum(of(view.error, chosen))
     metrics = {"size": size, "error": error, "error_budget": instance.error_budget}
     if instance.link is not None:
+        # The layers are sent in order over one link, each once its gradient is ready. So the last
+        # arrives at max over i of (ready_i + sum over j >= i of time_j).
         metrics["finish_time"] = float(finish_bounds(view.ready, of(view.time, chosen)).max())
 
-    value = metrics[instance.objective]
-    if instance.uniform is not None and value:
-        metrics["gain"] = view.value(view.uniform(instance.uniform)) / value
+    # The baseline uses the choice named by `uniform` in every layer that has it.
+    objective = metrics[instance.objective]
+    if instance.uniform is not None and objective:
+        baseline_objective = view.value(view.uniform(instance.uniform))
+        metrics["gain"] = baseline_objective / objective
     if instance.parameters is not None:
         metrics["mean_bits"] = 8 * size / instance.parameters
     return metrics
@@ -144,7 +150,11 @@ def table(instance: GradientCompression, plan: ChoicesPlan) -> Table:
 def explain(
     instance: GradientCompression, plan: ChoicesPlan, certificate: Certificate | None
 ) -> list[Reason]:
-    """Return what more error would save, which is the Lagrange multiplier of the budget."""
+    """Return what a larger error budget would save.
+
+    That is the certificate's `price`: the budget's Lagrange multiplier, in bytes or seconds per
+    unit of error.
+    """
     if not isinstance(certificate, PricesCertificate):
         return []
 

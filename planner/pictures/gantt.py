@@ -1,8 +1,9 @@
 """Gantt charts of any size.
 
 A `Timeline` lists bars, each with a start, an end, a *lane* (its row) and a *group* (its colour).
-Up to `MAX_BARS` bars are drawn as boxes, and more as an image of their density. Sizes are tuning
-values.
+These four are arrays with one entry per bar; `lane` and `group` index the names in `lanes` and
+`groups`. Up to `MAX_BARS` bars are drawn as boxes, and more as an image of their density. The
+constants are tuning values.
 """
 
 import math
@@ -43,8 +44,8 @@ def gantt(
 ) -> None:
     """Draw the bars within a `window` of time, by default all; `colours` are those of the groups.
 
-    If each group has a colour of its own, the legend names the groups. Otherwise the names are
-    written into the bars that are wide enough.
+    If each group has a colour of its own, the legend names the groups. Otherwise, or if the bars
+    have individual `labels`, names are written into the bars that are wide enough.
     """
     begin, end = window or (0, bars.end.max(initial=0) or 1)
     visible = np.flatnonzero((bars.end >= begin) & (bars.start <= end))
@@ -75,6 +76,7 @@ def date_axis(axes: Axes, bars: Timeline) -> None:
     """Write about four dates on the axis of time, if the bars have a calendar."""
     if bars.dates is None:
         return
+    # The calendar has the time units per day, and a function that converts times to dates.
     day_length, dates_of = bars.dates
     begin, end = axes.get_xlim()
 
@@ -100,7 +102,8 @@ def _draw_boxes(
     corners = np.dstack([corner_x, corner_y])  # [bars, 4, 2]
     boxes = PolyCollection(list(corners), fc=group_rgba[bars.group[visible]], lw=0, snap=False)
 
-    # In our SVG output, the URL of a shape becomes its tooltip.
+    # In our SVG output, the URL of a shape becomes its tooltip. Beyond `MOST_MARKS` shapes, the
+    # bars get none.
     if len(visible) <= MOST_MARKS:
         boxes.set_urls(
             [
@@ -126,7 +129,7 @@ def _write_names(
     window_start, window_end = window
     start, end = np.clip(bars.start, *window), np.clip(bars.end, *window)
     letters_that_fit = (end - start) / (window_end - window_start) * panel_width / LETTER_WIDTH
-    is_dark_group = (group_rgba == to_rgba_array(BLUE)).all(axis=1)
+    is_dark_group = (group_rgba == to_rgba_array(BLUE)).all(axis=1)  # Only blue needs white text.
 
     for bar in visible[letters_that_fit[visible] >= 1]:
         name = short(bars.name(bar))
@@ -157,7 +160,7 @@ def _draw_density(
 
     # A change at the position 7.25 takes effect by 75 % in column 7, and fully from column 8 on.
     # Two extra columns take the changes at the end of the window.
-    change = np.zeros((row_count, IMAGE_COLUMNS + 2, 4))
+    change = np.zeros((row_count, IMAGE_COLUMNS + 2, 4))  # [row, column, RGBA]
     for times, sign in ((bars.start, 1), (bars.end, -1)):
         fraction, whole = np.modf(np.interp(times[visible], window, (0, IMAGE_COLUMNS)))
         column = whole.astype(int)

@@ -5,7 +5,8 @@ steady traffic it is in bytes per second, and the ratio is the utilisation. The 
 repeat load and rate in the units of their headers. A normalised instance has no units.
 """
 
-# For a normalised instance, where a lane is one of the parallel links between two nodes:
+# A step is a set of flows that run at the same time, and a lane is one of the parallel links
+# between two nodes. An instance is normalised if its sizes and rates have no units. It gives:
 #
 #     step,from,to,lane,load,rate,load_over_rate
 #     0,leaf0,spine0,0,3.0,2.0,1.5
@@ -47,6 +48,9 @@ def link_rows(result: "Result", instance: "FlowSplitting") -> list[Row]:
 
     if not isinstance(result.plan, PLANS):
         raise CapabilityError("the result has no plan, so there is nothing to export")
+
+    # These two kinds of plan route on the arcs of a general graph, and the others on a fabric of
+    # leaf and spine switches.
     if isinstance(result.plan, ExplicitPathsPlan | AggregatedArcsPlan):
         return list(_arc_rows(instance, result.plan))
     return list(_fabric_rows(instance, result.plan))
@@ -77,7 +81,7 @@ def _fabric_rows(instance: "FlowSplitting", plan: "FabricPlan") -> Iterator[Row]
     fabric = instance.view.fabric
     if fabric is None:
         raise CapabilityError("this is a plan for a leaf-spine fabric, and the instance a graph")
-    if fabric.is_tiered:  # It also has core links, or the ports of several planes.
+    if fabric.is_tiered:  # It also has core switches, or NIC ports into several parallel fabrics.
         yield from tier_loads(instance, plan)
         return
 
@@ -89,6 +93,7 @@ def _fabric_rows(instance: "FlowSplitting", plan: "FabricPlan") -> Iterator[Row]
         for load, rate, is_uplink in directions:
             for leaf, spine, lane in np.argwhere(rate > 0).tolist():
                 link = (leaf, spine, lane)
+                # The names of the leaf and of the spine.
                 lower, upper = labels.ends[leaf], labels.spine_above(leaf, spine)
                 source, target = (lower, upper) if is_uplink else (upper, lower)
                 yield step, source, target, lane, float(load[link]), float(rate[link])
@@ -104,11 +109,11 @@ def _arc_rows(
     if network is None:
         raise CapabilityError("this is a plan for a graph, and the instance a leaf-spine fabric")
 
-    nodes = Labels(instance).ends
+    node_names = Labels(instance).ends
     for step in range(len(instance.view.steps)):
         parallel_arcs: Counter[tuple[int, int]] = Counter()
         for arc, load in enumerate(arc_loads(instance.view, plan, step).tolist()):
             tail, head = int(network.tail[arc]), int(network.head[arc])
             lane = parallel_arcs[tail, head]
             parallel_arcs[tail, head] += 1
-            yield step, nodes[tail], nodes[head], lane, load, float(network.rate[arc])
+            yield step, node_names[tail], node_names[head], lane, load, float(network.rate[arc])

@@ -1,8 +1,10 @@
 """Finds the axis of a study that matters most, and axes that help only together.
 
-The *spread* of some values is their range as a share of the largest magnitude: 80 and 100 have a
-spread of 0.2. The spread of a case along an axis is that of the cases that differ from it only in
-this axis. The effect of an axis is the mean, over all cases, of the log ratio of these extremes.
+A study varies some parameters, its *axes*, and solves one *case* per combination of their values.
+The *spread* of some results is their range as a share of the largest magnitude: 80 and 100 have a
+spread of 0.2. The spread s of a case along an axis is that of the cases that differ from it only in
+this axis. Spreads up to `NEAR` (2 %) are negligible. The *effect* of an axis is the mean over the
+cases of -log(1 - s), which for positive results is log(highest / lowest).
 
 Two bottlenecks can hide each other. For example, neither faster NICs nor more spines may help the
 worst case alone, while both together do. Such axes are called *partners*.
@@ -32,9 +34,12 @@ def leading_axes(
 ) -> Iterator[str]:
     """Yield a sentence on the axes with the largest effect, and on partners.
 
-    There is a point for each combination of labels on the `axes`.
+    Each point has the number of a case and its result, or `None` if it has none. `series` says
+    whether lower or higher results are better.
     """
     values = {point.case: point.value for point in points if point.value is not None}
+
+    # An axis is incomparable if it changes a condition that cases must share to be ranked.
     comparable = [axis for axis in axes if axis not in table.performances.incomparable]
     spreads = {axis: _spreads(table, values, axes, [axis]) for axis in comparable}
     notable = [axis for axis in comparable if max(spreads[axis].values(), default=0.0) > NEAR]
@@ -69,15 +74,16 @@ def _partners(
 ) -> list[str]:
     """Return the fewest axes that improve a worst case together, while none of them does alone.
 
-    `values` is by case, and `spreads` by axis and case.
+    `values[case]` is a result, and `spreads[axis][case]` its spread along one axis.
     """
+    # `sign` is 1 if lower results are better, and otherwise -1.
     worst_value = max(values.values(), key=lambda value: series.sign * value)
     worst_cases = [case for case, value in values.items() if spread([value, worst_value]) <= NEAR]
 
     def axes_without_effect(case: int) -> list[str]:
         return [axis for axis, by_case in spreads.items() if by_case.get(case, math.inf) <= NEAR]
 
-    # Start from the worst case that has the most candidates, and try the smallest groups first.
+    # Start from the worst case with the most axes without effect. Try the smallest groups first.
     start = max(worst_cases, key=lambda case: len(axes_without_effect(case)))
     for size in range(2, MOST_PARTNERS + 1):
         groups = combinations(axes_without_effect(start), size)
@@ -93,6 +99,7 @@ def _spreads(
     """Return the spread of each case along the `varied` axes, if it has neighbours along them."""
     spreads: dict[int, float] = {}
     fixed = [axis for axis in axes if axis not in varied]
+    # The cases of one group agree on all fixed axes.
     for entries in grouped((table[case] for case in values), fixed).values():
         cases = [entry.number for entry in entries]
         if len(cases) > 1:

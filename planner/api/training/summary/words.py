@@ -3,6 +3,8 @@
 A layout is named by its degrees of parallelism: tensor (TP), pipeline (PP), virtual pipeline (VPP),
 context (CP), data (DP), expert (EP) and expert tensor (ETP). A job for Hugging Face's Trainer has
 only data parallelism, and is described by that program's settings instead (`trainer_settings`).
+A *pool* is a group of identical nodes; instances and plans call it a `cluster`. An `Iteration` is
+the predicted training step of one plan.
 """
 
 from collections import Counter
@@ -79,6 +81,7 @@ def gpu_words(instance: HeterogeneousTraining) -> str:
 
 def model_words(instance: HeterogeneousTraining) -> str:
     """Return the model's name as the user wrote it, or else the name of the instance."""
+    # The user wrote either a name, or a mapping that may name a base model or an architecture.
     written = for_result(instance).get("model")
     name = written
     if isinstance(written, dict):
@@ -126,8 +129,8 @@ def _batch_words(view: View) -> str:
     training = view.training
     samples = f"{training.global_batch:,}{_PREFERENCE_SAMPLES[training.preference]}"
 
-    mean_length = view.sample_tokens // training.sequences_per_sample
-    max_length = view.prices.sequence
+    mean_length = view.sample_tokens // training.sequences_per_sample  # Without padding.
+    max_length = view.prices.sequence  # The job's sequence length.
     length = f"{mean_length:,}"
     if mean_length < max_length:
         length += f" on average (at most {max_length:,})"
@@ -142,6 +145,8 @@ def _adapter_words(instance: HeterogeneousTraining, adapter: Adapter) -> str:
     model = view.transformer
     training = view.training
 
+    # The user's `target_modules` are names or one regular expression. Without them, list the kinds
+    # of matrix that the adapter reaches.
     modules = adapters.module_names(model, adapter) or adapters.reached_targets(model, training)
     targets: list[str] = [modules] if isinstance(modules, str) else list(modules)
     targets += adapter.target_parameters
@@ -153,6 +158,7 @@ def _adapter_words(instance: HeterogeneousTraining, adapter: Adapter) -> str:
         scope += f", with the whole {fully_trained}"
 
     count = f"{adapters.trainable_parameters(model, training):,} trainable parameters"
+    # `frozen_encoder` counts the parameters of a vision encoder; `-VL` means vision-language.
     is_vision_model = training.frozen_encoder or "-vl" in model_words(instance).lower()
     if is_vision_model:
         count += " outside the vision encoder"
@@ -163,6 +169,7 @@ def _adapter_words(instance: HeterogeneousTraining, adapter: Adapter) -> str:
 
 def layout_words(view: View, plan: PipelinePlan) -> str:
     """Return a plan in one line, without the settings that are off."""
+    # `trainer_settings` is `None` unless the plan is purely data-parallel and runs with Trainer.
     if settings := trainer_settings(view.training, plan):
         words = [settings]
     else:
@@ -174,7 +181,7 @@ def layout_words(view: View, plan: PipelinePlan) -> str:
         if (plan.loss_chunks or 1) > 1:
             words.append("chunked loss")
 
-    if plan.spread:
+    if plan.spread:  # In some pools, each stage has GPUs on as many nodes as possible.
         words.append("stages spread")
     if plan.gpus < view.gpus:
         words.append(f"on {plan.gpus:,} of the GPUs")
@@ -183,6 +190,7 @@ def layout_words(view: View, plan: PipelinePlan) -> str:
 
 def partition_words(plan: PipelinePlan) -> str:
     """Return the layers in each pool, to follow a layout; nothing for a plan within one pool."""
+    # A stage has one entry in `hosts` for each pool that it runs on.
     layers: Counter[str] = Counter()
     for stage in plan.stages:
         layers["+".join(host.cluster for host in stage.hosts)] += stage.layers
@@ -216,6 +224,7 @@ def degree_words(plan: PipelinePlan, *, has_experts: bool, is_short: bool = Fals
     replicas = plan.data * plan.context
     if replicas > 1:
         sharding = _SHARDINGS[plan.effective_sharding]
+        # `shard_group` is the size of such a group; `None` means all replicas.
         if plan.shard_group not in (None, replicas):
             sharding += f" over {plan.shard_group}"
         words.append(sharding)
@@ -242,12 +251,13 @@ def _with_repeat_counts(values: Sequence[object]) -> str:
 def setting_rows(iteration: Iteration) -> Iterator[Row]:
     """Yield the settings of a plan that its headline does not name."""
     view, plan = iteration.view, iteration.plan
-    if trainer_settings(view.training, plan):
+    if trainer_settings(view.training, plan):  # The headline has given Trainer's settings.
         return
 
     settings = []
-    last = iteration.layouts[-1]  # That of the last stage, which computes the loss.
-    # Under hybrid sharding, the optimizer state may still be sharded over all replicas.
+    last = iteration.layouts[-1]  # The layout of the last stage, which computes the loss.
+    # Under hybrid sharding, groups of `shards` GPUs divide the weights. Outer sharding still
+    # divides the optimizer state among all replicas.
     if last.has_outer_sharding and last.shards < last.replicas:
         settings.append(f"optimizer sharded over {last.replicas}")
     if view.transformer.moe_layers and plan.expert * plan.stages[0].tensor > 1:
@@ -265,7 +275,7 @@ def layout_rows(iteration: Iteration) -> Iterator[Row]:
     """Yield the settings of a plan, and the layers of its stages."""
     view, plan = iteration.view, iteration.plan
     yield from setting_rows(iteration)
-    has_one_pool = len(view.alive) == 1
+    has_one_pool = len(view.alive) == 1  # `alive` lists the pools that have nodes.
     if len(plan.stages) == 1 and has_one_pool:
         return
 
