@@ -1,14 +1,13 @@
-"""The interval model of the RCPSP for CP-SAT.
+"""The interval model of resource-constrained project scheduling (RCPSP) for CP-SAT.
 
     minimise M   subject to   S_j - S_i >= w            for each arc (i, j, w) of the lag graph
                               cumulative(S, d, r_k, C_k)  for each resource k
                               M >= S_i + tail_i          for each activity i
                               C_k M >= sum_i d_i r_ik    for each resource k (redundant)
 
-S are the starts, d the durations, r the demands, C the capacities and M the makespan. An activity's
-*head* and *tail* are the longest paths from time 0 to its start, and from its start to the end of
-the project. The model counts time in `view.period`, the greatest common divisor of durations and
-lags.
+S are the starts, d the durations, r the demands, C the capacities and M the makespan. The lag graph
+has an arc for each precedence or time lag. An activity's *head* and *tail* are the longest paths in
+it from time 0 to the activity's start, and from that start to the end of the project.
 """
 
 from collections.abc import Callable
@@ -34,9 +33,9 @@ class MakespanModel:
 
     model: Any
     period: int
-    """Periods of the instance per time unit of the model."""
+    """The model's time unit, as a multiple of the instance's."""
     starts: Callable[[FloatArray], IntArray]
-    """Gives the starts (n,), in periods of the instance, from the values of all variables."""
+    """Gives each activity's start, in the instance's time unit, from the values of all variables."""
 
 
 def build(
@@ -50,8 +49,10 @@ def build(
     """Return the model of all schedules with a makespan in the given range.
 
     `max_makespan` must be at least the critical path, so that every start has a domain. The search
-    begins with the starts `hint` (n,), which must be multiples of `view.period`.
+    begins with `hint`, which has a start for each activity, in multiples of `view.period`.
     """
+    # The model counts time in units of `period`, the greatest common divisor of all durations and
+    # lags. `coarse` is the project with its times divided by that.
     period = view.period
     coarse = view.coarse()
     min_units = -(-min_makespan // period)  # Rounded up.
@@ -62,6 +63,8 @@ def build(
     earliest = heads(coarse).length.tolist()
     latest = (max_units - tails(coarse).length).tolist()
     starts = [model.new_int_var(low, high, "") for low, high in zip(earliest, latest, strict=True)]
+
+    # Of several arcs between the same two activities, only the heaviest is needed.
     for (source, target), (weight, _) in coarse.heaviest().items():
         model.add(starts[target] - starts[source] >= weight)
     _add_resources(model, coarse, starts)
@@ -70,7 +73,7 @@ def build(
     makespan = model.new_int_var(min_units, max_units, "makespan")
     for start, tail in zip(starts, tails(coarse).length.tolist(), strict=True):
         model.add(makespan >= start + tail)
-    total_work = coarse.energy.sum(axis=0).tolist()
+    total_work = coarse.energy.sum(axis=0).tolist()  # energy[i, k] = d_i r_ik.
     for capacity, work in zip(coarse.capacity.tolist(), total_work, strict=True):
         model.add(capacity * makespan >= work)
     model.minimize(makespan)
@@ -119,7 +122,8 @@ def _add_order_variables(model: Any, view: View, starts: list[Any]) -> None:
     if view.activities > _MAX_ORDERED_ACTIVITIES:
         return
 
-    # `precedes[i, j]` says that the lags already make i end before j starts.
+    # `distances[i, j]` is the least S_j - S_i that the lags allow. So `precedes[i, j]` says that
+    # they already make i end before j starts, and such a pair needs no variable.
     precedes = distances(view) >= view.duration[:, None]
     pairs = np.argwhere(np.triu(incompatible(view) & ~precedes & ~precedes.T)).tolist()
     if len(pairs) > _MAX_ORDER_VARIABLES:

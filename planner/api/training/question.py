@@ -46,18 +46,18 @@ SIMPLEST = ("search.simplest_within", SIMPLICITY_MARGIN)
 
 @dataclass(frozen=True, slots=True)
 class Question:
-    """The data of an instance, before `overrides`."""
+    """The data of an instance, with the overrides that are still to be applied to it."""
 
     data: Mapping[str, Any]
     overrides: Overrides
     gpus: Sequence[Gpus]
-    """What the cluster was made from; empty if the user described it."""
+    """The entries of `--gpus`, such as 64 H100; empty if the user gave only `--cluster`."""
     price: float | Mapping[str, float] | None = None
     """The `price` of every pool."""
     model_argument: str | None = None
     cluster_argument: str | None = None
     measurements_argument: str | None = None
-    """These three are the names or files that the user gave; `None` for an object or for none."""
+    """For model, cluster and measurements, the name or file that the user gave, if there is one."""
     site: Mapping[str, Any] | None = None
     """The user's cluster, if `gpus` gives the size of one of its pools."""
 
@@ -77,6 +77,7 @@ class Question:
         except InputError as error:
             raise InputError(map(self._blaming_price_option, error.findings)) from None
 
+        # An override may select another problem, or the older cost model 1 for dense layers only.
         if not isinstance(loaded, HeterogeneousTraining) or loaded.cost_model != 2:
             message = "`train` plans a `model` of `heterogeneous_training` under cost model 2"
             fix = "Leave out this change, or save the instance and give it to `planner solve`."
@@ -91,7 +92,7 @@ class Question:
 
     @property
     def has_usual_nodes(self) -> bool:
-        """Whether `gpus` alone says what the nodes are."""
+        """Whether the nodes are the usual servers of `gpus`, with no cluster or override given."""
         overridden = {path[0] for path, _ in parse_overrides(self.overrides)}
         return bool(self.gpus) and not self.site and not overridden & {"cluster", "clusters"}
 
@@ -105,7 +106,7 @@ class Question:
         if source is None:
             return self
 
-        # Load the instance that holds them.
+        # Load the instance that holds the measurements. A file may be an instance or a result.
         file = str(source) if isinstance(source, str | Path) else None
         if file and stored_result(Path(file)):
             source = result_of(file)
@@ -127,11 +128,12 @@ class Question:
 
     def with_job(self, fields: Mapping[str, Any]) -> "Question":
         """Return the question with other values for some fields of `job`."""
-        # An override of such a field, under either name of its section, would undo the change.
+        # Drop the overrides of these fields, as they would undo the change. An override may call
+        # the section `job` or `training`.
         replaced = {(section, name) for section in ("job", "training") for name in fields}
         overrides = []
         for path, value in parse_overrides(self.overrides):
-            # Another framework has other layouts to choose from.
+            # The section `search` restricts the layouts, and another framework has other ones.
             is_outdated_search = path[0] == "search" and "framework" in fields
             if path[:2] not in replaced and not is_outdated_search:
                 overrides.append((format_path(path), value))
@@ -205,7 +207,8 @@ def question(
         cluster_argument=str(cluster) if isinstance(cluster, str | Path) else None,
     )
 
-    # Beside a cluster, `gpus` selects some of its nodes.
+    # Beside a cluster, `gpus` selects some of its nodes. A cluster that is given by its name in the
+    # catalog becomes the `base` of a description.
     if gpu_counts and cluster is not None:
         site = data["cluster"]
         asked = replace(asked, site={"base": site} if isinstance(site, str) else site)
@@ -214,9 +217,10 @@ def question(
 
 
 def _with_loaded_measurements(asked: Question) -> Question:
-    """Tie the runs that `--set measurements` gives to this question, and not to its variants.
+    """Return the question with the runs of `--set measurements` in their loaded form.
 
-    Loading a run records the job on which it was measured, which is then kept with the run.
+    Loading a run records the instance's job as the one that was measured. This is done once here,
+    so that a variant with another job does not take the runs for its own.
     """
     others = [(path, value) for path, value in asked.changes if not path.startswith("measurements")]
     if others == asked.changes:
@@ -279,11 +283,12 @@ def text_of(instance: HeterogeneousTraining, *, is_assumed: bool) -> str:
         "cluster": about_nodes if is_assumed else "",
         "search": "What plans may choose from; degrees that are not listed are free.",
     }
+    # Keep the fields as the user wrote them, and restore the bulky ones that a result leaves out.
     written = unabridged(for_result(instance), instance.data())
     header = ["Written by `planner train`; `planner solve` gives the same plan."]
     return instance_text(InstanceData(written, header=header, comments=comments))
 
 
 def assumptions_if_trainable(instance: HeterogeneousTraining) -> tuple[str, ...]:
-    """Return what `train` would print as assumed; nothing for an instance that it refuses."""
+    """Return the assumptions that `train` prints; none unless it accepts the cost model (2)."""
     return tuple(assumptions(instance)) if instance.cost_model == 2 else ()

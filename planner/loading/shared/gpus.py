@@ -59,7 +59,7 @@ _REQUIRED_PEAK = {"fp8": "peak_8bit", "mxfp8": "peak_4bit", "nvfp4": "peak_4bit"
 """The peak rate that a GPU's catalog entry must have for each low precision. MXFP8 needs block
 scaling, which came with the generation that has 4-bit products."""
 _ENTRY = re.compile(r"(.+?)\s*[:=]\s*(\d{1,9})(?:\s*[x*]\s*(\d{1,9}))?", re.IGNORECASE | re.ASCII)
-"""`NAME:COUNT` or `NAME:NODESxGPUS`."""
+"""`NAME:COUNT` or `NAME:NODESxGPUS`, as in `H100:64` or `H100:4x2`."""
 _SYNTAX_FIX = "Write NAME:COUNT or NAME:NODESxGPUS, as in `H100:64,A100-80G:4x8`."
 
 
@@ -112,6 +112,7 @@ def read_gpus(given: str | Mapping[str, int]) -> list[Gpus]:
 
 def _read_entry(entry: str) -> Gpus:
     """Parse one entry of the list, such as `H100:64`; raises `InputError`."""
+    # The user may have named a whole cluster of the catalog instead of a GPU.
     if clusters := names.matches(entry.partition(":")[0], table("clusters")):
         raise _invalid(f"{quote(entry)} is a cluster", f"Write `--cluster {clusters[0]}:NODES`.")
     match = _ENTRY.fullmatch(entry)
@@ -191,6 +192,8 @@ def _pool_name(kind: Gpus, earlier_pools: list[dict[str, Any]]) -> str:
 
 def pool_with(site: Mapping[str, Any], kind: Gpus) -> Pool:
     """Return the pool of a valid cluster description that has these GPUs; raises `InputError`."""
+    # A site lists its pools, or takes those of the catalog's cluster `base`. Its optional field
+    # `pool` restricts the job to one of them.
     pool_fields = site.get("pools") or cluster_fields_of(site["base"])["pools"]
     pools = [Pool.model_validate(fields) for fields in pool_fields]
     if site.get("pool") is not None:
@@ -209,12 +212,14 @@ def resized(site: Mapping[str, Any], kinds: Sequence[Gpus]) -> dict[str, Any]:
     pool = pool_with(site, kind)
     nodes, remaining_gpus = divmod(kind.number, pool.gpus_per_node)
 
-    # `per_node` is the usual number if the user gave none, so only a third value is a conflict.
+    # If the user gave no node size, `kind.per_node` is that of the usual server. It therefore
+    # conflicts with the pool only if it differs from both sizes.
     has_other_node_size = kind.per_node not in (kind.usual.gpus, pool.gpus_per_node)
     if remaining_gpus or len(kinds) > 1 or has_other_node_size:
         message = "beside --cluster, the GPUs must be whole nodes of one pool"
         raise _invalid(message, f"Give a multiple of {pool.gpus_per_node} {kind.name}.")
 
+    # `pool.hosts` has the names of the nodes, if the user gave any.
     if pool.hosts and nodes > len(pool.hosts):
         # A fabric that lists where each host is cabled has no place for further nodes.
         if any(site.get("fabrics", {}).get(nic.fabric, {}).get("hosts") for nic in pool.nics):
@@ -223,6 +228,7 @@ def resized(site: Mapping[str, Any], kinds: Sequence[Gpus]) -> dict[str, Any]:
             raise _invalid(message, f"Give at most {max_gpus:,}, or describe a larger fabric.")
 
         # The additional nodes have no names, so only this pool is kept, without its host names.
+        # The links between pools and the scheduler's groups of host names are dropped with them.
         unnamed_pool = pool.model_dump(mode="json", exclude_unset=True, exclude={"hosts"})
         site = {**site, "pools": [unnamed_pool | {"nodes": nodes}], "links": [], "groups": {}}
     return {**site, "pool": pool.name, "nodes": nodes}
@@ -232,6 +238,8 @@ def _pool(kind: Gpus, nodes: int, per_node: int) -> dict[str, Any]:
     """Return the fields of a pool, apart from its name."""
     usual = kind.usual
     pool: dict[str, Any] = {"gpu": kind.name, "nodes": nodes, "gpus_per_node": per_node}
+
+    # In a rack, several nodes form one NVLink domain.
     if usual.is_in_rack and nodes > 1:
         gpus = nodes * per_node
         is_one_rack_or_whole_racks = gpus <= RACK_GPUS or gpus % RACK_GPUS == 0

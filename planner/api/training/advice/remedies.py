@@ -6,8 +6,9 @@
 2. Smaller weights or optimizer state: offloading, fewer bits, or LoRA adapters.
 3. Shorter sequences, as a last resort.
 
-Related changes form a *ladder*: a list from the mildest change to the most drastic. Only the first
-change of each ladder that fits is reported.
+A `Change` has a label and new values for fields of `job`, and `plus` combines two changes. Related
+changes form a *ladder*: a list from the mildest to the most drastic. Only the first change of each
+ladder that fits is reported, as a `Remedy` with its plan. `run` holds the time limit.
 """
 
 from collections.abc import Iterable, Iterator
@@ -58,7 +59,7 @@ def remedies(question: Question, instance: HeterogeneousTraining, run: Run) -> I
 
     `instance` is that of `question`. Raises `StoppedError` when the run is over.
     """
-    # Only the export for Hugging Face's Trainer has these options, so the job moves to Trainer.
+    # The changes below can be exported only for Hugging Face's Trainer, so the job moves to that.
     training = instance.view.training
     to_trainer = {} if training.uses_trainer else {"framework": "transformers", "precision": "bf16"}
 
@@ -69,7 +70,7 @@ def remedies(question: Question, instance: HeterogeneousTraining, run: Run) -> I
                 return remedy
         return None
 
-    # 1. One fusion, and then both together.
+    # 1. One fusion, and then both together: the fused loss and the other fused kernels.
     fitting: list[Remedy] = []
     fusion_ladder = list(accumulate(missing_fusions(training), Change.plus))
     if fused := first_that_fits(fusion_ladder):
@@ -85,7 +86,7 @@ def remedies(question: Question, instance: HeterogeneousTraining, run: Run) -> I
             fitting.append(remedy)
             yield remedy
 
-    # Quantised experts alone do not end the search, because only Axolotl has them.
+    # Stop if a remedy was found. One with quantised experts does not count, as it needs Axolotl.
     if any("quantised_experts" not in remedy.job for remedy in fitting):
         return
 
@@ -147,10 +148,11 @@ def _adapter_ladders(instance: HeterogeneousTraining, adapter: Adapter) -> Itera
 def _sequence_ladders(instance: HeterogeneousTraining) -> Iterator[list[Change]]:
     """Yield a ladder that halves the sequence length repeatedly, and then the same with QLoRA."""
     training = instance.view.training
+    # The longest sequence cannot be shorter than the samples' mean length, if that is given.
     shortest = max(SHORTEST_SEQUENCE, training.mean_sequence or 0)
 
     ladder = []
-    sequence = instance.view.prices.sequence // 2
+    sequence = instance.view.prices.sequence // 2  # Half of the job's sequence length.
     while sequence >= shortest:
         label = f"{sequence:,} tokens per sequence"
         ladder.append(Change(label, {"sequence": sequence}, changes_training=True))
@@ -170,14 +172,15 @@ def solved(question: Question, change: Change, run: Run) -> Remedy | None:
     if instance is None:
         return None
 
-    if run.remaining() is None:
+    if run.remaining() is None:  # There is no time limit.
         result = solve_loaded(instance, AUTO, Request())
         if result.stopped_by == "interrupt":
             run.stop()
         return as_remedy(question, change, result)
 
     # Under a time limit a full search would use all of it, and leave none for the other remedies.
-    # Like `solve`, try each amount of memory headroom for uneven expert load until a plan fits.
+    # The attempts are copies of the instance that differ in the memory reserved for uneven expert
+    # load. The first with a plan counts.
     for attempt in instance._attempts():
         brief_result = briefly_solved(attempt, run)
         if brief_result is not None:
@@ -188,6 +191,7 @@ def solved(question: Question, change: Change, run: Run) -> Remedy | None:
 def _fitting_instance(question: Question, run: Run) -> HeterogeneousTraining | None:
     """Return the instance of a variant if it is valid and some plan fits; otherwise `None`."""
     instance = valid_instance(question)
+    # With `steps=0`, the search stops at the first plan that fits.
     if instance is None or quick_search(instance, run, steps=0).solution is None:
         return None
     return instance
