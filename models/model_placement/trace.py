@@ -29,7 +29,7 @@ _MODEL_HEADINGS = ("model", "model_name", "model_id")
 _YEAR_FIRST = re.compile(r"^(\d{4})[-/.](\d\d?)[-/.](\d\d?)[ T]+(\d\d?):")
 """The year, month, day and hour of a date such as `2026/3/1 9:30`."""
 _WITH_UNIT = re.compile(r"[\d.]+\s*[^\W\d]+")
-"""A number followed by letters."""
+"""A number followed by letters, such as `250 ms`."""
 _SPREADSHEET_DAYS = range(43_831, 51_136)
 """The years 2020 to 2039 as day numbers, which is how spreadsheets store dates."""
 
@@ -70,11 +70,16 @@ class Request(Record):
 
 
 def read_trace(trace: Sidecar) -> tuple[Rows, FloatArray]:
-    """Return the rows of a trace, and the time of each in seconds; raises `RowError`."""
-    arrays = trace.content.arrays
+    """Return the rows of a trace, and the time of each in seconds; raises `RowError`.
+
+    `trace` is a data file that the instance names, with the optional `unit` given beside it.
+    """
+    arrays = trace.content.arrays  # The cells of each column, by heading.
     heading_units = _time_columns(trace)
     time_heading = next(iter(heading_units), "time")
     model_heading = next((name for name in _MODEL_HEADINGS if name in arrays), "model")
+
+    # `Rows` validates each row as a `Request`, and so applies `_seconds` to the times.
     rows = Rows(trace, Request, "trace", headings={"time": time_heading, "model": model_heading})
     if len(heading_units) > 1:
         message = f"any of the columns {', '.join(heading_units)} could be the arrival time"
@@ -100,11 +105,11 @@ def read_trace(trace: Sidecar) -> tuple[Rows, FloatArray]:
             trace.file,
         )
 
-    unit = heading_unit or parse(f"1 {trace.unit or 's'}", DURATION)
-    if trace.unit and unit != parse(f"1 {trace.unit}", DURATION):
+    seconds_per_unit = heading_unit or parse(f"1 {trace.unit or 's'}", DURATION)
+    if trace.unit and seconds_per_unit != parse(f"1 {trace.unit}", DURATION):
         message = f"the unit is `{trace.unit}`, and `{time_heading}` names another"
         raise rows.error("sidecar-array", None, message, "Keep one of them.")
-    return rows, np.where(is_bare, time * unit, time)
+    return rows, np.where(is_bare, time * seconds_per_unit, time)
 
 
 def _time_columns(trace: Sidecar) -> dict[str, float | None]:
@@ -114,6 +119,7 @@ def _time_columns(trace: Sidecar) -> dict[str, float | None]:
 
     units: dict[str, float | None] = {}
     for name in _TIME_HEADINGS:
+        # For the name `time`, the headings `time_ms` and `Time (ms)` both have the suffix `ms`.
         for heading, suffix in find_headings(trace, name, DURATION):
             # In `time_utc` and `time_stamp`, the suffix is no unit.
             if suffix in (None, "utc", "stamp"):

@@ -56,6 +56,8 @@ class Server:
         return {model.name: self._residents_that_fit_beside(model) for model in self.on_demand}
 
     def _residents_that_fit_beside(self, loaded: Model) -> list[Model]:
+        # `slots` limits the models that are loaded at once, and `reserved` memory holds none. A
+        # missing limit is infinite. `SLACK` is a factor just above 1 that allows for rounding.
         usable_memory = ((self.node.memory or math.inf) - self.node.reserved) * SLACK
         free_memory = usable_memory - (loaded.size or 0)
         free_slots = (self.node.slots or math.inf) - 1
@@ -66,7 +68,7 @@ class Server:
                 free_memory -= model.size or 0
                 free_slots -= 1
                 staying.append(model)
-            elif model.pinned or model.replicas:
+            elif model.pinned or model.replicas:  # A required number of replicas also pins it.
                 message = f"`{loaded.name}` does not fit next to the pinned `{model.name}`"
                 raise CapabilityError(f"{message}; unpin that, or plan with `spare` room")
         return staying
@@ -118,10 +120,13 @@ def servers(result: Any, instance: Any, options: Options) -> list[Server]:
     """
     view = instance.view
     plan = result.plan
+    # Under the other policy, `lru`, the residents are only the initial state.
     if plan is None or result.violations or plan.policy != "static":
         raise CapabilityError("the result has no feasible plan with fixed resident models")
 
-    # The plan has one entry per copy of a model on a node. The instance's field `pin` also pins.
+    # A *copy* is one model on one node. The arrays `plan.model`, `plan.node` and `plan.resident`
+    # have an entry per copy. `view.pins[model, node]` says where the field `pin` requires a
+    # resident copy, and a model that it names counts as pinned on all nodes.
     is_named_in_pin = view.pins.any(axis=1)
     model_of_copy = []
     for index in plan.model:
@@ -130,11 +135,15 @@ def servers(result: Any, instance: Any, options: Options) -> list[Server]:
             model = model.model_copy(update={"pinned": True})
         model_of_copy.append(model)
 
+    # Sort the pinned copies first, and then by falling share of the requests. `view.replicas` has
+    # the number of resident copies that each model requires.
     is_unpinned = view.replicas[plan.model] == 0
     copy_order = np.lexsort((-plan.traffic(view), is_unpinned))
     load_times = plan.load_times(view)
     copy_of_request = route_requests(view, plan)
     node_of_request = plan.node[copy_of_request]
+
+    # An entry of `instance.nodes` stands for `count` identical nodes.
     nodes = [node for node in instance.nodes for _ in range(node.count)]
 
     def server(node: int) -> Server:

@@ -1,10 +1,12 @@
 """The store: one SQLite file with a row for each case, which survives any end of the process.
 
-The key of a row is the identity of its case, a digest of the instance and the solver settings.
+A *case* is one solve of a study. The key of its row is its *identity*, a digest of the instance and
+the solver settings. Each row ends with a digest of its columns, which reveals damage.
+
 A study's store has a rollback journal, because a write-ahead log needs memory that all its users
 share, which hosts on a network disk do not have. Commits are then slow, so rows are deferred and
-committed in batches. Readers write nothing, except that they may add the results of baselines to
-existing rows (amendments) while no study is running.
+committed in batches. Readers write only *amendments*, and only while no study is running: these add
+to an existing row the comparison of its plan with baselines, which is computed on demand.
 """
 
 import json
@@ -71,7 +73,7 @@ class Store:
         self._readers: dict[int, Reader | sqlite3.Connection] = {}
         """The connection of each thread that is within `reading`."""
         self._copy: RecoveredCopy | None = None
-        """The copy that the last reader made of a file with a pending log, for the next one."""
+        """A temporary copy of the file with its pending journal or log applied, kept for reuse."""
         self._is_writable = path is None
         self._deferred: dict[str, tuple[Any, ...]] = {}
         """The values of rows that await the next commit, by identity."""
@@ -117,7 +119,10 @@ class Store:
             yield
 
     def row(self, identity: str, *, with_document: bool = False) -> Row | None:
-        """Return the row of a case; `None` if there is none, or it is damaged."""
+        """Return the row of a case; `None` if there is none, or it is damaged.
+
+        A row's `document` is the whole result as compressed JSON, and is left out by default.
+        """
         values = self._values(identity)
         if values is None:
             return None
@@ -140,7 +145,10 @@ class Store:
         self._deferred[row.id] = encode(row)
 
     def keep_performance(self, row: Row, performance: Performance) -> None:
-        """Amend a row, unless the store is read-only or the case has been solved again since."""
+        """Amend a row with `performance`, the plan's metrics beside those of its baselines.
+
+        Nothing is written if the store is read-only, or the case has been solved again since.
+        """
         with self.reading():
             values = self._values(row.id)
             if values is None or values["finished_at"] != row.finished_at:
@@ -200,7 +208,7 @@ class Store:
             self.db.executemany("REPLACE INTO cases VALUES (?, ?, ?, ?, ?)", rows)
 
     def registered(self, study: str) -> tuple[list[dict[str, str]], list[tuple[str, str | None]]]:
-        """Return the side-cars and identities that `register` was given; none if it was not."""
+        """Return the `sidecars` and `identities` given to `register`; empty lists without any."""
         found = self._select("SELECT sidecars FROM studies WHERE study = ?", (study,))
         if not found:
             return [], []
@@ -227,6 +235,7 @@ class Store:
             locks.remove_stale(path)
             stack.enter_context(locks.locked(path, who))
             if not database.is_intact(path, self._checks):
+                # Only a repair checks the digest of every result, as that reads the whole file.
                 salvage(path.resolve(), self._create, self._checks | RESULT_CHECK)
             self.db = stack.enter_context(closing(self._create(path)))
             database.set_journal(self.db, is_server=is_server)
@@ -266,11 +275,13 @@ class Store:
     def _amend_as_reader(self) -> None:
         """Write the amendments if that is safe; they can be computed again."""
         assert self.path is not None
-        # Where file locks are local to each host, only its lock file shows that a run is writing.
+        # Do not write during a run. Runs are detected by their lock files (`holders`), because
+        # SQLite's own locks may be invisible from another host.
         if os.access(self.path, os.W_OK) and not locks.holders(self.path):
             with suppress(sqlite3.OperationalError), closing(connect(self.path, "mode=rw")) as db:
                 database.set_timeout(db, COMMIT_INTERVAL)
-                db.execute("PRAGMA journal_mode = DELETE")  # Older releases used a write-ahead log.
+                # A file from an older release may have a write-ahead log; switch to the journal.
+                db.execute("PRAGMA journal_mode = DELETE")
                 self._write(db, COMMIT_INTERVAL)
         self._amendments = []
 

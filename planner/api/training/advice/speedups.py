@@ -7,6 +7,9 @@ experts, and fused kernels. `speedups` works in two steps:
    error of the prediction.
 2. It solves the job with all features, and drops those that add little. It reports the rest as one
    change, if that beats every single feature.
+
+   A feature is a `Change`: a label with new values for fields of `job`. It is reported as a `Remedy`,
+   which adds the resulting plan.
 """
 
 from collections.abc import Iterator
@@ -68,15 +71,18 @@ def speedups(
     `result` has the plan for `instance`, which is that of `question`. Raises `StoppedError` when
     the run is over.
     """
-    error = expected_error(result.metrics)
+    error = expected_error(result.metrics)  # Relative to the step time; `None` if unknown.
     if error is None:
         return
     if instance.measurements:
-        # A measured plan has a small error, but a variant has that of a plan which has not run.
+        # A measured plan has a small error. A variant has not run: its time is only scaled by the
+        # measurements, with an error of at least `SCALED_ERROR`.
         error = max(error, SCALED_ERROR)
 
     plan = cast("PipelinePlan", result.plan)
     seconds = cast("float", result.value)
+
+    # To be reported, a single feature or a combination must take a step in less than its cutoff.
     single_cutoff = seconds / (1 + error)
     combination_cutoff = single_cutoff
 
@@ -85,10 +91,11 @@ def speedups(
         run.check()
         search_fields = {}
         if feature not in _ALWAYS_SEARCHED:
+            # Search only if the feature speeds up the present plan by at least half the error.
             seconds_with_feature = Iteration(_with_features(instance, [feature]).view, plan).time
             if seconds / seconds_with_feature < 1 + error / 2:
                 continue
-            # Skip the recomputations and shardings whose lower bounds exceed the present time.
+            # Restrict the search to the recomputations and shardings that may beat `seconds`.
             search_fields = competitive_fields(instance, seconds, run)
 
         changed = question.with_job(feature.job)
@@ -101,7 +108,7 @@ def speedups(
             combination_cutoff = min(combination_cutoff, remedy_seconds * (1 - _LEAST_GAIN))
             yield remedy
 
-    # 2. The first combination for which a launch file can be written.
+    # 2. The first combination for which a launch file can be written, in a restricted search too.
     competitive = narrowed(instance, competitive_fields(instance, seconds, run))
     for features in _combinations(instance):
         remedy = _combined(question, competitive, features, run, combination_cutoff)
@@ -141,7 +148,7 @@ def _combinations(instance: HeterogeneousTraining) -> Iterator[list[Change]]:
         if training.gradient_bytes > 2:
             features.append(BF16_GRADIENTS)
 
-        # HybridEP is made for NVLink between nodes.
+        # HybridEP is made for NVLink domains that span several nodes.
         pools = instance.view.clusters
         nvlink_spans_nodes = all(pool.gpus_per_domain > pool.gpus_per_node for pool in pools)
         if nvlink_spans_nodes and DEEPEP in features:
@@ -161,7 +168,7 @@ def _combined(
     run: Run,
     cutoff: float,
 ) -> Remedy | None:
-    """Return a plan below `cutoff` seconds with those of several features that it needs."""
+    """Return a plan below `cutoff` seconds, with as few of the `features` as it needs."""
     if len(features) < 2:
         return None
     search = quick_search(_with_features(instance, features), run, SEARCH_STEPS, cutoff)
@@ -169,6 +176,7 @@ def _combined(
     if plan is None:
         return None
 
+    # `search.objective` is the step time with all features. Dropping some may cost a little.
     max_seconds = min(cutoff, search.objective * (1 + _LEAST_GAIN))
     needed = _needed_features(instance, plan, features, max_seconds)
     if not needed:
