@@ -2,9 +2,12 @@
 
 A plan gives each operator a *signature*, and each parameter one *placement* for its values and one
 for its *state*, which is its gradient and optimizer state. Signatures and placements are both
-*layouts*, with one entry per mesh dimension: a split axis, `B` (replicated) or `P` (partial sum).
-The *owner* of a layout is the operator or tensor that has it. A *pin* is a layout that the user
-has fixed.
+*layouts*, with one symbol per dimension of the device mesh: a split axis, `B` (replicated) or `P`
+(partial sum). On a 2-D mesh, the placement (`B`, `S0`) splits axis 0 along the second dimension.
+
+The *owner* of a layout is the operator (`Node`) or tensor that has it. A *pin* is a layout that the
+user has fixed. An operator's `form` holds its kind, shapes and einsum letters, and is equal in
+identical layers. The frameworks in `policy.frameworks` must all be able to express the plan.
 """
 
 import fnmatch
@@ -87,10 +90,13 @@ class View:
         is_sequence_parallel = in_megatron or "megatron_sequence" in self.policy.frameworks
         if not is_sequence_parallel or not self.policy.regather_inputs:
             return False
+
+        # `producer` is the index of the operator that computes the tensor, if any does.
         return tensor.producer is not None and self.nodes[tensor.producer].form.kind == "norm"
 
     def sent_width(self, tensor: Tensor, phase: str) -> float:
         """Return the bytes per element with which a tensor is sent in a phase of the step."""
+        # `width` is the tensor's own bytes per element. Gradients may be reduced in a wider format.
         if phase == "gradient" and self.training and self.training.reduce_at_gradient_bytes:
             return max(tensor.width, self.training.gradient_bytes)
         return tensor.width
@@ -113,10 +119,11 @@ class View:
         """Parse a signature or placement; raises `ValueError` if the owner cannot have it."""
         lengths = _symbols_of(owner)
 
-        # A pin may say `*` only where the planner has a choice: for operators and parameters.
+        # A pin may leave a mesh dimension free with `*`, which splits no length. That is allowed
+        # only for operators and parameters, since only they have a layout to choose.
         if is_pin and (isinstance(owner, Node) or owner.role == "parameter"):
             lengths["*"] = 0
-        letters = owner.output.letters if isinstance(owner, Node) else owner.letters
+        letters = owner.output.letters if isinstance(owner, Node) else owner.letters  # Axis names.
         return layouts.parse(written, lengths, letters, self.sizes)
 
     def forbidding_field(
@@ -139,8 +146,11 @@ class View:
     ) -> bool:
         """Return whether a framework can give an operator or a parameter this layout."""
         if isinstance(owner, Node):
-            return frameworks.allows_signature(framework, role_of(owner.name), layout, self.sizes)
+            operator_role = role_of(owner.name)  # The name without its layer number.
+            return frameworks.allows_signature(framework, operator_role, layout, self.sizes)
 
+        # Megatron-LM stores a parameter as its operator reads it. So take Megatron-LM's signature
+        # of the first operator that reads it, and find the weight's placement under that.
         megatron_placement = None
         if framework in frameworks.MEGATRON:
             node = self.nodes[owner.readers[0].node_index]
@@ -152,10 +162,12 @@ class View:
     def domain(self, owner: Node | Tensor, *, is_state: bool = False) -> tuple[Layout, ...]:
         """Return the allowed layouts of an operator or parameter, in order of preference.
 
-        The solvers break ties by this order: more shards first, then splits from left to right,
-        then earlier axes. Equivalent owners get the same tuple object, so callers can use its `id`
-        to recognise identical layers.
+        The solvers break ties by this order. Layouts with more shards come first, then those in
+        which mesh dimensions that share an axis split it from left to right, then those that split
+        earlier axes. Equivalent owners get the same tuple object, so callers can use its `id` to
+        recognise identical layers.
         """
+        # The cache key holds all that the allowed layouts depend on.
         kind = (
             (owner.form, self._must_reduce_output(owner))
             if isinstance(owner, Node)
@@ -221,7 +233,7 @@ class View:
 
 
 def _symbols_of(owner: Node | Tensor) -> dict[str, int]:
-    """Return the symbols that the owner's layout may have, each with the length that it splits."""
+    """Return the symbols of the owner's layouts, each with the axis length that it splits, or 0."""
     if isinstance(owner, Node):
         return layouts.signature_symbols(owner.form)
     lengths = layouts.placement_symbols(owner.shape)

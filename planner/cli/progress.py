@@ -26,8 +26,9 @@ if TYPE_CHECKING:
 def progress(kind: str, start: float | None = None) -> "Iterator[Listener | None]":
     """Yield the listener for a value of `--progress`; `None` if no progress is shown.
 
-    `auto` gives the live line if stderr is a terminal, and no progress otherwise. The line's clock
-    counts from `start`, a value of `time.monotonic`, or else from now.
+    `kind` is `line`, `json`, `none` or `auto`. `auto` gives the live line if stderr is a terminal,
+    and no progress otherwise. The line's clock counts from `start`, a value of `time.monotonic`,
+    or else from now.
     """
     if kind == "auto":
         kind = "line" if sys.stderr.isatty() else "none"
@@ -42,7 +43,10 @@ def progress(kind: str, start: float | None = None) -> "Iterator[Listener | None
 
 
 class Display:
-    """The progress of a command, which is closed while the command prints and resumed after it."""
+    """The progress display of a command, with one clock for all its phases.
+
+    The command closes the display before it prints a result, and can resume it afterwards.
+    """
 
     def __init__(self, kind: str) -> None:
         self.start = time.monotonic()
@@ -55,7 +59,10 @@ class Display:
         return self._open_display.enter_context(progress(self._kind, self.start))
 
     def resume(self, phase: str, result: "Result") -> None:
-        """Show the display again for a phase after the search, such as running baselines."""
+        """Show the display again, with the objective and bound of `result`.
+
+        `phase` names the work that follows the search, such as running baselines.
+        """
         from planner.solvers.contract import Progress
 
         elapsed = time.monotonic() - self.start

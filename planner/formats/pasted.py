@@ -19,16 +19,17 @@ from dataclasses import dataclass
 from planner.loading.documents.text import decode, tidy
 
 _COLOUR_CODE = re.compile(r"\x1b\[[0-9;?]*[A-Za-z]|\[[0-9][0-9;]*m")
-"""An ANSI escape sequence, also where the escape character itself was lost."""
+"""An ANSI escape sequence such as `ESC[1;32m`, also as `[1;32m` if the escape was lost."""
 _TIME = re.compile(
     r"[0-9]{1,4}[-/][0-9]{1,2}[-/][0-9]{1,4}"  # 2025-10-28
     r"|(?:[A-Z][a-z]{2} +){1,2}[0-9]{1,2}(?![0-9])"  # Tue Oct 28
     r"|(?<![0-9:])[0-9]{1,2}:[0-9]{2}(?::[0-9]{2})?(?:[.,][0-9]+)?(?![0-9:])"  # 16:03:21.5
-    r"|[0-9]{9,}(?:[.,][0-9]+)?"  # seconds since 1970
-    r"|(?<![0-9.])[0-9]+[.,][0-9]{3,}(?![0-9.])"  # seconds since the start
+    r"|[0-9]{9,}(?:[.,][0-9]+)?"  # 1761667401.5, seconds since 1970
+    r"|(?<![0-9.])[0-9]+[.,][0-9]{3,}(?![0-9.])"  # 12.345, seconds since the start
 )
 _COMMENT_MARK = re.compile(r"[^\S\n]*(#|//|%|>|(?:--|;+|\*|!|REM)(?!\S))")
-"""A comment or quotation mark. Those that may also begin data must be followed by a space."""
+"""A comment or quotation mark, as in `# text` or `-- text`. Marks that may also begin data, such
+as `--`, must be followed by a space."""
 _MAX_NESTED_MARKS = 8
 """Marks before one line that are removed, as in `> > #`."""
 _MAX_PREFIX_PATTERNS = 100
@@ -88,7 +89,8 @@ def split_sources(text: str, find: Callable[[str], int | None]) -> list[list[Lin
 
         start = find(line)
         if start is not None:
-            # Spaces and a `#` before the recognised text belong to the program's output.
+            # Spaces and a `#` before the recognised text belong to the program's output: the
+            # prefix of `gpu01: #  size` is `gpu01:`.
             prefix = line[:start].rstrip().removesuffix("#").rstrip()
             patterns.learn(prefix)
             source = _without_times(prefix)
@@ -102,7 +104,8 @@ def split_sources(text: str, find: Callable[[str], int | None]) -> list[list[Lin
         stripped = Line(number, line[len(prefix) :], is_known=start is not None)
         lines_by_source.setdefault(source, []).append(stripped)
 
-    # With fewer than two recognised lines per source, the prefixes are taken for line numbers.
+    # If the sources have fewer than two recognised lines on average, the prefixes are probably
+    # line numbers, which differ in every line. All lines then form one output.
     if len(sources_of_known_lines) < 2 * len(set(sources_of_known_lines)):
         all_lines = itertools.chain.from_iterable(lines_by_source.values())
         return [sorted(all_lines, key=lambda line: line.number)]
@@ -117,6 +120,7 @@ class _PrefixPatterns:
 
     def learn(self, prefix: str) -> None:
         """Remember the prefix of a recognised line."""
+        # `gpu01:` has the template `gpu0:`, and that gives the pattern `gpu[0-9]+:`.
         template = re.sub(r"[0-9]+", "0", prefix)
         is_new = template not in self._patterns
         if prefix and is_new and len(self._patterns) < _MAX_PREFIX_PATTERNS:

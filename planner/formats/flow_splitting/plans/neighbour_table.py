@@ -7,6 +7,9 @@ it. A row lists the neighbours of parallel links (lanes) in order, and may match
     switch,peer,neighbour
     leaf*,spine0,swp1 swp2
     spine0,leaf0,10.1.0.1 10.1.0.3
+
+    `Routes` numbers the directed links tier by tier. `routes.first[tier]` is the number of a tier's
+    first link, and `routes.rate[link]` is 0 for a link that is down.
 """
 
 import fnmatch
@@ -23,15 +26,17 @@ from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.network.routes import LEAF_DOWN, LEAF_UP, Routes
 
 NEIGHBOUR = re.compile(r"[A-Za-z][\w.-]{0,14}|\d+(\.\d+){3}|[\dA-Fa-f]+:[\dA-Fa-f:]+", re.ASCII)
-"""A Linux interface name, an IPv4 address or an IPv6 address."""
+"""A Linux interface name or an IP address: `swp1`, `10.1.0.1` or `fe80::1`."""
 OTHER_HEADINGS = {"neighbour": ("neighbor", "interface"), "as": ("asn",)}
+"""Further headings under which a CSV file may have each column."""
 
 
 class Sessions(NamedTuple):
     """The sessions among which the switches choose."""
 
     links: dict[tuple[str, str], int]
-    """Link[switch, neighbour]. Failed links are included, as they may have old preferences."""
+    """The link's number by switch and neighbour. Failed links are included, as the switch may still
+    prefer them from an earlier plan."""
     missing_rows: dict[tuple[str, str], str]
     """By switch and peer, a row for the user to fill in, where a working link has no valid name."""
 
@@ -39,6 +44,7 @@ class Sessions(NamedTuple):
 def leaf_spine_links(instance: FlowSplitting, routes: Routes) -> dict[int, LinkLabel]:
     """Return the switch, peer and lane of each uplink and downlink, by its number in `routes`."""
     labels = Labels(instance)
+    # The two tiers are consecutive: from leaves up to spines, and from spines down to leaves.
     links = range(routes.first[LEAF_UP], routes.first[LEAF_DOWN + 1])
     return {link: labels.link(routes, link) for link in links}
 
@@ -54,8 +60,8 @@ def find_sessions(instance: FlowSplitting, routes: Routes, options: Options) -> 
     link_ends = leaf_spine_links(instance, routes)
     neighbours = _neighbours(instance, link_ends, options)
 
-    # A spine has a choice if a link beyond the first lane works. It has none if the lanes are
-    # planes (copies of the fabric) that never meet, since a path then stays in its plane.
+    # A spine has a choice if a link beyond the first lane works. It has none under `keeps_lane`:
+    # the lanes are then planes (copies of the fabric) that never meet, so a path stays in its own.
     with_choice: set[str] = set()
     if not fabric.keeps_lane:
         for link, (switch, _, lane) in link_ends.items():
@@ -67,7 +73,9 @@ def find_sessions(instance: FlowSplitting, routes: Routes, options: Options) -> 
         if is_downlink(routes, link) and switch not in with_choice:
             continue
 
-        # With planes (`is_tiered`), each lane has its own leaves, so no links are parallel.
+        # Find the link's position among the neighbours of its row. The fabrics here have no core
+        # switches, so `is_tiered` means that there are planes. Each lane then has its own leaves,
+        # and no links are parallel.
         position = 0 if fabric.is_tiered else lane
         names = neighbours[switch][peer]
         name = names[position] if position < len(names) else ""
