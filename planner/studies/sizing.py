@@ -147,7 +147,9 @@ def search_sizes(
 ) -> tuple[list[Gpus], Gpus | None, str | None]:
     """Return the sizes to show, the chosen one, and what stopped the search early.
 
-    `solve` runs a study in which case number i has the i-th of the given sizes.
+    `asked.ranges` has the list of doublings for each of the user's ranges, and `asked.sizes` all
+    these sizes in one list. `solve` runs a study in which case number i has the i-th of the given
+    sizes. The study's `decision` ranks the case numbers, and has the best as `chosen`.
     """
     sizes = asked.sizes
     while True:
@@ -168,13 +170,15 @@ def _probes_and_notable_sizes(
 ) -> tuple[set[Gpus], set[Gpus]]:
     """Return the sizes to try next, and those to show.
 
-    Besides the doublings, the smallest and the cheapest size that meet the deadline are shown.
+    The sizes to show are called notable. Besides the doublings, these are the smallest and the
+    cheapest size of each range that meet the deadline.
     """
     probes: set[Gpus] = set()
     notable = set(asked.sizes)
     if asked.deadline:
         # `eligible` cases meet the deadline as predicted, and `safe` ones even at the slow end of
-        # the prediction's likely range. Both lists have the best case first.
+        # the prediction's likely range. Both lists are ranked by cost, except that `eligible` puts
+        # doubtful cases last.
         for cases in (decision.eligible, decision.safe):
             in_time = [tried[case] for case in cases]
             notable.update(_first_of_each_range(asked, in_time))
@@ -182,14 +186,15 @@ def _probes_and_notable_sizes(
 
             # Bisection is valid because GPUs may idle, so that more of them are never slower.
             for grid in _bisection_grids(asked, in_time):
+                # These two are positions in the grid, whose first size is late and last in time.
                 first_in_time = next(at for at, gpus in enumerate(grid) if gpus in in_time)
                 last_late = max(at for at in range(first_in_time) if grid[at] in tried)
                 notable.add(grid[first_in_time])
                 if first_in_time - last_late > 1:
                     probes.add(grid[(last_late + first_in_time) // 2])
 
-    # The cost leaves out unused nodes, so a size that has some must not be offered at that cost.
-    # Its trimmed size takes its place once that has been tried.
+    # A case's cost covers only the nodes that its plan uses, so it is too low for a size with
+    # unused nodes. Probe the *trimmed* size without them, and show that instead once it is tried.
     trimmed = dict(_without_unused_nodes(asked, tried, decision.cases))
     probes.update(trimmed.values())
     notable = {trimmed[gpus] if trimmed.get(gpus) in tried else gpus for gpus in notable}
@@ -259,6 +264,7 @@ def _bisection_grids(asked: Purchase, in_time: Collection[Gpus]) -> Iterator[lis
             if low in in_time or high not in in_time:
                 continue
 
+            # Divide the interval into about `STEPS` steps of whole nodes.
             nodes = low.number // low.per_node
             step = 1  # Sizes below one node grow by single GPUs.
             if nodes:

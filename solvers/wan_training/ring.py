@@ -3,8 +3,8 @@
 A ring all-reduce runs at the bandwidth of its slowest link, and more bandwidth never harms a
 schedule. So the ring can be chosen first, and the schedule afterwards as for a uniform link:
 
-1. `has_no_ring`, which verification also uses, gives an upper bound on the bandwidth of any ring.
-   It is exact up to `MAX_EXACT_SITES` sites, but yields no ring.
+1. A graph test (`has_no_ring`) gives an upper bound on the bandwidth of any ring, which the
+   verifier can check. It is exact up to `MAX_EXACT_SITES` sites, but yields no ring.
 2. CP-SAT finds the fastest ring, by bisection over the bandwidths of the links.
 3. The given method plans the schedule at the bandwidth of that ring.
 """
@@ -44,16 +44,16 @@ def with_ring(
     method: Callable[[WanTraining, Run], Answer], instance: WanTraining, run: Run
 ) -> Answer:
     """Run a method on the fastest ring, or directly if the instance has a uniform link."""
-    if not instance.link.between:
+    if not instance.link.between:  # No bandwidths are given for pairs of sites.
         return method(instance, run)
 
-    bandwidths = bandwidth_matrix(instance.link)
+    bandwidths = bandwidth_matrix(instance.link)  # [site, site], symmetric; 0 without a link.
     upper_bound = _ring_bandwidth_bound(bandwidths)
     if upper_bound == 0:
         return Answer(certificate=RingCertificate(bandwidth=0.0), infeasible=True)
 
-    # Capping the links at the bound narrows the search. An exact bound is not used for this, so
-    # that the search and the verification stay independent.
+    # Capping the links at the bound narrows the search. Small instances are not capped: their bound
+    # is exact, and CP-SAT is to reach it independently of the test that verifies it.
     if len(bandwidths) > MAX_EXACT_SITES:
         bandwidths = np.minimum(bandwidths, upper_bound)
     order, ring_search = _fastest_ring(bandwidths, run.part(RING_TIME_SHARE))
@@ -66,14 +66,17 @@ def with_ring(
             return Answer(stopped_by=ring_search.stopped_by)
         return Answer(infeasible=True, reasons=(NO_RING,), solver="cpsat")
 
+    # Plan the schedule in the remaining time, and pass its progress on to this run.
     schedule_run = run.part()
     schedule_run.listener = run.relay
     answer = method(with_uniform_link(instance, ring_bandwidth), schedule_run)
     schedule_certificate = answer.certificate
 
-    # The certificate must hold for a ring as fast as the upper bound. A required bandwidth does not
-    # depend on the ring, but a utilisation must be bounded again at that bandwidth.
+    # The certificate must hold for a ring as fast as the upper bound. The objective
+    # `required_bandwidth` does not depend on the ring. The objective `utilisation` does, so the
+    # method runs again at the upper bound, only for its certificate.
     if upper_bound > ring_bandwidth and instance.objective == "utilisation":
+        # This kind of certificate says that every schedule was simulated.
         is_best_schedule = isinstance(answer.certificate, EnumerationCertificate)
         if is_best_schedule and not ring_search.stopped_by:
             # CP-SAT has ruled out faster rings, so the plan is optimal by a solver-reported bound.
@@ -104,6 +107,8 @@ def as_ring_plan(schedule: Plan | None, ring: tuple[str, ...]) -> RingPlan | Non
 
 def _ring_bandwidth_bound(bandwidths: FloatArray) -> float:
     """Return the lowest bandwidth that provably no ring exceeds; 0 if there is provably no ring."""
+    # `has_no_ring` proves that the links faster than a level contain no ring. Once that holds, it
+    # holds for all higher levels.
     levels: list[float] = np.unique(bandwidths).tolist()
     first_proven = bisect_left(levels, True, key=lambda level: has_no_ring(bandwidths, level))
     return levels[first_proven]
@@ -129,6 +134,7 @@ def _fastest_ring(bandwidths: FloatArray, run: Run) -> tuple[list[int], Outcome]
         outcome = solve_cpsat(model, run=run, options=_CPSAT_OPTIONS)
 
         if outcome.values is not None:
+            # The model has one Boolean per arc, in the order of `arcs`.
             ring = _follow_cycle(successor=dict(arcs[outcome.values > 0].tolist()))
             ring_bandwidth = bandwidths[ring, np.roll(ring, 1)].min()
             levels = levels[levels > ring_bandwidth]

@@ -1,8 +1,10 @@
-"""Writes next hops per target as FRR route maps that break BGP's ties between equal paths.
+"""Writes the planned next hops of a leaf-spine fabric as route maps for the routing suite FRR.
 
-Origin and MED are compared after local preference and AS path length, so a drained spine or a
-detour never wins. The origin is advertised onwards: set on a spine, it would attract the unplanned
-traffic of all leaves. Spines therefore use the MED, which ranks the routes of one neighbouring AS.
+The maps only break BGP's ties between equal paths. Leaves set a route's origin attribute, and
+spines its MED. Both are compared after local preference and AS path length, so a drained spine or a
+detour never wins. Spines cannot use the origin, since it is advertised onwards and would attract
+the unplanned traffic of all leaves. The MED ranks the routes of one neighbouring AS, which suffices
+for a spine's choice among its parallel links to a leaf.
 """
 
 # A prefix is pinned if the plan chooses its next hop. These lines of a leaf pin one to `swp1`:
@@ -20,6 +22,7 @@ traffic of all leaves. Spines therefore use the MED, which ranks the routes of o
 #
 # FRR applies the first entry that matches a route, and BGP prefers the origin `igp`. Each switch
 # gets two files, or fragments: `remove` deletes any earlier plan, and `load` also adds this one.
+# A switch's `Pins` has `prefixes[neighbour]`, the prefixes that are pinned to each BGP neighbour.
 
 import itertools
 import logging
@@ -37,11 +40,13 @@ from planner.loading.words import choices
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.results.result import Result
 
+# An AS number with an optional VRF: `65101` or `65101 vrf blue`.
 AS_AND_VRF = re.compile(r"[1-9]\d{0,9}( vrf [\w.-]+)?", re.ASCII)
 IP_KEYWORD = {4: "ip", 6: "ipv6"}
 TITLE = "For the switch {switch!r} and the job {job!r}."
 USAGE = "Load with `vtysh -f FILE`. Each NIC must be advertised as its own prefix, as listed here."
-# A new entry for the call would accept every route until its `on-match next` has been typed.
+# The instructions put `call` into existing entries of the site's map. A new entry would accept
+# every route until its `on-match next` has been typed.
 SET_UP = """
 Set up each switch once, before loading a plan. Remove any plan of the export `frr` first.
 With an inbound route map, for each existing entry that accepts the routes to the NICs:
@@ -58,7 +63,8 @@ Only if neither the neighbour nor its peer group has an inbound route map (for I
 Cover every session between leaves and spines. About 5 s after loading a plan,
 `show ip route PREFIX` must list one next hop for each prefix in the switch's file.
 Graceful shutdown and prepending drain a spine as usual. Before a drain by MED, remove the plan."""
-# FRR skips a call to a missing map, but rejects a route that matches no entry of an existing one.
+# This leaves `TOPOPLAN` with only a last entry that accepts every route. FRR would skip a call to
+# a missing map, but rejects a route that matches no entry of an existing one.
 EMPTY_POLICY = "no route-map TOPOPLAN\nroute-map TOPOPLAN permit 65535\nexit\n"
 OUTAGE_WARNING = (
     "WARNING: these files can cause an outage on a switch that has inbound route maps.",
@@ -67,8 +73,8 @@ OUTAGE_WARNING = (
     "default, a neighbour left without one loses ALL its routes until you attach the map again.",
     "If `show running-config` has an inbound route map, use the export `frr-policy` instead.",
 )
-# A switch may still have this list from an earlier release. Deleting a missing list is an error, so
-# the list is first created.
+# Files exported by an earlier release created this AS path list, which a switch may still have.
+# Deleting a missing list is an error, so the list is first created.
 REMOVE_PATH_LIST = """bgp as-path access-list TOPOPLAN seq 5 permit ^$
 no bgp as-path access-list TOPOPLAN\n"""
 IN_FAMILY = "{router}\n address-family ipv{version} unicast\n  {line}\n exit-address-family\nexit\n"
@@ -80,6 +86,7 @@ def write_policy(
     """Write `frr-policy`: for each switch, one route map that the site's own policy calls.
 
     The file at `path` gets the predicted times and the instructions for the set-up.
+    `example_tables` are any made-up input tables that the option `example` has written.
     """
     pins_of, notes, example_tables = pins_by_switch(result, instance, path, options)
     notes += [f"The routes take effect only after the one-time set-up in {path.name!r}."]
@@ -123,7 +130,11 @@ def _ip_versions(switches: Iterable[Pins]) -> list[int]:
 
 
 def _called_map(pins: Pins) -> tuple[str, str]:
-    """Return the commands that empty the map `TOPOPLAN`, and those that fill it."""
+    """Return the commands that empty the map `TOPOPLAN`, and those that fill it.
+
+    Each neighbour with pinned prefixes gets two entries: the first prefers its own routes to these
+    prefixes, and the second avoids everyone else's.
+    """
     prefer, avoid = _actions(pins)
     numbers = itertools.count(1)
     remove = EMPTY_POLICY

@@ -68,16 +68,20 @@ def family_of(model: "Transformer") -> Family:
     settings = model.settings
     if model.key_value_rank:  # Latent attention.
         return DEEPSEEK
-    if model.attention_gate and model.linear_attention_layers:
+    if model.attention_gate and model.linear_attention_layers:  # As in Qwen3-Next.
         return DELTA_NET
+
+    # Qwen3's class is the general one. It takes a model of which only the shape is known.
     if settings is None:
         return QWEN
 
+    # Such a model has neither dense feed-forward layers nor shared experts.
     has_only_routed_experts = not (model.feed_forward_layers or model.shared_feed_forward)
     if settings.attention_sinks and settings.activation_clamp and has_only_routed_experts:
         return GPT_OSS
 
-    # Qwen3's class is the general one, which takes whatever goes beyond a plain Llama.
+    # Qwen3's class also takes whatever goes beyond a plain Llama. `rope_share` is the share of a
+    # head that RoPE rotates.
     has_biases = settings.qkv_bias or settings.attention_output_bias or settings.feed_forward_bias
     has_other_rope = settings.rope_share != 1 or settings.rope_interleaved
     if model.moe_layers or has_biases or has_other_rope or settings.qk_norm != "none":
@@ -86,20 +90,21 @@ def family_of(model: "Transformer") -> Family:
 
 
 def settings_of(model: "Transformer") -> "ModelSettings":
-    """Return the model's settings, or those that a recipe assumes for a shape alone."""
+    """Return the model's settings; if only its shape is known, those assumed for its family."""
     from planner.models.descriptions.settings import ModelSettings, Router
 
     family = family_of(model)
     return model.settings or ModelSettings(
         rope_interleaved=family is DEEPSEEK,
         rope_share=0.25 if family is DELTA_NET else 1.0,
+        # Dividing a single chosen score by the sum would always give 1.
         router=Router(normalised=model.experts_per_token != 1),
     )
 
 
 def has_group_limit(model: "Transformer") -> bool:
     """Return whether a token may use only some of the groups of experts."""
-    allowed = settings_of(model).router.groups_per_token
+    allowed = settings_of(model).router.groups_per_token  # `None` means all groups.
     return allowed is not None and allowed < (model.expert_groups or 1)
 
 
@@ -108,6 +113,8 @@ def unbuildable_settings(model: "Transformer", sequence: int) -> Iterator[str]:
     settings = model.settings
     if settings is None:
         return
+
+    # `unsupported` names the entries of the model's `config.json` that the settings cannot hold.
     yield from (f"`{name}`" for name in settings.unsupported)
     exempt = _exempt_settings(model, sequence)
     yield from _wrong_values(settings, exempt, family_of(model).required)
@@ -119,8 +126,9 @@ def unbuildable_settings(model: "Transformer", sequence: int) -> Iterator[str]:
             yield f"`rope_scaling.factor: {scaling.factor}`"
 
     if model.experts and model.moe_layers:
-        # TorchTitan ranks a group of experts by its two best scores. So does the router of
-        # DeepSeek-V3, which is recognised by its expert bias. That of V2 takes the best score.
+        # A limit on the groups per token can be built only if the model ranks groups of experts as
+        # TorchTitan does, by their two best scores. DeepSeek-V3's router does so, and is recognised
+        # by its expert bias. That of DeepSeek-V2 takes only the best score.
         has_two_per_group = model.experts >= 2 * (model.expert_groups or 1)
         ranks_by_two_best = settings.router.expert_bias and has_two_per_group
         exempt_in_router = set(_CONFIGURABLE_IN_ROUTER)
@@ -134,13 +142,15 @@ def _exempt_settings(model: "Transformer", sequence: int) -> set[str]:
     settings, family = settings_of(model), family_of(model)
     exempt = {*_ALWAYS_CONFIGURABLE, *family.configurable, *_CHECKED_SEPARATELY}
 
-    # These can be built only in some cases.
+    # Qwen3's class can normalise queries and keys per head, and has biases in dense feed-forward
+    # blocks only.
     if family is QWEN and settings.qk_norm == "head":
         exempt.add("qk_norm")
     if family is QWEN and not model.moe_layers:
         exempt.add("feed_forward_bias")
 
-    # These have no effect without a window, or on a short sequence.
+    # The first has no effect without sliding-window attention. The second is the position after
+    # which queries are scaled, and has none if the sequence ends before it.
     if not model.window_layers:
         exempt.add("window_rope_base")
     if sequence <= (settings.query_scaling_after or 0):
