@@ -1,4 +1,8 @@
-"""Small random instances for tests, in the form in which a user would write them."""
+"""Small random instances of operator sharding for tests, in the form that a user would write.
+
+An instance is a graph of tensor operators on a mesh of devices. A tensor's shape is written with
+one letter per axis: `t` for tokens, `h` for the hidden size and `f` for the feed-forward size.
+"""
 
 from typing import Any, NamedTuple
 
@@ -25,7 +29,7 @@ def draw(rng: np.random.Generator) -> dict[str, Any]:
 
     training = {
         "keep_gathered": _pick(rng, False, False, True),
-        "hidden": _pick(rng, 0, 0, 0.5, 1),
+        "hidden": _pick(rng, 0, 0, 0.5, 1),  # The share of communication that compute hides.
         "recompute": _pick(rng, "none", "none", "layer"),
     }
 
@@ -75,7 +79,7 @@ def _draw_graph(rng: np.random.Generator, *, operator_count: int, max_parameters
     operators = []
     for index in range(operator_count):
         latest = list(activations)[-1]
-        operand = _pick(rng, *activations, latest)
+        operand = _pick(rng, *activations, latest)  # The latest is twice as likely as any other.
         kind = _pick(rng, *["matmul"] * 3, "add", "add", "elementwise", "norm", "aggregate", "loss")
         if kind == "matmul" and len(parameters) >= max_parameters:
             kind = "add"
@@ -87,6 +91,7 @@ def _draw_graph(rng: np.random.Generator, *, operator_count: int, max_parameters
             weight = _pick(rng, "w0", f"w{len(parameters)}")
             parameters[weight] = "hf"
             inputs.append(weight)
+            # The product sums over the axis that the operand shares with the weight.
             letters = "tf" if letters == "th" else "th"
         elif kind == "add":
             same_shape = [name for name in activations if activations[name] == letters]
@@ -95,7 +100,7 @@ def _draw_graph(rng: np.random.Generator, *, operator_count: int, max_parameters
         output = f"y{index}"
         if kind == "loss":
             kind = _pick(rng, "loss", "cross_entropy")
-            letters = ""
+            letters = ""  # A loss is a scalar, which no later operator reads.
         else:
             activations[output] = letters
 
@@ -106,6 +111,7 @@ def _draw_graph(rng: np.random.Generator, *, operator_count: int, max_parameters
                 "inputs": inputs,
                 "output": {output: letters},
                 "layer": index // 2,
+                # For a GNN's aggregation: the mean number of other partitions that need a vertex.
                 "halo": _pick(rng, 0.5, 2) if kind == "aggregate" else None,
             }
         )
@@ -115,6 +121,7 @@ def _draw_graph(rng: np.random.Generator, *, operator_count: int, max_parameters
 def _draw_pins(
     rng: np.random.Generator, graph: _Graph, mesh_dimensions: int
 ) -> dict[str, list[str]]:
+    """Fix some activations: replicated (`B`) or split on axis 0 (`S0`) in each mesh dimension."""
     pins = {}
     for name in graph.activations:
         if rng.random() < 0.3:

@@ -1,8 +1,11 @@
 """Warnings about robots that keep every rule of the instance but would still collide.
 
-A *stay* is a robot's time in a shared place, from its event `enter` to its event `leave`, and
-`times` gives the tick of each event. A *lane* is a place that robots may be in together, as long as
-they leave in their order of entry.
+A robot follows a fixed path of *legs*, each of which occupies one or more places. An *event* is the
+start or end of a leg; a robot's events have consecutive numbers, and `times[event]` is an integer
+time. A *stay* is a robot's time in a shared place, from its event `enter` to its event `leave`.
+`view.stays_in[place]` has the indices of a place's stays in `view.stays`.
+
+A *lane* is a place that robots may be in together, as long as they leave in their order of entry.
 """
 
 from collections.abc import Iterator
@@ -32,7 +35,7 @@ WARNINGS = {
 
 def swaps(view: View, times: Times) -> list[str]:
     """Describe each pair of robots that exchange their places in the same instant."""
-    if not view.allows_swaps:
+    if not view.allows_swaps:  # The instance's own rules then exclude them.
         return []
 
     meetings = []
@@ -41,6 +44,8 @@ def swaps(view: View, times: Times) -> list[str]:
             # A swap shows in both of its places, with the robots reversed. Count only one.
             if ahead.robot >= behind.robot:
                 continue
+
+            # `head_on` says that `ahead` leaves for the place that `behind` comes from.
             if times[ahead.leave] == times[behind.enter] and view.head_on(ahead, behind):
                 meetings.append(_meeting(view, ahead, behind))
     return meetings
@@ -73,6 +78,7 @@ def collision_warnings(view: View, times: Times, swapped: list[str]) -> Iterator
             yield PlanWarning(code="headway-zero", field="headway", message=message)
             break
 
+    # Look for opposite directions in a lane. A visit is (robot, leg, event that begins the leg).
     leg_at = {event: leg for _, leg, event in view.visits}
     for ahead, behind in together_in_lane:
         directions = _directions(view, ahead, leg_at)
@@ -103,7 +109,7 @@ def _directions(view: View, stay: Stay, leg_at: dict[int, int]) -> set[tuple[str
     """
     path = view.fields.robots[stay.robot].path
     first_leg = leg_at[stay.enter]
-    last_leg = leg_at[stay.leave - 1]
+    last_leg = leg_at[stay.leave - 1]  # The event before the one that ends this leg begins it.
     if first_leg == 0 or last_leg == len(path) - 1:
         return set()
 

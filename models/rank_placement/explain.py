@@ -1,7 +1,12 @@
-"""Which link or NIC sets the time of each phase, or which traffic leaves the groups.
+"""Explains the bottlenecks of a placement of a job's ranks on nodes.
 
-A phase is a set of flows between the job's positions that run together, such as the data-parallel
-ring. An `order` is the index of the candidate node at each position.
+A placement is an `order`: `order[position]` is the node at each position of the job. A *phase* is a
+set of flows that run together, such as the data-parallel ring. Its arrays `source` and `target`
+have each flow's positions, and `size` its bytes. An `allocation` holds the phases and the nodes.
+
+An instance describes its network in one of two ways. With `Cables`, the links are known, and a link
+or a NIC sets the time of each phase. With a `Grouping`, the nodes only belong to groups, such as
+racks, on one or more levels, and the cost is the traffic that leaves the groups.
 """
 
 import numpy as np
@@ -41,9 +46,9 @@ def explain(
 
 
 def _on_cables(cables: Cables, order: IntArray) -> list[Reason]:
-    """Return the bottleneck of each phase, by how far its time exceeds that of its NICs."""
-    times = cables.times(order)
-    nic_times = cables.nic_times(order)
+    """Return the bottleneck of each phase, sorted by how far its time exceeds that of its NICs."""
+    times = cables.times(order)  # Seconds of each phase.
+    nic_times = cables.nic_times(order)  # The same if only the NICs limited it.
 
     reasons = []
     for index in np.argsort(nic_times - times, kind="stable").tolist():
@@ -64,8 +69,8 @@ def _on_cables(cables: Cables, order: IntArray) -> list[Reason]:
 def _between_groups(grouping: Grouping, order: IntArray) -> list[Reason]:
     """Return the traffic of each phase that leaves the groups, the largest first."""
     job = grouping.allocation
-    group = grouping.group[order]  # By position.
-    leaving = grouping.leaving(order)
+    group = grouping.group[order]  # The group of each position.
+    leaving = grouping.leaving(order)  # The bytes of each phase that cross between groups.
     groups = counted(len(grouping.members), "group")
 
     reasons = []
@@ -74,8 +79,10 @@ def _between_groups(grouping: Grouping, order: IntArray) -> list[Reason]:
         crosses = group[phase.source] != group[phase.target]
         if crosses.any():
             sent_by_group = np.bincount(group[phase.source[crosses]], phase.size[crosses])
+
+            # `members` has the nodes of each group, and `leaves` the name of each node's group.
             first_member = grouping.members[sent_by_group.argmax()][0]
-            name = job.leaves[first_member]  # On groups, `leaves` has the group of each node.
+            name = job.leaves[first_member]
             message = (
                 f"In `{phase.name}`, {crosses.sum():,} of {counted(len(crosses), 'flow')} per port "
                 f"cross between groups, with {readable(leaving[index], SIZE)}. The group that "
@@ -91,6 +98,8 @@ def _between_groups(grouping: Grouping, order: IntArray) -> list[Reason]:
 
 def _limiting_nic(cables: Cables, order: IntArray, phase_index: int) -> str:
     """Return a phrase on the NIC that takes longest in a phase."""
+    # `node_rate[node]` is the rate of a node's slowest port, and `port_bytes[phase, position]` the
+    # load of its busiest one.
     node_rates = cables.node_rate[order]
     position = (cables.port_bytes[phase_index] / node_rates).argmax()
     rate = readable(node_rates[position], LINK_RATE)
@@ -106,12 +115,14 @@ def _busiest_links(cables: Cables, order: IntArray, phase_index: int, phase_time
     link_times = routes.times(phase, order)
     link = int(link_times.argmax())
 
-    # Under adaptive routing, a link of `routes` stands for all links out of or into a leaf or pod.
-    # If none of these explains the time, the bottleneck is elsewhere.
+    # Without forwarding tables, routing is adaptive. A link of `routes` then stands for all links
+    # out of or into a leaf switch or a pod. If even the busiest takes less than the phase, the
+    # bottleneck lies higher up.
     if cables.forwarding is None:
         if link_times[link] < phase_time * (1 - 1e-3):
             return "Links above the leaves are the bottleneck."
 
+        # These links are numbered by [leaves or pods, outward or inward, switch].
         link_shape = (len(cables.cuts), 2, len(cabling.switches))
         is_pod, is_inward, switch = np.unravel_index(link, link_shape)
         place = f"`{cabling.switches[int(switch)]}`"
@@ -119,7 +130,9 @@ def _busiest_links(cables: Cables, order: IntArray, phase_index: int, phase_time
             place = f"the pod of {place}"
         return f"The links {'into' if is_inward else 'out of'} {place} are full."
 
-    # With tables, name the flows that pass this link on a rail that the phase uses.
+    # With tables, name the flows that pass this link. A flow has one path per rail (port k of all
+    # nodes), and `routes.links` lists the links of all its paths as [flow, slot]. Slots of weight 0
+    # are on rails that the phase does not use. `site` is where a node attaches to the fabric.
     sources = order[phase.source]
     targets = order[phase.target]
     flow_links = routes.links(routes.site[sources], targets)[:, routes.weights(phase) > 0]

@@ -1,11 +1,15 @@
 """Primal heuristics that combine a small, slow plan with a large, fast one to fill the memory.
 
-At a given price of memory, all identical layers prefer the same sharding. Lagrangian relaxation
-therefore misses the plans in which only some layers take the larger one. These functions build such
-plans.
+Lagrangian relaxation puts a price on memory, at which all identical layers prefer the same
+sharding. It therefore misses the plans built here, in which only some layers take the larger one.
 
-A plan (`Point`) has a value for each variable, and the variables are in the order of the graph. A
-*term* is a cost that depends on several variables, such as the resharding between two operators.
+A *variable* is the sharding of an operator, a parameter or its optimizer state; variables are in
+the order of the graph. A plan (`Point`) has a value for each, which indexes the variable's arrays
+`seconds`, `resident` and `working`. A *term* is a cost in seconds or bytes that depends on several
+variables, such as the resharding between two operators.
+
+A device's memory is the sum of all *resident* bytes, such as parameters and saved tensors, plus the
+largest *working set* of any one operator. It must not exceed `capacity`.
 """
 
 import itertools
@@ -39,8 +43,12 @@ def splice(costs: Costs, head: Point, tail: Point, capacity: float) -> Point | N
     seconds = tail.seconds
     resident = tail.resident
     best_seconds = math.inf
+    # The boundary is the number of variables taken from `head`; 0 means that no plan fits so far.
     best_boundary = 0
     pending = []
+
+    # `pending` has the variables that the boundary has passed, but that keep the tail's value until
+    # a valid boundary is reached.
     for variable in _differing(head, tail):
         pending.append(variable)
         change = _change(costs, values, pending, head)
@@ -98,13 +106,15 @@ def fill(costs: Costs, plan: Point, faster: Point, capacity: float) -> Point:
 def rounded(costs: Costs, mix: list[WeightedPlan]) -> Point:
     """Round a convex combination of plans to a single plan, in favour of less memory.
 
-    Where the plans differ, identical components are divided among the plans by their shares.
+    `mix` has pairs of a share and a plan. The variables in which the plans differ form connected
+    components, and each set of identical components is divided among the plans by their shares.
     """
     first = mix[0].point
     values = list(first.values)
     undecided = [index for plan in mix for index in _differing(first, plan.point)]
 
-    # Identical variables share their cost arrays.
+    # Group the identical components. Identical variables have the very same cost arrays, so the
+    # arrays' `id` recognises them.
     groups = defaultdict(list)
     for component in _components(costs, undecided):
         key = tuple(id(costs.variables[index].resident) for index in sorted(component))
@@ -117,7 +127,8 @@ def rounded(costs: Costs, mix: list[WeightedPlan]) -> Point:
         )
 
         # The smallest plan gets all components. Each larger plan then takes over as many as its
-        # own share and those of the still larger plans allow.
+        # own share and those of the still larger plans allow. With four components and the shares
+        # 0.4 (small) and 0.6 (large), the large plan takes floor(0.6 * 4) = 2.
         remaining_share = 1.0
         for _, share, point in smallest_first:
             count = math.floor(remaining_share * len(components) + _INTEGRALITY_TOLERANCE)
