@@ -1,9 +1,13 @@
 """Input fields of wide-area training: the model, the link, the candidate schedules, and limits.
 
-Several sites train copies of one model. Data parallelism (`dp`) all-reduces the gradients in every
-step. DiLoCo and its relatives take many *inner steps* on their own, and then all-reduce the change
-of the parameters, the *outer gradients*. Streaming schedules do so for one *fragment* of layers at
-a time.
+Several sites train copies of one model, and synchronise them by one of these *schedules*:
+
+- `dp` (data parallelism) all-reduces the gradients in every step.
+- `diloco` takes many *inner steps* at each site, and then all-reduces the change of the parameters,
+  the *outer gradients*. An outer optimiser, with its own parameters and momentum, applies them.
+- `streaming` does the same for one *fragment* of layers at a time.
+- `overlap` is `streaming` with further training steps during each transfer.
+- `co2` all-reduces the whole model while the next inner steps are computed.
 """
 
 from typing import Annotated, Literal
@@ -16,9 +20,12 @@ from planner.models.base.quantities import DURATION, AnySize, Duration, LinkRate
 from planner.models.base.record import Count, Name, Record
 
 Schedule = Literal["dp", "diloco", "streaming", "overlap", "co2"]
+
+# `WHOLE`, `NUMBER`, `COUNT` and `SHARE` say in which forms a user may write a number.
 Layers = Annotated[int, Field(strict=True, ge=1, le=10_000), WHOLE]
 Steps = Annotated[int, Field(strict=True, ge=1, le=1_000_000), WHOLE]
-# An integer number of bits is stored as `16`, not `16.0`: the digests of saved results rely on it.
+# A whole number of bits is stored as `16`, not `16.0`. Saved results hold a digest of their
+# instance in that form, which would otherwise no longer match.
 Bits = Annotated[
     float,
     Field(ge=0.001, le=64),
@@ -59,9 +66,9 @@ class Link(Record):
     """The wide-area link between sites; it carries one all-reduce at a time."""
 
     bandwidth: LinkRate | None = None
-    """Bandwidth of a site; the objective `utilisation` needs it, or `between`."""
+    """Bandwidth of each site. The objective `utilisation` needs either this or `between`."""
     participants: Annotated[int, Field(strict=True, ge=2, le=1_000_000), WHOLE] = 2
-    """Sites M; a ring all-reduce sends 2 (1 - 1/M) times the data (1 for two sites)."""
+    """Number M of sites. In a ring all-reduce, each sends 2 (1 - 1/M) times the data."""
     latency: Duration = 0.0
     """Latency of each all-reduce, during which the link is busy."""
     between: tuple[Pair, ...] = ()
@@ -98,13 +105,14 @@ class Search(Record):
     """The search range for the required bandwidth."""
 
     rule: Literal["continuous", "grid", "published"] = "continuous"
-    """`continuous`: the minimum bandwidth that reaches the target. `grid`: the lowest grid point
-    that does. `published`: the highest grid point that does not, as in the Streaming DiLoCo paper.
+    """How the required bandwidth is found. `continuous`: the minimum bandwidth that reaches
+    `target_utilisation`. `grid`: the lowest grid point that does. `published`: the highest grid
+    point that does not, as in the Streaming DiLoCo paper.
     """
     lowest: LinkRate = 1.25e7
-    """Lower end; 0.1 Gbit/s by default."""
+    """Lowest bandwidth to consider; 0.1 Gbit/s by default."""
     highest: LinkRate = 1.25e11
-    """Upper end; 1000 Gbit/s by default."""
+    """Highest bandwidth to consider; 1000 Gbit/s by default."""
     points: Annotated[int, Field(strict=True, ge=2, le=1_000), WHOLE] = 50
     """Number of grid points, logarithmically spaced."""
 

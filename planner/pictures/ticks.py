@@ -30,9 +30,12 @@ SIDE_MARGIN = 1.8
 LETTER_WIDTH = 0.085
 LABEL_GAP = 0.1
 MAX_WRAPPED_NAMES = 6
+"""Up to this many names on a horizontal axis are broken into lines."""
 MAX_SLANTED_NAMES = 24
+"""Up to this many names are slanted if they do not fit side by side."""
 SLANTED_LABEL_WIDTH = 0.25
 SLANTED_LETTER_HEIGHT = 0.055
+"""The height that each letter of a slanted name needs."""
 _SLANTED = {"rotation": 40, "ha": "right", "rotation_mode": "anchor"}
 
 
@@ -71,11 +74,14 @@ def measure_axis(axis: Axis, label: str, unit: Unit, values: ArrayLike) -> None:
 
     # Adding 0.0 turns a negative zero into 0.
     axis.set_major_formatter(lambda value, _: f"{value / factor + 0.0:,.7g}")
+
+    # A plain number has the unit "1", which is not shown.
     axis.set_label_text(label if unit_name == "1" else f"{label} ({unit_name})".strip())
 
 
 def _display_unit(unit: Unit, typical_size: float) -> tuple[float, str]:
     """Return the size in base units and the name of the display unit, such as (0.001, "ms")."""
+    # A unit with a physical dimension gets a prefix. A `SHARE` from 0 to 1 is shown in per cent.
     if (dimension := shown.dimension_of(unit)) is not None:
         return natural_unit(typical_size, dimension)
     factor = 0.01 if unit == SHARE else 1.0
@@ -87,7 +93,8 @@ def _log_locator(values: FloatArray, factor: float) -> ticker.LogLocator:
     is_narrow = values.max(initial=0) < NARROW_LOG_RANGE * values.min(initial=np.inf)
     round_steps = (1, 2, 5) if is_narrow else (1,)
 
-    # 1 Gbit/s is 1.25e8 B/s, so ticks that are round in bits lie at 1.25 times a power of ten.
+    # The locator takes the positions of the ticks within a decade of base units, from 1 to 10. For
+    # Gbit/s the factor is 1.25e8 B/s, so the round steps 1, 2 and 5 lie at 1.25, 2.5 and 6.25.
     mantissa = 10 ** (math.log10(factor) % 1)
     steps = [mantissa * step for step in round_steps]
     within_decade = sorted(step / 10 if step >= 10 else step for step in steps)
@@ -106,6 +113,8 @@ def name_axis(axis: Axis, names: Sequence[str], label: str = "") -> None:
     labels = [short(name) for name in names]
     rotation: dict[str, Any] = {}
     if axis is axis.axes.yaxis:
+        # The rows of panels share the figure's height, less `AXIS_MARGIN` for the horizontal axis.
+        # Each name needs a height of `ROW`.
         ratios = np.asarray(grid.get_height_ratios())
         panel_height = (figure_height - AXIS_MARGIN) * ratios[panel.rowspan.start] / ratios.sum()
         labels_that_fit = panel_height / ROW
@@ -120,7 +129,7 @@ def name_axis(axis: Axis, names: Sequence[str], label: str = "") -> None:
         if longest > 4 and labels_that_fit < len(labels) <= MAX_SLANTED_NAMES:
             labels_that_fit = panel_width / SLANTED_LABEL_WIDTH
             rotation = _SLANTED
-            if isinstance(figure, Figure):
+            if isinstance(figure, Figure):  # A subfigure cannot be resized.
                 figure.set_figheight(figure_height + SLANTED_LETTER_HEIGHT * longest / grid.ncols)
 
     step = next_power_of_two(math.ceil(len(labels) / max(labels_that_fit, 1)))

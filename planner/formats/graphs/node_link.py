@@ -56,6 +56,7 @@ class NodeLinkReader:
         self._network = network
         self._errors: list[_Error] = []
         self.notes: list[str] = []
+        """Remarks for the user on data that were ignored."""
 
         nodes = self._objects("nodes")
         self._index_by_id = {
@@ -64,11 +65,13 @@ class NodeLinkReader:
         if len(self._index_by_id) < len(nodes) or not nodes:
             self._add_error("import-syntax", "nodes", "every node needs a unique `id`")
         self.labels = [node.get("name", node.get("label", node.get("id"))) for node in nodes]
+        """The name of each node, by its index."""
 
     def capacities(self, *, is_ignored: bool) -> list[tuple[int, int, float | None]]:
         """Return (source, target, capacity) of each edge; a missing or ignored capacity is `None`.
 
-        The edges' other quantities, such as lengths, are named in `notes`.
+        `is_ignored` says that the caller does not want the file's capacities. The edges' other
+        quantities, such as lengths, are never used, and are named in `notes`.
         """
         capacities: list[tuple[int, int, float | None]] = []
         quantities: set[str] = set()
@@ -76,6 +79,8 @@ class NodeLinkReader:
             capacity = None if is_ignored else self._capacity(edge)
             capacities.append((edge.source, edge.target, capacity))
             for name in edge.attributes:
+                # An attribute's name tells its kind: `rate` (a capacity), `length`, `latency` or
+                # `cost`. Any other attribute has no meaning here.
                 quantity = meaning(name)
                 if quantity is not None:
                     quantities.add(quantity.kind)
@@ -114,7 +119,10 @@ class NodeLinkReader:
         return demands
 
     def gossip_instance(self, name: str, origin: str, options: Options) -> InstanceData:
-        """Return an instance of `gossip_rates`, in which each node is a worker."""
+        """Return an instance of decentralised averaging (`gossip_rates`), with a worker per node.
+
+        `origin` says where the network comes from.
+        """
         from planner.formats.gossip_rates.gossip.attributes import links_of
         from planner.formats.gossip_rates.gossip.links import network
 
@@ -122,7 +130,7 @@ class NodeLinkReader:
         for edge in self._edges():
             edges.append((edge.source, edge.target, edge.attributes))
             for key, value in edge.attributes.items():
-                error = value_error_of(key, value)
+                error = value_error_of(key, value)  # `None` unless it is an invalid quantity.
                 if error is not None:
                     self._add_error("import-syntax", f"{edge.path}.{key}", error.message, error.fix)
         self.stop_if_faulty()
@@ -147,6 +155,7 @@ class NodeLinkReader:
 
     def _edges(self) -> Iterator[_Edge]:
         """Yield the edges between known nodes, and add an error for each unknown node."""
+        # NetworkX has written the list of edges under both names.
         field = "edges" if "edges" in self._network else "links"
         for index, attributes in enumerate(self._objects(field)):
             path = f"{field}[{index}]"
@@ -157,7 +166,8 @@ class NodeLinkReader:
 
     def _capacity(self, edge: _Edge) -> float | None:
         try:
-            return bare_rate(edge.attributes)  # Like the demands, it must have no unit.
+            # The capacity must be a plain number, because the demands have no unit either.
+            return bare_rate(edge.attributes)
         except FigureError as error:
             self._add_error("import-syntax", edge.path, error.message, error.fix)
             return None

@@ -78,6 +78,7 @@ class _Relation(NamedTuple):
 
 def signature(sample: Sample) -> Match:
     """Match the heading of the precedence relations."""
+    # As in `PRECEDENCE RELATIONS:`, together with `jobnr.` or `REQUESTS/DURATIONS:`.
     return Match.of(sample.has(r"\bPRECEDENCE\b") and sample.has(r"jobnr|\bREQUESTS\b"))
 
 
@@ -95,7 +96,7 @@ def read(source: Path, options: Options) -> InstanceData:
 
     # The requests can be read only once the number of resources is known.
     modes_by_job = _read_requests(file, sections[_REQUESTS], len(capacity))
-    budgets = _count_budgets(file, len(capacity))
+    budgets = _count_budgets(file, len(capacity))  # The number of non-renewable resources.
     file.stop_if_faulty()
     if relations.keys() != modes_by_job.keys():
         message = "the precedence relations and the requests list different jobs"
@@ -122,7 +123,8 @@ def write(result: "Result", instance: "Rcpsp", path: Path, options: Options) -> 
 
     Raises `CapabilityError` without a schedule, and for one in which an activity pauses.
     """
-    # The timeline has one lane per activity, and one more bar for each pause.
+    # The schedule's Gantt chart has a row (lane) per activity, and a pause splits an activity's
+    # bar. More bars than rows thus mean that some activity pauses.
     bars = timeline_of(result, instance)
     if len(bars) > len(bars.lanes):
         raise CapabilityError(
@@ -130,10 +132,10 @@ def write(result: "Result", instance: "Rcpsp", path: Path, options: Options) -> 
         )
 
     plan = cast("RcpspPlan", result.plan)
-    view = instance.project.realised(plan)
+    view = instance.project.realised(plan)  # It has the durations of the modes that the plan chose.
     end = plan.start + view.duration
     columns = {"start": plan.start, "duration": view.duration, "end": end}
-    if plan.kind == "modes":
+    if plan.kind == "modes":  # Such a plan also chooses each job's mode, counted from 0.
         columns["mode"] = plan.mode + 1
 
     lines = [f"makespan {int(end.max())}", " ".join(["job", *columns])]
@@ -146,7 +148,8 @@ def _read_sections(file: Source) -> dict[str, list[_Row]]:
     sections: dict[str, list[_Row]] = {}
     rows: list[_Row] | None = None
     for line, text in enumerate(file.text.splitlines(), start=1):
-        # A heading begins with a word in capitals. Some files put a space into the last heading.
+        # A heading begins with a word in capitals, as in `REQUESTS/DURATIONS:`, and a row with a
+        # digit. Some files write `RESOURCE AVAILABILITIES` with a space.
         heading = re.match(r"\s*([A-Z]{2,})", text.replace("RESOURCE AVAIL", "RESOURCEAVAIL"))
         if heading is not None:
             rows = sections.setdefault(heading[1], [])
@@ -162,7 +165,8 @@ def _read_sections(file: Source) -> dict[str, list[_Row]]:
     unused = (name for name in sections if sections[name] and name not in known)
     note_unused_keys(unused, "Sections")
 
-    # The third column is the release date, which is 0 in the published sets.
+    # In the section `PROJECT INFORMATION`, the third column is the release date. It is 0 in the
+    # published sets, so ignoring any other value deserves a warning.
     has_release = any(row.words[2:3] != ["0"] for row in sections.get(_PROJECT, ()))
     note("Horizon, release date, due date and tardiness cost are not used.", is_warning=has_release)
     return sections
@@ -193,7 +197,8 @@ def _read_requests(file: Source, rows: list[_Row], resources: int) -> dict[int, 
         if values is None:
             break
 
-        # A row has the mode, the duration and the demands. A job's first row also has its number.
+        # A row has the mode, the duration and the demands. A job's first row begins with the job's
+        # number as well, and so is one column longer.
         mode_columns = 2 + resources
         if len(values) == mode_columns + 1:
             job = values.pop(0)
@@ -238,7 +243,7 @@ def _count_budgets(file: Source, resources: int) -> int:
 
 def _integers(file: Source, row: _Row, at_least: int) -> list[int] | None:
     """Return the words of a row as integers, or record an error and return `None`."""
-    parsed = [whole(word) for word in row.words]
+    parsed = [whole(word) for word in row.words]  # `None` for a word that is not all digits.
     integers = [value for value in parsed if value is not None]
     if len(integers) < len(parsed) or len(integers) < at_least:
         message = "the line does not have the integers that its section requires"

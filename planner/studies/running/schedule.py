@@ -1,12 +1,12 @@
 """One run of a study: finds the cases that the store lacks, has them solved, and stores their rows.
 
-Cases are referred to by their identity, the key of their row in the store. Several cases may have
-the same identity, and are then solved once. The work is done in rounds, one after the other:
+A *case* is one solve. It is referred to by its *identity*, the key of its row in the store. Cases
+with the same identity are solved once. The work is done in rounds, one after the other:
 
-1. All cases, except those that are equal up to names to an earlier one.
-2. Those other cases, which are offered the result of that earlier one.
+1. All cases but the *followers*, which differ only in names from an earlier case, their *leader*.
+2. The followers, each of which is offered its leader's result for verification.
 3. A second attempt at each case that crashed.
-4. The evaluation of each case with a failure under the plan of the intact system.
+4. For each case that models a hardware failure, an evaluation of the intact system's plan on it.
 5. The baselines of the first cases, if the caller asks for them.
 """
 
@@ -102,6 +102,9 @@ class Schedule:
         for case, identity in zip(cases, case_identities, strict=True):
             self._cases.setdefault(identity, case)
 
+        # `_backlog.needs` maps each unfinished case to its need: "solve" from scratch, "continue"
+        # from its stored plan, "retry" after a crash, or "recheck", which only verifies the result
+        # of another version of the planner. `_failures` runs round 4.
         self._backlog = Backlog(store, batch, self._cases)
         self._failures = FailureRound(store, batch, cases, case_identities, intact_of)
         self._needed_later: set[str] = set()
@@ -116,7 +119,9 @@ class Schedule:
                 needs[identity] = "solve"
                 continue
 
-            # A case that failed with another version of the planner may succeed with this one.
+            # A case without an answer from another version of the planner (`build`) is tried again.
+            # `need_of` is `None` for a finished case; one that ran out of time continues only if
+            # `effort`, the seconds that a search now gets, is greater than before.
             is_other_version = row.version != build()
             need = need_of(row, self._batch.effort, retry_failed=retry_failed or is_other_version)
             if need:
@@ -143,6 +148,9 @@ class Schedule:
             problem = get(self._batch.problem)
             methods = {name for name in self._fields.methods if takes_offers(problem, name)}
             self._backlog.allow_reuse(methods, self._keys)
+
+        # Round 2 reads the results of the leaders, and round 4 those of the intact cases, which are
+        # the keys of `failures`.
         self._needed_later = {*self._backlog.leader_of.values(), *self._failures.failures}
 
         with held(stop.set):  # Ctrl-C sets `stop` instead of raising an exception.
@@ -195,6 +203,7 @@ class Schedule:
         """Yield those of the first `count` cases that have a feasible plan, but no baselines."""
         for identity, case in itertools.islice(self._cases.items(), count):
             row = self._store.row(identity)
+            # Only a feasible plan has a `performance`, which is final once its baselines have run.
             if row and row.performance and not row.performance.is_final:
                 yield case, row
 
@@ -204,7 +213,8 @@ class Schedule:
         if row is None:
             return
 
-        # A study may ask to store only metrics. A stopped case still needs its plan to continue.
+        # A study may ask to store only metrics, without the whole result (`document`). That is
+        # still kept for a later round, and for a stopped case, which continues from its plan.
         is_needed = row.id in self._needed_later or row.stopped_by
         keeps_result = self._fields.keep == "results" or is_needed
         self._store.defer(row if keeps_result else replace(row, document=None))
@@ -223,7 +233,7 @@ class Schedule:
             return new
 
         # An interrupted row may be worse than the stored one, unless its search started from the
-        # stored plan and returned an answer.
+        # stored plan and has "answered": it has a plan, or shows that there is none.
         started_from_old = self._backlog.needs[new.id] in ("continue", "retry")
         if new.stopped_by == "interrupt":
             if not started_from_old or new.outcome != "answered":
@@ -233,7 +243,8 @@ class Schedule:
         if new.origin == "rechecked":
             return replace(new, seconds=old.seconds, time_limit=old.time_limit)
 
-        # The old answer stays, but records the new attempt, so that this is not repeated.
+        # After a setback the old answer stays. It takes the new time limit and number of attempts,
+        # so that the next run does not repeat the attempt.
         if started_from_old and _is_setback(new, old):
             reason = new.stopped_by or "crash"
             return replace(old, stopped_by=reason, time_limit=new.time_limit, attempts=new.attempts)
