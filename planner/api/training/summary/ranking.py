@@ -41,21 +41,30 @@ def ranking_table(summary: TrainingSummary, instance: HeterogeneousTraining) -> 
     ranked = sorted(times, key=times.__getitem__)
     fastest_plan = ranked[0]
 
-    # The search may choose a slightly slower plan on purpose: one that is simpler, or whose stages
-    # are placed contiguously, or that has been measured. Only such a plan counts as recommended.
-    # A narrowed result lacks `simplest_within`, but was chosen with the usual margin.
-    margin = SIMPLICITY_MARGIN if is_narrowed(result) else (view.search.simplest_within or 0)
+    # The plan is recommended if it is the fastest, or the search has a reason to prefer it:
+    # - It is simpler, and slower by at most the share `margin`.
+    # - Its stages are placed contiguously, and it is slower by at most `OUT_OF_SCOPE_MARGIN`.
+    # - It has been measured, and no untried plan is clearly faster. The result then has the
+    #   sentence `KEPT_MEASURED` among its notes.
+    if is_narrowed(result):
+        # `train` has restricted this instance to the layout that it chose. The instance lacks
+        # `simplest_within`, but the choice was made with the usual margin.
+        margin = SIMPLICITY_MARGIN
+    else:
+        margin = view.search.simplest_within or 0
     max_seconds = times[fastest_plan] * (1 + margin) * (1 + OUT_OF_SCOPE_MARGIN)
     is_kept_as_measured = KEPT_MEASURED in result.provenance.notes
     is_recommended = cast("float", result.value) <= max_seconds or is_kept_as_measured
 
-    # If one plan has several of these roles, its last label counts.
+    # If one plan has several of these roles, its last label counts. `summary.simplest` is set only
+    # if a nearly fastest plan is simpler than the chosen one.
     labels = {}
     if summary.simplest:
         labels[summary.simplest.plan] = "simplest"
     labels[fastest_plan] = "fastest"
     labels[plan] = "recommended" if is_recommended else "this plan"
 
+    # These are the user's trial runs that ran out of memory.
     failed_plans = [trial.plan for trial in view.corrections.failed.values()]
     rows = []
     if len(ranked) > 1 or failed_plans:
@@ -80,11 +89,12 @@ def _step_times(
 ) -> dict[PipelinePlan, float]:
     """Return the seconds per step of each plan to rank."""
     result = summary.result
+    # A result's `value` is its step time.
     times = {cast("PipelinePlan", result.plan): cast("float", result.value)}
     for runner_up in summary.runners_up or ():
         times[runner_up.plan] = runner_up.step_time
 
-    fastest = summary.fastest
+    fastest = summary.fastest  # A result of its own, if a simpler plan was chosen instead.
     if fastest is not None and fastest.value != result.value:
         times[cast("PipelinePlan", fastest.plan)] = cast("float", fastest.value)
     for seconds, measured_plan in measured_plans(instance):
@@ -102,6 +112,7 @@ def _cells(
     rate = tokens_per_second(result, speedup)
     gain = "" if plan == result.plan else f"{100 * (speedup - 1):+z.1f} %"
 
+    # The bytes per GPU in the stage that needs most; the step's timing need not be simulated.
     iteration = Iteration(view, plan, simulate=False)
     peak = max(stage.memory for stage in iteration.stages)
 
