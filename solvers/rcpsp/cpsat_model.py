@@ -35,7 +35,7 @@ class MakespanModel:
     period: int
     """The model's time unit, as a multiple of the instance's."""
     starts: Callable[[FloatArray], IntArray]
-    """Gives each activity's start, in the instance's time unit, from the values of all variables."""
+    """Gives the activities' starts, in the instance's unit, from the values of all variables."""
 
 
 def build(
