@@ -8,6 +8,8 @@ experts, and fused kernels. `speedups` works in two steps:
 2. It solves the job with all features, and drops those that add little. It reports the rest as one
    change, if that beats every single feature.
 
+A feature is a `Change`: a label with new values for fields of `job`. It is reported as a `Remedy`,
+which adds the resulting plan.
 """
 
 from collections.abc import Iterator

@@ -8,8 +8,8 @@ it. A row lists the neighbours of parallel links (lanes) in order, and may match
     leaf*,spine0,swp1 swp2
     spine0,leaf0,10.1.0.1 10.1.0.3
 
-    `Routes` numbers the directed links tier by tier. `routes.first[tier]` is the number of a tier's
-    first link, and `routes.rate[link]` is 0 for a link that is down.
+`Routes` numbers the directed links tier by tier. `routes.first[tier]` is the number of a tier's
+first link, and `routes.rate[link]` is 0 for a link that is down.
 """
 
 import fnmatch
