@@ -18,7 +18,7 @@ log = logging.getLogger(__name__)
 
 _NOTES: ContextVar[list[str]] = ContextVar("notes")
 _COMMENT_CELL = re.compile(r"#\D")
-"""The first cell of a comment; `#1` is a number."""
+"""The first cell of a comment, such as `# spare racks`; `#1` is a number instead."""
 
 
 @contextlib.contextmanager
@@ -39,7 +39,10 @@ def note(text: str, *, is_warning: bool = True) -> None:
 
 
 def without_comments(table: Table, needed: Collection[str]) -> Table:
-    """Return a table without the rows that begin with `#`, and note their lines."""
+    """Return a table without the rows that begin with `#`, and note their lines.
+
+    `needed` names the columns that the format requires.
+    """
     comment_lines = {line for line, cells in table.rows if _COMMENT_CELL.match(cells[0])}
 
     # If the first column is optional, a cell such as `#A1` is more likely a label.
@@ -61,7 +64,10 @@ def note_unused(columns: Sequence[str], rows: Sequence[Row], unused: Collection[
 
 
 def note_defaults(table: Table, defaults: Mapping[str, str]) -> None:
-    """Note the empty cells of the columns in `defaults`, and the value that they are read as."""
+    """Note the empty cells of the columns in `defaults`, and the value that they are read as.
+
+    `defaults` and `table.columns` use the importer's names; the note quotes the user's headings.
+    """
     # Columns with the same empty lines and the same default share one note.
     headings_by_clause: dict[str, list[str]] = {}
     for column, name in enumerate(table.columns):

@@ -1,5 +1,7 @@
 """The details of a plan for the export `plan-json`, with the next best choices.
 
+A tensor's *placement* says how it is sharded along each dimension of the device mesh. An operator's
+*signature* says how its work is split, and so implies the placements of its operands and output.
 A *move* is the resharding of a tensor between two placements, by a path of collectives.
 """
 
@@ -25,6 +27,8 @@ from planner.solvers.operator_sharding.alternatives import (
 def report(instance: OperatorSharding, plan: SignaturePlan | StagePlan) -> dict[str, Any]:
     """Return operators, tensors, moves and memory of a plan, in seconds and bytes per device."""
     if isinstance(plan, StagePlan):
+        # This plan pipelines a graph neural network. Report the time and the traffic of a training
+        # epoch for each number of stages that could have been chosen.
         epochs = offers(instance) if instance.pipeline else {}
         offered = [{"stages": stages, **epoch._asdict()} for stages, epoch in epochs.items()]
         return {"offers": offered}
@@ -34,7 +38,7 @@ def report(instance: OperatorSharding, plan: SignaturePlan | StagePlan) -> dict[
     if violations:
         return {}
 
-    # A plan that breaks a pin or the policy is reported without alternatives.
+    # A plan that breaks the user's policy or pins (fixed choices) has no alternatives: `None`.
     analysis = alternatives(instance, sharding)
     if analysis is None:
         runners_up = [RunnersUp(None, None)] * len(view.nodes)
@@ -54,6 +58,7 @@ def report(instance: OperatorSharding, plan: SignaturePlan | StagePlan) -> dict[
 
 
 def _alternative(layout_key: str, alternative: Alternative | None) -> dict[str, Any] | None:
+    """Describe another signature or placement, with the time and memory that it adds to a step."""
     if alternative is None:
         return None
     return {
@@ -73,20 +78,23 @@ def _operator(sharding: Sharding, node: Node, runners_up: RunnersUp) -> dict[str
         "signature": text(sharding.chosen[node]),
         "operands": [text(sharding.placement(node, slot)) for slot in range(len(node.operands))],
         "compute_seconds": work.compute,
+        # These collectives run inside the operator; resharding is listed under `moves`.
         "collective_seconds": work.inside,
         "working_bytes": work.working,
         "runner_up": _alternative("signature", runners_up.overall),
+        # The best that differs in more than the order in which mesh dimensions split an axis.
         "other_split": _alternative("signature", runners_up.other_split),
     }
 
 
 def _tensor(sharding: Sharding, tensor: Tensor, analysis: Alternatives | None) -> dict[str, Any]:
+    # The cause is a word, such as `memory` or `tie`, for why the best other placement is not used.
     cause, alternative = analysis.decision(tensor) if analysis else (None, None)
     return {
         "name": tensor.name,
         "role": tensor.role,
         "axes": dict(zip(tensor.letters, tensor.shape, strict=True)),
-        "placement": text(sharding.home(tensor)),
+        "placement": text(sharding.home(tensor)),  # As it is produced or stored.
         "resident_bytes": sum(sharding.resident(tensor)),
         "decided_by": cause,
         "alternative": _alternative("placement", alternative),
@@ -106,11 +114,12 @@ def _move(view: View, move: Move) -> dict[str, Any]:
                 "collective": step.collective,
                 "group": view.mesh[step.dimension].name,
                 "group_size": view.sizes[step.dimension],
+                # `sizes` has the size of each mesh dimension; the last varies fastest with rank.
                 "rank_stride": math.prod(view.sizes[step.dimension + 1 :]),
                 "to": text(step.after),
                 "bytes": step.sent,
                 "seconds": step.seconds,
             }
-            for step in move.path or ()
+            for step in move.path or ()  # `None` if no collectives lead to the target.
         ],
     }

@@ -6,7 +6,7 @@ same name and size is an error, unless `repeats=median` marks it as a repeated m
 that some operation lacks are left out, with a warning.
 """
 
-# An example:
+# A *size* is a number of tokens. This example has two operations at two sizes:
 #
 #     operation,resource,tokens,time_us
 #     attention,compute,64,50
@@ -74,8 +74,10 @@ def read(source: Path, options: Options) -> InstanceData:
     may_repeat = options.choice("repeats", ("refuse", "median"), "refuse") == "median"
     resource_of, seconds = _read_rows(file, may_repeat=may_repeat)
 
-    # Names that differ only in spelling are a likely reason for an incomplete size.
+    # A size is complete if every operation has a time for it.
     complete_sizes = sorted(size for size in seconds if len(seconds[size]) == len(resource_of))
+
+    # Names that differ only in spelling are a likely reason for an incomplete size.
     notes = lookalike_notes(resource_of, "operations")
     notes += lookalike_notes(resource_of.values(), "resources")
     if not complete_sizes:
@@ -89,6 +91,7 @@ def read(source: Path, options: Options) -> InstanceData:
         note(text)
 
     operations = []
+    # The rows of the smallest complete size give the order of the operations.
     for name in seconds[complete_sizes[0]]:
         times = {
             str(size): f"{median(seconds[size][name]) * 1e6:.12g} us" for size in complete_sizes
@@ -122,14 +125,14 @@ def _read_rows(file: Source, *, may_repeat: bool) -> tuple[dict[str, str], _Meas
         message = "exactly one column of times is needed, with its unit"
         file.stop("import-syntax", message, _FORMAT_HINT, line=table.header.line)
     time_column = time_columns[0]
-    _, _, column_unit = time_column.partition("_")
+    _, _, column_unit = time_column.partition("_")  # Empty for the column `time`.
 
     resource_of: dict[str, str] = {}
     seconds: _Measurements = {}
     for line, cells in table.records():
         name = _as_name(cells["operation"])
         resource = _as_name(cells["resource"]).lower()
-        tokens = whole_cell(cells["tokens"]) or 0
+        tokens = whole_cell(cells["tokens"]) or 0  # 0 marks a cell that is no positive integer.
         resource_of.setdefault(name, resource)
 
         # A cell without a unit of its own has that of the column.

@@ -36,17 +36,17 @@ class Kind:
     labels: frozenset[str] = frozenset()
     """The names by which the path of a pydantic error may refer to this member of a union."""
     dimension: Dimension | None = None
-    """What it measures, if it is a quantity."""
+    """What it measures, such as a size or a rate; `None` unless it is a quantity with a unit."""
 
     @property
     def model(self) -> type[BaseModel] | None:
-        """The type as a model, if it is one."""
+        """The type if it is a *record*, which is a pydantic model; otherwise `None`."""
         is_model = isinstance(self.type, type) and issubclass(self.type, BaseModel)
         return self.type if is_model else None
 
     @property
     def fields(self) -> dict[str, FieldInfo]:
-        """The fields of a model by the names the user writes."""
+        """The fields of a record by the names the user writes."""
         return _fields(self.model) if self.model is not None else {}
 
     @property
@@ -119,7 +119,7 @@ def _dimension(marks: Sequence[Any]) -> Dimension | None:
 def _kinds(annotation: Any, labels: frozenset[str], dimension: Dimension | None) -> Iterator[Kind]:
     """Unwrap aliases, `Annotated` and unions, passing down the labels and the dimension."""
     origin = typing.get_origin(annotation)
-    # `TypeAliasType` exists from Python 3.12.
+    # `TypeAliasType` exists from Python 3.12. Before that, the empty tuple matches nothing.
     if isinstance(annotation, typing.TypeAliasType if hasattr(typing, "TypeAliasType") else ()):
         yield from _kinds(annotation.__value__, labels, dimension)
     elif origin is Annotated:
@@ -143,6 +143,7 @@ def _own_labels(kind: Kind) -> Iterator[str]:
 
 
 def _literals(info: FieldInfo) -> tuple[str, ...]:
+    """Return the values that a `Literal` field allows; empty for a field of another type."""
     if typing.get_origin(info.annotation) is not Literal:
         return ()
     return tuple(str(value) for value in typing.get_args(info.annotation))
@@ -177,12 +178,15 @@ def kinds_at(model: type[BaseModel], path: Path, data: object) -> tuple[Kind, ..
     for step in path:
         parents = fitting(candidates, data)
         candidates = tuple(child for kind in parents for child in kind.child(step))
-        data = inside(data, step)
+        data = inside(data, step)  # `None` if the data has nothing there.
     return fitting(candidates, data)
 
 
 def implied_kind(model: type[BaseModel], path: Path, data: object) -> str | None:
-    """Return the tag `kind` that the keys of the mapping at `path` imply; `None` if ambiguous."""
+    """Return the tag `kind` that the keys of the mapping at `path` imply; `None` if ambiguous.
+
+    A tag is implied if only one record of the union suits the keys that the user has given.
+    """
     given = at(data, path)
     candidates = kinds_at(model, path, data)
     if not isinstance(given, dict):
@@ -195,9 +199,9 @@ def implied_kind(model: type[BaseModel], path: Path, data: object) -> str | None
         return None
 
     # Of the records that have all these keys, prefer those that require no further key.
-    suited = [kind for kind in candidates if keys <= kind.fields.keys()]
-    complete = [kind for kind in suited if _required_names(kind) <= keys]
-    tags = [tag for kind in complete or suited for tag in _literals(kind.fields["kind"])]
+    suited = [record for record in candidates if keys <= record.fields.keys()]
+    complete = [record for record in suited if _required_names(record) <= keys]
+    tags = [tag for record in complete or suited for tag in _literals(record.fields["kind"])]
     return tags[0] if len(tags) == 1 else None
 
 
