@@ -2,7 +2,12 @@
 
 The cluster becomes a device mesh: its first dimension is the network between NVLink domains, and
 the others are the tiers inside a domain. The model becomes `model.transformer`, and the job gives
-the batch and `training`. In all functions, `given` holds the fields that the user wrote.
+the batch and `training`.
+
+An `Expansion` collects the derived `fields`, the input that each comes from (`sources`), the inputs
+that had an effect (`uses`), and `notes` for the user. `given` holds the fields that the user wrote,
+and `given_at` returns the one at a dotted path, or `None`. A pool is a set of identical nodes, and
+its `fit` holds the calibrated constants of the cost model.
 """
 
 from collections.abc import Mapping
@@ -40,7 +45,8 @@ def expand(
         _add_mesh(expansion, tiers, model, job or Job(), given)
 
     if model is not None:
-        _add_transformer(expansion, model, job_value(job, "sequence", "4096"))
+        # `job_value` raises an error, which quotes the example, if the job lacks the field.
+        _add_transformer(expansion, model, job_value(job, "sequence", example="4096"))
         if tiers is not None and "megatron" in str(given_at(given, "policy.frameworks")):
             _pad_vocabulary(expansion, model.vocabulary, tiers.gpus_per_domain)
 
@@ -49,7 +55,8 @@ def expand(
     if model is not None or given_at(given, "model.transformer") is not None:
         _add_batch(expansion, job, given)
 
-    # `training: null` asks for one forward pass, and so does a job without a batch.
+    # Only a forward pass is planned if the user writes `training: null`, or gives neither
+    # `training` nor a batch in the job.
     if given.get("training", job.global_batch) is not None:
         expansion.fields["training"] = job.model_dump(include={"gradient_bytes", "optimizer_bytes"})
         expansion.sources["training"] = "job"
@@ -80,7 +87,8 @@ def _mesh_dimensions(expansion: Expansion, tiers: Tiers) -> list[dict[str, Any]]
     pool = tiers.pool
     network = tiers.network
     dimensions = []
-    if network is not None:
+    if network is not None:  # A single domain may have no NICs.
+        # `achieved` is the rate of a whole node for large transfers, which its GPUs share.
         network_bandwidth = network.achieved * pool.fit.network_efficiency / pool.gpus_per_node
         dimensions.append(
             {
@@ -98,7 +106,8 @@ def _mesh_dimensions(expansion: Expansion, tiers: Tiers) -> list[dict[str, Any]]
             )
 
     for tier in reversed(tiers.inner):
-        # The dies of a package share its link.
+        # A tier groups `size` units, each with a link of `unit_bandwidth`. A unit is a GPU, or a
+        # package of several dies that count as GPUs and share the package's link.
         gpus_per_link = tiers.gpus_per_domain // tier.size if tier.name == "package" else 1
         bandwidth = quantity(tier.unit_bandwidth * pool.fit.link_efficiency / gpus_per_link, RATE)
         dimensions.append({"name": tier.name, "size": tier.size, "bandwidth": bandwidth})
@@ -116,6 +125,7 @@ def _device(
         achieved = gpu_value(pool, "peak") * pool.fit.matrix_efficiency / slowdown
         device["compute"] = quantity(achieved * pool.speed, COMPUTE)
 
+        # Without constants from the user, note any doubts about those shipped for this GPU.
         if pool.calibration is None:
             expansion.notes += validation_notes(pool.gpu)
         expansion.notes.append(
@@ -168,7 +178,7 @@ def _add_batch(expansion: Expansion, job: Job, given: Mapping[str, Any]) -> None
             "Remove `flash_attention: false`, or use `heterogeneous_training`.",
         )
 
-    # If neither the job nor the model has a value, `job_value` raises an error with the example.
+    # Copy each value from the job. It may be absent there only if the user gave it under `model`.
     fields = expansion.fields.setdefault("model", {})
     for model_field, job_field, example in (
         ("sequence", "sequence", "4096"),
@@ -178,7 +188,8 @@ def _add_batch(expansion: Expansion, job: Job, given: Mapping[str, Any]) -> None
             fields[model_field] = job_value(job, job_field, example)
             expansion.sources[f"model.{model_field}"] = f"job.{job_field}"
 
-    # The names of all weights start with `w_`.
+    # Weights need an element size only if it differs from that of activations. Their names all
+    # start with `w_`.
     if job.parameter_bytes != ACTIVATION_BYTES:
         fields["bytes"] = {"w_*": job.parameter_bytes}
         expansion.sources["model.bytes"] = "job.parameter_bytes"

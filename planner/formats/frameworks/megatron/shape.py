@@ -6,7 +6,9 @@
 `read_model` turns the first line into a `Transformer`, and `read_chunks` the second into [5, 3]. A
 chunk is a run of consecutive layers on one stage; with interleaving, a stage has several.
 
-An absent argument is read as 0 or `False`, and its field then keeps the default of `Transformer`.
+`Arguments` come from a script or from the table in a log. Its methods `number`, `has` (any of some
+switches) and `text` read an absent argument as 0, `False` and `None`; its field then keeps the
+default of `Transformer`. `needed` raises an error instead, and `stop` raises one outright.
 """
 
 import re
@@ -32,6 +34,7 @@ _MOST_PADDING = 1024
 
 def read_model(arguments: Arguments) -> Transformer:
     """Return the shape of the model; raises `InputError`."""
+    # A hybrid model has a letter for the type of each layer, such as `M` for Mamba.
     blocks = _hybrid_pattern(arguments).replace("|", "")
     layers = len(blocks) or arguments.number("encoder_num_layers") or arguments.needed("num_layers")
     hidden = arguments.needed("hidden_size")
@@ -45,11 +48,13 @@ def read_model(arguments: Arguments) -> Transformer:
         "blocks": blocks,
     }
 
-    # Each part of a model has sizes that map directly to arguments, which `FLAGS` lists.
+    # For each part of a model, `FLAGS` maps fields of `Transformer` to the arguments that set them.
     parts = _model_parts(arguments, blocks)
     for part in parts:
         fields |= {field: arguments.number(name) for field, name in FLAGS["model"][part].items()}
 
+    # `defined` holds the arguments that the user gave with `--define`. There, the number of query
+    # groups counts even without its switch.
     is_grouped = arguments.has("group_query_attention") or "num_query_groups" in arguments.defined
     if is_grouped and "latent" not in parts:
         fields["key_value_heads"] = arguments.number("num_query_groups")
@@ -96,6 +101,7 @@ def _attention_pattern(
 ) -> dict[str, Any]:
     """Return the sliding window, and the period of the layers that keep full attention."""
     fields = {}
+    # `--linear-attention-freq` is a period, or this list if no layer keeps full attention.
     all_layers_linear = f"[1]*{layers}"
     if has_linear_attention and arguments.text("linear_attention_freq") != all_layers_linear:
         fields["full_attention_every"] = arguments.number("linear_attention_freq")
@@ -138,23 +144,26 @@ def _vocabulary(arguments: Arguments, fields: dict[str, Any]) -> int:
             return size
         return padded_size
 
+    # `written` has the text of each argument as it stands in the file.
     vocabulary_file = arguments.written.get("vocab_file", Written("")).value
     default_type = "GPT2BPETokenizer" if vocabulary_file else ""
     tokenizer_type = arguments.written.get("tokenizer_type", Written(default_type)).value
 
     # The tokenizers in `_TOKENIZERS` ignore `--vocab-size`. A smaller value in a script is thus
     # probably left over, whereas a log or the user gives the real size.
-    is_certain = arguments.has_table or "vocab_size" in arguments.defined
+    is_from_log = arguments.has_table
+    is_certain = is_from_log or "vocab_size" in arguments.defined
     if size and (is_certain or size >= _TOKENIZERS.get(tokenizer_type, 0)):
         return size
 
-    # Guess the size, unless the guess is ambiguous or the script contradicts it.
+    # Guess the size. The user must give it if there is no single guess, or if the script suggests
+    # another size: by a vocabulary file that is not GPT's, or by the `--vocab-size` doubted above.
     guesses = _vocabulary_guesses(arguments, fields, tokenizer_type)
     listed = ", ".join(f"{guess} as in {origin}" for guess, origin in guesses.items())
     has_custom_vocabulary = (
         vocabulary_file
         and "gpt" not in vocabulary_file.lower()
-        and not MARK.fullmatch(vocabulary_file)  # The name is only known when the script runs.
+        and not MARK.fullmatch(vocabulary_file)  # `MARK` stands for an unknown shell value.
     )
     if len(guesses) != 1 or has_custom_vocabulary or size:
         fix = "Give the tokenizer's size with `--define vocab-size=N`"
@@ -191,6 +200,7 @@ def _vocabulary_guesses(
 def _hybrid_pattern(arguments: Arguments) -> str:
     """Return a hybrid model's letter per layer, with `|` between chunks; empty for other models."""
     pattern = arguments.text("hybrid_layer_pattern") or arguments.text("hybrid_override_pattern")
+    # `--spec` names Python code that builds the layers, which cannot be read from the arguments.
     if arguments.text("spec") not in (None, "local") and not pattern:
         fix = "If the other arguments describe the layers, give `--define spec=false`."
         arguments.stop("spec", "defines the layers in code", fix, "import-unsupported")
@@ -204,7 +214,8 @@ def _expanded_pattern(arguments: Arguments, name: str) -> str:
     """
     text = (arguments.text(name) or "").replace("[", "(").replace("]", ")").replace(" ", "")
 
-    # Expand from the inside out: a group without inner groups or repetitions, or a repeated letter.
+    # Expand from the inside out. The expression matches a group without inner groups or
+    # repetitions, such as `(tt|)` or `(tt|)*2`, or a repeated letter, such as `t*2`.
     innermost = re.compile(r"(?:\(([^()*]*)\)|([A-Za-z])(?=\*))(?:\*(\d{1,4}))?")
     while len(text) < MAX_LAYERS:
         match = innermost.search(text)
@@ -244,6 +255,7 @@ def read_chunks(arguments: Arguments, layers: int, stages: int) -> list[int]:
         argument = "pipeline_model_parallel_size"
         chunks = _regular_chunks(arguments, layers, stages)
 
+    # The chunks must hold all layers, and every stage must get equally many chunks.
     if sum(chunks) != layers or len(chunks) % stages or min(chunks) < 0:
         what = f"does not divide {layers} layers into the chunks of {stages} stages"
         arguments.stop(argument, what, "Correct it: Megatron-LM rejects it too.", "import-syntax")
@@ -277,7 +289,8 @@ def _regular_chunks(arguments: Arguments, layers: int, stages: int) -> list[int]
     stage_layers[0] = first_layers or even_layers
     stage_layers[-1] = last_layers or even_layers
 
-    # With interleaving, the model passes through all stages several times.
+    # The model passes through all stages `interleave` times, with one chunk per stage and pass. A
+    # given number of layers per chunk determines the number of passes.
     if chunk_layers:
         interleave = max(even_layers // chunk_layers, 1)
     chunks = [chunk_layers or count // interleave for count in stage_layers] * interleave

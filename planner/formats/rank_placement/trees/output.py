@@ -2,7 +2,8 @@
 
 A *level* of the tree maps each of its groups, such as the leaves or the pods, to its hosts. Rank
 orders are compared by their traffic between groups, level by level. The first level to be compared
-is written as `groups`, and the others as `further_groups`.
+is written as `groups`, and the others as `further_groups`. Hosts are written as Slurm host lists,
+such as `gpu[01-16]`.
 """
 
 from collections.abc import Collection, Mapping, Sequence
@@ -87,12 +88,15 @@ def tree_data(
         }
         return InstanceData(values, header=header)
 
-    # Unless the user has listed the hosts, stable sorts from the leaves up put them in tree order.
+    # Without a workload, the result is a cluster description with one pool of identical nodes.
     refuse_unused(options, ["problem"], "with `workload=training`")
+
+    # The options `hosts` and `hostfile` (`HOST_OPTIONS`) give an order of the hosts. Without them,
+    # stable sorts from the leaves up put the hosts in tree order.
     if not any(name in options for name in HOST_OPTIONS):
         for level in levels:
-            rank = {host: index for index, group in enumerate(level.values()) for host in group}
-            hosts.sort(key=rank.__getitem__)
+            position = {host: index for index, group in enumerate(level.values()) for host in group}
+            hosts.sort(key=position.__getitem__)
 
     nodes = {"name": "nodes", "hosts": hostlist(hosts)}
     data = cluster_data(options, [nodes], {**about, **groups}, header=header)
@@ -110,7 +114,8 @@ def _compared_levels(
     top = options.whole("level", len(levels) - 1, least=0, most=len(levels) - 1)
 
     # Levels are compared from the top down. Blocks may be NVLink domains, so they come first unless
-    # the user names a level. `dividing` drops the levels that have one group or repeat another.
+    # the user names a level. `dividing` drops the levels that have one group or repeat another. If
+    # none remains, the named level or else the leaves are used all the same.
     if "level" in options:
         return dividing([*levels[top::-1], blocks], hosts) or [levels[top]]
     return dividing([blocks, *levels[::-1]], hosts) or [levels[0]]
@@ -118,8 +123,9 @@ def _compared_levels(
 
 def _usual_nics(pool: Mapping[str, Any]) -> list[dict[str, object]]:
     """Return the NICs that `train --gpus` assumes for such nodes, and state the assumption."""
-    (node,) = cluster_of(read_gpus(f"{pool['gpu']}:1x{pool['gpus_per_node']}"))["pools"]
-    (nic,) = node["nics"]
+    # Describe a cluster of one such node, as `--gpus H100:1x8` would, and take its NICs.
+    (usual,) = cluster_of(read_gpus(f"{pool['gpu']}:1x{pool['gpus_per_node']}"))["pools"]
+    (nic,) = usual["nics"]
     note(f"Assumed the GPU's usual NICs, {nic['count']} x {nic['profile']} per node; check `nics`.")
     return [nic]
 
@@ -130,9 +136,10 @@ def _set_domains(pool: dict[str, Any], blocks: list[list[str]]) -> None:
     size = len(blocks[0])
     (gpus,) = read_gpus({pool["gpu"]: 1})
 
-    # A domain must fit into one rack of GPUs that have NVLink between nodes. `nodes_per_domain`
-    # divides the hosts into equal runs, so only the last block may be smaller.
-    if not gpus.usual.is_in_rack or size * pool["gpus_per_node"] > RACK_GPUS:
+    # A domain must fit into one NVL72 rack, which has `RACK_GPUS` GPUs. The field
+    # `nodes_per_domain` divides the hosts into equal runs, so only the last block may be smaller.
+    has_nvlink_between_nodes = gpus.usual.is_in_rack
+    if not has_nvlink_between_nodes or size * pool["gpus_per_node"] > RACK_GPUS:
         note(
             f"Blocks of {size} x {pool['gpus_per_node']} {gpus.name} are not taken as NVLink "
             "domains; for NVL72 racks give options such as `gpu=GB200` and `gpus_per_node=4`."
