@@ -33,6 +33,7 @@ class Options:
     """
 
     def __init__(self, kind: Format, given: Mapping[str, Any] | None = None) -> None:
+        # `kind` is the file format, and `given` has the user's values; `None` counts as not given.
         self._format = kind.name
         self._given = {name: value for name, value in (given or {}).items() if value is not None}
         for name in self._given:
@@ -104,7 +105,11 @@ class Options:
         return number
 
     def _number(self, name: str, value: object, *, whole: bool = False) -> float | None:
-        """Return a value as a number, or `None` if it is not a number."""
+        """Return a value as a number, or `None` if it is not a number.
+
+        A text whose separators are ambiguous raises an error. With `whole`, that error suggests
+        only readings that are integers.
+        """
         if isinstance(value, bool):
             return None
         try:

@@ -5,6 +5,10 @@ parameters of the shard that it already holds, their *overlap*, and must receive
 `plan_transfers` cuts the parameters into *pieces* at the ends of all old and new ranges, so that a
 device holds or needs a piece either whole or not at all. It then picks a sender for every missing
 piece.
+
+In the `View`, devices are numbered by their place in `names`, and `node` has the node of each.
+`wanted` has the ranges of parameters in each new shard, and `held` those now on each device. The
+*owner* of a range or piece is its shard or device.
 """
 
 import numpy as np
@@ -53,7 +57,11 @@ def shortage_answer(instance: CheckpointResharding) -> Answer | None:
 def certificate_for(
     instance: CheckpointResharding, duals: tuple[IntArray, IntArray] | None = None
 ) -> PricesCertificate:
-    """Return the certificate for the duals of shards and devices; by default for `simple_duals`."""
+    """Return the certificate for the duals of shards and devices; by default for `simple_duals`.
+
+    The best placement is an assignment of maximum overlap. The sum of its duals, or *prices*, is an
+    upper bound on the parameters that are kept, and all others must move.
+    """
     view = instance.view
     if duals is None:
         duals = simple_duals(instance.overlaps, view.shard_count, len(view.new_devices))
@@ -74,6 +82,8 @@ def simple_duals(overlaps: Overlaps, shards: int, devices: int) -> tuple[IntArra
     """
     shard_maxima = np.zeros(shards, dtype=np.int64)
     device_maxima = np.zeros(devices, dtype=np.int64)
+    # `overlaps` has parallel arrays with one entry per overlap: the shard, the position of the
+    # device, and the amount in parameters.
     np.maximum.at(shard_maxima, overlaps.shard, overlaps.amount)
     np.maximum.at(device_maxima, overlaps.position, overlaps.amount)
 
@@ -94,9 +104,10 @@ def answer_for(
     view, overlaps = instance.view, instance.overlaps
     is_placed_pair = placement[overlaps.shard] == overlaps.position
     kept_parameters = int(overlaps.amount[is_placed_pair].sum())
+    moved_parameters = view.total - kept_parameters
     return Answer(
         plan=plan_transfers(view, view.new_devices[placement], _strided_option(run)),
-        objective=(view.total - kept_parameters) * view.weight,
+        objective=moved_parameters * view.weight,  # The weight is in bytes per parameter.
         certificate=certificate,
     )
 
@@ -115,7 +126,7 @@ def plan_transfers(view: View, device: IntArray, strided: bool | None) -> Direct
     If `strided` is true, one transfer stands for the same columns of many rows of a tensor. If it
     is false, each row has its own transfer. `None` chooses by the size of the plan.
     """
-    cuts = cut_points(view.wanted, view.held)
+    cuts = cut_points(view.wanted, view.held)  # Piece k is from `cuts[k]` to `cuts[k + 1]`.
     held = split_into_pieces(view.held, cuts)
     needed = split_into_pieces(view.wanted.with_owners(device), cuts)
     missing = _missing_pieces(needed, held, len(view.names))
@@ -126,12 +137,16 @@ def plan_transfers(view: View, device: IntArray, strided: bool | None) -> Direct
     sender = _choose_senders(view, missing, held)
 
     # Encode receiver and sender as the owner of a range, so that `coalesce` joins adjacent pieces
-    # between the same two devices. The view renumbers the parameters; plans use storage order.
+    # between the same two devices.
     device_pair = missing.owner * len(view.names) + sender
     pieces = Ranges(device_pair, cuts[missing.piece], cuts[missing.piece + 1])
+
+    # The view numbers some matrices by column, whereas plans use the storage order, by row. There,
+    # a range of columns becomes a strided range, which occurs in `repeats` rows.
     transfers = view.bands.in_storage(coalesce(pieces))
 
-    # Both limits apply only if strides would shorten the plan.
+    # `MAX_LISTED` chooses the form, and `MAX_PIECES` guards the memory. Neither applies if listing
+    # every row is no longer than the strided plan, which has `len(transfers)` entries.
     row_transfers = int(transfers.repeats.sum())
     if strided is None:
         strided = row_transfers > max(MAX_LISTED, len(transfers))
@@ -160,11 +175,12 @@ def _choose_senders(view: View, missing: OwnedPieces, held: OwnedPieces) -> IntA
     has none. Validation ensures that every piece has a holder.
     """
     # Sort the holders by piece and node, so that a piece's candidates are `holders[first:stop]`.
-    nodes = int(view.node[-1]) + 1
+    nodes = int(view.node[-1]) + 1  # The devices are in ascending order of their nodes.
     keys = held.piece * nodes + view.node[held.owner]
     order = np.argsort(keys, kind="stable")
     keys, holders = keys[order], held.owner[order]
 
+    # For each missing piece, find the run of its holders on the node of its owner, the receiver.
     piece_key = missing.piece * nodes
     local_key = piece_key + view.node[missing.owner]
     local_first = np.searchsorted(keys, local_key, side="left")

@@ -1,8 +1,14 @@
 """The methods of operator sharding, in the order in which `auto` considers them.
 
 Variable elimination is exact if the graph is *narrow*, which means that its tables stay within
-their size limits. A *wide* graph needs the MILP, or elimination with relaxed costs. `refuses`
-returns why a method cannot run, and `fits` why `auto` should choose it; `None` means no reason.
+their size limits. A *wide* graph needs the MILP, or elimination with *relaxed* costs, which couple
+only one or two consumers of a tensor at a time and give a lower bound. An instance with a
+`pipeline` asks only for the number of pipeline stages of a graph neural network (GNN).
+
+In a `Method`, `refuses` returns why it cannot run, and `fits` why `auto` should choose it; `None`
+means no reason. `opening` supplies an initial solution, and `wins_on` names an example on which
+the method is best. A method runs in a worker process if it is `isolated`, or if there is a time
+limit and it is not quick.
 """
 
 from planner.models.operator_sharding.certificate import Eliminated
@@ -21,15 +27,17 @@ def verification_seconds(instance: OperatorSharding, answer: Answer) -> float:
     seconds = 2e-4 * len(instance.view.nodes)
     certificate = answer.certificate
     if isinstance(certificate, Eliminated):
-        # Relaxed costs would first have to be built to estimate them, so assume one second.
-        is_exact = certificate.readers is None
+        # Verification repeats the elimination at each leaf of the branch-and-bound tree. Relaxed
+        # costs would first have to be built to estimate that time, so one second is assumed.
+        is_exact = certificate.readers is None  # Otherwise, the consumers per relaxed cost.
         leaf_seconds = pricing.pass_seconds(elimination_of(instance)) if is_exact else 1.0
-        # Each leaf takes one elimination, and a binary tree of n nodes has (n + 1) / 2 leaves.
+        # `cases` lists the n nodes of the binary tree, which has (n + 1) / 2 leaves.
         seconds += leaf_seconds * (len(certificate.cases) + 1) / 2
     return seconds
 
 
 def _refuses_exact(instance: OperatorSharding, *, is_for_memory_limit: bool) -> str | None:
+    """Return why `memory_price` (if `is_for_memory_limit`) or else `elimination` cannot run."""
     if instance.pipeline:
         return _STAGES
     if not elimination_of(instance).is_narrow:
@@ -48,7 +56,7 @@ def _refuses_relaxed(instance: OperatorSharding) -> str | None:
         return _STAGES
     if elimination_of(instance).is_narrow:
         return "exact elimination is possible; use `elimination` or `memory_price`"
-    if pricing.tightest_relaxation(instance) is None:
+    if pricing.tightest_relaxation(instance) is None:  # Even the relaxed tables are too large.
         return "too many tensors are live at once; use `milp`, or pin some operators"
     return None
 

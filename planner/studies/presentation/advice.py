@@ -4,6 +4,10 @@ A decision picks a *choice*: a group of cases that differ only in their seed, or
 such as failures. The worst of them is its *deciding case*. The choice holds only if the user
 deploys the plans that were found, so these sentences describe the plan, and say whether the best
 baseline (current practice) would also meet the limits.
+
+Cases are given by their numbers, and a choice by that of its first case. A *series* has the value
+of a metric or an axis for each case. A `Limit` bounds one series, and its `violation` is the share
+by which a value misses the bound: zero or negative if the value meets it.
 """
 
 from collections.abc import Iterator
@@ -24,12 +28,14 @@ def advice(decision: Decision, chosen: int) -> Iterator[str]:
     """Yield sentences on the plan of the deciding case, and on its baseline."""
     table = decision.cases
     case = decision.deciding_case(chosen)
-    row = table[case].row
-    performance = table.performances[case]
+    row = table[case].row  # The summary of its solve; `None` if it has not run.
+    performance = table.performances[case]  # Its plan in words and figures; `None` without one.
     if row is None or performance is None:
         return
 
-    # A baseline needs no planning, and a limit on `running` applies to values without replanning.
+    # Each adverse case was planned anew, which the user must know. This does not matter for a
+    # baseline, which needs no planning, or with a limit on the series `running`, which keeps the
+    # intact system's plan after a failure.
     adverse_axes = decision.choices.adverse_axes
     methods = table.study.problem.solver.methods
     is_baseline = any(each.name == row.method and each.proves == "baseline" for each in methods)
@@ -38,13 +44,14 @@ def advice(decision: Decision, chosen: int) -> Iterator[str]:
         titles = joined([table.titles[axis] for axis in adverse_axes])
         yield f"The choice assumes replanning for each {titles}."
 
-    # The value is a mean if the case has seeds, or if its row averages a randomised method's draws.
+    # The value is a mean if the case has a seed (`-` means none). It is also one if it differs from
+    # that of the stored plan, since the row then averages the draws of a randomised method.
     is_mean = table[case].labels["seed"] != "-"
     caveat = ""
     with suppress(CapabilityError, InputError):  # A study may store only the metrics.
         result = table.result_of(case)
         is_mean = is_mean or result.value != row.objective
-        caveat = range_remark(result)
+        caveat = range_remark(result)  # Why the predicted time is uncertain; often empty.
 
     subject = f"The chosen {decision.noun}"
     if adverse_axes:
@@ -61,7 +68,7 @@ def _on_baseline(decision: Decision, case: int) -> Iterator[str]:
     """Yield whether the baseline of a case meets the limit in which it does worst."""
     baseline_values: list[tuple[Limit, float]] = []
     for limit in decision.limits:
-        value = limit.under_practice(decision.cases, case)
+        value = limit.under_practice(decision.cases, case)  # The baseline's value, if it has one.
         if value is not None:
             baseline_values.append((limit, value))
     baseline = decision.cases.performances.practice(case)
@@ -93,10 +100,13 @@ def better_choice_with_baseline(decision: Decision) -> str | None:
     if chosen is not None and decision.goal.name not in decision.axes:
         return None
 
-    costs = ranking.costs(decision.cases, decision.goal)
-    for choice in decision.valid:  # The best comes first.
+    costs = ranking.costs(decision.cases, decision.goal)  # By case number; less is better.
+    # `valid` lists the choices whose plans have no defect such as an overloaded link, best first.
+    for choice in decision.valid:
         if chosen is not None and costs[choice] >= costs[chosen]:
             return None
+
+        # A baseline can help only if the choice misses a single limit; `excess` is its violation.
         missed = [limit for limit in decision.limits if limit.excess(choice) > 0]
         if len(missed) == 1 and (baseline := _baseline_that_meets(decision, choice, missed[0])):
             return f"{decision.name(choice)}, using {baseline}"
@@ -105,16 +115,18 @@ def better_choice_with_baseline(decision: Decision) -> str | None:
 
 def _baseline_that_meets(decision: Decision, choice: int, limit: Limit) -> str | None:
     """Describe a baseline and its worst value, if it meets a limit wherever the plans do not."""
+    # The other limits must be on axes, whose values are the same for the plan and the baseline.
     other_limits = [other for other in decision.limits if other is not limit]
     if any(other.series.name not in decision.axes for other in other_limits):
-        return None  # A baseline has no value in a further metric.
+        return None
 
     table = decision.cases
     planned_values = table.series(limit.series.name).values
     outcomes = []
     for entry in decision.choices.members[choice]:
         if limit.violation(planned_values[entry.number]) > 0:
-            # The baseline must meet the limit even at the adverse end of the likely range.
+            # The baseline must meet the limit even if the prediction is wrong by `margin`, its
+            # likely error as a share of the limit.
             value = limit.under_practice(table, entry.number)
             if value is None or limit.violation(value) + limit.margin(choice) > 0:
                 return None

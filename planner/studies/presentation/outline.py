@@ -41,6 +41,8 @@ class Outline:
 
     def __init__(self, table: CaseTable) -> None:
         self._table = table
+        # `table.ignored` has the axes that the model ignores. `table.intact` maps each axis of
+        # failures to its label at which nothing fails.
         used = [axis for axis in table.axes if axis not in table.ignored]
         self.axes = [axis for axis in used if axis != "seed"] or used
         """The axes that matter. The seed is among them only if nothing else is."""
@@ -48,14 +50,16 @@ class Outline:
 
         failure_axes = [axis for axis in self.axes if axis in table.intact]
         self.along = self._design_axes_to_follow() or failure_axes
+        """The axes along which each sentence runs."""
         self.worst_over = failure_axes if self.design_axes else []
         """The axes of failures over which a point takes its worst value."""
         self.is_numeric = len(self.along) == 1 and table.is_numeric(self.along[0])
         """Whether sentences run along one axis of numbers."""
 
     def _design_axes_to_follow(self) -> list[str]:
-        # Cases that differ in an incomparable axis must not be ranked against each other. With
-        # only two axes, sentences can follow the other one, and there is one for each value.
+        """Return the design axes along which sentences run; usually all of them."""
+        # An axis is incomparable if it changes a condition that cases must share to be ranked. If
+        # there are only two axes, each of its values gets a sentence along the other axis.
         incomparable = self._table.performances.incomparable
         if len(self.axes) == 2 and any(axis in incomparable for axis in self.design_axes):
             comparable = [axis for axis in self.design_axes if axis not in incomparable]
@@ -88,11 +92,14 @@ class Outline:
 
         def badness(point: Point) -> tuple[bool, bool, bool, float]:
             """Worst is no plan, then no value, then a missed requirement, then a poor value."""
+            # A shortfall is a missed requirement that is only a warning, such as an overloaded
+            # link. `sign` makes less better, and the 0.0 only stands in for a missing value.
             entry = self._table[point.case]
             misses_requirement = bool(entry.shortfall) and _concerns_own_plan(series)
             cost = rounded(series.sign * (point.value or 0.0))
             return entry.status == "infeasible", point.value is None, misses_requirement, cost
 
+        # A point is the mean over the seeds, under the failure for which that mean is worst.
         points = []
         for cases in grouped(sweep.entries, self.along).values():
             seeds_by_failure = grouped(cases, self.worst_over).values()
@@ -107,8 +114,11 @@ class Outline:
         return self._in_numeric_order(points)
 
     def _in_numeric_order(self, points: list[Point]) -> list[Point]:
-        """Sort many points by the axis, as ranges and ellipses need; a falling order also does."""
-        positions = self._table.axis_series(self.along[0]).values
+        """Return the points in ascending order of the axis, unless they are few or descend.
+
+        A long sentence merges or omits neighbouring points, so these must be in order.
+        """
+        positions = self._table.axis_series(self.along[0]).values  # By case number.
         is_falling = all(positions[a.case] > positions[b.case] for a, b in pairwise(points))
         if len(points) <= MAX_UNSORTED_POINTS or is_falling:
             return points
@@ -125,7 +135,8 @@ class Outline:
 
         notes = []
         if _concerns_own_plan(series):
-            # One caveat stands for all seeds. The maximum of the texts is empty only if all are.
+            # A caveat, such as `3 of 7 demands rejected`, qualifies the value. One stands for all
+            # seeds, and `max` picks a text that is not empty if there is any.
             notes.append(max(map(self._table.caveat, usable)))
         if len(usable) < len(seeds):
             notes.append(f"only {len(usable):,} of {len(seeds):,} runs")
@@ -137,14 +148,14 @@ class Outline:
 def _concerns_own_plan(series: Series) -> bool:
     """Return whether the values are those of each case's own plan, to which its caveats apply.
 
-    The series `running` has those of the intact system's plan instead.
+    The series `running` instead evaluates the intact system's plan after each failure.
     """
     return series.name != RUNNING
 
 
 def why_no_value(entry: Entry) -> str:
     """Return the words that stand in a sentence in place of a case's value."""
-    if entry.holds:
+    if entry.holds:  # It has a feasible plan.
         return "no value"
     if entry.status == "violates_limits":
         return "no valid plan"
