@@ -132,6 +132,7 @@ def export(
     from planner.formats.registry import get_format
 
     if path is None:
+        # `exported_data` calls this function again with a temporary path, and reads the files back.
         write = functools.partial(export, result, format, data_dir=data_dir, options=options)
         return exported_data(get_format(format), write)
 
@@ -146,14 +147,14 @@ def export(
         # The result is a file. Neither it nor the data files of its instance may be overwritten.
         folder = Path(result).parent if data_dir is None else Path(data_dir)
         data_files = [folder / name for name in loaded.instance._input_files]
-        with_npz = ".json" in get_format(format).suffixes
+        with_npz = ".json" in get_format(format).suffixes  # JSON may get an `.npz` beside it.
         keep_inputs(Path(path), [Path(result), *data_files], with_npz=with_npz)
 
     instance = reload_instance(loaded, data_dir)
-    loaded._instance = loaded._instance or instance
+    loaded._instance = loaded._instance or instance  # The result caches its instance.
 
-    # A result without this field is from a version that showed no warnings. They are shown now,
-    # because the plan is about to be deployed.
+    # Early releases neither showed nor stored warnings. For their results, `warnings_of` evaluates
+    # the plan again, so that the user sees the warnings before deploying it.
     if "warnings" not in loaded.model_fields_set:
         for warning in warnings_of(loaded):
             logging.getLogger(__name__).warning("warning: %s", warning)
@@ -251,7 +252,7 @@ def _refers_to_npz(path: Path) -> bool:
     except (OSError, ValueError):
         return False
 
-    # An instance names the file, whereas a result has references with the key `npz`.
+    # An instance names the `.npz` file. A result does not, but has `{"npz": ...}` for each array.
     return path.with_suffix(".npz").name.encode() in text or b'"npz":' in text
 
 

@@ -33,12 +33,12 @@ from planner.solvers.heterogeneous_training.calibration.pool_speeds import with_
 LATEST = "measured.result.json"
 """The result in a folder of trials that holds their measurements so far."""
 _TIME = re.compile(r"(\d{0,9}\.?\d{1,20}) *(ms|s|min|)")
-"""A step time that the user has typed: a number, and its unit unless that is seconds."""
+"""A step time that the user has typed: such as `850ms`, `13.5 s`, or `13.5` for seconds."""
 _SECONDS_PER_UNIT = {"ms": 1e-3, "s": 1, "": 1, "min": 60}
 _NO_STEPS = "neither enough steps nor a GPU that ran out of memory"
 
 _Runs = list[dict[str, Any]]
-"""Entries of the field `measurements`."""
+"""Entries of the field `measurements`: each has a `plan`, and a `step_time` or `out_of_memory`."""
 
 log = logging.getLogger(__name__)
 
@@ -66,8 +66,10 @@ def measured(source: ResultSource, *runs: str | float | Path, **arguments: Any) 
         runs_by_plan |= _runs_by_plan(latest)
 
     # Replace the runs of each plan for which the user gives values, or which has new logs.
+    # A result's provenance has a note for each log that it has seen, by which new logs are told.
     notes = []
     for number, trial in trials.items():
+        # For trial 1, this matches `trial-1.log` and `trial-1-node0.log`, but not `trial-12.log`.
         logs = sorted(folder.glob(f"trial-{number}[!0-9]*log")) if folder else []
         log_notes = list(map(_seen_note, logs))
         notes += log_notes
@@ -95,6 +97,8 @@ def measured(source: ResultSource, *runs: str | float | Path, **arguments: Any) 
     all_runs = [run for runs_of_plan in runs_by_plan.values() for run in runs_of_plan]
     result = solve(_with_measurements(training_instance(last_trial), all_runs), **arguments)
     provenance = result.provenance.model_copy(update={"notes": (*result.provenance.notes, *notes)})
+
+    # The notes change the result's content, so `sealed` computes its digest again.
     return result.model_copy(update={"provenance": provenance}).sealed()
 
 
@@ -128,7 +132,8 @@ def _with_measurements(instance: HeterogeneousTraining, runs: _Runs) -> Heteroge
     """Return the instance with these runs, and with the speeds of its pools fitted to them."""
     try:
         with_runs = load_instance(instance, overrides={"measurements": runs})
-    except InputError as error:  # The user wrote no such file or field.
+    except InputError as error:
+        # The errors point into this override, which the user did not write, so drop their places.
         findings = (replace(finding, file=None, path="") for finding in error.findings)
         raise InputError(findings) from None
     return load_instance(with_runs, overrides={"measurements": with_fitted_speeds(with_runs)})
@@ -179,5 +184,8 @@ def _seconds(trial: Result, value: str) -> float | None:
     if not os.path.isfile(value):  # noqa: PTH113  `Path.is_file` raises for a long name.
         fix = "Give a log, a step time such as `13.5` or `850ms`, or `oom`."
         raise refuse("import-missing", f"{quote(value)} is neither a file nor a time", fix)
-    launch = Launch(trial, instance, "A log")
+
+    # `logged_time` refuses the log of another plan. It compares the log with the trial's launch,
+    # and with the digest (`identity`) that the trial's script prints.
+    launch = Launch(trial, instance, "A log")  # The text is the subject of any refusal.
     return logged_time(Path(value), launch, instance.launch_format, identity(trial, trial.plan))

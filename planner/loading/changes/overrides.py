@@ -152,6 +152,7 @@ def apply_overrides(
             document = document.changed(document.data, findings=(_labelled(found, label),))
             continue
 
+        # The document records the paths that overrides have set, as `touched`.
         touched = tuple(_first_change(document.data, target) for target in targets)
         data = put_all(data, targets, value)
         document = document.changed(data, touched=touched, touched_by=label)
@@ -159,12 +160,16 @@ def apply_overrides(
 
 
 def _resolve_targets(data: Any, path: Path, model: type[BaseModel]) -> tuple[Any, list[Path]]:
-    """Return the data to change, and the paths to set, with positions in place of selectors."""
-    schema_path = respelled_path(path, model, data)
+    """Return the data to change, and the *targets*: the paths to set.
+
+    A selector such as `[*]` or `[NAME]` gives one target for each list position that it selects.
+    """
+    schema_path = respelled_path(path, model, data)  # Synonyms become the names of fields.
     targets = list(selected_paths(data, schema_path))
 
     # On a quantum link, `links[0].rate` is short for `links[0].capabilities[0].rate`. That list
-    # may have to be added to the data first.
+    # may have to be added to the data first. A `Form` describes the schema at one path, and its
+    # `capability` has no fields unless it is that of such a link.
     parent_schema = functools.reduce(Form.at, targets[0][:-1], form_of(model))
     if schema_path[-1] in parent_schema.capability.fields:
         return into_capabilities(data, targets)
@@ -173,7 +178,8 @@ def _resolve_targets(data: Any, path: Path, model: type[BaseModel]) -> tuple[Any
 
 def _first_path_error(data: Any, targets: list[Path], model: type[BaseModel]) -> _PathError | None:
     """Return why one of the targets cannot be set, or `None` if all can."""
-    # Targets of one shape allow the same fields, so only the first of each shape is checked.
+    # Targets of one shape allow the same fields, so only the first of each shape is checked. The
+    # list is reversed, because a later entry of a dictionary replaces an earlier one.
     first_by_shape = {_shape(data, target): target for target in reversed(targets)}
     for target in first_by_shape.values():
         if path_error := _path_error(data, target, model):
@@ -192,7 +198,11 @@ def _leads_into_change(document: Document, path: Path) -> bool:
 
 
 def _shape(data: Any, path: Path) -> tuple[object, ...]:
-    """Return all that `_path_error` depends on: the type and `kind` of each value along a path."""
+    """Return a key that is equal for paths which `_path_error` would judge alike.
+
+    For each value along the path, it has the type, the field `kind` that selects the member of a
+    union, and the step that is taken.
+    """
     shape = []
     for step in path:
         # All positions that exist in a list are equivalent.
@@ -244,6 +254,8 @@ def _schema_allows(kinds: Sequence[Kind], step: str | int) -> bool:
         return True
     if isinstance(step, int):
         return any(kind.is_list for kind in kinds)
+
+    # A mapping takes any key, and so does a record with extras, whose keys are checked later.
     return any(step in kind.fields or kind.is_mapping or kind.has_extras for kind in kinds)
 
 
@@ -273,7 +285,7 @@ def _hint(path: Path, depth: int, model: type[BaseModel], data: Any) -> str:
         if match:
             return f"Did you mean `{format_path(path_by_name[match])}`?"
 
-    # The empty word is close to no field, so this lists them all.
+    # `suggest` lists the candidates if none resembles the word, and none resembles the empty word.
     return suggest("", siblings, "fields")
 
 

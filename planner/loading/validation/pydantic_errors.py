@@ -20,7 +20,7 @@ from planner.loading.validation.schema import Kind, fitting
 from planner.loading.validation.synonyms import meant_field
 
 _MAX_RAW_ERRORS = 10 * FINDINGS
-"""Errors of pydantic that are looked at. This is more than are shown, as many will be dropped."""
+"""The most errors that are read. It exceeds the `FINDINGS` that are shown, as many are dropped."""
 _KEY_MARKER = "[key]"
 """The last step of pydantic's location if a mapping's key is invalid, rather than its value."""
 
@@ -37,6 +37,7 @@ class FieldFailure:
     """One thing that is wrong, in pydantic's terms but at the user's own path."""
 
     type: str
+    """The code that pydantic gives the error, such as `missing` or `extra_forbidden`."""
     path: Path
     message: str
     context: Mapping[str, Any] = field(default_factory=dict)
@@ -62,7 +63,8 @@ def collect(error: ValidationError, model: type[BaseModel], data: object) -> lis
 def _failure_of(entry: Any, model: type[BaseModel], data: object) -> FieldFailure:
     """Convert an entry of pydantic's list, splitting its `loc` into a path and union branches.
 
-    The location is followed through the types and the data, to tell labels from keys.
+    The location is followed through the types and the data, to tell labels from keys. A `Kind` is
+    one type that a value may have, and its `labels` are pydantic's names for it in a union.
     """
     loc: tuple[str | int, ...] = entry["loc"]
     kinds: Sequence[Kind] = (Kind(model),)  # The candidate types of `value`.
@@ -78,6 +80,7 @@ def _failure_of(entry: Any, model: type[BaseModel], data: object) -> FieldFailur
             kinds = labelled_members
             branches.append(Branch(path, str(step)))
         elif has(value, step) or is_missing_key:
+            # The step is a key or position. Descend into the types that match the data (`fitting`).
             kinds = [child for kind in fitting(kinds, value) for child in kind.child(step)]
             path = (*path, step)
             value = inside(value, step)
@@ -119,6 +122,7 @@ def _distance(union_path: Path, failures: list[FieldFailure]) -> tuple[bool, int
 
     Members that refuse the type of the whole value come last. Otherwise fewer failures are better.
     """
+    # pydantic's codes for a wrong type are like `list_type` and `int_parsing`.
     refuses_type = any(
         failure.path == union_path and failure.type.endswith(("_type", "_parsing"))
         for failure in failures
@@ -138,13 +142,13 @@ def without_follow_ups(failures: list[FieldFailure], data: object) -> list[Field
 def _is_follow_up(
     failure: FieldFailure, unknown_keys: Mapping[Path, list[str]], data: object
 ) -> bool:
-    # A field may be missing only because an unknown key beside it misspells it.
+    # A missing field is a follow-up if an unknown key beside it is a typo or a synonym of it.
     if failure.type == "missing":
         parent = failure.path[:-1]
         name = str(failure.path[-1])
         return any(meant_field((*parent, key), [name]) for key in unknown_keys.get(parent, ()))
 
-    # A list may be too short only because pydantic does not count its invalid entries.
+    # pydantic does not count invalid entries, so it may call a list too short that is long enough.
     if failure.type == "too_short":
         value = at(data, failure.path)
         return isinstance(value, list) and len(value) >= failure.context.get("min_length", 0)

@@ -2,9 +2,12 @@
 
 For example: `167 GB/s with 4 spines; 311 GB/s (+86 %) with 8 or 16 spines`.
 
-Each clause states one *level*: a list of neighbouring points with nearly equal values. These points
-share their note, which qualifies the value or says why there is none. `None` in a list of levels
-stands for levels that are left out.
+A *point* is the value of one case of a study, and `series` is the metric, whose `text` formats a
+value with its unit. Each clause states one *level*: a list of neighbouring points with nearly equal
+values. These points share their note, which qualifies the value or says why there is none. `None`
+in a list of levels stands for levels that are left out.
+
+`listed` joins texts with a conjunction, as in `8 or 16 spines`, and states a repeated text once.
 """
 
 from collections.abc import Sequence
@@ -32,8 +35,8 @@ def clauses(
 ) -> str:
     """Return a clause for each level, with its value and the labels of its cases on the `axes`.
 
-    Changes are relative to `reference`, or else to the first value. Unless `is_titled`, an earlier
-    sentence has named the axis. Two levels that `are_extremes` are marked as best and worst.
+    Changes are relative to `reference`, or else to the first value. With `is_titled`, the first
+    clause names the axis too. With `are_extremes`, two levels are marked as the best and the worst.
     """
     texts: list[str] = []
     for level in levels:
@@ -68,9 +71,10 @@ def respectively(series: Series, levels: Sequence[Level | None]) -> str:
     for level in levels:
         if level is None or level[0].note:
             return ""
+        # A level adds one text if its lowest and highest value look the same, and otherwise two.
         texts += {series.text(value) for value in _value_range(level)}
 
-    # `listed` drops repeated texts, after which they would no longer match the levels.
+    # Each level needs exactly one text, and a distinct one, since `listed` would drop a repeat.
     has_repeats = len(set(texts)) < len(texts)
     if len(levels) == 1 or len(texts) != len(levels) or has_repeats:
         return ""
