@@ -63,10 +63,11 @@ def command(
         fix = "List some, as in `--methods auto,ecmp`, or omit the option to run all."
         raise click.UsageError(f"`--methods` names no method. {fix}")
 
+    # If loading fails because the file is no instance, but a result for example, `noticed` says so.
     with noticed(instances=[file]), reporting(progress) as listener:
         comparison = pl.compare(
             file,
-            None if methods is None else names(methods),
+            None if methods is None else names(methods),  # `A,B,C` is split into its names.
             time_limit=time_limit,
             gap=gap,
             workers=workers,
@@ -89,7 +90,8 @@ def _document(comparison: "Comparison") -> dict[str, Any]:
     """Return the comparison with the full result of each method and the baselines beside it."""
     from planner.api.compare import baseline_of
 
-    # `proves` is the type of a method; a row without an objective has no plan.
+    # There is one row per method. `proves` is the type of the method, such as `exact` or
+    # `baseline`, and `objective` is a record, or `None` if the method found no plan.
     baseline_methods = {
         row.method for row in comparison.rows if row.proves == "baseline" and row.objective
     }

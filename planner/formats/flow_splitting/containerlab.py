@@ -42,12 +42,16 @@ FORMAT = Format(
 _LAB_HOST_NAMES = {"host", "mgmt-net", "macvlan"}
 """Reserved node names for the machine that runs the lab."""
 _GENERIC_KINDS = ("", "linux", "genericvm", "extcontainer", "k8skind", "freebsd", "openbsd")
-"""Kinds of node that may be servers or switches. Any other kind is taken to be a switch."""
+"""Kinds of node that may be servers or switches; any other kind is taken to be a switch.
+
+They are spelt as `_kind` returns them, so `generic_vm` is `genericvm`.
+"""
 _FIX = "List `topology.links` as `- endpoints: [leaf1:e1-1, gpu1:eth1]`; render a template first."
 
 
 def signature(sample: Sample) -> Match:
     """Match a topology whose links have endpoints."""
+    # The keys may be written as in YAML, `topology:`, or as in JSON, `"topology":`.
     return Match.of(sample.has(r'\btopology"? *:') and sample.has(r'\bendpoints"? *:'))
 
 
@@ -75,7 +79,7 @@ def read(source: Path, options: Options) -> InstanceData:
     note("Only the links' endpoints and the nodes' kinds are used.", is_warning=False)
 
     is_switch = {name: True for name in nodes if _kind(topology, nodes[name]) not in _GENERIC_KINDS}
-    cables, _ = merge_ends(file, links)
+    cables, _ = merge_ends(file, links)  # A cable that is listed from both ends counts once.
     return data_at_one_rate(file, cables, options, is_switch)
 
 
@@ -93,7 +97,8 @@ def _read_links(
         ends = [_node_and_port(end) for end in endpoints] if isinstance(endpoints, list) else []
         unknown_nodes = {node for node, _ in ends if node not in nodes}
 
-        # In the extended form, a link with only one end in the lab has the key `endpoint`.
+        # A link may have only one end in the lab. The extended form then has the key `endpoint`,
+        # in the singular, and the brief form has a reserved name at the other end.
         leaves_lab = given_at(entry, "endpoint") or unknown_nodes & _LAB_HOST_NAMES
         if leaves_lab:
             skipped_lines.append(line)
@@ -103,6 +108,7 @@ def _read_links(
             message = f"there is no node {quote(min(unknown_nodes))}"
             file.stop("import-reference", message, "Add it to `topology.nodes`.", line=line)
         else:
+            # The speed is left empty here, and is later taken from the option `rate`.
             near, far = ends
             links.append(Link(port_of(*near), port_of(*far), speed="", line=line))
 

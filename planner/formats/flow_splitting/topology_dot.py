@@ -35,7 +35,7 @@ FORMAT = Format(
 )
 
 # The part of DOT's grammar that is read. The quantifiers `*+` and `++` never backtrack.
-_QUOTED = r'"(?:[^"\\]|\\.)*+"'
+_QUOTED = r'"(?:[^"\\]|\\.)*+"'  # `"leaf 01"`, with backslash escapes
 _ID = rf"(?:{_QUOTED}|(?:[\w./]|-(?![->]))++)"  # A bare name may contain `-`, but no `--` or `->`.
 _END = rf"{_ID}(?:\s*:\s*{_ID})*+"  # `device` or `device:port`
 _HEADER = rf"(?i:(?:strict\s+)?(?:di|sub)?graph)\s*+{_ID}?\s*\{{"  # `graph site {`
@@ -45,7 +45,9 @@ _STATEMENT = re.compile(
     rf'(?P<attributes>(?:\s*\[(?:{_QUOTED}|[^]["])*+\])*)'  # followed by any `[key=value]`.
     r"|(?P<unknown>\S.*)"
 )
+# A string, `// comment`, `# comment`, or `/* comment */`, which may be left open.
 _STRING_OR_COMMENT = re.compile(rf"(?P<string>{_QUOTED})|(?://|#).*|/\*(?s:.*?)(?:\*/|\Z)")
+# A word in the value of `function` or `role`, such as `spine` in `"superspine"`.
 _ROLE = re.compile(r"(?P<switch>leaf|spine|switch|exit|core)|host|server|fake", re.IGNORECASE)
 _FIX = 'Write each cable as `"leaf01":"swp51" -- "spine01":"swp1"`, within `graph { ... }`.'
 
@@ -64,8 +66,9 @@ def read(source: Path, options: Options) -> InstanceData:
     note_unused_keys(sorted(placeholders), "Placeholders with the function `fake` are")
     links = [link for link in links if placeholders.isdisjoint((link.near.device, link.far.device))]
 
+    # DOT gives no rates, so the option `rate` supplies the `speed` of every cable.
     is_switch = {device: bool(role["switch"]) for device, role in roles.items()}
-    cables, _ = merge_ends(file, links)
+    cables, _ = merge_ends(file, links)  # A cable that is listed from both ends counts once.
     return data_at_one_rate(file, cables, options, is_switch)
 
 
@@ -85,11 +88,12 @@ def _read_graph(file: Source) -> tuple[list[Link], dict[str, re.Match[str]]]:
         if statement["unknown"] or len(ends) > 2 or not all(end.device for end in ends):
             file.stop("import-syntax", f"{quote(statement.group())} is no cable", _FIX, line=line)
 
+        # The pairs in `[function="leaf", os=cumulus]`.
         attributes = dict(re.findall(rf"\b(\w+)\s*=\s*({_ID})", statement["attributes"] or ""))
-        if len(ends) == 2:
+        if len(ends) == 2:  # An edge; its speed is filled in later.
             near, far = ends
             links.append(Link(near, far, speed="", line=line))
-        elif len(ends) == 1:
+        elif len(ends) == 1:  # A node.
             role = _ROLE.search(attributes.pop("function", "") + attributes.pop("role", ""))
             if role:
                 roles[ends[0].device] = role

@@ -1,7 +1,9 @@
 """Normalisation of keys and choices to the standard spelling: `Link Rate` becomes `link_rate`.
 
 `respelled` walks through the data and the instance's types side by side. A `Form` describes the
-type at one place: its fields, its choices, and which field a key stands for. The walk
+type at one place: its `fields`, its choices (`options`), and which field a key stands for
+(`field_for`). `at` steps into a field, and `fitted` narrows a union to the members that match the
+data. The walk
 
 1. renames keys that differ from a field only in case, spaces and punctuation, or that are a known
    synonym, and moves a unit from a key (`size [MB]`) to its values;
@@ -57,12 +59,14 @@ def respelled_path(path: Path, model: type[BaseModel], data: Any) -> Path:
     for written_step in path:
         form = form.fitted(data)
         step = written_step
-        if not isinstance(written_step, int | Selector):
+        if not isinstance(written_step, int | Selector):  # A selector is `[*]` or `[NAME]`.
+            # Only a documented (standard) synonym without a unit in it is replaced.
             key = form.field_for(str(written_step))
             if key is not None and key.is_standard and key.unit is None:
                 step = key.name
         elif form.is_demands:
-            # `demands[0]` is short for `demands.pairs[0]`.
+            # Traffic is given as `pairs` or as a `matrix`, and `demands[0]` is short for
+            # `demands.pairs[0]`.
             steps.append("pairs")
             form = form.at("pairs")
             data = inside(data, "pairs")
@@ -77,7 +81,7 @@ def respelled_head(document: Document) -> Document:
     """Respell the keys that all instances have, and the name of the problem."""
     document = respelled(document, Instance)
     name = document.data.get("problem") if isinstance(document.data, dict) else None
-    if not isinstance(name, str) or name in names():
+    if not isinstance(name, str) or name in names():  # These are the names of all problems.
         return document
 
     meant = same_word(name, names())
@@ -119,11 +123,12 @@ class _Speller:
         """The user's key for a field of a list's entries: `capacity` for `topology.links.rate`."""
         self.findings: list[Finding] = []
         self.reading = Reading()
+        """What the converters of tables and graphs share, such as unused and renamed columns."""
         self._document = document
 
     def value(self, data: Any, form: Form, path: Path) -> Any:
         """Return the value at `path` in the standard spelling; `None` if it cannot be converted."""
-        if not form.is_respellable:
+        if not form.is_respellable:  # It is neither a choice, nor a list, nor a mapping.
             return data
         if isinstance(data, str):
             return self._choice(data, form)
@@ -143,13 +148,14 @@ class _Speller:
 
     def _reshaped(self, data: Any, form: Form, path: Path) -> Any:
         """Return a table, an array or a graph as plain lists and mappings; raises `ShapeError`."""
-        # Every file is respelled against the base class `Instance`, which has nothing to reshape.
-        # Most need no other respelling, and so never pay for the import below.
+        # `respelled_head` runs on every file, but its type `Instance` has nothing to reshape.
+        # Returning early spares most files the time of the import below.
         if form is form_of(Instance) or not isinstance(data, list | dict):
             return data
         from planner.loading.validation.shapes import reshaped
 
-        # The reader of topologies needs standard keys, except in a networkx graph (`directed`).
+        # `form.graph` is set if the value may be a topology of nodes and links. Converting one
+        # needs standard keys. A networkx graph, which has the key `directed`, keeps its own.
         if form.graph is not None and isinstance(data, dict) and "directed" not in data:
             data = self._keys(data, form, path)
         return reshaped(data, form, self.reading)
@@ -176,6 +182,7 @@ class _Speller:
 
     def _mapping(self, data: dict[str, Any], form: Form, path: Path) -> dict[str, Any]:
         """Return a mapping with its keys, then its choices, and then its other values respelled."""
+        # Keys that the user chooses freely (`takes_any_key`) are never renamed.
         if not form.takes_any_key and not data.keys() <= form.fitted(data).fields.keys():
             data = self._keys(data, form, path)
 
@@ -209,6 +216,7 @@ class _Speller:
 
         renamed: dict[str, Any] = {}
         for key, value in data.items():
+            # Prefer a field of the union members that match the data to one of any member.
             field = fitted.field_for(key) or form.field_for(key)
             if field is None or field.name == key:
                 renamed[key] = value
@@ -218,7 +226,7 @@ class _Speller:
                 continue
 
             renamed[field.name] = with_unit(value, field.unit) if field.unit else value
-            if not field.is_standard:
+            if not field.is_standard:  # A documented synonym needs no note.
                 self.spellings[key, field.name] = None
             if is_list_entry and not field.unit:
                 self.synonyms[*path[:-1], field.name] = key

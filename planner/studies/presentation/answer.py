@@ -4,6 +4,10 @@ A study with the field `choose` has a *decision*: the best case within some limi
 answer is a *conclusion*, which states how one metric varies over the cases. By default that metric
 is the *figure*, by which practitioners compare plans, such as bus bandwidth. Further metrics are
 stated only if they behave differently, and are then called *contrasts*.
+
+A `Series` has one metric's value for each case. In the `CaseTable`, `performances` has the figures
+and baselines of the cases, and `intact` the axes that list failures. A `Sheet` is a table for
+programs, with an optional `display` that people see instead.
 """
 
 import functools
@@ -31,7 +35,10 @@ GRID_COLUMNS = 6
 
 
 class Answer:
-    """What a table of cases says about `value`: by default `show.value`, or else the figure."""
+    """What a table of cases says about the metric named `value`.
+
+    By default, that is the metric in the study's section `show`, or else the figure.
+    """
 
     def __init__(self, table: CaseTable, value: str | None = None) -> None:
         self.table = table
@@ -75,10 +82,10 @@ class Answer:
 
         # `contrast` returns a sentence only for a series that does not follow.
         contrasts = list(filter(conclusion.contrast, self._companions(conclusion)))
-        if contrasts or not _is_level(conclusion.series):
+        if contrasts or not _is_flat(conclusion.series):
             return contrasts
 
-        # A level figure must not suggest that nothing changes, so look for any metric that does.
+        # A flat figure must not suggest that nothing changes, so look for any metric that does.
         return list(filter(conclusion.contrast, self._other_metrics(conclusion.series)))[:1]
 
     def _companions(self, conclusion: Conclusion) -> Iterator[Series]:
@@ -90,18 +97,22 @@ class Answer:
         series = conclusion.series
         table = self.table
         performances = table.performances
+
+        # `compare_if_few` evaluates the baselines, unless there are too many cases for one table.
         if performances.has_baseline(series) and performances.compare_if_few():
             baseline = performances.baseline(series)
-            # Different baselines make no curve, and methods are each other's baselines.
+            # The values form a curve only if all cases have the same baseline. A study that varies
+            # the method needs none, since it already compares the methods with each other.
             has_one_baseline = len(performances.baseline_names(range(len(table)))) == 1
             if conclusion.is_sweep and has_one_baseline and "method" not in table.axes:
                 yield replace(baseline, label=f"{series.label} under {baseline.label}")
 
-        if "cost" in run_totals(table):
+        if "cost" in run_totals(table):  # The cases give the cost of a whole training run.
             yield table.series("cost")
             return
 
-        # A rate per GPU leaves out the idle ones, and so would favour a case that has some.
+        # A series to be maximised may have a rate per GPU. That rate leaves out idle GPUs, and so
+        # would favour a case that has some.
         if conclusion.is_sweep and series.sense == "max" and not any(map(idle_gpus, table)):
             for figure in performances.figures:
                 if figure.name.endswith("_per_gpu") and figure.unit == series.unit:
@@ -109,6 +120,7 @@ class Answer:
 
     def _other_metrics(self, series: Series) -> list[Series]:
         """Return the further numeric metrics that could be stated beside a series."""
+        # The first of the `figures` is the one by which the cases are compared.
         others = self.table.performances.figures[1:] or varying_metrics(self.table)
 
         # A partial metric, such as a time without start-up, would seem to contradict the figure.
@@ -121,7 +133,10 @@ class Answer:
 
     @functools.cached_property
     def warnings(self) -> tuple[PlanWarning, ...]:
-        """The input's warnings, the chosen case's, then one of each kind with its cases."""
+        """The warnings about the input, about the chosen case, and then about the other cases.
+
+        Those about the other cases are merged into one of each kind.
+        """
         chosen = self.decision.chosen if self.decision else None
         about_input = across_cases.about_input(self.table, chosen)
         return (*about_input, *across_cases.warnings(self.table, chosen))
@@ -135,13 +150,14 @@ class Answer:
             return self.decision.table()
         if show.pareto:
             return views.pareto(table, *show.pareto, show.by)
-        if self.value is None and len(table.objectives) > 1:  # They cannot be compared.
+        if self.value is None and len(table.objectives) > 1:
+            # Cases with different objectives cannot be compared, so they are only listed.
             return self.cases()
         if show.rows or show.columns:
             return self.pivot(show.rows, show.columns)
         if show.by:
             return views.best(table, show.by, self.value)
-        if table.study.fields.baseline:
+        if table.study.fields.baseline:  # The study names a case to compare the others with.
             return self.against(None)
 
         # Programs get all cases, while people get a more compact table if there is one.
@@ -150,7 +166,8 @@ class Answer:
 
     def cases(self) -> Sheet:
         """Return every case, with all that the headline states."""
-        # Each clause of the conclusion states a level of nearly equal cases. The first is shown.
+        # The conclusion has a list of levels for each sentence. A level is a group of cases with
+        # nearly equal values, or `None` for an ellipsis. The first case of each level is shown.
         named_cases = set()
         if self.conclusion:
             for levels in self.conclusion.levels:
@@ -164,7 +181,10 @@ class Answer:
         return replace(sheet, display=pivots.grid(self.table, rows, columns, self.value))
 
     def against(self, case: int | Mapping[str, Any] | None) -> Sheet:
-        """Return the differences from a case, with the defaults of `pivot`."""
+        """Return the differences from a case; `None` stands for the study's `baseline` case.
+
+        By default, people see the figure, and programs the objective.
+        """
         sheet = views.against(self.table, case, self.value)
         if self.value is not None:
             return sheet
@@ -179,7 +199,8 @@ class Answer:
 
     def _grid(self) -> Sheet | None:
         """Return the cases as a grid, with means over seeds, if that shows all of the headline."""
-        # A cell holds one metric and its baseline, but no duration and cost, nor another contrast.
+        # A cell holds only one metric and its baseline. It has no space for another contrast, or
+        # for the duration and cost of a training run (`run_totals`).
         table = self.table
         if run_totals(table) or any(series.name != BASELINE for series in self.contrasts):
             return None
@@ -194,12 +215,13 @@ class Answer:
                 grid = pivots.grid(table, row_axis, column_axis, self.value)
                 return failure_tables.without_repeats(grid) if row_axis in table.intact else grid
 
+        # Otherwise a grid is still worthwhile if it averages seeds; `None` leaves the axes to it.
         if axes and "seed" in table.axes:
             return pivots.grid(table, None, None, self.value)
         return None
 
 
-def _is_level(series: Series) -> bool:
+def _is_flat(series: Series) -> bool:
     """Return whether a series has values, and all of them are nearly equal."""
     values = [value for value in series.values if value is not None]
     return bool(values) and math.isclose(min(values), max(values), rel_tol=NEAR)
