@@ -1,7 +1,9 @@
 """Evaluation of a dispatch plan: simulate it, and report its metrics and violations.
 
-A plan gives the number of executors and the rule by which jobs get free cores. `Replay` simulates
-it in integer ticks, of which a second has `SECOND`. The view lists the jobs in order of arrival.
+A job consists of stages of tasks, as in Spark. An executor runs `instance.cores` tasks at once. A
+plan gives the number of executors and the rule by which jobs get free cores. `Replay` simulates it
+in integer ticks, of which a second has `SECOND`. The lists of the replay and of `instance.view`
+have one entry per job, in order of arrival. A job's completion time lasts from arrival to end.
 """
 
 from collections import Counter
@@ -62,7 +64,7 @@ METRICS = {
 }
 
 BY_RANK = "plans that dispatch by rank"
-"""The class of plans that give every job a fixed priority."""
+"""The class of plans that give every job a fixed priority; some bounds hold only for this scope."""
 _FIXED_PRIORITY_RULES = ("fifo", "shortest_work", "order")
 _MAX_LISTED_JOBS = 20
 
@@ -80,20 +82,22 @@ def evaluate(instance: JobScheduling, plan: DispatchPlan) -> Evaluation:
     cores = plan.executors * instance.cores
     first_arrival = view.arrival[0]
     span = max(replay.end) - first_arrival
+    total_completion = replay.total  # The sum over the jobs, in ticks.
     completion_seconds = np.array(replay.completion, float) / SECOND
     metrics: dict[str, Metric] = {
         "rule": plan.rule,
         "p95_completion": float(np.quantile(completion_seconds, 0.95, method="inverted_cdf")),
         "makespan": span / SECOND,
+        # `makespan` is a lower bound on the tick at which the last job ends.
         "makespan_bound": (makespan(view, cores) - first_arrival) / SECOND,
         "utilisation": sum(view.work) / (cores * span),
         "moves": replay.moves,
     }
     return Evaluation(
-        objectives=_objectives(instance, plan.executors, view.mean(replay.total)),
+        objectives=_objectives(instance, plan.executors, view.mean(total_completion)),
         metrics=metrics,
-        violations=tuple(_limit_violations(instance, plan, replay.total)),
-        warnings=tuple(warnings(instance, plan, replay.total)),
+        violations=tuple(_limit_violations(instance, plan, total_completion)),
+        warnings=tuple(warnings(instance, plan, total_completion)),
         scope=BY_RANK if plan.rule in _FIXED_PRIORITY_RULES else None,
     )
 
@@ -101,6 +105,7 @@ def evaluate(instance: JobScheduling, plan: DispatchPlan) -> Evaluation:
 def _objectives(
     instance: JobScheduling, executors: int | None, mean: float | None
 ) -> tuple[Objective, ...]:
+    """Return the objectives by priority; `mean` is the mean completion time in seconds."""
     time = Objective(name="mean_completion", value=mean, unit="s")
     count = Objective(name="executors", value=executors, unit="1")
     return (count, time) if instance.objective == "executors" else (time,)
@@ -119,6 +124,7 @@ def _limit_violations(
             amount=plan.executors - instance.executors,
             unit="1",
         )
+    # `allowed` is the limit on the mean times the number of jobs, or infinity without a limit.
     if total > view.allowed:
         yield Violation(
             code="completion-over-limit",
@@ -151,7 +157,8 @@ def _sequence_violations(instance: JobScheduling, plan: DispatchPlan) -> Iterato
     if not plan.sequence:
         return
 
-    # Follow the sequence up to its first invalid step. An unknown stage is `None`.
+    # Each step starts the next task of a stage on a core; an unknown stage is `None`. Follow the
+    # steps from the state in which nothing has started, up to the first invalid one.
     sequencer = Sequencer(instance, plan.executors)
     state = sequencer.empty
     for number, (stage, core) in enumerate(plan.steps(instance)):

@@ -2,7 +2,8 @@
 
 A split is a mask `local` over the graph's nodes, true for those on the device. Node 0 is the input,
 which is always there. `view.loads(local)` gives the seconds on the device, the bytes uploaded and
-the seconds in the cloud.
+the seconds in the cloud. For each node, `view.device` has its seconds on the device, and
+`view.output` the bytes of its output. An uplink bandwidth of 0 means that the device is offline.
 """
 
 from typing import cast
@@ -32,7 +33,7 @@ def pictures(result: Result) -> tuple[Picture, ...]:
     local = cast("SplitPlan", result.plan).local(instance.view)
     extremes = {
         "all on the device": np.ones_like(local),
-        "all in the cloud": np.arange(len(local)) == 0,
+        "all in the cloud": np.arange(len(local)) == 0,  # Only the input is local.
     }
 
     compared = {"plan": local}
@@ -40,7 +41,8 @@ def pictures(result: Result) -> tuple[Picture, ...]:
         compared |= extremes
     plots = [_times(instance, compared)]
 
-    edge_count = len(instance.view.tail)
+    # The curves need the best split for every bandwidth, which is sought only in small graphs.
+    edge_count = len(instance.view.tail)  # `tail` has the source of each edge.
     if edge_count <= MOST_EDGES:
         plots.insert(0, _bandwidth(instance, local, extremes))
     return _split(instance.view, local), *plots
@@ -50,7 +52,7 @@ def pictures(result: Result) -> tuple[Picture, ...]:
 def _split(view: View, local: Mask) -> Picture:
     """Draw each layer in the row of the device or of the cloud."""
     row = np.where(local, 0, 1)
-    uploading = view.sent(local)
+    uploading = view.sent(local)  # The local nodes whose output the cloud reads.
     others = np.setdiff1d(np.arange(len(local)), uploading)
 
     figure, (axes,) = canvas(rows=4)
@@ -58,6 +60,7 @@ def _split(view: View, local: Mask) -> Picture:
         axes,
         ("", ("device", "cloud")),
         ("input and layers, in execution order", view.names),
+        # Each kind of mark is given by the rows and the columns of its cells.
         {"runs here": (row[others], others), "output is uploaded": (row[uploading], uploading)},
     )
 
@@ -87,6 +90,7 @@ def _bandwidth(instance: NetworkSplit, plan: Mask, extremes: dict[str, Mask]) ->
     rates = np.union1d(grid, key_rates)
 
     def latency(local: Mask) -> FloatArray:
+        """Return the seconds that a split takes at each of the `rates`."""
         device_time, uploaded, cloud_time = view.loads(local)
         return np.asarray(
             device_time + uploaded / rates + cloud_time + _link_latency(instance, local)
@@ -97,7 +101,9 @@ def _bandwidth(instance: NetworkSplit, plan: Mask, extremes: dict[str, Mask]) ->
     plan_latency = float(np.interp(given_rate, rates, latency(plan)))
 
     # Uploads take very long on a slow link, so curves end a little above the all-local latency.
-    top = 1.3 * max(plan_latency, view.device.sum()) or 1
+    top = (
+        1.3 * max(plan_latency, view.device.sum()) or 1
+    )  # The axis needs a height even if all is 0.
     series = {name: (rates, np.where(ys <= top, ys, np.nan)) for name, ys in latencies.items()}
     figure, (axes,) = canvas(3.0)
     charts.lines(axes, series, ("uplink bandwidth", LINK_RATE), ("latency", DURATION), log="x")
@@ -124,7 +130,8 @@ def _bandwidth(instance: NetworkSplit, plan: Mask, extremes: dict[str, Mask]) ->
 
 @guarded
 def _times(instance: NetworkSplit, splits: dict[str, Mask]) -> Picture:
-    # `pace` converts the three loads of a split to seconds.
+    """Draw the latency of each split as a stacked bar of its parts."""
+    # The loads are [splits, 3], and `pace` [3] has the seconds per unit of each load.
     times = np.array([instance.view.loads(local) for local in splits.values()]) * instance.pace
     parts = dict(zip(("device", "link", "cloud"), times.T, strict=True))
     parts["link latency"] = [_link_latency(instance, local) for local in splits.values()]

@@ -4,7 +4,11 @@ The CP-SAT model is that of a blocking job shop. An *event* is a robot's step fr
 path to the next, and has an integer variable for its tick. A *stay* is a robot's time in a shared
 place, between two events. Two stays in a place for one robot get a literal for their order, and a
 *hall*, which holds several robots, gets a cumulative constraint. The cost is the sum or the last of
-the arrivals.
+the arrivals: the sum if the objective is the mean arrival (`view.is_mean`).
+
+`view.events` lists the events of each robot, of which the last is its arrival. `view.unhindered`
+has the tick of each event if its robot never waits. `Search` keeps the best `plan`, its event
+`times` and its `cost` (`None`, empty and infinite without a plan), and a lower `bound` on the cost.
 """
 
 import math
@@ -41,11 +45,11 @@ def solve(instance: PassingOrder, run: Run) -> Answer:
     # time for CP-SAT.
     is_small = view.pair_count <= FEW_PAIRS
     share = 0.4 if is_small else 1.0
-    search.improve(0.3 * share, patience=1)
-    search.prove(0.5 * share)
+    search.improve(0.3 * share, patience=1)  # Local search, until one sweep gains nothing.
+    search.prove(0.5 * share)  # Branch and bound.
     search.improve(share)
 
-    if search.is_closed or run.stopping():
+    if search.is_closed or run.stopping():  # A closed search has reached the requested gap.
         return search.answer()
     if search.plan is not None and not is_small:
         return search.answer()
@@ -61,10 +65,12 @@ def _finish_with_cpsat(instance: PassingOrder, search: Search, run: Run) -> Answ
     view = instance.view
 
     def offer(values: FloatArray, *_: float | None) -> None:
+        """Pass a solution to the search, as the orders that its event ticks imply."""
         event_count = len(view.unhindered)
         search.offer(orders_at(view, values[:event_count].astype(int).tolist()))
 
-    # `auto` sets a cutoff exactly if the user has given no time limit.
+    # Without a time limit from the user, `auto` sets its own `cutoff`. CP-SAT then gets only a
+    # fixed effort, unless it still has to find a first plan.
     is_default_effort = run.budget.cutoff is not None and search.plan is not None
     options = {"max_deterministic_time": EFFORT} if is_default_effort else {}
     outcome = solve_cpsat(build(search), run=run, on_solution=offer, options=options)
@@ -91,7 +97,9 @@ def build(search: Search) -> Any:
     view = search.view
     model = load_cp_model().CpModel()
 
-    # A longest path passes each event once, and leaves it along its own path or by one wait.
+    # The horizon bounds the tick of every event. A chain of dependent events contains each event at
+    # most once, and leaves it either by the robot's own travel or by a wait for another robot. A
+    # wait lasts at most the `clearance` between robots in a place, their `headway` in a lane, or 1.
     horizon = sum(view.unhindered[events[-1]] for events in view.events)
     horizon += len(view.unhindered) * max(view.clearance, view.headway, 1)
 
@@ -112,19 +120,20 @@ def build(search: Search) -> Any:
 def _add_paths(model: Any, search: Search, horizon: int) -> list[Any]:
     """Add and return a variable for each event, with the travel times along each path."""
     view = search.view
-    heads = search.heads  # No event can happen before its head.
+    heads = search.heads  # For each event, a lower bound on its tick in every plan.
+    # In a plan no worse than the best, the arrivals together lag their heads by at most this.
     max_delay = search.cost - view.cost(heads)
 
     ticks = []
     for robot, events in zip(view.fields.robots, view.events, strict=True):
         # A later arrival would make the plan worse than the best one known.
-        cutoff = heads[events[-1]] + max_delay if view.is_mean else search.cost
-        latest_arrival = int(min(horizon, cutoff))
+        arrival_limit = heads[events[-1]] + max_delay if view.is_mean else search.cost
+        latest_arrival = int(min(horizon, arrival_limit))
         for event in events:
-            latest = latest_arrival - view.remaining(event)
+            latest = latest_arrival - view.remaining(event)  # Its unhindered time to the arrival.
             ticks.append(model.new_int_var(heads[event], latest, ""))
 
-        # `unhindered` has the ticks of a robot that never waits.
+        # Each leg takes at least its unhindered time.
         for begin, end in pairwise(events):
             model.add(ticks[end] >= ticks[begin] + view.unhindered[end] - view.unhindered[begin])
         if robot.starts_inside:
@@ -136,14 +145,19 @@ def _add_paths(model: Any, search: Search, horizon: int) -> list[Any]:
 
 
 def _add_orders(model: Any, search: Search, ticks: list[Any]) -> None:
-    """Add that, of two stays in a lane or a place for one robot, one follows the other."""
+    """Add that, of two stays in a lane or a place for one robot, one follows the other.
+
+    `view.arcs(u, v)` gives the constraints (earlier event, later event, minimum gap) under which
+    stay u precedes stay v.
+    """
     view = search.view
     literals: dict[tuple[int, int], Any] = {}
     for place, stays in view.stays_in.items():
         if view.capacity[place] > 1:
             continue
         for u, v in combinations(stays, 2):
-            # Two robots keep their order along a stretch such as an aisle, so it has one literal.
+            # Two robots keep their order along a stretch such as an aisle, so all their pairs of
+            # stays in it share one literal.
             if (u, v) not in literals:
                 literals |= dict.fromkeys(view.stretch(u, v), model.new_bool_var(""))
                 if search.times:
@@ -168,7 +182,7 @@ def _add_capacities(model: Any, search: Search, ticks: list[Any], never: int) ->
         intervals = []
         for index in stays:
             # A stay takes up a space until its clearance has elapsed, or until the same robot's
-            # next stay takes the space over.
+            # next stay in this hall (`re_entry`) takes the space over.
             stay = view.stays[index]
             cleared = never if stay.ends_inside else ticks[stay.leave] + view.clearance
             end = cleared

@@ -3,6 +3,10 @@
 The pattern consists of *blocks*. In a block, each spine should have the same number of cables to
 each *outer* switch, which is a leaf or a core switch. Leaves are the outer switches that have *end
 ports*, the ports of servers.
+
+Switches are numbers that index `names`. In the graph `Switches`, `neighbours[a][b]` is the number
+of cables between two switches, and `end_ports[a]` the number of end ports on one. A `Finding` has
+a title, a text for each place where it occurs, and a `count` if that is not one per place.
 """
 
 import itertools
@@ -22,7 +26,7 @@ def check_clos_pattern(wiring: Wiring) -> list[Finding]:
     """Return every kind of deviation from the pattern; those that do not occur have no items."""
     names = wiring.names
     network = Switches(wiring)
-    components = network.components()
+    components = network.components()  # The switches of each connected part.
 
     blocks: list[Block] = []
     within_tier: list[str] = []
@@ -91,7 +95,8 @@ def _end_ports_on_spines(
     end_ports = network.end_ports
     spines = []
     for block in blocks:
-        # A spine may be in a second block, with core switches, where it is not counted again.
+        # In three tiers, a spine is in one block with leaves and in another with core switches.
+        # Only the first is used, so that its end ports count once.
         has_leaves = any(end_ports[switch] for switch in block.outer)
         if has_leaves:
             spines += [spine for spine in block.spines if end_ports[spine]]

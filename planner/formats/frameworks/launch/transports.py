@@ -1,7 +1,8 @@
 """Python source that gives each process group its NCCL network, and the NICs of each pool.
 
-If pools have different networks, such as InfiniBand within each and TCP between them, no value of
-`NCCL_NET` suits all groups. The exported job therefore starts with up to two patches:
+A *pool* is a set of identical nodes; the plan calls it a cluster. If pools have different networks,
+such as InfiniBand within each and TCP between them, no value of `NCCL_NET` suits all groups. The
+exported job therefore starts with up to two patches:
 
 1. `_GROUPS` wraps PyTorch's creation of process groups, and names each group's network in its
    options, from the pools of its ranks.
@@ -18,6 +19,10 @@ from planner.formats.frameworks.launch.ranks import Launch
 from planner.formats.options import Options
 from planner.models.heterogeneous_training.simulation.transports import SOCKET
 
+# `pools` is the index of each rank's pool, and `variables` has each pool's environment variables.
+# `names[a][b]` is NCCL's network between pools a and b, or within one if a = b: `IB`, `Socket`, or
+# `None` for a plugin. The patch wraps both ways of making a group: creating it and splitting it
+# off.
 _GROUPS = """
 # The pools share no RDMA fabric, so each process group gets its NCCL network by its ranks.
 import os
@@ -72,6 +77,11 @@ distributed_c10d._new_process_group_helper = create_on_network
 dist.split_group = device_mesh.split_group = split_on_network
 """
 
+# `stage_gpus` is the number of ranks in a pipeline stage, so rank r sends forward to r +
+# `stage_gpus`. An *edge* is a pair of such neighbours. Without interleaving, Megatron-LM batches
+# its sends and receives with a neighbour, and both directions use the group of (earlier rank, later
+# rank). With interleaving they are issued one by one, and each uses the group of (sender,
+# receiver).
 _SENDS = """
 # Megatron sends over the pipeline or world group, which take sockets also inside a pool.
 # Each send gets a group of its two ranks instead.
@@ -128,10 +138,13 @@ if not IS_INTERLEAVED:
 
 
 def pool_variables(launch: Launch, options: Options) -> dict[str, dict[str, str]]:
-    """Return the variables that select the NICs of each pool, in rank order; or refuse the plan."""
+    """Return the environment variables that select the NICs of each pool, in rank order.
+
+    Raises `CapabilityError` if NCCL cannot give the plan the networks that it assumes.
+    """
     launch.check_networks()
     variables_by_pool = {}
-    for cluster_index in launch.members:
+    for cluster_index in launch.members:  # The pools that the pipeline uses.
         variables: dict[str, str] = {}
         for nic in launch.costs.transports.nics(cluster_index).values():
             variables |= nccl_variables(nic, options)
@@ -142,7 +155,7 @@ def pool_variables(launch: Launch, options: Options) -> dict[str, dict[str, str]
 
 
 def group_patch(launch: Launch, options: Options, notes: list[str]) -> str:
-    """Return the source for any PyTorch program, if the job needs it, and add to the notes."""
+    """Return the patch `_GROUPS`, or an empty text if it is not needed; advice goes to `notes`."""
     transports = launch.costs.transports
     variables_by_pool = pool_variables(launch, options)
     if not transports.is_mixed:  # One network serves all groups.
@@ -163,8 +176,9 @@ def group_patch(launch: Launch, options: Options, notes: list[str]) -> str:
 
 
 def send_patch(launch: Launch) -> str:
-    """Return the source that keeps Megatron's sends inside a pool on RDMA, if there are any."""
+    """Return the patch `_SENDS`, or an empty text unless networks are mixed and sends use RDMA."""
     transports = launch.costs.transports
+    # `sends` is the set of networks that connect neighbouring pipeline stages.
     sends_only_over_tcp = transports.sends <= {SOCKET}
     if not transports.is_mixed or sends_only_over_tcp:
         return ""
