@@ -3,6 +3,10 @@
 Utilisation is compute time over total time. `curve_of` gets it from the simulation, and
 `required_bandwidth` inverts that curve. The module ends with closed forms for three schedules. They
 describe the long run, and so leave out the start of training and its last all-reduce.
+
+Data parallelism all-reduces in every step. DiLoCo does so once per *period* of `inner_steps` steps.
+The schedule CO2 does so too, but overlaps the all-reduce with the next period. `step_time` is the
+compute time of one step.
 """
 
 import math
@@ -34,9 +38,12 @@ def curve_of(instance: WanTraining, plan: SchedulePlan) -> Curve:
     latency = instance.link.latency
 
     def utilisation(bandwidth: FloatArray) -> FloatArray:
+        # The seconds [n] to all-reduce the model, without latency.
         transfer = transfer_seconds(instance, plan, bandwidth)
         if plan.schedule == "co2":
             return co2_utilisation(plan.inner_steps, step_time, transfer + latency)
+
+        # `makespan` simulates `timing.steps` steps, and returns their total seconds [n].
         return np.minimum(1.0, timing.steps * step_time / makespan(timing, transfer))
 
     return utilisation
@@ -54,7 +61,7 @@ def required_bandwidth(curve: Curve, target: float, search: Search) -> float | N
 
     - `continuous`: the lowest bandwidth in the search range that reaches the target;
     - `grid`: the first grid point that reaches it;
-    - `published`: the grid point before that one, if there is any.
+    - `published`: the grid point before that one, if there is any, as in the Streaming DiLoCo paper.
     """
     if search.rule == "continuous":
         return _min_bandwidth(curve, target, search.lowest, search.highest)
@@ -101,10 +108,12 @@ def _min_bandwidth(curve: Curve, target: float, low: float, high: float) -> floa
 def dp_step_time(layers: int, step_time: float, transfer: float) -> float:
     """Return the seconds of a data-parallel step, including its wait for the all-reduces.
 
-    This follows the rules `table`: a step of L layers consists of 3 L - 1 equally long operations.
-    The backward pass releases one all-reduce per layer, from the last layer down. A layer takes two
-    operations, except that the first takes one. The next step starts when the first layer's
-    all-reduce ends. `transfer` is the time to all-reduce the whole model.
+    This follows the assumptions behind the Streaming DiLoCo paper's utilisation table. Each of L
+    layers takes one operation forward and two backward, but the first layer only one backward. A
+    step thus has 3 L - 1 operations, all equally long.
+
+    The backward pass releases one all-reduce per layer, from the last layer down. The next step
+    starts when the first layer's all-reduce ends. `transfer` is the time to all-reduce all layers.
     """
     operation = step_time / (3 * layers - 1)
     layer_transfer = transfer / layers

@@ -43,6 +43,7 @@ _FORM = "Give every `node` a unique `id`, and every `edge` a `source` and a `tar
 
 def signature(sample: Sample) -> Match:
     """Match a `graph [` with a `node [` or an `edge [`."""
+    # These match `graph [` and, for example, `node [ id 0`.
     has_graph = sample.has(r"(?i)\bgraph\s*\[")
     return Match.of(has_graph and sample.has(r"(?i)\b(node|edge)\s*\[\s*\w+\s"))
 
@@ -87,6 +88,7 @@ def _graph(file: Source, entries: "list[Entry]") -> "GraphFile":
     """Return the nodes and edges among the entries of a graph, and add their errors to `file`."""
     from planner.formats.graphs.graph_file import GraphFile, first_values
 
+    # A `Row` maps each key of a node or an edge to all its values. `first_values` keeps one each.
     nodes: list[Row] = []
     labels: list[object] = []
     index_by_id: dict[str, int] = {}
@@ -118,6 +120,7 @@ def _graph(file: Source, entries: "list[Entry]") -> "GraphFile":
         else:
             edges.append((source, target, attributes))
 
+    # `GraphFile` is the form that all graph formats share; its edges refer to nodes by position.
     origin = f"{file.name} (GML)"
     is_directed = any(entry.key == "directed" and entry.value == "1" for entry in entries)
     return GraphFile(file.path.stem, origin, labels, nodes, edges, is_directed=is_directed)

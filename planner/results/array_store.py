@@ -37,6 +37,7 @@ INPUT_ERRORS = {
     ),
 }
 
+# The checks of verification that can fail here, by code: the meaning, and an example.
 CLAIMS = {
     "digest-sidecar": (
         "A data file or stored array differs from the one that was used.",
@@ -77,6 +78,7 @@ class ArrayFile:
         `sidecar-too-large`, ...).
         """
         try:
+            # This is the reader of an instance's data files, which are called sidecars.
             return FolderReader(self._path.parent)(self._path.name).arrays
         except PydanticCustomError as error:
             fix = str((error.context or {}).get("fix", _FIX))
@@ -94,6 +96,8 @@ class ArrayFile:
             message = "a reference to a stored array is malformed"
             raise refuse("reference-malformed", message, _FIX, path=where) from None
 
+        # The array is the right one if a reference computed from it has the same type, shape and
+        # digest.
         raw_array = self.arrays.get(reference.npz)
         array = None if raw_array is None else _long_array(raw_array)
         if array is None or _reference(reference.npz, array) != reference:
@@ -110,7 +114,8 @@ def extract_arrays(value: Any, where: str, arrays: dict[str, NDArray[Any]]) -> A
     """
     if isinstance(value, Mapping):
         if _is_reference(value):
-            # This array was extracted before. A placeholder makes it count towards the limit.
+            # The value is already a reference, to an array that was extracted earlier. An empty
+            # placeholder makes that array count towards the limit `ARRAYS`.
             arrays[value["npz"]] = np.zeros(0)
         return {key: extract_arrays(item, f"{where}.{key}", arrays) for key, item in value.items()}
 
@@ -146,7 +151,8 @@ def restore_arrays(value: Any, stored: ArrayFile, where: str) -> Any:
 def write(arrays: Mapping[str, NDArray[Any]], file: IO[bytes]) -> None:
     """Write the arrays in the `.npz` format; the same arrays give the same bytes.
 
-    `numpy.savez_compressed` compresses a tenth better and takes several times as long.
+    The archive is written directly to set the compression level. `numpy.savez_compressed`
+    compresses a tenth better, but takes several times as long.
     """
     with zipfile.ZipFile(
         file, "w", zipfile.ZIP_DEFLATED, compresslevel=_COMPRESSION_LEVEL

@@ -27,6 +27,7 @@ class Network:
     demand: IntArray
     """(n, m); zero for an activity without duration."""
     capacity: IntArray
+    """(m,)."""
     incoming: list[list[tuple[int, int]]]
     """Per activity: (predecessor, weight) of each incoming arc."""
     outgoing: list[list[int]]
@@ -36,9 +37,10 @@ class Network:
 def backwards(view: View) -> View:
     """Return the same project with time reversed.
 
-    With S' = T - S - d the arc S_j - S_i >= w becomes S'_i - S'_j >= w + d_j - d_i.
+    For a project of length T, an activity with start S and duration d starts at S' = T - S - d in
+    reversed time. The arc S_j - S_i >= w thus becomes S'_i - S'_j >= w + d_j - d_i.
     """
-    source, target, weight = view.arcs.T
+    source, target, weight = view.arcs.T  # `arcs` has one row (i, j, w) per arc.
     reversed_weight = weight + view.duration[target] - view.duration[source]
     return replace(view, arcs=np.stack([target, source, reversed_weight], axis=1))
 
@@ -101,6 +103,7 @@ class Profile:
             return start
 
         # Take the first long enough gap between blocked steps, or else the end of the last one.
+        # Gap k lasts from the end of `blocked[k]` to the beginning of `blocked[k + 1]`.
         blocked_until = self.times[blocked + 1]
         long_gaps = np.flatnonzero(self.times[blocked[1:]] - blocked_until[:-1] >= duration)
         if len(long_gaps):
@@ -119,6 +122,7 @@ class Profile:
         step = int(np.searchsorted(self.times, time))
         if step == len(self.times) or self.times[step] != time:
             self.times = np.concatenate([self.times[:step], [time], self.times[step:]])
+            # Both slices contain row `step - 1`, so both halves keep the usage of the split step.
             self.usage = np.concatenate([self.usage[:step], self.usage[step - 1 :]])
         return step
 

@@ -3,6 +3,10 @@
 An export refuses a plan that uses a feature which its framework lacks. The refusal lists the
 changes for solving again. These also exclude the features that this plan does not use, but that the
 search might choose next time, so that one further solve is enough.
+
+A `Launch` is the plan that is being exported, with its instance. Its `model` is `None` if the
+instance gives only profiles of the layers. In its `search`, each field lists the choices for the
+solver, and `None` stands for the default choices.
 """
 
 from collections.abc import Iterator, Sequence
@@ -46,6 +50,7 @@ class Feature(NamedTuple):
     is_searched: bool
     """Whether another plan of the instance might use it."""
     obstacle: Obstacle
+    """Its name in a refusal, and the values of `--set` that avoid it."""
 
 
 def features_of(launch: "Launch") -> list[Feature]:
@@ -59,13 +64,16 @@ def features_of(launch: "Launch") -> list[Feature]:
 
 
 def limit(is_used: bool, what: str, *changes: str, is_fatal: bool = True) -> Feature:
-    """Return what a fork of Megatron-LM lacks; every refusal names the changes that avoid it."""
+    """Return a feature, described by `what`, that a fork of Megatron-LM lacks.
+
+    It always counts as searched, so that every refusal names the `changes` that avoid it.
+    """
     obstacle = Obstacle(what, changes, is_fatal=is_fatal)
     return Feature("software", is_used=is_used, is_searched=True, obstacle=obstacle)
 
 
 slowdown = partial(limit, is_fatal=False)
-"""A limit that the files can get round, with another time or memory."""
+"""A limit despite which the job would start, but with another time or memory than predicted."""
 
 
 def dividing(field: str, degree: int, count: int, what: str, most: int | None = None) -> Feature:
@@ -80,7 +88,10 @@ def dividing(field: str, degree: int, count: int, what: str, most: int | None = 
 
 
 def head_limit(launch: "Launch", tensor: int) -> Iterator[Feature]:
-    """Yield the limit on TP if a search can exceed it: no fork replicates key-value heads."""
+    """Yield the limit that the TP degree must divide the key-value heads, if these are few.
+
+    The limit exists because no fork of Megatron-LM replicates key-value heads.
+    """
     if launch.model is None:
         return
     heads = launch.model.effective_key_value_heads
@@ -90,6 +101,8 @@ def head_limit(launch: "Launch", tensor: int) -> Iterator[Feature]:
 
 def lacks_common_rdma(launch: "Launch", clusters: Sequence[int]) -> bool:
     """Return whether NCCL would choose RDMA for a group that only TCP can connect."""
+    # `nic(a, members)` is cluster a's NIC on the fabric that joins `members`, or `None` without
+    # one.
     nic_between = launch.nic(clusters[0], tuple(clusters))
     nics_within = [launch.nic(cluster, (cluster,)) for cluster in clusters]
     return any(map(_has_rdma, nics_within)) and not _has_rdma(nic_between)
@@ -100,11 +113,13 @@ def _has_rdma(nic: "Nic | None") -> bool:
 
 
 def _stage_features(launch: "Launch") -> list[Feature]:
+    """Return the features of the pipeline's stages and schedule."""
     plan, search = launch.plan, launch.view.search
     stages = plan.stages
 
     # A pinned search allows a single layout, as in some stored results of `planner train`. Solving
-    # again widens it, so any choice that is searched by default may then appear.
+    # again widens it, so any choice that is searched by default may then appear. `may_widen` is
+    # true whenever solving again may search more layouts than this instance lists.
     return [
         Feature(
             "tensor",
@@ -148,12 +163,13 @@ def _stage_features(launch: "Launch") -> list[Feature]:
         ),
         Feature(
             "warmup",
-            is_used=launch.first.extra_warmup > 0,
+            is_used=launch.first.extra_warmup > 0,  # `first` is the first stage.
             is_searched=search.extra_warmup > 0,
             obstacle=Obstacle("a deeper warm-up than that of 1F1B", ("search.extra_warmup=0",)),
         ),
         Feature(
             "hierarchy",
+            # `ring` describes the stage's reduction of gradients, if it has one.
             is_used=any(stage.ring and stage.ring.is_hierarchical for stage in launch.costs.stages),
             is_searched=launch.view.training.collectives != "flat",
             obstacle=Obstacle(
@@ -164,9 +180,11 @@ def _stage_features(launch: "Launch") -> list[Feature]:
 
 
 def _model_features(launch: "Launch") -> list[Feature]:
+    """Return the features that need a description of the model, and not only profiles."""
     layout, model, search = launch.layout(), launch.model, launch.view.search
     has_model = model is not None
     lists_fsdp = search.sharding is None or not _FSDP_SHARDINGS.isdisjoint(search.sharding)
+    # A pinned search, which allows a single layout, returns to the defaults when solving again.
     may_shard = search.is_pinned or lists_fsdp
 
     # An explicit `sharded_optimizer` limits the search to ZeRO-0 and ZeRO-1.
@@ -180,7 +198,7 @@ def _model_features(launch: "Launch") -> list[Feature]:
         ),
         Feature(
             "fsdp",
-            is_used=layout.zero_stage > 1,
+            is_used=layout.zero_stage > 1,  # ZeRO-2 and ZeRO-3 are FSDP.
             is_searched=searches_fsdp,
             obstacle=Obstacle("FSDP", ("search.sharding=optimizer",)),
         ),
@@ -197,6 +215,9 @@ def _model_features(launch: "Launch") -> list[Feature]:
 
 
 def _software_features(launch: "Launch") -> Iterator[Feature]:
+    """Yield the settings of the training software that only some frameworks offer."""
+    # The recipe holds the values under `training`. Each row has a field, a value that avoids the
+    # feature, and whether the plan uses the feature.
     recipe = launch.layout().recipe
     settings = (
         ("precision", "bf16", recipe.precision != "bf16"),
@@ -210,6 +231,7 @@ def _software_features(launch: "Launch") -> Iterator[Feature]:
 
 
 def _fine_tuning_features(launch: "Launch") -> Iterator[Feature]:
+    """Yield the settings for fine-tuning, with rows as in `_software_features`, and then Muon."""
     recipe = launch.layout().recipe
     settings = (
         ("adapter", "null", recipe.adapter is not None),
