@@ -61,7 +61,7 @@ def required_bandwidth(curve: Curve, target: float, search: Search) -> float | N
 
     - `continuous`: the lowest bandwidth in the search range that reaches the target;
     - `grid`: the first grid point that reaches it;
-    - `published`: the grid point before that one, if there is any, as in the Streaming DiLoCo paper.
+    - `published`: the grid point before that one, if any, as in the Streaming DiLoCo paper.
     """
     if search.rule == "continuous":
         return _min_bandwidth(curve, target, search.lowest, search.highest)

@@ -133,9 +133,9 @@ class Answer:
 
     @functools.cached_property
     def warnings(self) -> tuple[PlanWarning, ...]:
-        """The warnings about the input, about the chosen case, and then about the other cases.
+        """The warnings about the input, those of the chosen case, and then one per code.
 
-        Those about the other cases are merged into one of each kind.
+        Each of the last kind stands for all the cases that have a warning with its code.
         """
         chosen = self.decision.chosen if self.decision else None
         about_input = across_cases.about_input(self.table, chosen)
