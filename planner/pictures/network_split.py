@@ -101,9 +101,8 @@ def _bandwidth(instance: NetworkSplit, plan: Mask, extremes: dict[str, Mask]) ->
     plan_latency = float(np.interp(given_rate, rates, latency(plan)))
 
     # Uploads take very long on a slow link, so curves end a little above the all-local latency.
-    top = (
-        1.3 * max(plan_latency, view.device.sum()) or 1
-    )  # The axis needs a height even if all is 0.
+    # If that is 0, the axis still needs some height.
+    top = 1.3 * max(plan_latency, view.device.sum()) or 1
     series = {name: (rates, np.where(ys <= top, ys, np.nan)) for name, ys in latencies.items()}
     figure, (axes,) = canvas(3.0)
     charts.lines(axes, series, ("uplink bandwidth", LINK_RATE), ("latency", DURATION), log="x")

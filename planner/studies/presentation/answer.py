@@ -181,7 +181,7 @@ class Answer:
         return replace(sheet, display=pivots.grid(self.table, rows, columns, self.value))
 
     def against(self, case: int | Mapping[str, Any] | None) -> Sheet:
-        """Return the differences from a case; `None` stands for the study's `baseline` case.
+        """Return the differences from a case; `None` means the study's `baseline`, or case 0.
 
         By default, people see the figure, and programs the objective.
         """
