@@ -58,12 +58,13 @@ def opening(instance: Rcpsp, run: Run) -> Answer | None:
         return infeasible
 
     best = _initial_incumbent(instance, run, generate_schedule=True)
+    # In a job shop, an activity needs at most one resource, and has it to itself.
     if is_shop(view):
         return _job_shop_opening(best, probes)
     if best.start is not None:
         run.previous = SchedulePlan(start=view.without_origin(best.start))
 
-    # Without a schedule, the next step is branch and bound, which has a lower limit on the size.
+    # Without a schedule, the next step is branch and bound, which takes only `LARGEST` activities.
     max_activities = LARGEST if best.start is None else _MAX_OPENING_ACTIVITIES
     if view.activities > max_activities:
         return best.answer() if best.is_closed else None
@@ -74,6 +75,7 @@ def opening(instance: Rcpsp, run: Run) -> Answer | None:
     if has_cycle(view):
         _branch_briefly(best)
     elif best.start is not None and not best.is_closed:
+        # The clock is ignored (`time_spent` is 0), so the result is the same on every machine.
         evolution = Evolution(view, run.rng("opening"))
         generations = min(8, 1 + 360 // view.activities)  # Larger projects get fewer.
         for start in evolution.schedules(
@@ -117,8 +119,10 @@ def solve(instance: Rcpsp, run: Run) -> Answer:
     if infeasible is not None:
         return infeasible
 
-    # A project too large for shaving gets the bounds from cliques and intervals instead.
     best = _initial_incumbent(instance, run, generate_schedule=run.previous is None)
+
+    # A project too large for shaving gets the bounds from cliques and intervals instead. Shaving
+    # counts time in units of `view.period`, the greatest common divisor of all durations and lags.
     if not windows.fits(view, best.upper_bound // view.period):
         best.take_proof(best_bound(view, best.upper_bound))
     if not is_shop(view):
@@ -128,7 +132,9 @@ def solve(instance: Rcpsp, run: Run) -> Answer:
     if best.start is None and best.is_closed:
         return _infeasible_answer(best, probes)
 
-    # If the schedule is optimal, spend a limited effort on a proof that the verifier can check.
+    # If the schedule is optimal, seek a proof that the verifier can check: first by shaving, then
+    # by exhaustive search. If both fail, a last run of shaving may still raise the verified bound.
+    # The later attempts get only a fraction of the effort.
     if best.lower_bound >= best.upper_bound:
         _try_to_prove_optimal(best, probes)
         if best.verified_bound < best.lower_bound and run.stopping() is None:
@@ -142,9 +148,11 @@ def _initial_incumbent(instance: Rcpsp, run: Run, *, generate_schedule: bool) ->
     """Return an incumbent with the quickest bound, and a previous or generated schedule if any."""
     view = instance.view
     best = Incumbent(view, run)
+    # The *origin* is a dummy activity for time 0, which a view may have and a plan never has.
     if isinstance(run.previous, SchedulePlan):
         best.offer("schedules", view.with_origin(run.previous.start))
     if generate_schedule and not has_cycle(view):
+        # The serial schedule generation scheme, with priority to the earliest "latest finish time".
         best.offer("schedules", serial(network(view), sgs.priorities(view, "lft")))
 
     # Report the bound now, so that it survives if the worker is ended before its first schedule.
@@ -156,6 +164,7 @@ def _initial_incumbent(instance: Rcpsp, run: Run, *, generate_schedule: bool) ->
 
 def _branch_briefly(best: Incumbent) -> None:
     """Use branch and bound for a schedule that meets the bound, then for ever shorter ones."""
+    # `search` looks for a schedule within a given makespan, in a limited number of tree nodes.
     result = search(best.view, best.lower_bound, branching.QUICK_STEPS)
     steps_left = branching.QUICK_STEPS
     while True:
@@ -164,8 +173,10 @@ def _branch_briefly(best: Incumbent) -> None:
         if best.is_closed or best.run.stopping() is not None:
             return
 
-        result = search(best.view, best.open_range().high, steps_left)
+        longest_useful_makespan = best.open_range().high
+        result = search(best.view, longest_useful_makespan, steps_left)
         if result.start is None:
+            # A complete search has exhausted its tree, so the incumbent may be provably optimal.
             if result.is_complete and best.start is not None:
                 best.take_proof(branching.exhaustive_proof(best.view, best.upper_bound, steps_left))
             return
@@ -174,6 +185,8 @@ def _branch_briefly(best: Incumbent) -> None:
 
 def _infeasible_answer(best: Incumbent, probes: int) -> Answer:
     """Return the answer for a project that CP-SAT found infeasible, with a proof if possible."""
+    # `best.conflict` lists activities that are infeasible by themselves. Confirm this by searching
+    # their subproject for a schedule of any makespan.
     result = search(best.view.among(best.conflict), None)
     if result.is_complete and result.start is None:
         return Answer(certificate=ConflictCertificate(members=best.conflict), infeasible=True)
@@ -194,7 +207,10 @@ def _try_to_prove_optimal(best: Incumbent, probes: int) -> None:
 
 
 def _stop_after(best: Incumbent, probes: int) -> Stop:
-    """Return a stopping test that counts its calls, so that every run gives the same proof."""
+    """Return a test that stops shaving after the work of `probes` probes.
+
+    It counts its calls instead of seconds, so that every run gives the same proof.
+    """
     cells = best.view.activities * best.upper_bound // best.view.period
     probes_used = itertools.count(step=max(1.0, cells / _CELLS_PER_PROBE))
     return lambda: next(probes_used) >= probes or best.run.stopping() is not None
@@ -204,6 +220,7 @@ def _left_shifted_answer(best: Incumbent) -> Answer:
     """Return the answer, with activities moved as early as possible if the serial scheme can."""
     view = best.view
     if best.start is not None and view.activities <= sgs.MAX_ACTIVITIES and not has_cycle(view):
+        # The present starts serve as priorities.
         shifted = serial(network(view), best.start.astype(np.float64))
         best.offer("schedules", shifted)
 

@@ -6,7 +6,8 @@ forms all cases, applies `skip` and `only`, and validates `show` and `choose`. I
 and raises them together.
 
 Loading every variant can be slow, so it is put off until the identities of the cases are needed.
-An identity is the digest under which a store keeps the result of a case.
+An identity is the digest under which a store keeps the result of a case. Other modules of the
+package call some of the private methods, which are hidden only from users.
 """
 
 from contextlib import suppress
@@ -57,6 +58,8 @@ class Definition:
         sidecars: SidecarReader | None = None,
         where: Where | None = None,
     ) -> None:
+        # `sidecars` reads the data files that instances name. `where` filters cases by label.
+
         # Only an instance or a result has the key `problem`.
         if not isinstance(document.data, dict) or "problem" in document.data:
             fix = (
@@ -84,11 +87,11 @@ class Definition:
         self._instances: dict[Variant, Instance] = {}
         self._changing_schemes: dict[Variant, set[str]] = {}
 
-        # Form the cases.
+        # Form the cases. `without_notes` silences the remarks that loading an instance logs.
         with without_notes():
             axes = self._read_axes(errors)
             self._methods = read_methods(self.fields, self.problem, self.instance, errors)
-            if not self._methods.seeds:  # Without a valid method there is no case.
+            if not self._methods.seeds:  # It has an entry for each valid method.
                 errors.raise_if_any()
             unfiltered = all_cases(
                 self._document, self._bases, axes, self._methods.seeds, self.fields.limits.cases
@@ -104,7 +107,7 @@ class Definition:
         self.thresholds = read_choose(self.fields, self.instance, self.axes, errors)
         """The limits of `choose` on metrics and axes, by `at_most` or `at_least` and name."""
         self.solver_limits = enforceable_limits(self.problem.name, self.thresholds)
-        """Those that a field can pass to the solver, by metric."""
+        """Those limits that the solver can enforce through a field of the instance, by metric."""
         for base in self._bases.values():
             base.limits = self.solver_limits
 
@@ -144,6 +147,7 @@ class Definition:
         return axes
 
     def _identify(self) -> list[tuple[str, str | None]]:
+        """Return each case's identity, and any key that instances equal up to names share."""
         return self._loaded().identities
 
     def _loaded(self) -> Identified:
@@ -172,7 +176,7 @@ class Definition:
         # Instances can be large, so only the first and the last are kept: every table reads them.
         if variant in (self.cases[0].variant, self.cases[-1].variant):
             self._instances[variant] = instance
-        # Recording this now saves `_changing_scheme` from loading the variant again.
+        # Record which schemes change this variant, so that `_changing_scheme` need not reload it.
         if self._conditional_schemes:
             self._changing_schemes[variant] = {
                 name for name in self._conditional_schemes if _is_changed_by(instance, name)
@@ -192,6 +196,7 @@ class Definition:
         """Return whether a limit of `choose` tightens a field of a valid variant."""
         if not self.solver_limits:
             return False
+        # `limited` appends a change for each limit that is stricter than the instance's field.
         _, changes_with_limits = self._base_of(variant).limited(variant.changes)
         return len(changes_with_limits) > len(variant.changes)
 
@@ -216,9 +221,10 @@ class Definition:
     def _find_conditional_schemes(self) -> list[str]:
         """Return the schemes for which each variant is tested to see whether they change it.
 
-        These are the schemes that are named after their method. The others count as changing every
-        variant, and a single method needs no test, since it has none to share a bound with.
+        A scheme has a name, and a `method` that it runs. It is tested only if the two are equal,
+        as for `ecmp`. Any other scheme counts as changing every variant.
         """
+        # A single method needs no test, since it has none to share a bound with.
         if len(self.fields.methods) == 1:
             return []
         schemes = [name for name in self.fields.methods if name in self.problem.schemes()]
@@ -226,6 +232,7 @@ class Definition:
 
 
 def _is_changed_by(instance: Instance, scheme: str) -> bool:
+    """Return whether a scheme, once adapted to an instance, has changes to apply to it."""
     try:
         return bool(contender_of(instance, scheme, {}).changes)
     except (CapabilityError, InputError):

@@ -3,9 +3,9 @@
     show: {rows: nodes, value: duration}
     choose: {minimise: cost, at_most: {duration: 30 d}}
 
-They name axes and metrics. A problem declares its metrics and their units as measures. If it
-declares none, as a plug-in may, any name is accepted as a metric. Below, `axes` has the labels of
-each valid axis.
+They name axes and metrics. `measures_of(problem)` maps each metric that a problem declares to its
+unit and other properties. If it declares none, as a plug-in may, any name is accepted as a metric.
+A *threshold* is the value of a limit under `at_most` or `at_least`.
 """
 
 from collections.abc import Mapping, Sequence
@@ -24,6 +24,7 @@ from planner.studies.definition.figures import NAMES, OWN_FIGURES
 from planner.studies.definition.values import magnitude, threshold
 
 Axes = Mapping[str, Sequence[str]]
+"""The labels of each valid axis, by its name."""
 Thresholds = dict[tuple[str, str], float]
 """Limits in base units, by side (`at_most` or `at_least`) and by name of the metric or axis."""
 
@@ -35,6 +36,7 @@ def check_show(fields: Fields, problem: str, axes: Axes, errors: ErrorCollector)
         errors.add("axis-form", ("show", "columns"), "it is also `rows`", "Leave out one.")
 
     def check_name(key: str, name: str | None, allowed: Sequence[str], kind: str) -> None:
+        # A prefix, as in `max:nodes`, only says which direction is better.
         if name is not None and name.removeprefix("min:").removeprefix("max:") not in allowed:
             message = f"{quote(name)} is not one of the {kind}"
             errors.add("case-unknown", ("show", key), message, suggest(name, allowed, kind))
@@ -46,6 +48,8 @@ def check_show(fields: Fields, problem: str, axes: Axes, errors: ErrorCollector)
 
     measures = measures_of(problem)
     if measures:
+        # Every problem also has `NAMES`, which compare a plan with current practice (`gain` and the
+        # like), and `OWN_FIGURES`, which describe the solve (`gap`, `seconds` and the like).
         metric_names = [*measures, *NAMES, *OWN_FIGURES, *axis_names]
         check_name("value", show.value, metric_names, "metrics")
         for name in show.pareto or ():
@@ -92,6 +96,7 @@ def enforceable_limits(problem: str, thresholds: Thresholds) -> dict[str, float]
     """Return, by metric, the limits that a field of the instance can pass to the solver."""
     limits = {}
     for name, measure in measures_of(problem).items():
+        # This is the field that limits the metric, if any. It does so from one `side` only.
         field = measure.limit_field
         if field and (field.side, name) in thresholds:
             limits[name] = thresholds[field.side, name]
@@ -99,6 +104,7 @@ def enforceable_limits(problem: str, thresholds: Thresholds) -> dict[str, float]
 
 
 def _check_axes_and_goal(choose: Choose, axes: Axes, errors: ErrorCollector) -> None:
+    """Check that `worst_over`, which asks for the worst case, names axes; allow only one goal."""
     for name in choose.worst_over or ():
         if name not in axes:
             message = f"{quote(name)} is not an axis"
@@ -112,6 +118,8 @@ def _units(instance: Instance, axes: Axes) -> dict[str, Unit]:
     """Return the unit of each metric and numeric axis; that of a plain number is `"1"`."""
     units: dict[str, Unit] = {"gap": "1", "seconds": "s"}
     for name, labels in axes.items():
+        # `magnitude` parses a label such as `16 GB` into (value, dimension), or returns `None`. The
+        # dimension of a plain number is `None`.
         quantities = list(filter(None, map(magnitude, labels)))
         if quantities:
             units[name] = next((dimension for _, dimension in quantities if dimension), "1")

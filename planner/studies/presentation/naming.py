@@ -7,7 +7,9 @@ For example:
     H100, (8 or 16 nodes)           all combinations of some labels on two axes
     (H100, 8 nodes) or 3 others     any other set on two axes
 
-The *title* of an axis is its display name, such as `spines`.
+A case is given by its number in the `table`. It has one label on each axis, and
+`table.study.axes[axis]` lists all labels of an axis. The *title* of an axis is its display name,
+such as `spines`.
 """
 
 import math
@@ -24,7 +26,10 @@ MOST_NAMES = 4
 def named(
     table: CaseTable, cases: Sequence[int], axes: Sequence[str], *, is_titled: bool = True
 ) -> str:
-    """Return some cases by their labels. Unless `is_titled`, the text has named the axis before."""
+    """Return a phrase that names some cases by their labels on `axes`.
+
+    Pass `is_titled=False` if the surrounding sentence already names the axis.
+    """
     if len(axes) == 1:
         return _named_on_axis(table, cases, axes[0], is_titled=is_titled)
 
@@ -53,13 +58,15 @@ def named(
 
 
 def _named_on_axis(table: CaseTable, cases: Sequence[int], axis: str, *, is_titled: bool) -> str:
+    """Return a phrase for the labels that some cases have on one axis."""
+    # `table.intact` maps each axis of failures, such as failed links, to its label for no failure.
     lists_failures = axis in table.intact
     if lists_failures:
         cases = sorted(cases)  # Their order by value may be only sampling noise.
     case_by_label = {table[case].labels[axis]: case for case in cases}
 
-    # A title that starts the names stands at most once, as in `memory 16 or 32 GB`. Failures
-    # always keep it, or a failed part would read as a part that is present.
+    # A title that starts the names is written only once, as in `memory 16 or 32 GB`. An axis of
+    # failures keeps it even without `is_titled`, or a failed part would read as one that works.
     title = f"{table.titles[axis]} "
     full_names = [table.name_of(case, [axis]) for case in case_by_label.values()]
     names = [name.removeprefix(title) for name in full_names]
@@ -67,8 +74,8 @@ def _named_on_axis(table: CaseTable, cases: Sequence[int], axis: str, *, is_titl
     if names != full_names and (is_titled or lists_failures):
         prefix = title
 
-    # A title may also follow a number, as in `16 queue pairs`. One of several words is too long
-    # to repeat.
+    # A title may also follow a number, as in `16 queue pairs`. If it has several words and the
+    # sentence has already given it, the bare numbers are enough.
     is_long_title = " " in table.titles[axis]
     if not is_titled and is_long_title and all(map(str.isdecimal, case_by_label)):
         names = list(case_by_label)
@@ -89,7 +96,7 @@ def _are_all_failures(table: CaseTable, axis: str, labels: Collection[str]) -> b
 
 def _is_unbroken_range(table: CaseTable, axis: str, cases: Collection[int]) -> bool:
     """Return whether some cases have exactly the axis's values from their first to their last."""
-    axis_values = table.axis_series(axis).values
+    axis_values = table.axis_series(axis).values  # The number on this axis, for every case.
     case_values = [axis_values[case] for case in cases]
     low, high = sorted([case_values[0], case_values[-1]])
     return {value for value in axis_values if low <= value <= high} == set(case_values)
@@ -101,7 +108,7 @@ def listed(texts: Sequence[str], conjunction: str) -> str:
     if not earlier:
         return last
 
-    unit = last.lstrip("+-0123456789.,")
+    unit = last.lstrip("+-0123456789.,")  # ` spines` in `16 spines`.
     is_unit = unit.startswith(" ") and not unit.startswith(" - ")  # `1 - 2` is a link.
     singular = f"1{unit.removesuffix('s')}"  # `1 spine` shares the unit of `2 spines`.
     if is_unit and all(text.endswith(unit) or text == singular for text in earlier):

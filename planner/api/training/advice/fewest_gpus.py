@@ -35,15 +35,18 @@ def enough(question: Question, instance: HeterogeneousTraining, run: Run) -> Eno
     `instance` is that of `question`, and has no plan that fits.
     """
     view = instance.view
+    # `view.clusters` lists the pools, and `view.memory` the bytes per GPU in each.
     pool_index = max(
         range(len(view.clusters)),
         key=lambda index: (view.memory[index], view.clusters[index].gpus),
     )
     pool = view.clusters[pool_index]
 
-    # If the nodes were built from `--gpus` alone, its entry for this pool is raised, such as
-    # `H100:4`. Otherwise `entry` is `None`, and the pool gets more of its own nodes.
-    entries = list(question.gpus) if question.has_usual_nodes else []
+    # There are two ways to enlarge the pool. If the option `--gpus` alone describes the nodes, the
+    # count in the pool's `entry` is raised, as from `H100:4` to `H100:8`. If a cluster description
+    # defines them, `entry` is `None`, and the pool gets more nodes of the same kind.
+    is_from_gpus_option = question.has_usual_nodes
+    entries = list(question.gpus) if is_from_gpus_option else []
     entry = next((given for given in entries if given.name == pool.gpu.name), None)
     per_node = entry.per_node if entry else pool.gpus_per_node
     given_gpus = entry.number if entry else pool.gpus
@@ -53,13 +56,16 @@ def enough(question: Question, instance: HeterogeneousTraining, run: Run) -> Eno
         return question.on(raised)
 
     def fits(gpus: int) -> bool:
+        """Return whether a plan is found if the pool has this many GPUs."""
         if entry:
             with without_notes():
                 larger = with_raised_entry(gpus).instance()
         else:
             pools = list(instance.clusters)
             pools[pool_index] = pool.model_copy(update={"nodes": gpus // per_node, "hosts": ()})
+            # `corrected` prepares the changed copy for a new solve, with its derived defaults.
             larger = varied(instance, clusters=tuple(pools)).corrected()
+        # With no steps for improvement, the search stops at its first plan.
         return quick_search(larger, run, steps=0).solution is not None
 
     gpus_for_state = math.ceil(given_gpus + _missing_bytes(view) / view.memory[pool_index])
@@ -97,11 +103,12 @@ def _missing_bytes(view: View) -> float:
 
 def enlarged(question: Question, instance: HeterogeneousTraining, enough: Enough) -> Question:
     """Return the question on the GPUs that are enough."""
-    if enough.argument is not None:
+    if enough.argument is not None:  # The new value of `--gpus`.
         return question.on(read_gpus(enough.argument))
 
-    # A cluster that is given by name, or with a count of `nodes`, selects nodes of a site.
-    cluster = for_change(instance)["cluster"]
+    # The field `cluster` either lists pools, or takes some nodes of a described site. In the second
+    # form it is the site's name, or a mapping with a count of `nodes`.
+    cluster = for_change(instance)["cluster"]  # As an input file would have it.
     selects_nodes = isinstance(cluster, str) or "nodes" in cluster
     path = "cluster.nodes" if selects_nodes else f"cluster.pools[{enough.pool}].nodes"
     return replace(question, overrides=[*question.changes, (path, enough.nodes)])
