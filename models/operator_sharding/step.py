@@ -1,13 +1,15 @@
 """Time and memory of one training or inference step under a given sharding.
 
-The evaluator uses this module. It shares no cost formula with the solvers' tables, so each checks
-the other.
+The solvers compute these costs with separate formulas, so each implementation checks the other.
 
 A plan gives each operator a *signature*, which fixes the *placements* of its operands and output:
 along each mesh dimension a tensor is split, replicated or a partial sum. A tensor's *home* is the
 placement in which it is produced or stored. An operator that needs another placement causes a
 *move*, which reshards the tensor by collectives. A parameter's *state*, which is its gradient and
 optimizer state, has a placement of its own.
+
+Signatures and placements both have the type `Layout`. An operator is a `Node`, and its `form` holds
+its kind, shapes and operation count. A *pin* is a placement that the user has fixed.
 """
 
 import math
@@ -68,6 +70,7 @@ class Resident(NamedTuple):
     parameters: float = 0.0
     states: float = 0.0
     saved: float = 0.0
+    """Activations that are kept for the backward pass."""
 
 
 @dataclass
@@ -104,12 +107,12 @@ class Sharding:
             return self.placement(self.view.nodes[tensor.producer], OUTPUT)
         if tensor in self.chosen:
             return self.chosen[tensor]
-        # Every device can read an input, unless it is pinned.
+        # An input is replicated on every device, unless it is pinned.
         return self.view.pins.get(tensor, self.view.everywhere)
 
     def local_bytes(self, tensor: Tensor, placement: Layout) -> float:
         """Return the bytes of a tensor on one device."""
-        return self.local_elements(tensor, placement) * tensor.width
+        return self.local_elements(tensor, placement) * tensor.width  # Bytes per element.
 
     def local_elements(self, tensor: Tensor, placement: Layout) -> int:
         """Return the elements of a tensor on one device."""
@@ -136,6 +139,8 @@ class Sharding:
         )
 
         inside, sent = self._inner_collectives(node, operand_bytes[0])
+        # `form.passes` counts the forward passes: 2 with recomputation, otherwise 1. `BACKWARD` has
+        # the time of a backward pass as a multiple of a forward pass, by kind of operator.
         if view.training is None:
             return Work(forward_seconds * form.passes, inside, sent, tensor_bytes)
         compute = forward_seconds * (form.passes + BACKWARD.get(form.kind, 1.0))
@@ -144,24 +149,28 @@ class Sharding:
     def _inner_collectives(self, node: Node, operand_bytes: float) -> tuple[float, list[float]]:
         """Return the seconds of an operator's own collectives, and the bytes per mesh dimension.
 
-        An operator needs them if the axis that it works along is split. `operand_bytes` is the
+        An operator may work along one tensor axis, `form.axis`, as a norm does along the features.
+        It needs collectives on each mesh dimension that splits this axis. `operand_bytes` is the
         size of its first operand on a device.
         """
         view = self.view
         form = node.form
+        # Training adds the backward pass to the forward passes.
         all_passes = form.passes if view.training is None else form.passes + 1
 
         seconds = 0.0
         sent = [0.0] * len(view.sizes)
         for dimension in layouts.dimensions_with(self.chosen[node], form.axis):
-            link = view.mesh[dimension]
+            link = view.mesh[dimension]  # Its `size` is the number of devices along it.
             rounds = 0
             if form.kind == "aggregate":
-                # In each pass, a vertex is sent to the `halo` other partitions that need it.
+                # A graph neural network aggregates over neighbours. In each pass, a vertex is sent
+                # to the other partitions that need it, of which there are `halo` on average.
                 rounds = all_passes * (link.size - 1)
                 sent[dimension] = all_passes * form.halo * operand_bytes
             elif form.kind in ("norm", "cross_entropy"):
-                # Ring all-reduces add up one statistic per row.
+                # Ring all-reduces add up one statistic per row. The rows are the first operand's
+                # local block without `form.axis`; `form.letters[0]` names that operand's axes.
                 row_shape = block_shape(form.shapes[0], self.placement(node, 0), view.sizes)
                 del row_shape[form.letters[0].index(form.axis)]
                 if form.kind == "norm":
@@ -184,6 +193,7 @@ class Sharding:
             if tensor.role == "parameter":
                 transfers = self._parameter_transfers(tensor)
                 if training:
+                    # `hidden` is the share of this communication that overlaps with compute.
                     exposed_share = 1 - training.hidden
             else:
                 transfers = self._activation_transfers(tensor)
@@ -210,7 +220,7 @@ class Sharding:
         # A gathered copy that was freed must be gathered again for the backward pass.
         if not training.keep_gathered:
             for node, slot in readers:
-                if node.saves[slot]:
+                if node.saves[slot]:  # The backward pass needs this operand.
                     transfers["gather", home, self.placement(node, slot)] = 2
 
         # Gradients go to the optimizer state, and the updated values return from there.
@@ -243,6 +253,7 @@ class Sharding:
         saved_placements = {
             self.placement(node, slot) for node, slot in self.readers(tensor) if node.saves[slot]
         }
+        # A regathered activation is saved only as it was produced, and is gathered again later.
         if saved_placements and self.view.is_regathered(tensor, in_megatron=in_megatron):
             saved_placements = {self.home(tensor)}
         if tensor.role != "parameter":
@@ -255,6 +266,8 @@ class Sharding:
         if training is not None:
             if training.keep_gathered:
                 copies |= saved_placements
+            # Of the state's bytes per element, some are sharded by the state's own placement, and
+            # the others like the parameter, as Megatron-LM's gradient buffer is.
             widths = self.view.state_widths(tensor)
             state_bytes = self.local_elements(tensor, self.states[tensor]) * widths.with_state
             state_bytes += self.local_elements(tensor, self.chosen[tensor]) * widths.with_parameter

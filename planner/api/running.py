@@ -94,14 +94,17 @@ def run_method(
     log.info("%s: running `%s`", instance.name, method.name)
     start = time.perf_counter()
 
-    # The answer lists the kinds of program, such as LPs, that were solved on the way.
+    # `recording` notes which kinds of program, such as LPs, are solved within the block, and
+    # `with_programs` adds that list to the answer.
     with recording() as with_programs:
+        # An `isolated` method calls native code that may never return.
         if method.isolated or _needs_worker_to_stop(method, instance, run):
             answer = _run_in_worker(method, instance, run, is_in_worker=within is not None)
         else:
             answer = _run_in_process(method, instance, run)
         answer = with_programs(answer)
 
+    # The trace is the history of objective and bound. By default it is what the run has recorded.
     if not answer.trace:
         answer = replace(answer, trace=tuple(run.trace))
     return Finished(answer, time.perf_counter() - start, build_timer.seconds)
@@ -109,6 +112,7 @@ def run_method(
 
 def _run_in_process(method: Method, instance: Instance, run: Run) -> Answer:
     try:
+        # `entry` names the method's function, which `resolve` imports.
         answer: Answer = resolve(method.entry)(instance, run)
     except KeyboardInterrupt:
         return _stop_with_incumbent(run, "interrupt")
@@ -130,19 +134,22 @@ def _stop_with_incumbent(run: Run, reason: StopReason) -> Answer:
 
 def _needs_worker_to_stop(method: Method, instance: Instance, run: Run) -> bool:
     """Return whether the method might overrun its time limit unless its process is ended."""
+    # Workers need POSIX. A method `is_quick` if it ends soon, or often checks whether to stop.
     has_worker = os.name == "posix"
     return has_worker and run.budget.time_limit is not None and not method.is_quick(instance)
 
 
 def _run_in_worker(method: Method, instance: Instance, run: Run, *, is_in_worker: bool) -> Answer:
-    """Run a method in a worker process, after its initial solution in this process.
+    """Run a method in a worker process, after finding an initial solution in this process.
 
-    A worker takes some tenths of a second to start, and may have no plan at the time limit. So the
-    method's `opening` first reports a plan to fall back on. If it can prove that plan optimal, it
-    returns the answer, and no worker is needed.
+    A worker takes some tenths of a second to start, and may have no plan at the time limit. So a
+    method can have an `opening`: a quick function that reports a plan to fall back on. If it proves
+    that plan optimal, it returns the answer, and no worker is needed.
     """
     from planner.solvers.isolation import run_isolated, run_within
 
+    # Without a time limit no fallback is needed. An opening that is often optimal runs even then,
+    # which the method requests with `always_opens`.
     if method.opening is not None and (method.always_opens or run.budget.time_limit is not None):
         wall_start = time.perf_counter()
         cpu_start = time.process_time()
@@ -154,8 +161,8 @@ def _run_in_worker(method: Method, instance: Instance, run: Run, *, is_in_worker
             return optimal_answer
 
         if run.incumbent is not None:
-            # Reserve time to verify the final plan, which takes about as long as for the initial
-            # one. A busy machine slows that down by the same factor as the initial solution.
+            # Reserve time to verify the final plan, estimated from the opening's plan. On a busy
+            # machine it takes longer, by the ratio of wall time to CPU time during the opening.
             cpu_seconds = max(time.process_time() - cpu_start, _MIN_CPU_SECONDS)
             slowdown = max(1.0, (time.perf_counter() - wall_start) / cpu_seconds)
             verify_seconds = slowdown * expected_seconds(instance, run.incumbent)

@@ -21,13 +21,14 @@ from planner.results import shown
 INK = "#1b1f24"
 """Text and axes. In SVG it becomes `currentColor`, so that a dark page turns it light."""
 GROUND = "#fffffe"
-"""Behind text that stands on lines. In a page it becomes `Canvas`, which follows `color-scheme`."""
+"""The background of text that is drawn over lines. In HTML it becomes the page's own background."""
 GREY = "#8c929a"
 COLOURS = ("#0072b2", "#d55e00", "#009e73", "#e69f00", "#56b4e9", "#cc79a7", "#f0e442")
 """For categories, after Okabe and Ito (2008): distinct with every kind of colour vision."""
 BLUE, RED, GREEN, ORANGE, SKY, PURPLE, YELLOW = COLOURS
 AMOUNTS = ListedColormap(mpl.colormaps["YlOrRd"](np.linspace(0.2, 0.95, 256)))
-"""Yellow to dark red, the largest darkest; the ends would vanish on a white or a dark page."""
+"""The colour scale for magnitudes, from yellow to dark red. Its ends are trimmed, since they would
+vanish on a white or a dark page."""
 SHARE = "%"
 """The unit of values from 0 to 1 that are shown in per cent."""
 
@@ -56,10 +57,10 @@ _SETTINGS: dict[Any, Any] = {
     "legend.frameon": False,
     "legend.handlelength": 1.6,
     "legend.handletextpad": 0.5,
-    "pdf.fonttype": 42,
-    "svg.fonttype": "none",
-    "svg.hashsalt": "planner",
-    "text.parse_math": False,
+    "pdf.fonttype": 42,  # Embed TrueType fonts.
+    "svg.fonttype": "none",  # Write text as text, not as paths.
+    "svg.hashsalt": "planner",  # Give elements the same ids in every run.
+    "text.parse_math": False,  # A `$` in a label is no formula.
 }
 _LOCK = threading.RLock()
 
@@ -68,13 +69,14 @@ _LOCK = threading.RLock()
 def styled() -> Iterator[None]:
     """Apply our style in place of the user's. Matplotlib's settings are global, hence the lock."""
     with _LOCK, matplotlib.style.context(["default", _SETTINGS]), warnings.catch_warnings():
-        # In SVG the browser finds a font for the scripts that matplotlib's own lacks.
+        # Silence warnings such as `Glyph 20013 (...) missing from font(s)`. In SVG the browser
+        # finds a font for the characters that matplotlib's font lacks.
         warnings.filterwarnings("ignore", "Glyph .* missing|Matplotlib currently does not support")
         yield
 
 
 class StyledFigure(Figure):
-    """A figure that keeps its style in the user's hands; notebooks show it without pyplot."""
+    """A figure that keeps our style when the user draws it; notebooks show it without pyplot."""
 
     def draw(self, renderer: Any) -> None:
         """Draw the figure in our style, since matplotlib creates the ticks only now."""
@@ -92,8 +94,9 @@ def canvas(
 ) -> tuple[Figure, list[Axes]]:
     """Return a figure and its panels, row by row: `figure, (axes,) = canvas()`.
 
-    Panels stand below each other with `heights` in inches. Without these there is one panel, with
-    space for `rows` named rows if given. `shared` goes to `Figure.subplots`, such as `sharex`.
+    `heights` has the height in inches of each row of panels. Without it there is one row of panels.
+    For a chart with a name per line, such as a bar chart, `rows` then gives the number of names,
+    from which the height follows. `shared` goes to `Figure.subplots`, such as `sharex`.
     """
     if not heights:
         if rows is None:

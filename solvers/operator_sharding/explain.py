@@ -3,6 +3,10 @@
 The explanation has four parts: whether the memory limit is binding, the slowest reshardings, the
 reasons for the placements of the largest parameters, and the next best signatures of the slowest
 operators. Items that differ only in their layer are reported together.
+
+A *placement* says how a tensor is sharded over the device mesh, and a *signature* how an operator
+is. Placements are written with `S0` (split along axis 0), `B` (replicated) and `P` (partial sum).
+Items are grouped by `role_of(name)`, which is the name without its layer number.
 """
 
 from collections import defaultdict
@@ -46,6 +50,7 @@ REASONS = {
 T = TypeVar("T")
 MAX_GROUPS = 4
 """The number of groups that each part of the explanation shows."""
+# The words for each cause that `Alternatives.decision` gives for a parameter's placement.
 _PLACEMENT_REASONS = {
     "gather": "this needs the least all-gather time",
     "update": "this needs the least time to distribute updated weights",
@@ -61,6 +66,7 @@ def explain(
     instance: OperatorSharding, plan: SignaturePlan | StagePlan, certificate: AnyCertificate | None
 ) -> list[Reason]:
     """Return the most important reasons. The export `plan-json` lists all alternatives."""
+    # A `StagePlan` only divides the layers of a graph neural network into pipeline stages.
     if isinstance(plan, StagePlan):
         return list(_other_stage_counts(instance, plan))
 
@@ -77,10 +83,11 @@ def explain(
 
 
 def _other_stage_counts(instance: OperatorSharding, plan: StagePlan) -> Iterator[Reason]:
+    """Yield the time and traffic of an epoch for each number of stages that the plan rejects."""
     if not instance.pipeline:
         return
     for stages, epoch in offers(instance).items():
-        if stages != len(plan.layers):
+        if stages != len(plan.layers):  # `plan.layers` has an entry per stage.
             yield Reason(
                 code="next-signature",
                 constraint="model.gnn.pipeline",
@@ -121,6 +128,8 @@ def _heaviest_groups(
 
 def _memory_price(certificate: AnyCertificate | None) -> float | None:
     """Return the Lagrange multiplier of memory in seconds per byte, if the proof has just one."""
+    # A `MessageCertificate` has one multiplier. `Eliminated` lists the nodes of a branch-and-bound
+    # tree in `cases`, root first, with one multiplier per leaf.
     if isinstance(certificate, MessageCertificate):
         return certificate.price
     if isinstance(certificate, Eliminated) and certificate.cases:
@@ -132,7 +141,7 @@ def _memory_price(certificate: AnyCertificate | None) -> float | None:
 
 def _binding_memory(sharding: Sharding, certificate: AnyCertificate | None) -> Iterator[Reason]:
     # The limit is binding if the proof had to put a price on memory, or to branch.
-    limit = sharding.view.limit
+    limit = sharding.view.limit  # Bytes per device; `None` without a limit.
     price = _memory_price(certificate)
     has_branched = isinstance(certificate, Eliminated) and len(certificate.cases) > 1
     if limit is None or not (price or has_branched):
@@ -151,6 +160,8 @@ def _binding_memory(sharding: Sharding, certificate: AnyCertificate | None) -> I
 
 def _slowest_reshardings(sharding: Sharding) -> Iterator[Reason]:
     view = sharding.view
+    # A move reshards one tensor by the collectives in its `path`. Its `exposed` seconds are those
+    # that do not overlap with compute.
     exposed_moves = [move for move in sharding.moves(view.tensors.values()) if move.exposed]
     groups = _heaviest_groups(
         exposed_moves,
@@ -189,6 +200,7 @@ def _largest_parameters(sharding: Sharding, analysis: Alternatives) -> Iterator[
         parameter = group.example
         placement = sharding.chosen[parameter]
         is_replicated = placement == view.everywhere
+        # The alternative is the best placement with another shard size; `None` if there is none.
         cause, alternative = analysis.decision(parameter)
 
         message = "Replicated" if is_replicated else f"Stored as `{text(placement)}`"
@@ -211,11 +223,13 @@ def _largest_parameters(sharding: Sharding, analysis: Alternatives) -> Iterator[
 def _slowest_operators(sharding: Sharding, analysis: Alternatives) -> Iterator[Reason]:
     groups = _heaviest_groups(
         sharding.view.nodes,
+        # The `form` holds an operator's kind and shapes.
         key=lambda node: (role_of(node.name), node.form, sharding.chosen[node]),
         weight=lambda node: sharding.work(node).compute,
     )
     runners_up = analysis.runners_up([group.example for group in groups])
     for group, runner_up in zip(groups, runners_up, strict=True):
+        # `other_split` is the best signature that differs in more than the order of its splits.
         if runner_up.other_split is None:
             continue
         node = group.example
@@ -230,6 +244,8 @@ def _slowest_operators(sharding: Sharding, analysis: Alternatives) -> Iterator[R
 
 def _effect(alternative: Alternative) -> str:
     """Return a sentence such as "`S0` adds 2 ms and saves 1 GB, all else unchanged"."""
+    # `seconds` and `memory` are differences from the plan. `memory` is `None` if the rest of the
+    # plan was optimised again around the alternative.
     effect = _signed(alternative.seconds, DURATION)
     if alternative.memory:
         effect += f" and {_signed(alternative.memory, SIZE)}"

@@ -8,8 +8,9 @@ A flow's links depend only on its target node and on its sender's *site*, the se
 same leaves. So a *route* is the integer site * nodes + target node. It expands to a row of links,
 with one *slot* per hop and port, and -1 in unused slots.
 
-If the nodes' NICs differ in rate, the order also matters to them. Each node's NIC is then one more
-link, which is loaded by a flow from the node's position to itself, from an extra site.
+If the nodes' NICs differ in rate, the load of a NIC also depends on the order. Each NIC is then an
+extra link, loaded by a dummy flow from its node's position to itself. An extra site marks the
+routes of these flows.
 """
 
 from dataclasses import dataclass
@@ -41,29 +42,33 @@ class Loads:
 
     def __init__(self, cables: Cables) -> None:
         job, routes = cables.allocation, cables.routes
-        self._node_count = len(job.names)
-        self._site = routes.site
-        self._fabric_links = routes.links
+        self._node_count = len(job.names)  # With spare nodes; `job.nodes` is the count without.
+        self._site = routes.site  # [node]
+        self._fabric_links = routes.links  # Maps (sites, target nodes) to link[route, slot].
         self._has_nic_links = bool((cables.node_rate != cables.node_rate[0]).any())
+        # The extra site and the NIC links are numbered after the real ones.
         self._nic_site = len(cables.sites.switches)
         self._first_nic_link = len(routes.rate)
 
-        # All ports that a phase uses carry the same multiple of its flows' sizes.
+        # `cables.weights` [phase, port] is the multiple of a flow's size that a node's port
+        # carries. It is 0 for an unused port, and equal for all ports that a phase uses.
         multiples = cables.weights.max(axis=1)
         sources = [phase.source for phase in job.phases]
         targets = [phase.target for phase in job.phases]
         sizes = [phase.size * multiples[index] for index, phase in enumerate(job.phases)]
         phase_indices = list(range(len(job.phases)))
         uses_slot = np.array([routes.weights(phase) > 0 for phase in job.phases])  # [phase, slot]
-        rate = routes.rate
+        rate = routes.rate  # Bytes per second [link].
         site_count = len(cables.sites.switches)
 
         if self._has_nic_links:
+            # `cables.port_bytes` [phase, position] is the traffic of a node's busiest port.
             for index, port_bytes in enumerate(cables.port_bytes):
                 sources.append(np.arange(job.nodes))
                 targets.append(np.arange(job.nodes))
                 sizes.append(port_bytes)
                 phase_indices.append(index)
+            # Every phase uses the NIC, which takes a further slot.
             uses_slot = np.pad(uses_slot, ((0, 0), (0, 1)), constant_values=True)
             rate = np.append(rate, cables.node_rate)
             site_count += 1
@@ -80,14 +85,16 @@ class Loads:
         self._phase = np.repeat(phase_indices, [len(flows) for flows in sources])
         self._first_cell = self._phase * len(rate)
 
-        # A phase may use only some ports, and so only some slots of a route.
+        # A phase may use only some ports, and so only some slots of a route. `_slot_masks`
+        # [mask, slot] has the distinct rows of `uses_slot`.
         self._slot_masks, mask_of_phase = np.unique(uses_slot, axis=0, return_inverse=True)
         self._mask_of_flow = mask_of_phase.ravel()[self._phase]
 
         self._flows_at = self._incident_flows()
+        # Each node belongs to a pool, and a position accepts only nodes of one pool.
         self._nodes_by_pool = np.argsort(job.pool, kind="stable")
         self.effort = 0
-        """Array entries processed, with tuned weights: a time that is the same on every machine."""
+        """A machine-independent measure of time: the array entries processed, with tuned weights."""
         self.reset(job.as_given())
 
     def _incident_flows(self) -> IntArray:
@@ -120,7 +127,10 @@ class Loads:
         return sum_by(flows[index], price[cell], len(self.source))
 
     def changes(self, these: IntArray, those: IntArray) -> Changes:
-        """Return the effect of exchanging the nodes at position[move, k] of the two arrays."""
+        """Return how each of several candidate moves would change the loads, without making it.
+
+        Move m exchanges the nodes at the positions `these[m, k]` and `those[m, k]`, for all k.
+        """
         move, flow, new_route = self._rerouted_flows(these, those)
 
         # Each such flow gives two terms: its bytes are added on the new route, and taken off the
@@ -161,13 +171,19 @@ class Loads:
         route = self._routes(sender, new_order[move, self.target[flow]])
         self.effort += incident.size
 
-        # A flow whose two ends both move is listed twice; it counts at its source.
-        counts_here = (source == positions[move, exchanged]) | (sender == self.order[source])
+        # A flow whose two ends both move is listed at both. Keep the entry at its source, and that
+        # at its target only if the sender stays.
+        is_at_source = source == positions[move, exchanged]
+        sender_stays = sender == self.order[source]
+        counts_here = is_at_source | sender_stays
         changed = np.flatnonzero(counts_here & (route != self._route[flow]))
         return move[changed], flow[changed], route[changed]
 
     def of_orders(self, orders: IntArray) -> FloatArray:
-        """Return seconds[distinct link, phase, trial] for the orders node[position, trial]."""
+        """Return seconds[link, phase, trial] for many trial orders, given as node[position, trial].
+
+        Links whose loads are equal under every order appear only once.
+        """
         matrix = self._route_matrix
         _, columns = matrix.shape
         phases, _ = self.shape
@@ -185,7 +201,10 @@ class Loads:
 
     @cached_property
     def _route_matrix(self) -> sparse.csr_array:
-        """Seconds per byte [link, slot mask * routes + route]; equal rows are kept only once."""
+        """The seconds that one byte on a route adds to each link; equal rows are kept only once.
+
+        The rows are links. The column of a route under a slot mask is mask * route count + route.
+        """
         route_links = self._links(np.arange(self._route_count))
         links = np.vstack([np.where(mask, route_links, -1) for mask in self._slot_masks])
         rows = [
