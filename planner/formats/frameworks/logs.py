@@ -22,7 +22,8 @@ from planner.loading.documents.text import TextError, decode
 from planner.models.base.errors import InputError
 
 MEGATRON_STEP = re.compile(
-    r"elapsed time per iteration (?!\(ms\):\s*\d+\Z)"  # A killed job may end within the number.
+    # A killed job may end within the number, so a number at the very end of the text is skipped.
+    r"elapsed time per iteration (?!\(ms\):\s*\d+\Z)"
     r"\((m?s)\):\s*(\d+\.?\d*)(?:.*?batch size:\s*(\d+))?"
 )
 """Groups: the unit, the time of a step, and the global batch size if the line has it."""
@@ -36,9 +37,11 @@ _BAR = re.compile(
     r"(?m)(?:^|\r|[\d\]]:) *(?:[Tt]rain(?:ing)?: *)?"
     r"\d+%\|[^|\n]*\| *(\d+)/(\d+) \[(?:(\d+):)?(\d+):(\d+)<"
 )
-"""Trainer's progress bar; those for loading and tokenising have other titles. Groups: the step, the
-total steps, and the elapsed hours, minutes and seconds."""
+"""Trainer's progress bar, at the start of a line or after a rank prefix such as `[rank0]:`. It has
+no title or `Training:`, unlike the bars for loading and tokenising. Groups: the step, the total
+steps, and the elapsed hours, minutes and seconds."""
 
+# torch.OutOfMemoryError: CUDA out of memory. Tried to allocate 2.00 GiB
 _OUT_OF_MEMORY = re.compile(
     r"Error: (CUDA|HIP) out of memory|(CUDA|HIP) out of memory\. Tried|_STATUS_ALLOC_FAILED"
     r"|(CUDA|HIP)(\]|( driver)? [Ee]rror): out of memory|cuda runtime error \(2\)"
@@ -46,6 +49,7 @@ _OUT_OF_MEMORY = re.compile(
 )
 """The errors of PyTorch, Triton, cuBLAS and NCCL for a full GPU. Messages about host memory and
 about retries of the allocator do not match."""
+# An error with up to 100 further characters: `RuntimeError: NCCL communicator was aborted`.
 _CRASH = re.compile(
     r"\b(\w+Error: |NCCL error|CUDA error|Watchdog caught|Segmentation fault|oom.kill)[ -~]{,100}"
 )
@@ -53,10 +57,11 @@ _RELEVANT = re.compile(
     r"\.\.\. |--- arguments|per iteration|memory|ALLOC_|padded vocab|uilding |Trainer is"
     r"|train_runtime|%\||topoplan trial|CUDA calloc|Error: | error|Watchdog|Segmentation|oom.kill"
 )
-"""Matches the lines that the readers of logs need: arguments, steps, memory and errors."""
+"""Matches the lines that the readers of logs need: arguments, steps, memory and errors. An example
+is Megatron-LM's argument line `micro_batch_size ........ 2`."""
 
 TRIAL_STEPS = 12
-"""The length of an exported trial run."""
+"""The steps of a trial run, a short job that topoplan exports so that a plan can be measured."""
 _FEWEST_STEPS = 5
 """In a shorter run, the warm-up reaches into the later half."""
 _HEAD_LINES = 10_000
@@ -64,8 +69,8 @@ _HEAD_LINES = 10_000
 _SHORTEST_BAR = 20
 """Seconds that a progress bar must span, since it shows no fractions."""
 
-# Steps include a pause if they take longer than their usual time times the factor, plus the
-# seconds. Both are tuning values.
+# An interval of n steps, which usually take t seconds each, includes a pause if it lasts longer
+# than _PAUSE_FACTOR * n * t + _PAUSE_SECONDS. Both are tuning values.
 _PAUSE_FACTOR = 1.25
 _PAUSE_SECONDS = 2
 
@@ -78,7 +83,7 @@ class _Interval(NamedTuple):
 
 
 class Log(Source):
-    """A file that may be a log, which is read at any size and despite torn characters."""
+    """A file that may be a log. Unlike other files, it may have any size and invalid bytes."""
 
     def _content(self) -> bytes:
         with suppress(InputError, TextError):
@@ -86,7 +91,7 @@ class Log(Source):
 
         # The file is too large, or is no valid text. Read it leniently, and blank the irrelevant
         # lines, which keeps the line numbers.
-        self.findings.clear()
+        self.findings.clear()  # Withdraw any error that the first attempt has recorded.
         with self.path.open(encoding="utf-8", errors="replace", newline="\n") as file:
             text = "".join(
                 line if number < _HEAD_LINES or _RELEVANT.search(line) else "\n"
@@ -98,9 +103,9 @@ class Log(Source):
 
 
 def last_run(text: str) -> slice:
-    """Return the last run with steps, in a log to which Megatron-LM was started several times.
+    """Return the slice of a log that holds the last run of Megatron-LM that made steps.
 
-    Each run starts with a header that lists its arguments.
+    A restarted job appends to its log. Each run starts with a header that lists its arguments.
     """
     last_step_at = max((step.start() for step in MEGATRON_STEP.finditer(text)), default=len(text))
     headers_at = [header.start() for header in re.finditer("--- arguments ---", text)]
@@ -127,7 +132,8 @@ def after_out_of_memory(text: str) -> str | None:
 def step_times(text: str, batch: int, sequence: int, gpus: int) -> dict[str, float]:
     """Return the seconds per step after the warm-up, for each program that has steps in the log.
 
-    The keys are the names of the programs' exports. `batch` is the global batch size.
+    The keys are the names of the programs' exports; `trl` stands for Trainer. `batch` is the global
+    batch size, and `sequence` the tokens per sample.
     """
     step_tokens = batch * sequence
     times = {
@@ -146,6 +152,7 @@ def megatron_time(text: str, batch: int | None) -> float | None:
         if batch is None or logged_batch in ("", str(batch)):
             times.append(float(time) / 1000 if unit == "ms" else float(time))
 
+    # Step numbers are logged as `iteration 10/ 20`. A log without any counts as long enough.
     step_numbers = map(int, re.findall(r"iteration\s+(\d{1,9})/", text))
     return _after_warm_up(times, max(step_numbers, default=_FEWEST_STEPS), text)
 
@@ -172,7 +179,10 @@ def _trainer_time(text: str, step_tokens: int) -> float | None:
 
 
 def _after_warm_up(times: Sequence[float], last_step: int, text: str) -> float | None:
-    """Return the median of the later half of the step times, if the run was long enough."""
+    """Return the median of the later half of the step times, if the run was long enough.
+
+    `last_step` is the number of steps that the run reached, and `text` its log.
+    """
     steps = max(len(times), last_step)  # A program may log only every n-th step.
     if len(times) <= 1 or steps < _steps_needed(text):
         return None
@@ -209,7 +219,10 @@ def _bar_time(text: str) -> float | None:
 
 
 def _longest_bar(text: str) -> dict[int, int]:
-    """Return the elapsed seconds at each step of the progress bar that ran longest."""
+    """Return the elapsed seconds at each step of the progress bar that ran longest.
+
+    Bars, such as those for training and for evaluation, are told apart by their total steps.
+    """
     bars_by_total: dict[str, dict[int, int]] = {}
     for step, total_steps, hours, minutes, seconds in _BAR.findall(text):
         elapsed = 3600 * int(hours or 0) + 60 * int(minutes) + int(seconds)

@@ -35,8 +35,10 @@ several attributes of one kind, the earliest name in this order is used."""
 _DIMENSION = {"length": LENGTH, "rate": LINK_RATE, "latency": DURATION}
 _DEFAULT_UNIT = {"length": "km", "rate": "bit/s", "latency": "ms"}
 
+# `capacity (Gbit/s)` and `latency_ms`. Groups: the name proper, and the possible unit.
 _UNIT_IN_BRACKETS = re.compile(r"(.+?)[\s_-]*[(\[]\s*(\S+)\s*[)\]]\s*")
 _UNIT_AS_SUFFIX = re.compile(r"(.+)[\s_-](\S+)")
+# `25 GB/s`, `25 GBps` or `25 Gbyte/s`.
 _BYTES = re.compile(r"[Bb]yte|B\b|Bps")
 UNKNOWN = ("", "-", "?", "n/a", "na", "none", "null", "unknown")
 """Texts that stand for an unknown value."""
@@ -82,6 +84,7 @@ def meaning(name: str) -> Meaning | None:
 
 
 def _meaning_without_unit(name: str) -> Meaning | None:
+    # `Link_Delay` becomes `linkdelay`, and is then also tried as `delay`.
     folded = re.sub(r"[\s_-]+", "", name).lower()
     for word in (folded, re.sub("^(edge|link)", "", folded)):
         for kind, names in NAMES.items():
@@ -95,6 +98,8 @@ def _unit(word: str, dimension: Dimension) -> str | None:
     # Programs capitalise names, as in `Latency Ms`. In a rate, however, case tells bits from bytes.
     spellings = (word, word.lower()) if dimension is LINK_RATE else (word.lower(),)
     for unit in spellings:
+        # This is a `Fraction` for a known unit, `None` for an unknown one, and a pair of readings
+        # for an ambiguous one.
         factor = dimension.meaning(unit)
         if isinstance(factor, Fraction):
             return unit
@@ -111,14 +116,17 @@ def figure(name: str, value: object, *, is_strict: bool = False) -> float | None
     """Return the value of an attribute in km, bytes per second, seconds or as a bare cost.
 
     The result is `None` if the attribute is not a figure, or if its value is unknown: zero, or a
-    text that does not begin with a number. With `is_strict`, only the texts in `UNKNOWN` are
-    allowed, and rates and latencies need a unit. Raises `FigureError` for an invalid value.
+    text that does not begin with a number. Raises `FigureError` for an invalid value.
+
+    With `is_strict`, the only such texts that are allowed are those in `UNKNOWN`, and rates and
+    latencies need a unit.
     """
     attribute = meaning(name)
     text = str(value).strip()
     number = _number(text)
     if attribute is None or number == 0 or text.lower() in UNKNOWN:
         return None
+    # `fast` is a word, and `10 Gbit/s` is not.
     is_word = number is None and re.match(r"[-+.]*[0-9]", text) is None
     if is_word and not is_strict:
         return None
@@ -130,7 +138,8 @@ def figure(name: str, value: object, *, is_strict: bool = False) -> float | None
             raise FigureError(f"`{name}` is `{text[:40]}`, which is not a plain number")
         return number
 
-    # A bare number gets the unit in the name, or the default. Without either, `parse` refuses it.
+    # A bare number gets the unit in the attribute's name, or else the default unit if that is
+    # allowed. Otherwise it stays bare, and `parse` refuses it.
     allows_default_unit = attribute.kind == "length" or not is_strict
     if number is not None and (attribute.unit or allows_default_unit):
         text = f"{text} {attribute.unit or _DEFAULT_UNIT[attribute.kind]}"
@@ -211,7 +220,7 @@ def _topology_zoo_rate(row: Mapping[str, object]) -> float | None:
 
 
 def note_assumptions(rows: Sequence[Mapping[str, object]]) -> None:
-    """Name the units that are assumed, and the values that count as unknown, such as `n/a` or 0."""
+    """Tell the user which units are assumed, and which values, such as `n/a`, count as unknown."""
     for name, unit in assumed(rows).items():
         note(f"`{name}` of links has no unit and is read in {unit}.", is_warning=False)
 

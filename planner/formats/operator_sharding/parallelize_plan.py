@@ -13,6 +13,10 @@ operators work on the local shards that they receive.
 # Along the last mesh dimension, a tensor's placement is one symbol: `S<axis>` (sharded), `B`
 # (replicated) or `P` (partial sum). An operator's signature is the letter of the axis that it
 # splits, or `B`, or starts with `P` if it takes partial sums.
+#
+# An operator is a `node`, and a `slot` is the number of one of its operands. `Sharding` holds the
+# plan: `chosen[node]` is a signature, and `placement(node, slot)` the placement that it requires of
+# an operand. `view.pins` has the placements that the user has fixed.
 
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -125,6 +129,7 @@ def _is_module(node: "Node") -> bool:
 
 
 def _last_symbol(layout: "Layout") -> str:
+    # A layout has a pair (symbol, order of the split) for each mesh dimension.
     symbol, _ = layout[-1]
     return symbol
 
@@ -138,9 +143,10 @@ def _is_data_parallel_outside(sharding: "Sharding", node: "Node") -> bool:
 def _passed_as(sharding: "Sharding", tensor: "Tensor") -> str:
     """Return the placement in which a tensor is passed from one operator to the next."""
     view = sharding.view
-    source = sharding.home(tensor)
+    source = sharding.home(tensor)  # The placement in which it is produced or stored.
 
     # A module can reshard its output, and the caller can supply an unpinned input in any placement.
+    # A tensor without a producer is an input.
     if tensor.producer is None:
         can_reshard = tensor not in view.pins
     else:
@@ -165,6 +171,7 @@ def _runs_locally(sharding: "Sharding", node: "Node") -> bool:
     """Return whether an operator needs no communication, in the forward or the backward pass."""
     from planner.models.operator_sharding.layouts import OUTPUT
 
+    # These operators exchange tokens with experts, or vertices between partitions of a graph.
     if node.form.kind in ("dispatch", "combine", "aggregate"):
         return False
     produced = sharding.placement(node, OUTPUT)
@@ -192,7 +199,9 @@ def _token_axes(node: "Node") -> str:
     if activation.role == "parameter" or not has_own_weights:
         raise _refusal(node, "is not an activation with weights of its own")
 
-    # The feature axes are the one that a norm works along, or else those of the weight.
+    # `form.letters` names the axes of each operand and then of the output, as in einsum: a linear
+    # layer `bsh,hf->bsf` has the token axes `bs`. The feature axes are those of the weight, or for
+    # a norm the one axis that it normalises, `form.axis`.
     input_letters = form.letters[0]
     output_letters = form.letters[-1]
     features = form.axis or form.letters[1]
@@ -219,7 +228,8 @@ def _styles(sharding: "Sharding", node: "Node") -> list[script.Code]:
     produced = _last_symbol(sharding.placement(node, OUTPUT))
     passed = _passed_as(sharding, node.output)
 
-    # The feature axes are flattened into one, so only the first of them can be sharded.
+    # The feature axes are flattened into one, so only the first of them can be sharded. It follows
+    # the token axes, and so has the index `len(tokens)`.
     splits_inner_feature = any(
         is_split(symbol) and split_axis(symbol) > len(tokens)
         for symbol in (received, needed, produced, passed)
@@ -240,6 +250,7 @@ def _styles(sharding: "Sharding", node: "Node") -> list[script.Code]:
 
     # A split feature axis is tensor parallelism, whose styles reshard input and output themselves.
     if signature != "B" and signature not in tokens:
+        # A split of the output's features is column-wise; one of the contracted axis is row-wise.
         style = "ColwiseParallel" if signature in node.output.letters else "RowwiseParallel"
         return [
             script.Code(
@@ -248,6 +259,7 @@ def _styles(sharding: "Sharding", node: "Node") -> list[script.Code]:
             )
         ]
 
+    # Otherwise the module is replicated or splits a token axis, and resharding needs extra styles.
     styles = []
     if received != needed:
         styles.append(

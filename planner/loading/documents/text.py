@@ -21,12 +21,15 @@ _DECLARED = re.compile(
     # A comment with `coding: cp1252` in the first two lines.
     rb"|\A[^\n]*\n?[^\n]*?#.*?coding[:=]\s*([\w.-]{1,40})"
 )
-# The codecs that a file may declare. Some others, such as `unicode_escape`, transform the text.
+# The codecs that a file may declare, such as `cp1252` or `iso8859-15`. Some others, such as
+# `unicode_escape`, would transform the text.
 _ALLOWED_CODECS = re.compile(
     r"cp(125\d|437|85\d|866|874|932|936|949|950)|iso8859-\d+|utf-(8|16)(-[bl]e)?|ascii|koi8-[ru]"
     r"|gb2312|gbk|gb18030|big5|euc_(jp|kr)|shift_jis|mac-roman"
 )
+# An ANSI escape sequence, such as `ESC[1;31m` for bold red.
 _TERMINAL_COLOUR = re.compile(r"\x1b\[[0-9;]*[mK]")
+# A whole text between the lines "```yaml" and "```". Groups: the leading space and the content.
 _FENCED = re.compile(r"(\s*)```[^\n]*(\n.*\n)```\s*", re.DOTALL)
 _WINDOWS_CODE_PAGES = tuple(f"cp125{digit}" for digit in range(9))
 _SAVE = (
@@ -106,7 +109,7 @@ def _unmarked_utf16(raw: bytes) -> str | None:
 
     In UTF-16, an ASCII character has a zero as its high byte. The fractions are tuning values.
     """
-    # The first character must be such a one, and shows the byte order.
+    # The first character must have exactly one zero byte, whose position shows the byte order.
     head = raw[:4096]
     if head[:2].count(0) != 1:
         return None
@@ -114,7 +117,8 @@ def _unmarked_utf16(raw: bytes) -> str | None:
     high_bytes = head[1::2] if is_little_endian else head[::2]
     low_bytes = head[::2] if is_little_endian else head[1::2]
 
-    # At least a quarter of the characters have a zero high byte, and zero low bytes are rare.
+    # At least a quarter of the characters, of two bytes each, must have a zero high byte. Zero low
+    # bytes must be rare in comparison.
     high_zeros = high_bytes.count(0)
     if high_zeros < len(head) / 8 or low_bytes.count(0) > high_zeros / 8:
         return None
@@ -134,7 +138,7 @@ def _decode_strictly(raw: bytes, name: str) -> str:
 
 
 def _decode_legacy(raw: bytes, start: int) -> str:
-    """Return a text that is not UTF-8; `start` is the first byte that shows it."""
+    """Decode bytes that are not UTF-8; `start` is the offset of the first invalid byte."""
     declared = _DECLARED.match(raw)
     if declared is not None:
         in_xml, in_comment = declared.groups()

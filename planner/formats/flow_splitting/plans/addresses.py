@@ -5,6 +5,9 @@
 
 A host is one NIC; `gpu01/1` is port 1 of the server `gpu01`. The two cells may come in either
 order, and other cells are skipped. The prefix length is optional, and only routes need it.
+
+Hosts are numbered. A `Naming` is the sequence of their names, and its `find` returns the number of
+a name, or `None`.
 """
 
 import functools
@@ -48,12 +51,13 @@ def parse_address(text: str) -> Address | None:
 
 
 def addressed_names(options: Options, ports: Naming, nics: Naming) -> Naming:
-    """Return the names that the file uses: the `ports` if it has any of them, or else the `nics`.
+    """Return the names by which the file gives addresses: the `ports` or the `nics`.
 
-    A NIC that stripes its flows over several planes (copies of the fabric) has a port in each, and
-    every port counts as a host. Either way, host h has the address of name h modulo `len(names)`.
+    The two differ if each NIC stripes its flows over several planes (copies of the fabric). It then
+    has a port in each plane, and every port counts as a host. The result is `ports` if the file
+    names any of them. Either way, host h has the address of `names[h % len(names)]`.
     """
-    if ports[:1] == nics[:1]:  # Without striping, the hosts are the NICs.
+    if ports[:1] == nics[:1]:  # Equal first names mean no striping: the hosts are the NICs.
         return nics
     for _, words in Source(Path(options.text("addresses", ""))).lines():
         if any(ports.find(cell) is not None for cell in _cells(words)):
@@ -70,7 +74,7 @@ def read_addresses(options: Options, hosts: Naming, needed: Iterable[int]) -> di
 def read_prefixes(
     options: Options, hosts: Naming, needed: list[int]
 ) -> tuple[dict[int, Prefix], list[str]]:
-    """Return a prefix for each needed host that holds no other host's address, and warnings.
+    """Return, for each needed host, a routing prefix that covers no other host; and warnings.
 
     The prefix is the host's subnet. If that is unknown or shared, it is a host route (the single
     address), which gets a warning because the host's leaf may not advertise it.
@@ -128,6 +132,8 @@ def _read_entries(
         if not line_hosts:
             _check_for_missing_ports(file, line, cells, hosts)
 
+        # Hosts and addresses must match one to one. `setdefault` records a new pair, or returns the
+        # partner from an earlier one.
         for ip, host in itertools.product(line_ips, line_hosts):
             has_other_ip = ip_of_host.setdefault(host, ip) != ip
             if has_other_ip or host_of_ip.setdefault(ip, host) != host:
@@ -141,7 +147,7 @@ def _read_entries(
     if missing := [hosts[host] for host in sorted(set(needed) - ip_of_host.keys())]:
         fix = f"Write a line such as `{missing[0]},{example}` for each."
         raise options.refuse("addresses", f"no IP address for {choices(missing, 50)}", fix)
-    file.stop_if_faulty()
+    file.stop_if_faulty()  # Raises the errors that were added above.
     if partly_skipped_lines:
         lines = in_lines(partly_skipped_lines)
         note(f"{file.name}: all but hosts and their addresses is skipped in {lines}.")
@@ -164,7 +170,11 @@ def _with_name_joined(cells: list[str], hosts: Naming) -> list[str]:
 
 
 def _check_for_missing_ports(file: Source, line: int, cells: list[str], hosts: Naming) -> None:
-    """Add an error if a line without a known host names a further port of a known server."""
+    """Add an error if a line names an unknown port of a known server, such as `gpu01/8`.
+
+    The fabric numbers only working ports. If the file has more, its numbers may be shifted against
+    the fabric's, and the addresses would go to the wrong ports.
+    """
     for cell in cells:
         server, _, port = cell.rpartition("/")
         if port.isdigit() and hosts.find(f"{server}/0") is not None:
