@@ -28,7 +28,8 @@ from planner.models.rcpsp.lags import critical_path, heads, tails
 from planner.models.rcpsp.view import View
 
 MAX_ACTIVITIES_FOR_CLIQUES = 600
-"""General cliques need the distances of all pairs, which take cubic time. A tuning value."""
+"""The greedy search for cliques needs the longest paths between all pairs of activities, which take
+cubic time. A tuning value."""
 MAX_ACTIVITIES_FOR_INTERVALS = 150
 """Energetic reasoning tests a quadratic number of intervals. A tuning value."""
 
@@ -40,6 +41,7 @@ def find_impossible(view: View) -> CycleCertificate | DemandCertificate | None:
         return CycleCertificate(cycle=np.array(cycle, np.int64))
 
     # An activity without duration uses no resources, whatever its demand.
+    # The axes are [activity, resource].
     exceeds_capacity = (view.demand > view.capacity) & (view.duration > 0)[:, None]
     if exceeds_capacity.any():
         activity, resource = np.argwhere(exceeds_capacity)[0].tolist()
@@ -52,7 +54,7 @@ def path_value(view: View, path: IntArray) -> int | None:
 
     No start is negative, so the path may begin at any activity.
     """
-    arcs = view.heaviest()
+    arcs = view.heaviest()  # (source, target) -> (largest start-to-start lag, its input field).
     length = 0
     for pair in zip(path[:-1].tolist(), path[1:].tolist(), strict=True):
         if pair not in arcs:
@@ -64,7 +66,7 @@ def path_value(view: View, path: IntArray) -> int | None:
 
 def energy_value(view: View, resource: int) -> int:
     """Return ceil(sum_i d_i r_ik / C_k) in periods, or 0 without work or without capacity."""
-    work = int(view.energy[:, resource].sum())
+    work = int(view.energy[:, resource].sum())  # `energy[i, k]` is d_i r_ik.
     capacity = int(view.capacity[resource])
     if not work or not capacity:
         return 0
@@ -72,7 +74,7 @@ def energy_value(view: View, resource: int) -> int:
 
 
 def window_work(view: View, resource: int, horizon: int, begin: IntArray, end: int) -> IntArray:
-    """Return the work (k,) that must lie in [begin, end) for each of k values of `begin`.
+    """Return the work on a resource that must lie in [begin, end), for each entry of `begin`.
 
     The project is assumed to end by `horizon`.
     """
@@ -84,7 +86,8 @@ def window_work(view: View, resource: int, horizon: int, begin: IntArray, end: i
 def whole_periods(view: View, value: int) -> int:
     """Round a lower bound up to a multiple of `view.period`.
 
-    All durations and lags are multiples of that period, and so is the optimal makespan.
+    `view.period` is the greatest common divisor of all durations and lags, so the optimal makespan
+    is a multiple of it too.
     """
     return -(-value // view.period) * view.period
 
@@ -92,8 +95,9 @@ def whole_periods(view: View, value: int) -> int:
 def best_bound(view: View, ceiling: int | None = None) -> tuple[int, Proof]:
     """Return the best lower bound and its proof. `find_impossible` must have found nothing.
 
-    `ceiling` is the makespan of a known plan. General cliques and energetic reasoning are tried
-    only while the bound is below it, so a `ceiling` of 0 asks for the cheap bounds alone.
+    `ceiling` is an upper bound, such as the makespan of a known plan. The costly bounds (greedy
+    cliques and energetic reasoning) are tried only while the lower bound is below it. A `ceiling`
+    of 0 therefore asks for the cheap bounds alone.
     """
     bound, proof = _cheap_bound(view)
 
@@ -101,7 +105,7 @@ def best_bound(view: View, ceiling: int | None = None) -> tuple[int, Proof]:
     if view.activities <= MAX_ACTIVITIES_FOR_CLIQUES and not is_closed:
         cliques = greedy_cliques(view)
         if cliques:
-            best_clique = cliques[0]
+            best_clique = cliques[0]  # They are sorted by their bound.
             clique_bound = clique_value(view, best_clique) or 0
             if clique_bound > bound:
                 bound, proof = clique_bound, CliqueProof(members=best_clique)
@@ -123,7 +127,7 @@ def _cheap_bound(view: View) -> tuple[int, Proof]:
         if energy_bound > bound:
             bound, proof = energy_bound, EnergyProof(resource=resource)
 
-    # The users of a resource that serves one at a time are a clique, found without distances.
+    # The users of a resource that serves one at a time are a clique that needs no search.
     machine_bound, members = one_machine(view)
     if machine_bound > bound:
         bound, proof = machine_bound, CliqueProof(members=members)
@@ -139,6 +143,7 @@ def _raise_by_energetic_reasoning(
         if ceiling is not None:
             step = min(step, ceiling - bound)
 
+        # If no plan ends by bound + step - 1, the makespan is at least bound + step.
         overload = _overloaded_interval(view, horizon=bound + step - 1)
         if overload is not None:
             bound, proof = bound + step, overload
@@ -176,16 +181,16 @@ def _overloaded_interval(view: View, horizon: int) -> WindowProof | None:
 def _required_work(
     view: View, resource: int, earliest: IntArray, latest: IntArray, begins: IntArray, end: int
 ) -> IntArray:
-    """Return the work (k,) in each [begin, end), given the `earliest` and `latest` starts (n,).
+    """Return the least work on a resource in [begin, end), for each of the `begins`.
 
-    An activity overlaps an interval least if it starts either as early or as late as it can
-    (Baptiste, Le Pape, Nuijten 2001, section 3.3.2).
+    `earliest` and `latest` have the range of each activity's start. An activity overlaps an
+    interval least at one end of that range (Baptiste, Le Pape, Nuijten 2001, section 3.3.2).
     """
     users = np.flatnonzero(view.demand[:, resource] * view.duration)
     duration = view.duration[users]
     begin = begins[:, None]
 
-    # The overlap (k, users) can exceed neither the activity nor the interval.
+    # The overlap [begins, users] can exceed neither the activity nor the interval.
     if_earliest = earliest[users] + duration - begin
     if_latest = end - latest[users]
     overlap = np.minimum(np.minimum(if_earliest, if_latest), np.minimum(duration, end - begin))

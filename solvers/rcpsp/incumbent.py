@@ -2,6 +2,9 @@
 
 There are two lower bounds. The *verified* bound has a proof that the verifier can check without a
 solver. CP-SAT may report a higher one, which has no such proof.
+
+A schedule is an array of n start times, one per activity. All durations and time lags are multiples
+of `view.period`, their greatest common divisor, and so is the optimal makespan.
 """
 
 import math
@@ -44,11 +47,12 @@ class Incumbent:
         self.start: IntArray | None = None
         """(n,): the shortest schedule so far."""
         self.upper_bound = longest(view)
-        """The makespan of `start`. Without one, a makespan that suffices if any schedule exists."""
+        """The makespan of `start`. Until there is one, a makespan within which every feasible
+        project can finish."""
         self.proved = best_bound(view, 0)
-        """The verified bound and its proof. It begins as the quickest bound."""
+        """The verified bound and its proof. The argument 0 asks for the cheap bounds only."""
         self.lower_bound = self.verified_bound
-        """The better of the two lower bounds. It exceeds `upper_bound` if there is no schedule."""
+        """The better of the two lower bounds. A value above `upper_bound` means infeasibility."""
         self.conflict = np.arange(view.activities)
         """If the project is infeasible: activities that are infeasible by themselves."""
         self.is_repeatable = True
@@ -76,7 +80,8 @@ class Incumbent:
         with self._lock:
             high = self.upper_bound
             if self.start is not None:
-                # Some optimal makespan is a multiple of the period, so only these matter.
+                # The gap closes at a lower bound of upper_bound / (1 + gap). Rounded up to units of
+                # `period`, that is `closing_bound`; every shorter makespan must be excluded.
                 period = self.view.period
                 closing_bound = math.ceil(self.upper_bound / period / (1.0 + self.run.budget.gap))
                 high = (closing_bound - 1) * period
@@ -87,7 +92,8 @@ class Incumbent:
         """Keep a schedule (n,) if it is the shortest so far; `phase` labels the progress report."""
         # All durations and lags are multiples of the period, so rounding down stays feasible.
         start = np.asarray(start - start % self.view.period)
-        # If the view has a dummy activity for time 0, shift the schedule so that it starts at 0.
+        # The view may have a dummy activity for time 0, the *origin*. Removing and restoring it
+        # shifts the schedule so that the origin is at 0.
         start = self.view.with_origin(self.view.without_origin(start))
 
         with self._lock:
@@ -114,7 +120,11 @@ class Incumbent:
                 self.run.report(SOLVER, bound=float(min(bound, self.upper_bound)))
 
     def shave(self, stop: Stop, *, use_probes: bool = True) -> None:
-        """Raise the verified bound by shaving, or without `use_probes` by propagation alone."""
+        """Raise the verified bound by refuting short makespans, until `stop` returns true.
+
+        Shaving shrinks the activities' time windows by *probes*: trial starts that constraint
+        propagation shows to be infeasible. Without `use_probes`, only propagation is used.
+        """
         for proved in improved_bounds(
             self.view, self.proved, self.upper_bound, stop, use_probes=use_probes
         ):

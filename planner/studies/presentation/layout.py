@@ -1,4 +1,4 @@
-"""What follows the table of a study in every medium, and the whole answer as text and HTML.
+"""Lays out the answer of a study as text and as HTML, and builds the parts below its table.
 
 The headline and the table are followed by three parts:
 
@@ -6,7 +6,10 @@ The headline and the table are followed by three parts:
 - `findings`: the effect of each axis on the compared metrics;
 - `question`: the system and the workload of one case, so that the answer can be read on its own.
 
-A case is *intact* if nothing has failed in it. `Entry.holds` says that it has a feasible plan.
+A study may vary failures, such as which link is down. A case is *intact* if nothing has failed in
+it, and `table.intact` maps each axis of failures to its label for that. An `Entry` is a case with
+its stored `row`, and `holds` if it has a feasible plan. A case is *refused* if its instance is
+invalid or its method does not apply. A `Row` of the output is a pair (label, text).
 """
 
 import math
@@ -53,6 +56,7 @@ def question(answer: Answer) -> Question:
     if instance is None:
         return Question("", [])
 
+    # A training job has its own description; other problems get the general one.
     rows = job_rows(table, instance) or question_rows(instance)
     instance_axes = [axis for axis in table.axes if axis not in ("method", "seed")]
     if not rows or not instance_axes:
@@ -66,14 +70,14 @@ def question(answer: Answer) -> Question:
 
 
 def _described_case(answer: Answer) -> Entry:
-    """Return the answer's case without its failures, or the first with a plan if it has none.
-
-    The fallback is case 0.
-    """
+    """Return the case whose system and workload are shown, or case 0 if none is suitable."""
+    # `answer.case` is the chosen case, or the example in the conclusion. Without one, take the
+    # first case with a plan.
     table = answer.table
     if answer.case is None:
         return next((entry for entry in table if entry.holds), table[0])
 
+    # Describe the same case without its failures.
     intact = table[intact_cases(table.study).get(answer.case, answer.case)]
     return intact if intact.holds else table[0]
 
@@ -115,8 +119,13 @@ def _why_refused(table: CaseTable, entry: Entry, message: str) -> str:
 
 
 def _has_helpful_failure(table: CaseTable) -> bool:
-    """Return whether a failure beats an optimal intact plan, which looks impossible."""
-    costs = ranking.eligible_costs(table, table.performances.figures[0])
+    """Return whether a case with a failure beats the optimal plan of the same intact design.
+
+    That looks impossible to a reader, and so gets a note.
+    """
+    # The costs rank the cases by the problem's main metric: lower is better.
+    main_metric = table.performances.figures[0]
+    costs = ranking.eligible_costs(table, main_metric)
     design_axes = [axis for axis in table.axes if axis not in table.intact]
     for same_design in grouped(table, design_axes).values():
         lowest_cost = min(costs[entry.number] for entry in same_design)
@@ -130,7 +139,9 @@ def _has_helpful_failure(table: CaseTable) -> bool:
 
 def findings(answer: Answer) -> dict[str, list[str]]:
     """Return the lines on the effect of each axis, under a heading for each compared metric."""
-    # A conclusion that follows an axis already shows the effects of up to two axes.
+    # An answer is a `decision` if the study asks to choose a case, and otherwise a `conclusion`,
+    # which puts the table into words. With up to two axes, a conclusion already describes their
+    # effects, unless it is a summary of only the best and the worst case.
     table = answer.table
     gives_only_extremes = answer.conclusion is not None and answer.conclusion.is_summary
     axis_count = len(set(table.axes) - {"seed"})

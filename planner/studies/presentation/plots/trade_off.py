@@ -1,10 +1,13 @@
 """The plot of a decision: its goal against the first limited metric, such as cost against duration.
 
-Each point is a *choice* that has both values, given by a case number. The limit is a dashed line,
-beyond which the panel is shaded. The winner has a ring, and error bars if it is a prediction.
+Each point is a *choice*: a group of cases that differ only in what the user cannot choose, such as
+the seed. It has the number of its first case. `decision.known` lists the choices that have all
+values, and `decision.chosen` is the winner, or `None`. A `Series` has a value for each case.
 
-The longest axis of the study labels the points, and the other axes divide them into groups with a
-marker each.
+The limit is a dashed line, beyond which the panel is shaded. The winner has a ring, and error bars
+if it is a prediction. A *study axis* is a varied parameter; the one with the most values labels the
+points, and the others divide them into groups with a marker each. The variable `axes` is
+matplotlib's panel, whereas `decision.axes` and `table.axes` are study axes.
 """
 
 from collections.abc import Mapping, Sequence
@@ -26,7 +29,7 @@ from planner.studies.presentation.series import Series
 HEIGHT = 2.6
 """The height of the panel in inches."""
 LOG_RATIO = 8
-"""An axis whose values span more than this factor is logarithmic."""
+"""A scale whose values span more than this factor is logarithmic."""
 LABEL_SPACE = (0.07, 0.06)
 """Width and height that the label of a point needs, as shares of the panel."""
 
@@ -37,8 +40,9 @@ def trade_off(decision: Decision) -> Picture | None:
     table = decision.cases
     y = decision.goal
     limit = next((limit for limit in decision.limits if limit.series.name != y.name), None)
-    x = limit.series if limit else table.series()
-    # A series is called `objective` only if it mixes different objectives.
+    x = limit.series if limit else table.series()  # Without a limit, x is the cases' objective.
+    # That series normally has the objective's own name. It is called `objective` only if the cases
+    # have different objectives, which cannot share a scale.
     if not decision.known or x.name in (y.name, "objective"):
         return None
 
@@ -80,7 +84,8 @@ def trade_off(decision: Decision) -> Picture | None:
     if limit is not None:
         _draw_limit(axes, limit)
         caption += f" Those in the shaded area do not {limit.text}."
-    if "y" not in log_axes and not y.errors:  # Otherwise the error bar gives the scale.
+    # Only predictions have `errors`. Their error bar gives the scale, so they need no zero.
+    if "y" not in log_axes and not y.errors:
         charts.from_zero(axes)
 
     _label_points(axes, decision, points, groups, labels)
@@ -102,8 +107,9 @@ def _groups_and_labels(
     groups: dict[str, list[int]] = {}
     labels = {}
     for choice in decision.known:
-        # Without other axes, a value such as `64 H100` (but not `64 GB`) is split: its kind goes
-        # into the legend, and its count labels the point.
+        # Without other study axes, a value such as `64 H100` is split: its kind goes into the
+        # legend, and its count labels the point. A quantity such as `64 GB`, which has a
+        # `magnitude`, stays whole.
         value = table[choice].labels[label_axis]
         count, _, kind = value.partition(" ")
         if other_axes:
@@ -120,17 +126,21 @@ def _groups_and_labels(
         # If the axis is the goal, the height of a point already gives its value.
         labels[choice] = "" if label_axis == decision.goal.name else label
 
+    # Groups that would have to share colours are merged into one.
     if len(groups) > len(COLOURS):
         groups = {"": decision.known}
     return groups, labels
 
 
 def _baseline(decision: Decision, series: Series) -> Series | None:
-    """Return a series under the best baseline, if that can be drawn beside the choices."""
-    # The goal must be an axis, so that it is the same for a baseline. Each choice must be one case.
+    """Return the values that the best baseline (current practice) has in a series, or `None`."""
+    # A baseline is drawn at the height of its choice. So the goal must be a study axis, such as the
+    # number of spines, whose value both share. Each choice must also be a single case.
     table = decision.cases
     if decision.goal.name not in table.axes or table.axes != decision.axes:
         return None
+
+    # `compare_if_few` runs the baselines, or returns false if the study has too many cases.
     performances = table.performances
     if not (performances.has_baseline(series) and performances.compare_if_few()):
         return None
@@ -142,6 +152,7 @@ def _baseline(decision: Decision, series: Series) -> Series | None:
 def _draw_limit(axes: Axes, limit: Limit) -> None:
     axes.axvline(limit.value, color=INK, linestyle="--", linewidth=1, label="limit")
     left, right = axes.set_xlim(axes.get_xlim())  # Fix the range, or the shade would widen it.
+    # Where less is better (`min`), the limit is an upper one, so the right side violates it.
     edge = right if limit.series.sense == "min" else left
     axes.axvspan(limit.value, edge, color=GREY, alpha=0.15, lw=0)
 
