@@ -1,8 +1,9 @@
 """The latency and throughput of a split, with its violations, warnings and table.
 
 The graph's nodes are the input, which is node 0, and the layers. The mask `local` [nodes] marks
-those on the device; the others run in the cloud. Each edge says that the layer `view.head` reads
-the output of the node `view.tail`.
+those on the device; the others run in the cloud. Edge e says that the layer `view.head[e]` reads
+the output of the node `view.tail[e]`. `view.sent(local)` lists the nodes on the device whose output
+the cloud reads.
 
 A split has three times: on the device, on the link and in the cloud. The *latency* is their sum,
 plus the link's own latency if the cloud is used. The *period* is the largest of the three.
@@ -48,7 +49,7 @@ WARNINGS = {
     ),
 }
 NOTABLE_SHARE = 0.1
-"""A download is reported from this share of the latency on."""
+"""A download gets a warning if it takes more than this share of the latency."""
 _MAX_LISTED = 20
 """Violations that are listed per code."""
 METRICS = {
@@ -108,6 +109,7 @@ def evaluate(instance: NetworkSplit, plan: SplitPlan) -> Evaluation:
     """Return the objective and metrics of a split; a tensor with several readers is sent once."""
     view = instance.view
     local = plan.local(view)
+    # These layers on the device read from the cloud, which a valid split never does.
     readers_of_cloud = np.unique(view.head[local[view.head] & ~local[view.tail]])
     violations = tuple(_violations(instance, plan, local, readers_of_cloud))
 
@@ -124,6 +126,7 @@ def evaluate(instance: NetworkSplit, plan: SplitPlan) -> Evaluation:
         "tensors_sent": [view.names[node] for node in view.sent(local)],
         "sent": float(bytes_sent),
     }
+    # The `goal` is `latency`, or `period` if the user asks for the highest throughput.
     objective = Objective(name=instance.goal, value=times.get(instance.goal), unit="s")
     warnings = () if objective.value is None else tuple(_warnings(instance, local, objective.value))
     return Evaluation(
@@ -133,7 +136,7 @@ def evaluate(instance: NetworkSplit, plan: SplitPlan) -> Evaluation:
 
 def _times(instance: NetworkSplit, local: Mask) -> dict[str, float | None]:
     """Return the metrics that are times, and the throughput."""
-    # `pace` converts the load of device, link and cloud into seconds.
+    # `loads` is (device seconds, bytes sent, cloud seconds), and `pace` is (1, 1 / bandwidth, 1).
     device, link, cloud = (instance.view.loads(local) * instance.pace).tolist()
     link_latency = 0 if local.all() else instance.uplink.latency
     period = max(device, link, cloud)
@@ -158,14 +161,15 @@ def _violations(
     for node in readers_of_cloud[:_MAX_LISTED]:
         yield Violation(code="split-returns", constraint="layers", where=names[node])
 
-    # A layer must stay on the device because `on_device` lists it, or because there is no link.
+    # The mask `instance.stays` marks the nodes that must be on the device: those that `on_device`
+    # lists, or all if there is no link (a bandwidth of 0).
     field = "on_device" if instance.uplink.bandwidth else "uplink.bandwidth"
     for node in np.flatnonzero(instance.stays & ~local)[:_MAX_LISTED]:
         yield Violation(code="split-leaves", constraint=field, where=names[node])
 
 
 def _warnings(instance: NetworkSplit, local: Mask, value: float) -> Iterator[PlanWarning]:
-    """Yield the link costs that `value`, the objective in seconds, leaves out."""
+    """Warn of the link costs that `value`, the objective in seconds, leaves out."""
     if local.all():
         return
 
@@ -182,7 +186,7 @@ def _warnings(instance: NetworkSplit, local: Mask, value: float) -> Iterator[Pla
 
     # The outputs that no layer reads are the network's results, which the device must download.
     results_in_cloud = np.setdiff1d(np.flatnonzero(~local), view.tail)
-    size = view.output[results_in_cloud].sum()
+    size = view.output[results_in_cloud].sum()  # Bytes.
     download = size / instance.uplink.bandwidth
 
     # In a pipeline the download is a stage of its own, and matters only if it is the slowest.
@@ -206,6 +210,7 @@ def table(instance: NetworkSplit, plan: SplitPlan) -> Table:
     local = plan.local(view)
 
     def make(rows: IntArray) -> list[Column]:
+        """Return the columns for some row numbers; `pick(texts, indices)` looks up texts."""
         nodes = rows + 1  # The input has no row.
         is_sent = np.isin(nodes, view.sent(local))
         return [

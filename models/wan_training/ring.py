@@ -30,7 +30,8 @@ def bandwidth_matrix(link: Link) -> FloatArray:
     index_of = {name: index for index, name in enumerate(link.sites)}
     bandwidths = np.zeros((len(index_of), len(index_of)))
 
-    # If a pair is listed several times, its slowest entry is written last and counts.
+    # `link.between` lists pairs of sites `a` and `b` with their bandwidth. If a pair is listed
+    # several times, its slowest entry is written last and counts.
     for pair in sorted(link.between, key=lambda pair: -pair.bandwidth):
         a, b = index_of[pair.a], index_of[pair.b]
         bandwidths[a, b] = bandwidths[b, a] = pair.bandwidth
@@ -51,6 +52,8 @@ def slowest_hop(link: Link, ring: tuple[str, ...]) -> Hop:
 
 def with_uniform_link(instance: WanTraining, bandwidth: float) -> WanTraining:
     """Return the instance with all its sites linked at one bandwidth."""
+    # A link is given either pair by pair in `between`, or as one `bandwidth` among a number of
+    # `participants`. This converts the first form into the second.
     changes = {"between": (), "bandwidth": bandwidth, "participants": len(instance.link.sites)}
     fields = {name: getattr(instance, name) for name in WanTraining.model_fields}
     fields["link"] = instance.link.model_copy(update=changes)
@@ -58,7 +61,10 @@ def with_uniform_link(instance: WanTraining, bandwidth: float) -> WanTraining:
 
 
 def on_ring(instance: WanTraining, plan: SchedulePlan) -> WanTraining:
-    """Return the instance with a uniform link as fast as the plan's ring, if it has one."""
+    """Return the instance with all sites linked at the bandwidth of the slowest hop of a plan.
+
+    The instance is unchanged if the plan has no ring, or if the link is uniform already.
+    """
     if isinstance(plan, RingPlan) and instance.link.between:
         return with_uniform_link(instance, slowest_hop(instance.link, plan.ring).bandwidth)
     return instance
@@ -71,13 +77,13 @@ def has_no_ring(bandwidths: FloatArray, above: float) -> bool:
     """
     linked = bandwidths > above
     if len(linked) > MAX_EXACT_SITES:
-        # A ring stays connected when any one site is removed.
+        # A ring stays connected when any one site is removed, so a graph that does not has no ring.
         return not _is_biconnected(linked)
     return not _has_hamiltonian_cycle(linked)
 
 
 def _is_biconnected(linked: BoolArray) -> bool:
-    """Return whether a graph, given as an adjacency matrix, is connected without any one site."""
+    """Return whether a graph (an adjacency matrix) stays connected whichever site is removed."""
     sites = len(linked)
     with_loops = linked + np.eye(sites)
     for site in range(sites):
@@ -94,12 +100,16 @@ def _has_hamiltonian_cycle(linked: BoolArray) -> bool:
     A subset S of the other sites is numbered by its bit mask. A *collection* of subsets is one
     large integer, in which bit number S is set if S belongs to it. If no subset of a collection
     contains site v, a shift left by 2^v adds v to all of them at once.
+
+    For example, the collection of {} and {0} has the bits 0 and 1. A shift by 2^1 gives the bits 2
+    and 3, which are {1} and {0, 1}.
     """
     root = len(linked) - 1
     others = range(root)
 
-    # `without[v]` is the collection of all subsets that lack v. Each further site doubles the
-    # subsets: the 2^site known ones, which lack it, and each of them with it.
+    # `without[v]` is the collection of all subsets that lack v. It is built site by site. For an
+    # earlier v, every subset so far is kept both without and with the new site. The subsets that
+    # lack the new site are the 2^site subsets of the earlier sites, which are the lowest bits.
     without: list[int] = []
     for site in others:
         without = [subsets | (subsets << 2**site) for subsets in without]

@@ -2,7 +2,10 @@
 
 For each model m and node n, x_mn says that m is resident on n, and y_mn that it is loaded on demand
 there. These copies serve the shares h_mn and c_mn of the model's requests. u_n says that the node
-is used. All variables lie between 0 and 1.
+is used. All variables lie between 0 and 1, and x, y and u are binary.
+
+waiting_mn is what m adds to the mean load time per request if it is served on demand on n. work_m
+is its request rate times its run time. slots_n limits the number of resident models.
 
     minimise    sum_mn waiting_mn c_mn
     subject to  sum_n (h_mn + c_mn) = 1                        every request is served
@@ -60,12 +63,13 @@ def solve(instance: ModelPlacement, run: Run) -> Answer:
     if answer.infeasible:
         return answer
     answer = _with_previous(view, answer, run)
+    # A score is the pair (waiting, nodes used). Lower is better, and a missing plan is the worst.
     best = score(view, cast("Placement | None", answer.plan))
     bound = check_certificate(instance, cast("Proof", answer.certificate)).bounds["waiting"]
 
     # A tiny instance can be enumerated, which gives a bound that is both tight and verifiable.
     if not is_closed(best.waiting, bound):
-        minimum = optimum(instance)
+        minimum = optimum(instance)  # Infinite if there is no plan; `None` if it is too large.
         if minimum == np.inf:
             return Answer(certificate=EnumerationCertificate(value=None), infeasible=True)
         if minimum is not None:
@@ -94,8 +98,10 @@ def solve(instance: ModelPlacement, run: Run) -> Answer:
         answer = replace(answer, solver="highs", stopped_by=outcome.stopped_by)
         if outcome.status is Status.INFEASIBLE and answer.plan is None:
             return replace(answer, infeasible=True, reasons=(shortage(view),))
+        # The bound holds only for `STATIC` plans, whose resident models never change.
         answer = replace(answer, solver_bound=outcome.bound, solver_scope=STATIC)
 
+    # `fewest_nodes` is a lower bound, so a plan that reaches it needs no second solve.
     if best.waiting == 0 and best.nodes > fewest_nodes(view):
         outcome = search(_minimising_nodes(program, len(view.nodes)))
         answer = replace(answer, stopped_by=outcome.stopped_by)
@@ -105,6 +111,7 @@ def solve(instance: ModelPlacement, run: Run) -> Answer:
 def _with_previous(view: View, answer: Answer, run: Run) -> Answer:
     """Return the answer with the run's warm-start plan, if that is better."""
     previous = run.previous
+    # The program describes only the policy `static`, under which resident models never change.
     if not isinstance(previous, Placement) or previous.policy != "static":
         return answer
 
@@ -117,13 +124,18 @@ def _with_previous(view: View, answer: Answer, run: Run) -> Answer:
 def _minimising_nodes(program: Linear, nodes: int) -> Linear:
     """Return the program that minimises the sum of u, and forbids every share that would wait."""
     cost = np.zeros_like(program.cost)
-    cost[-nodes:] = 1
+    cost[-nodes:] = 1  # The last columns are u.
     col_upper = np.where(program.cost == 0, program.col_upper, 0.0)
     return replace(program, cost=cost, col_upper=col_upper)
 
 
 def build_program(view: View) -> Linear:
-    """Return the program with the columns x, y, h and c, each [models x nodes], and u [nodes]."""
+    """Return the program with the columns x, y, h and c, each [models x nodes], and u [nodes].
+
+    `view.capacity` is [nodes, resources], for the resources `MEMORY`, `SLOTS`, `HOST` (memory) and
+    `TIME` (the busy limit). `view.pins` [models, nodes] marks the resident copies that the user
+    demands.
+    """
     models = len(view.models)
     nodes = len(view.nodes)
     pairs = models * nodes
@@ -135,14 +147,15 @@ def build_program(view: View) -> Linear:
         per_pair = [np.broadcast_to(values, pairs) for values in (x, y, h, c)]
         return np.concatenate([*per_pair, np.broadcast_to(u, nodes)], dtype=float)
 
-    # The first row of each model is an equation, the second is -sum_n x_mn <= -replicas, and all
-    # other rows are at most zero.
+    # The first block of rows is sum_n (h_mn + c_mn) = 1, and the second -sum_n x_mn <= -replicas_m.
+    # The three blocks per pair and the four per node are all at most zero.
     matrix = _constraint_matrix(view)
     row_upper = np.r_[np.ones(models), -view.replicas, np.zeros(3 * pairs + 4 * nodes)]
     row_lower = np.full(len(row_upper), -np.inf)
     row_lower[:models] = 1
 
-    # The waiting is infinite where a model may not be loaded on demand.
+    # `on_demand_waiting` is [models, kinds of node], and `view.kind` has each node's kind. The
+    # waiting is infinite where a model may not be loaded on demand.
     waiting = view.on_demand_waiting[:, view.kind].ravel()
     may_load = np.isfinite(waiting)
 
@@ -203,6 +216,7 @@ def plan_of(view: View, values: FloatArray, *, keep_idle: bool = False) -> Place
     A resident copy without requests is dropped, unless its model requires replicas or `keep_idle`
     is set.
     """
+    # Drop u, and split the rest into x, y, h and c, each [models, nodes].
     x, _, h, c = values[: -len(view.nodes)].reshape(4, len(view.models), -1)
     is_resident = x > 0.5
     share = np.where(h + c > MIN_SHARE, h + c, 0)

@@ -68,7 +68,7 @@ def fabric_data(
     rate_of: Callable[[str], Fraction] = RATES.__getitem__,
     protocol: str = "ib",
 ) -> InstanceData:
-    """Return what the options ask for, with the report as its header, and log the report briefly.
+    """Return a cluster description or an instance, with the report on the cabling as its header.
 
     Parameters
     ----------
@@ -84,6 +84,8 @@ def fabric_data(
         `ib` or `roce`. In a cluster description, it is also the name of the fabric.
     """
     workload = _workload(options)
+    # `fabric.wiring` is the graph of switches and hosts. `fabric.selected` lists the servers that
+    # the user's options choose for the job, and is empty if they choose none.
     fabric = take_inventory(cables, rate_of, options)
     if not fabric.wiring.hosts:
         fix = "Check that the file is complete, and the options; for Ethernet, set `switches`."
@@ -99,6 +101,7 @@ def fabric_data(
         path = Path(options.text("tables", ""))
         tables = read_tables(path, fabric)
         routing["forwarding"] = tables.forwarding
+        # A detour crosses more than one switch between two leaves, which only a graph can express.
         has_detours = tables.has_detours
         findings += tables.findings
         origin["source"] += f", {path.name}"
@@ -108,6 +111,7 @@ def fabric_data(
     if protocol == "ib":
         topology["protocol"] = protocol
     elif topology["kind"] == "leaf_spine":
+        # For Ethernet, keep the names of the switch ports: for each switch, by peer switch.
         interfaces = fabric.interfaces()
         if interfaces:
             topology["interfaces"] = interfaces
@@ -149,7 +153,7 @@ def _workload(options: Options) -> str | None:
         if options.text("problem", "") == "rank_placement":
             training_only.insert(0, "problem")
         outputs.refuse_unused(options, training_only, "with `workload=training`")
-    if workload not in CHOICES:
+    if workload not in CHOICES:  # `CHOICES` are the collectives.
         outputs.refuse_unused(options, ["size"], "with a collective as `workload`")
     if workload is not None:
         outputs.refuse_unused(options, outputs.CLUSTER_OPTIONS, "without `workload` and `problem`")
@@ -162,7 +166,7 @@ def _report(fabric: Inventory, shape: Shape, findings: Sequence[Finding]) -> lis
     log.warning("%s", counts)
     header = [counts, *shape.notes]
     for finding in findings:
-        if finding.items:
+        if finding.items:  # The devices or cables concerned; a check that passes has none.
             log.warning("warning: %s", finding.brief())
             header += ["", *finding.full()]
 
@@ -178,20 +182,22 @@ def _report(fabric: Inventory, shape: Shape, findings: Sequence[Finding]) -> lis
 def _rail_fields(fabric: Inventory, workload: str | None) -> dict[str, object]:
     """Return the topology's fields `servers` and `rails` if the fabric is rail-optimised.
 
-    It is if most complete servers have ports on several leaves. With `rails`, traffic moves to its
+    A server is *complete* if it has the usual number of ports. The fabric counts as rail-optimised
+    if most complete servers have ports on several leaves. With `rails`, traffic moves to its
     target's rail within the sending server, as NCCL's PXN does.
     """
     if workload == "training":  # A training job's traffic never changes rails.
         return {}
 
     ports_per_server = usual_ports(fabric.wiring.servers)
-    leaves_of = fabric.server_switches()
+    leaves_of = fabric.server_switches()  # For each server, the leaf of each of its ports.
     complete = [leaves for leaves in leaves_of.values() if len(leaves) == ports_per_server]
     on_several_leaves = [leaves for leaves in complete if len(set(leaves)) > 1]
     if len(on_several_leaves) <= len(complete) / 2:
         return {}
 
-    # On rails, an all-pairs step is modelled as a list of flows, whose length is limited.
+    # On rails, a step in which all pairs of ranks communicate needs an explicit list of its flows,
+    # which may have at most `LISTABLE` entries.
     ranks = sum(len(leaves_of[name]) for name in fabric.selected or leaves_of)
     if workload in ("all_to_all", "direct") and ranks * (ranks - 1) > LISTABLE:
         note("NCCL's PXN is not modelled for so many ranks; select up to 2,000 with `hosts`.")
@@ -207,6 +213,7 @@ def _training(fabric: Inventory, options: Options) -> tuple[dict[str, object], s
     """Return a training job on the selected servers or the main GPU nodes, and its comment."""
     if fabric.selected:
         return outputs.training_workload(options, fabric.selected), ""
+    # GPU nodes are grouped by the number and rate of their ports, the group with most ports first.
     largest_group = gpu_node_groups(fabric, options)[0].servers
     return outputs.training_workload(options, largest_group), report_guess(fabric, largest_group)
 
@@ -221,9 +228,11 @@ def _collective(fabric: Inventory, shape: Shape, options: Options) -> tuple[dict
         if servers:
             guess_comment = f" {report_guess(fabric, servers)}"
 
-    # The partners in halving-doubling depend on the order of the ranks. They must be listed server
-    # by server, since the topology lists its hosts leaf by leaf.
+    # `server_field` lists only the servers with several ports.
     has_multi_nic_servers = bool(wiring.server_field())
+
+    # The partners in halving-doubling depend on the order of the ranks. The default order is the
+    # topology's, leaf by leaf, so list the ranks explicitly to keep each server's ports together.
     is_halving_doubling = options.text("workload", "") == "halving_doubling"
     if not servers and has_multi_nic_servers and is_halving_doubling:
         servers = list(wiring.servers)
@@ -246,6 +255,7 @@ def _guessed_members(fabric: Inventory, options: Options) -> list[str]:
         return []
 
     gpu_nodes = {name for group in gpu_node_groups(fabric, options) for name in group.servers}
+    # A collective needs two nodes, and a guess of all servers needs no list.
     if not 1 < len(gpu_nodes) < len(servers):
         return []
     return [name for name in servers if name in gpu_nodes]

@@ -45,7 +45,7 @@ class Column:
     """Keys identify a row. A narrow terminal may hide details, and splits the values over several
     tables, each of which repeats the keys."""
     shown_unit: str = ""
-    """The unit of `words`, which stands in the heading."""
+    """The unit in the heading, for a column whose `words` gives numbers without their unit."""
 
     @property
     def title(self) -> str:
@@ -86,7 +86,8 @@ class Sheet:
     columns: Sequence[Column]
     rows: Sequence[int]
     groups: Sequence[str] | None = None
-    """The group of each row number. A table that is cut short keeps rows of every group."""
+    """For each row number, the name of its group. A table that is cut short takes rows from all
+    groups in turn."""
     display: "Sheet | None" = None
     """What people are shown instead, while programs get every row and column."""
     facts: Sequence[tuple[str, str]] = ()
@@ -115,8 +116,8 @@ class Sheet:
     def folded(self, fixed_names: Collection[str], compared_rows: Sequence[int]) -> "Sheet":
         """Return the table without empty columns, and with constant columns moved to the `facts`.
 
-        A column is constant if it has the same text in all `compared_rows`. Keys always stay
-        columns, and those with `fixed_names` stay unless they are empty.
+        A column is constant if it has the same text in all `compared_rows`. Key columns always
+        stay. Columns whose name is in `fixed_names` stay even if they are constant.
         """
         columns = []
         facts = []
@@ -124,6 +125,7 @@ class Sheet:
             if column.role == "key":
                 columns.append(column)
                 continue
+            # `shown.NOTHING` is the dash that stands for a missing value.
             is_empty = all(column.text(row) in ("", shown.NOTHING) for row in self.rows)
             if is_empty:
                 continue
@@ -153,8 +155,8 @@ class Sheet:
         names: list[str] = []
         for column in self.columns:
             unit = unit_name(column.unit)
-            name = column.name if unit == "1" else f"{column.name} [{unit}]"
-            while name in names:  # An axis may have the name of a metric.
+            name = column.name if unit == "1" else f"{column.name} [{unit}]"  # "1" means no unit.
+            while name in names:  # A parameter that the study varies may be named like a metric.
                 name += "_"
             names.append(name)
         return names
