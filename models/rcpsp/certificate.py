@@ -5,6 +5,9 @@ A `BoundsCertificate` holds one of the proofs below. All other certificates prov
 Activities and resources are numbered as in the instance. With time windows, the number after the
 last activity stands for the project's start. The *lag graph* has an arc for each precedence and
 time lag. A *horizon* is a trial makespan: refuting it proves that every plan ends later.
+
+A *mode* is one of the alternative ways to run an activity, with its own duration and demands. A
+*break* is a time at which a resource does not work. A *budget* is a non-renewable resource.
 """
 
 from typing import Annotated, Literal
@@ -51,7 +54,8 @@ class CliqueProof(Record):
 class RefutationProof(Record):
     """Shaving steps that prove a horizon infeasible.
 
-    Each step is proved by propagating its negation. Times are in units of the greatest common
+    Each step restricts the starts of activities. It is proved by assuming its opposite, from which
+    constraint propagation derives a contradiction. Times are in units of the greatest common
     divisor of all durations and lags.
     """
 
@@ -59,8 +63,8 @@ class RefutationProof(Record):
     horizon: int
     """The makespan that this proves infeasible."""
     steps: IntegerTable
-    """(k, 3): (0, i, t) says that i starts at t or later, (1, i, t) at t or earlier, (2, i, j)
-    that i ends before j starts."""
+    """One row of three numbers per step. (0, i, t) says that activity i starts at t or later,
+    (1, i, t) that it starts at t or earlier, and (2, i, j) that it ends before j starts."""
 
 
 class ExhaustiveProof(Record):
@@ -70,7 +74,7 @@ class ExhaustiveProof(Record):
 
 
 class PricesProof(Record):
-    """Lagrange multipliers under which even the cheapest modes cannot finish earlier."""
+    """A Lagrangian bound on the makespan that holds for every choice of modes."""
 
     proof: Literal["prices"] = "prices"
     arcs: Integers
@@ -90,8 +94,8 @@ class TreeProof(Record):
     prices: PricesProof
     """Multipliers that exclude expensive modes at every node."""
     branches: IntegerTable
-    """(k, 3), depth first: (0, i, k) branches on whether i has mode k, (1, i, t) on whether it
-    starts by t."""
+    """One row of three numbers per branching, in depth-first order. (0, i, m) branches on whether
+    activity i has mode m, and (1, i, t) on whether it starts by t."""
 
 
 class Lagrangian(Record):
@@ -100,16 +104,20 @@ class Lagrangian(Record):
     periods: Integers
     """Multiplier of each renewable resource in period 0, then of each in period 1, and so on."""
     horizon: int
-    """Periods that have multipliers. Later starts use no resources."""
+    """The number of periods that have multipliers. In the relaxation, an activity that starts later
+    uses no resources."""
     budgets: Integers
     """Multiplier of each non-renewable resource."""
     arcs: Integers
     """Multiplier of each successor relation, then of each `min` and `max` of the time lags."""
     kept: Integers
-    """Arcs that are not relaxed. Those that close a cycle, in either direction, are ignored."""
+    """Arcs of the lag graph that remain constraints instead of being relaxed. They must form a
+    forest, so an arc that closes a cycle, whatever its direction, is ignored."""
     rounded: Integers | None = None
-    """Copies of resources with rounded demands; in each period, their multipliers come last.
-    With r renewable resources, c is number c mod r, rounded to shares of 1 / (1 + c // r)."""
+    """Redundant copies of renewable resources, whose rounded demands can tighten the bound. With r
+    renewable resources, an entry c copies resource c mod r, with j = 1 + c // r. A demand for the
+    share x of the capacity becomes floor((j + 1) x) / j, unless (j + 1) x is an integer. Within
+    each period of `periods`, the multipliers of the copies come last."""
 
 
 class OverrunProof(Lagrangian):
@@ -123,7 +131,7 @@ class TardinessProof(Lagrangian):
 
     proof: Literal["tardiness"] = "tardiness"
     branches: IntegerTable | None = None
-    """(k, 3), as in the proof `tree`: no leaf has a plan below the certificate's value."""
+    """Branchings, as in the proof `tree`. No leaf has a plan below the certificate's value."""
 
 
 Proof = Annotated[
@@ -184,7 +192,7 @@ class RefutedCertificate(Certificate):
 
     kind: Literal["refuted"] = "refuted"
     steps: IntegerTable
-    """(k, 3), as in a refutation of a horizon."""
+    """One row of three numbers per step, as in the proof `refutation`."""
 
 
 class ExcludedCertificate(Certificate):

@@ -25,7 +25,8 @@ import yaml
 _INDENT = 2
 _UNLIMITED_WIDTH = 2**30
 
-# Words that YAML 1.2 reads as numbers although PyYAML, which knows YAML 1.1, would not quote them.
+# Texts that a YAML 1.2 reader takes for numbers, and that therefore need quotes. PyYAML follows
+# YAML 1.1, and would leave some of them bare, such as `1e3` and `0o17`.
 _NUMBER = re.compile(r"[-+]?(\d+|\d*\.\d+|\d+\.\d*)([eE][-+]?\d+)?|0o[0-7]+|0x[0-9a-fA-F]+")
 _TAG = "tag:yaml.org,2002:"
 _Dumper: Any = getattr(yaml, "CSafeDumper", yaml.SafeDumper)
@@ -49,14 +50,18 @@ def _list_entry(value: object, width: int) -> str:
 
 
 def _mapping_entry(key: object, value: object, width: int) -> str:
+    """Return `key: value`, with a line break at its end."""
+    # A scalar or an empty collection needs no layout.
     if not value or not _is_collection(value):
         return _serialised(_pair_node(key, value), width)
 
     # PyYAML writes `key: []`, of which the key and its colon are kept.
     head = _serialised(_pair_node(key, []), width).removesuffix(" []\n")
 
-    # A fabric's `interfaces` list the ports of each switch by peer. They get one entry per switch,
-    # where block style would take a line per link.
+    # A fabric's `interfaces` are written with one entry per switch, since block style would take a
+    # line per link:
+    #
+    #     leaf0: {spine0: [swp1, swp2], spine1: [swp3]}
     if key == "interfaces" and isinstance(value, Mapping):
         entries = []
         for switch, ports in value.items():
@@ -87,7 +92,10 @@ def _indented(text: str) -> str:
 
 
 def _flow_text(value: object, width: int, start_column: int = 0) -> str:
-    """Return a value in flow style, wrapped between its entries and never within one."""
+    """Return a value in flow style, wrapped between its entries and never within one.
+
+    `start_column` is the number of columns that a key already takes on the first line.
+    """
     if isinstance(value, Mapping):
         opening, closing = "{", "}"
         entries = [f"{_flow_scalar(key)}: {_unwrapped(item)}" for key, item in value.items()]
@@ -126,7 +134,8 @@ def _flow_scalar(value: object) -> str:
 def _serialised(node: yaml.Node, width: int) -> str:
     text: str = yaml.serialize(node, Dumper=_Dumper, allow_unicode=True, width=width)
     if not unicodedata.is_normalized("NFC", text):
-        # Our loader would merge a letter with its combining accent, unless they are escaped.
+        # Our loader normalises a file to NFC, which would merge a letter with its combining accent.
+        # Escaping all non-ASCII characters keeps the text as it is.
         text = yaml.serialize(node, Dumper=_Dumper, allow_unicode=False, width=width)
     return text
 
@@ -169,7 +178,7 @@ def _string_style(text: str) -> str | None:
     if not text.replace("\n", "").isprintable():
         return '"'  # Only double quotes allow escapes.
     if "\n" in text:
-        return "|"
+        return "|"  # A literal block keeps the line breaks.
     if _NUMBER.fullmatch(text):
         return "'"
     return None

@@ -2,6 +2,9 @@
 
 Values are in base units, such as seconds or bytes, and NaN where there is none. Whatever is drawn
 with a label appears in the picture's legend. Sizes and limits are tuning values.
+
+`axes` is always matplotlib's panel. `name_axis` puts names on the ticks of one of its two axes, and
+`measure_axis` puts numbers there, in a unit that suits the values.
 """
 
 from collections.abc import Mapping, Sequence
@@ -26,10 +29,13 @@ Point = tuple[float, float]
 GROUP_HEIGHT = 0.76
 """The share of a row that its bars fill together."""
 MAX_LABELLED_BARS = 64
+"""With more bars, their values are not written beside them."""
 MAX_MARKED_POINTS = 30
+"""A line with more points has no markers."""
 WIDE_RATIO = 30
 """The ratio of largest to smallest value above which an axis should be logarithmic."""
 DASHES: tuple[Any, ...] = ("-", (0, (4, 1.5)), (0, (1, 1)), (0, (5, 1.5, 1, 1.5)))
+"""Line styles: solid, dashed, dotted and dash-dotted."""
 MARKERS = "os^Dv<>PX"
 
 
@@ -43,8 +49,9 @@ def bars(
 ) -> None:
     """Draw a horizontal bar with its value for each name.
 
-    If `values` maps labels to several series, each name gets one bar per series. `colours` are then
-    those of the series, and otherwise those of the names.
+    `values` is one series, with a number per name, or a mapping from labels to several series. Each
+    name gets one bar per series. `colours` has a colour per name in the first case, and per series
+    in the second.
     """
     series = values if isinstance(values, Mapping) else {"": values}
     table = np.array(list(series.values()), float)  # [series, names]
@@ -59,6 +66,7 @@ def bars(
         else:  # A single series has no label, and a colour for each bar.
             paint = colours
 
+        # Name i is at height i, and its bars lie side by side around that height.
         centres = np.arange(len(names)) - GROUP_HEIGHT / 2 + bar_height * (index + 0.5)
         axes.barh(centres, np.nan_to_num(lengths), bar_height, color=paint, label=label)
         _label_bars(axes, centres, lengths, x)
@@ -175,7 +183,11 @@ def sorted_curves(axes: Axes, series: Mapping[str, ArrayLike], x_label: str, y: 
 
 
 def _descending_steps(values: ArrayLike) -> tuple[ArrayLike, FloatArray]:
-    """Return the corners of the sorted finite values: 2, 5, 5 give x = 0, 2, 3 and y = 5, 2, 2."""
+    """Return the corners (xs, ys) of a step curve of the finite values, from the largest down.
+
+    For example, 2, 5, 5 give xs = 0, 2, 3 and ys = 5, 2, 2. The last y is repeated to end its step.
+    """
+    # `np.unique` sorts upwards, hence the negation.
     negated, counts = np.unique(-np.ma.masked_invalid(values).compressed(), return_counts=True)
     xs = np.r_[0, np.cumsum(counts)]
     negated_ys = np.r_[negated, negated[-1]] if len(negated) else np.zeros(1)
@@ -184,6 +196,7 @@ def _descending_steps(values: ArrayLike) -> tuple[ArrayLike, FloatArray]:
 
 def from_zero(axes: Axes) -> None:
     """Let the vertical axis include 0, so that heights compare as the values do."""
+    # `dataLim` is the bounding box of what is drawn. It gets a margin of 6 %.
     bottom = min(1.06 * axes.dataLim.y0, 0)
     top = max(1.06 * axes.dataLim.y1, 0)
     axes.set_ylim(bottom, top or 1)
@@ -208,12 +221,14 @@ def heat_map(
 ) -> None:
     """Draw a matrix as coloured cells; a large one is merged into blocks that show their maximum.
 
-    `rows` and `columns` are (axis label, names); without names they are numbered. The colour scale
-    covers `span`, by default from 0 to the maximum. `key` says whether to draw that scale beside
-    the panel, or lists several panels that share it.
+    `rows` and `columns` are (axis label, names); without names they are numbered. `amount` is the
+    label and unit of the values. The colour scale covers `span` (low, high), by default from 0 to
+    the maximum. `key` says whether to draw that scale beside the panel, or lists several panels
+    that share it.
     """
     matrix = np.asarray(values, float)
     height, width = matrix.shape
+    # Each of the `cells` stands for a block of the matrix, which is 1 by 1 for a small matrix.
     cells, (block_height, block_width) = grids.binned(matrix)
     low, high = span or (np.nanmin(matrix, initial=0), np.nanmax(matrix, initial=0))
 
@@ -224,6 +239,7 @@ def heat_map(
         vmax=high if high > low else low + (abs(low) or 1),  # The scale must not be empty.
         aspect="auto",
         interpolation="nearest",
+        # (left, right, bottom, top), so that entry [i, j] of the matrix lies at x = j, y = i.
         extent=(-0.5, block_width * cells.shape[1] - 0.5, block_height * len(cells) - 0.5, -0.5),
     )
     axes.spines[:].set_visible(False)

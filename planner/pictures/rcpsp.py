@@ -3,6 +3,10 @@
 The timeline and the table of a plan list the activities in the same order, that of their starts.
 A renewable resource, such as a machine, is released when an activity ends. A non-renewable one,
 such as a budget, is consumed when it starts.
+
+A `Timeline` holds the bars of a Gantt chart. `lanes` and `groups` are lists of names, and the
+arrays `lane` and `group` have each bar's index into them. An activity has several bars if breaks
+interrupt it. Its *mode* is the way in which the plan runs it, if there is a choice.
 """
 
 from dataclasses import replace
@@ -33,7 +37,7 @@ BREAK_SAMPLES = 2000
 
 
 def pictures(result: Result) -> tuple[Picture, ...]:
-    """Return `schedule` and, if there are any, `resources`."""
+    """Return the plot `schedule` and, if the project has resources, the plot `resources`."""
     instance = cast("Rcpsp", instance_of(result))
     plan = cast("RcpspPlan", result.plan)
     plots = [_schedule(instance, plan, result.bound)]
@@ -44,9 +48,11 @@ def pictures(result: Result) -> tuple[Picture, ...]:
 
 @guarded
 def _schedule(instance: Rcpsp, plan: RcpspPlan, bound: float | None) -> Picture:
+    """Draw the Gantt chart, with the result's lower `bound`, and list the critical path."""
     project = instance.project
     bars = timeline(instance, plan)  # A lane for each activity.
-    # Of two columns with the same name, the first one is kept.
+    # The plan's table, as name -> values [activities]. If two columns have the same name, reversing
+    # makes the first one count.
     columns = {column.name: column.values for column in reversed(table(instance, plan).columns)}
     critical_lanes = bars.lane[bars.group == bars.groups.index("critical path")]
     is_critical = np.isin(np.arange(len(bars.lanes)), critical_lanes)
@@ -68,7 +74,7 @@ def _schedule(instance: Rcpsp, plan: RcpspPlan, bound: float | None) -> Picture:
         charts.limit(axes, bound, f"lower bound {text(bound)}", "x")
 
     when = f"after {text(bars.end.max(), 'periods')}"
-    if instance.calendar is None:
+    if instance.calendar is None:  # A calendar converts periods to dates.
         starts = list(map(text, columns["start"]))
         ends = list(map(text, columns["end"]))
     else:
@@ -108,6 +114,7 @@ def _mark_dates(axes: Axes, bars: Timeline) -> None:
     """Mark each activity's release, deadline and due date in its lane."""
     _, right = axes.get_xlim()
     for name, marker in (("earliest_start", ">"), ("latest_end", "<"), ("due", "d")):
+        # One time per bar. A missing time becomes NaN, which fails both comparisons.
         times = np.array(bars.details.get(name, ()), float)
         shown = np.flatnonzero((times >= 0) & (times <= right))
         if len(shown):
@@ -118,7 +125,7 @@ def _mark_dates(axes: Axes, bars: Timeline) -> None:
 @guarded
 def _resources(instance: Rcpsp, plan: RcpspPlan) -> Picture:
     """Draw a panel for each of the busiest resources, with its units in use over time."""
-    view = instance.project.realised(plan)
+    view = instance.project.realised(plan)  # The project's arrays under the plan's modes.
     times, in_use, utilisation = _usage(instance, plan)
     order = np.argsort(-utilisation, kind="stable")
 
@@ -126,6 +133,7 @@ def _resources(instance: Rcpsp, plan: RcpspPlan) -> Picture:
     for axes, resource in zip(panels, order, strict=False):
         capacity = view.capacity[resource]
         axes.fill_between(times, in_use[:, resource], step="post", color=BLUE, lw=0, label="in use")
+        # A shift says when the resource works; it is `None` for a resource without breaks.
         if (shift := instance.project.resource_shifts[resource]) is not None:
             # `worked(t)` counts the working periods before t, so it stands still during a break.
             periods = np.unique(np.linspace(0, times[-1], BREAK_SAMPLES).astype(np.int64))
@@ -175,12 +183,14 @@ def _usage(instance: Rcpsp, plan: RcpspPlan) -> tuple[IntArray, IntArray, FloatA
     makespan = float(times[-1])
     occupied_share = view.energy.sum(axis=0) / np.maximum(view.capacity * makespan, 1)
 
-    # Non-renewable resources, whose consumption adds up over time.
+    # Non-renewable resources. Each activity's demands are booked in the row of its start time, and
+    # then add up over time.
     consumed_at = np.zeros_like(occupied)
-    demands = project.demand[project.chosen(plan)]  # Of each activity, in its chosen mode.
+    demands = project.demand[project.chosen(plan)]  # [activities, resources], in the chosen modes.
     np.add.at(consumed_at, np.searchsorted(times, plan.start), demands)
     consumed = consumed_at.cumsum(axis=0)
     consumed_share = consumed[-1] / np.maximum(view.capacity, 1)
 
+    # The mask `renewable` [resources] selects one of the two results for each resource.
     in_use = np.where(project.renewable, occupied, consumed)
     return times, in_use, np.where(project.renewable, occupied_share, consumed_share)

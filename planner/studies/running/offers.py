@@ -38,7 +38,8 @@ SAMPLING_NOISE = 1.01
 def takes_offers(problem: Problem, method: str) -> bool:
     """Return whether any optimal plan may replace a method's own.
 
-    That holds for `auto` and exact methods. Heuristics and schemes are studied for their own plans.
+    That holds for `auto` and exact methods. Heuristics and schemes (methods with preset options or
+    changes to the instance) are studied for their own plans.
     """
     if method in problem.schemes():
         return False
@@ -51,7 +52,8 @@ class Offer:
     def __init__(self, name: str, result: Result) -> None:
         self._name = name
         self._donor = result
-        # Most warnings follow from the plan. This one comes from the search, so it is copied.
+        # Most warnings are derived again from the plan. Only the search can raise `ecmp-excluded`
+        # (leaving some flows to ECMP would be faster), so that warning is copied.
         self._search_warnings = tuple(
             warning for warning in result.warnings if warning.code == "ecmp-excluded"
         )
@@ -85,10 +87,10 @@ class Offer:
         if not is_final or not donor.bound_verified:
             return False
 
-        # The reasons that a method gives, and the warnings of its search, refer to its own
-        # instance. Only the warnings carry over, and only to an equal instance.
+        # `why` holds a method's reasons for finding no plan, which refer to its own instance.
         if donor.why:
             return False
+        # The warnings of a search hold only for an equal instance.
         if self._search_warnings and not renamed:
             return False
 
@@ -110,8 +112,8 @@ class Offer:
         if not renamed and tie_breaks & result.metrics.keys():
             return False
 
-        # On a neighbour, each later objective must reach its bound. Where it has none, and on an
-        # equal instance, it must have the donor's value.
+        # The tests above cover the first objective. On a neighbour, each further objective must
+        # reach its bound. If it has none, or the instance is equal, it must have the donor's value.
         for objective, donors in zip(result.objectives[1:], donor.objectives[1:], strict=False):
             target = donors.value if renamed or objective.bound is None else objective.bound
             if not matches(objective.value, target, donor.gap_tolerance):
@@ -120,7 +122,11 @@ class Offer:
 
     @functools.cached_property
     def _numbering(self) -> Any:
-        """The canonical numbering of the donor's instance, from which its plan is renamed."""
+        """The canonical numbering of the parts of the donor's instance.
+
+        Corresponding parts of equal instances get the same number, so two numberings map a plan
+        from one instance to the other.
+        """
         _, numbering = canonical(instance_of(self._donor))
         return numbering
 
@@ -130,11 +136,13 @@ class Offer:
         problem = get(instance.problem)
         plan = donor.plan
         certificate = donor.certificate
+        # `problem.rename` names the function that does this mapping, if the problem has one.
         if renamed and problem.rename is not None:
             rename = resolve(problem.rename)
             _, new_numbering = canonical(instance)
             plan, certificate = rename(plan, certificate, self._numbering, new_numbering)
 
+        # `recompute` returns the evaluation of an answer's plan, and the check of its certificate.
         evaluation, _ = recompute(problem, instance, Answer(plan=plan))
         if evaluation is None or evaluation.violations:
             return None
@@ -146,6 +154,7 @@ class Offer:
                 return None
         _, checked = recompute(problem, instance, Answer(certificate=certificate))
 
+        # Build the result as if the donor's method had returned this answer.
         circumstances = Circumstances(
             method=donor.method,
             gap=donor.gap_tolerance,
@@ -176,7 +185,11 @@ def _has_same_gap(result: Result, donor: Result) -> bool:
 
 
 def _scaled_statistics(donor: Result, objective: Objective) -> dict[str, Spread]:
-    """Return the spread of a sampled objective, which equal instances share up to a factor."""
+    """Return the spread of an objective that is a mean over random draws; empty for any other.
+
+    The donor's spread is scaled by the ratio of the new mean to the donor's.
+    """
+    # The donor keeps these statistics among its baselines, under the name of its own method.
     sampled = donor.baselines.get(donor.method)
     metrics: Mapping[str, Any] = sampled.metrics if sampled else {}
     name = objective.name
