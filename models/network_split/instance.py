@@ -3,6 +3,8 @@
 The layers are rows, written in the instance or in a CSV file (a `Sidecar`). `NetworkSplit.view`
 validates them and compiles them into a directed acyclic graph in topological order. Until they are
 sorted, node 0 is the network's input and node r + 1 is the layer in row r.
+
+`Rows` reads both forms of the layers: `rows.columns[field]` lists a field of `Layer` for all rows.
 """
 
 import functools
@@ -39,13 +41,14 @@ _LIKE_AFTER = re.compile(
     r"|deps|from|bottoms?|reads",
     re.IGNORECASE,
 )
-"""Headings of CSV columns that probably list a layer's neighbours, as `after` does."""
+"""Headings of CSV columns that probably list a layer's neighbours, as `after` does. Examples are
+`inputs`, `parent_id`, `predecessors` and `depends_on`."""
 
 Mask = NDArray[np.bool_]
 
 
 def _listed(names: object) -> object:
-    """Split a text of several names at spaces, commas and semicolons."""
+    """Split a text of several names, such as `conv1, conv2`, at spaces, commas and semicolons."""
     if isinstance(names, str | int):
         return re.findall(r"[^\s,;]+", str(names))
     return names
@@ -141,9 +144,10 @@ class NetworkSplit(Instance):
         # The inverse of the order gives each node its new number.
         order = _topological_order(rows, edges)
         new_number = np.argsort(order)
-        tail, head = new_number[np.array(edges).T]
+        tail, head = new_number[np.array(edges).T]  # [2, edges]
 
         def sorted_column(heading: str, value_of_input: object) -> NDArray[Any]:
+            """Return a field of `Layer` for all nodes, in topological order."""
             return np.array([value_of_input, *rows.columns[heading]])[order]
 
         names = sorted_column("layer", "input")
@@ -169,8 +173,8 @@ class NetworkSplit(Instance):
 
     @property
     def pace(self) -> FloatArray:
-        """Seconds per unit of `View.loads`."""
-        # Without a link nothing may be sent, so a byte needs no price.
+        """The factors that convert the three values of `View.loads` into seconds."""
+        # Without a link nothing may be sent, so 0 serves as a placeholder.
         seconds_per_byte = 1 / self.uplink.bandwidth if self.uplink.bandwidth else 0.0
         return np.array([1, seconds_per_byte, 1])
 
@@ -226,9 +230,10 @@ def _check_csv_columns(rows: Rows, table: Sidecar, nodes_with_readers: set[int])
     names = rows.columns["layer"]
     after = rows.columns["after"]
 
-    # Without a column `after` the layers form a chain, even if another column lists the edges.
+    # Without a column `after` the layers form a chain, even if another column lists the edges. In a
+    # CSV file, `after` is `None` only if the whole column is missing; an empty cell gives `()`.
     if after[0] is None:
-        for heading in table.content.arrays:
+        for heading in table.content.arrays:  # All columns of the file.
             if _LIKE_AFTER.fullmatch(heading):
                 fix = "List what each layer reads in a column `after`; for a chain, drop this one."
                 raise rows.error("sidecar-array", None, f"the column `{heading}` is not read", fix)
@@ -246,6 +251,7 @@ def _check_csv_columns(rows: Rows, table: Sidecar, nodes_with_readers: set[int])
 
 def _topological_order(rows: Rows, edges: list[tuple[int, int]]) -> list[int]:
     """Return the nodes by Kahn's algorithm, with ties in row order. Raises `RowError` on cycles."""
+    # For each node, the number of its inputs that are not yet in the order.
     missing_inputs = np.bincount([head for _, head in edges]).tolist()
     readers: list[list[int]] = [[] for _ in missing_inputs]
     for tail, head in edges:
@@ -261,8 +267,9 @@ def _topological_order(rows: Rows, edges: list[tuple[int, int]]) -> list[int]:
             if not missing_inputs[head]:
                 heapq.heappush(ready, head)
 
-    # Each unsorted node reads another unsorted node. A walk along these edges ends at the first
-    # node that it visits twice, which lies on a cycle.
+    # If nodes remain unsorted, there is a cycle; find a node on it for the message. Each unsorted
+    # node reads another unsorted node. A walk along these edges, which removes each as it goes,
+    # ends at the first node that it visits twice.
     unsorted_input = {head: tail for tail, head in edges if missing_inputs[tail]}
     if unsorted_input:
         node = min(unsorted_input)

@@ -1,9 +1,13 @@
 """Certificates of a lower bound on the step time, or of infeasibility. `check` verifies them.
 
 A plan gives a value to each *variable*: the sharding of an operator, of a parameter or of its
-optimizer state. Variables and their values are numbered as in `tables.costs`. Variable elimination
-minimises the step time exactly, but cannot enforce the memory limit. A certificate therefore has a
-branch-and-bound tree, whose leaves relax that limit with Lagrange multipliers.
+optimizer state. Certificates refer to variables and values by number. Variable elimination, a
+dynamic program that removes one variable at a time, minimises the step time exactly, but cannot
+enforce the memory limit. A certificate therefore has a branch-and-bound tree, whose leaves relax
+that limit with Lagrange multipliers. The tree's nodes are called *cases*.
+
+An operator's *working set* is the memory of its operands and output, with their gradients in
+training. A *pin* is a sharding that the user has fixed.
 """
 
 from typing import Annotated, Literal
@@ -15,7 +19,7 @@ from planner.models.base.artefacts import Certificate
 from planner.models.base.record import Count, Index, Record
 
 Price = Annotated[float, Field(ge=0, le=1e100)]
-"""Seconds per unit of what is limited."""
+"""A Lagrange multiplier, in seconds per unit of the limited quantity."""
 
 
 class Leaf(Record):
@@ -25,8 +29,8 @@ class Leaf(Record):
     price: Price | None
     """Lagrange multiplier of memory, in seconds per byte; `null` if no plan of the leaf fits."""
     tolls: tuple[Price, ...] = ()
-    """Multipliers of the count branches above, from the root, in seconds per variable; 0 if
-    omitted.
+    """Lagrange multipliers of the limits that `count` branches impose on this leaf, in order from
+    the root, in seconds per counted variable. Omitted ones are 0.
     """
 
 
@@ -64,15 +68,15 @@ class Eliminated(Certificate):
     order: Integers
     """The elimination order of the variables."""
     readers: Count | None = None
-    """Resharding costs are relaxed to groups of at most this many consumers of a tensor; `null` if
-    all costs are exact.
+    """To keep the elimination small, the cost of resharding a tensor is bounded from below by
+    considering its consumers in groups of at most this size; `null` if all costs are exact.
     """
     cases: tuple[Annotated[Case, Field(discriminator="case")], ...]
     """The branch-and-bound tree, in preorder; it covers every plan."""
 
 
 class EliminationCertificate(Eliminated):
-    """The minimum of the bounds of all leaves."""
+    """A lower bound on the step time: the minimum of the bounds of all leaves."""
 
     kind: Literal["elimination"] = "elimination"
     value: float
@@ -88,18 +92,27 @@ class NoPlanCertificate(Eliminated):
 
 
 class MessageCertificate(Certificate):
-    """Dual variables that shift cost between tensors and consumers; any values give a bound."""
+    """A lower bound on the step time by dual decomposition, for graphs too wide to eliminate.
+
+    A message moves cost between the resharding of a tensor and an operator that reads it. This
+    changes no plan's total, so minimising each part separately gives a bound for any messages.
+    """
 
     kind: Literal["messages"] = "messages"
     value: float
     """Seconds."""
     price: Price
+    """Lagrange multiplier of memory, in seconds per byte."""
     messages: Floats
-    """Seconds, by term, reader and wanted placement."""
+    """Seconds, as a flat list: for each tensor's resharding cost, for each operator that reads the
+    tensor, one value per placement in which it may be needed."""
 
 
 class StageCertificate(Certificate):
-    """Verification tries every candidate number of stages again."""
+    """A lower bound for the pipeline of a graph neural network.
+
+    Verification tries every candidate number of stages again.
+    """
 
     kind: Literal["stages"] = "stages"
     value: float

@@ -22,7 +22,7 @@ FIRST_LINES = 200
 LINE_LENGTH = 20_000
 """Characters kept of each of the first lines."""
 LARGEST_INDEX = 2**22
-"""Bytes of the largest zip index that is read; an entry takes about 100."""
+"""Bytes of the largest zip index (central directory) that is read; an entry takes about 100."""
 
 _ZIP_START = b"PK\x03\x04"
 _ZIP_END_RECORD = b"PK\x05\x06"
@@ -71,6 +71,7 @@ class Sample:
         max_dropped = 0 if self.is_whole else 3
         for dropped in range(max_dropped + 1):
             try:
+                # This also removes a Markdown fence, and comment marks that start every line.
                 text = pasted_text(self.head[: len(self.head) - dropped])
             except TextError:
                 continue
@@ -115,15 +116,22 @@ class Sample:
         return re.search(pattern, self.text, re.MULTILINE) is not None
 
     def has_keys(self, *keys: str) -> bool:
-        """Return whether all these JSON keys occur, at any depth. Each is a regular expression."""
+        """Return whether all these JSON keys occur, at any depth.
+
+        Each is a regular expression: `links|edges` matches the text `"edges": [`.
+        """
         return all(self.has(rf'"(?:{key})"\s*:') for key in keys)
 
     def has_columns(self, columns: Mapping[str, Collection[str]]) -> bool:
-        """Return whether the text is a table with all these columns, under any of their names."""
+        """Return whether the text is a table with all these columns.
+
+        `columns` maps the name of each column to the headings that it may have in a file.
+        """
         if self.text.lstrip().startswith(("{", "[", "<")):  # JSON or XML.
             return False
 
-        # Headers are tried with few rows too: an error in a row is for the importer to report.
+        # A faulty row makes `read_table` fail, but the file still has this format, and its importer
+        # should report the row. So try again with fewer lines.
         for count in (FIRST_LINES, 10, 2):
             try:
                 read_table("\n".join(self.first_lines[:count]), columns, needed=columns)
@@ -133,7 +141,10 @@ class Sample:
         return False
 
     def inside(self, *patterns: str) -> "Sample":
-        """Return a sample of a file in this folder that matches a pattern; for a file, itself."""
+        """Return a sample of the first file in this folder that matches one of the glob patterns.
+
+        If the path is not a folder, or nothing matches, the result is this sample itself.
+        """
         if self.path.is_dir():
             for pattern in patterns:
                 for path in self.path.glob(pattern):

@@ -48,12 +48,13 @@ class Entry(entries.Entry):
             document = None if self.row is None else self._store.document(self.row.id)
         if document is None:
             reason = self.status
-            if self.holds:
+            if self.holds:  # The case has a feasible plan.
                 reason = "only its metrics were stored; run it again with --fresh"
             raise CapabilityError(f"case {self.number} has no stored result: {reason}.")
 
         # Cases that differ only in name, description or source share one stored result, so these
-        # texts are replaced by those of this case.
+        # texts are replaced by those of this case. `about` has them for the study's base instance,
+        # and `changes` has the variant's overrides, by the path of each field.
         changes = dict(self.variant.changes)
         about = {key: changes.get((key,), text) for key, text in self._base.about.items()}
         return relabelled(unpack(document, self._base.read), about)
@@ -64,7 +65,7 @@ class _SolvedInstance(NamedTuple):
 
     variant: Variant
     changing_scheme: str | None
-    """The case's method, if it is a scheme that changes the instance before solving it."""
+    """The case's method if it changes the instance before solving it, as some baselines do."""
     outdated_version: str | None
     """The planner version of the row, if catalog data or cost models have changed since."""
     lacks_limits: bool
@@ -84,8 +85,10 @@ class StudyRun:
         outdated: Collection[int] = (),
         unlimited: Collection[int] = (),
     ) -> None:
-        # `rows` has an entry for each case, which is `None` if the case has not run. `outdated` and
-        # `unlimited` are case numbers; see the last two fields of `_SolvedInstance`.
+        # `rows` has an entry for each case, which is `None` if the case has not run. `bases` are
+        # the instances that the study varies. `outdated` has the numbers of the cases that were
+        # solved with older catalog data or cost models. `unlimited` has those that were solved
+        # without the limits that the study now passes to the solver.
         solved_instances = [
             _SolvedInstance(
                 variant=case.variant,
@@ -108,7 +111,7 @@ class StudyRun:
                 case.labels,
                 row,
                 case.variant,
-                study.problem.shortfalls,
+                study.problem.shortfalls,  # The warnings that mean a missed requirement.
                 is_outdated=case.number in outdated,
                 lacks_limits=case.number in unlimited,
                 _store=store,
@@ -117,7 +120,8 @@ class StudyRun:
             for case, row in zip(study.cases, rows, strict=True)
         ]
 
-        # Baselines run only when the table first needs them.
+        # A baseline solves a case by current practice, such as ECMP, for comparison. Baselines run
+        # only when the table first needs them.
         baselines = Baselines(store, study._batch(), study._baseline_workers)
         performances = StoredPerformances(study.cases, rows, self._result_of, baselines, tally)
         self.table = CaseTable(study, self._entries, self._result_of, performances)
@@ -178,6 +182,7 @@ class StudyRun:
     @property
     def performances(self) -> Performances:
         """The figure, the short plan and the comparison with current practice, by case number."""
+        # The *figure* is the metric by which practitioners compare plans for this problem.
         return self.table.performances
 
     @property
@@ -231,6 +236,7 @@ class StudyRun:
         `min:` or `max:` before the name overrides which direction is better; for an axis the
         default is `min`. Raises `InputError` (`case-unknown`).
         """
+        # `OWN_FIGURES` are `objective`, `bound`, `gap` and `seconds`.
         return self.table.series(name)
 
     def axis_series(self, name: str) -> Series:

@@ -1,10 +1,16 @@
 """A diagnosis as text for the terminal, and as an outline for the web page.
 
-Both show, in this order: the verdict, the job, the file's layout beside the recommended one, the
+A `Diagnosis` judges the parallel layout in a user's training configuration, called *the file*. Both
+forms show, in this order: the verdict, the job, the file's layout beside the recommended one, the
 edits of the file, further changes of the job (*remedies*), and what the prediction omits.
 
-A `Diagnosis` has two results for the file's layout: `current` is the bare prediction, and
-`corrected` also takes measured runs into account.
+A diagnosis has two results for the file's layout: `current` is the bare prediction, and `corrected`
+also takes measured runs into account. `summary` is the outcome of searching all layouts. Its plan
+becomes `recommended` if it is better than the file's; otherwise that field is `None`.
+
+A result's `value` is its step time in seconds, and it has `violations` if its plan cannot run.
+`figure(result, name)` reads a numeric metric. `under(label, lines)` returns rows (label, line),
+with the label on the first row only.
 """
 
 from __future__ import annotations
@@ -59,7 +65,7 @@ def text(diagnosis: Diagnosis) -> str:
     blocks.append(list(_remarks(diagnosis)))
 
     paragraphs = [plan_text(diagnosis), *map(aligned, blocks)]
-    if diagnosis.run_table:
+    if diagnosis.run_table:  # The logged measurement as CSV.
         paragraphs.append(f"{_CALIBRATION}:\n{diagnosis.run_table.rstrip()}")
     return "\n\n".join(filter(None, paragraphs))
 
@@ -110,6 +116,7 @@ def layout_words(instance: HeterogeneousTraining, given: object) -> str:
         recomputation = f"recomputes {modules}" if modules else words.recomputation_words(plan)
         line = f"{degrees}, micro-batch {plan.micro_batch}, {recomputation}"
 
+    # If a plan for several GPUs leaves some idle, say which pools (`clusters`) it uses.
     if 1 < plan.gpus < view.gpus:
         line += f", on {plan.gpus:,} GPUs of {' and '.join(sorted(plan.clusters))}"
     return line
@@ -133,7 +140,8 @@ def _duration_and_cost(diagnosis: Diagnosis) -> list[KeyMetric]:
     if result.violations:
         return []
 
-    # If the file gives only an upper limit on its samples, the first metric is one too.
+    # A remark that ends in `SAMPLE_LIMIT` says that the data may have fewer samples than assumed.
+    # The first metric, which grows with the samples, is then only an upper limit.
     metrics = list(run_metrics(result))
     limits = [str(remark) for remark in diagnosis.remarks if remark.text.endswith(SAMPLE_LIMIT)]
     if metrics and limits:
@@ -143,6 +151,7 @@ def _duration_and_cost(diagnosis: Diagnosis) -> list[KeyMetric]:
 
 
 def _own_plan_lines(diagnosis: Diagnosis) -> Iterator[str]:
+    """Return the lines of the file's layout; if it is feasible, with the measured corrections."""
     return _plan_lines(diagnosis.current if diagnosis.current.violations else diagnosis.corrected)
 
 
@@ -163,8 +172,12 @@ def _plan_lines(result: Result) -> Iterator[str]:
 
 
 def _speed_line(result: Result, slowdown: str = "") -> str:
-    """Return the step time, throughput and memory of a plan, followed by any `slowdown`."""
+    """Return the step time, throughput and memory of a plan.
+
+    `slowdown` is a caveat to append, which says for which short samples the plan is slower.
+    """
     seconds = cast("float", result.value)
+    # The likely range of the step time. Its ends are given as ratios to the prediction.
     likely = shown.error_words(result.metrics, lambda ratio: words.rounded(result, ratio * seconds))
     rate = words.tokens_per_second(result)
     line = f"{words.rounded(result, seconds)} s per step{likely}, {rate} tokens/s"
@@ -206,6 +219,7 @@ def _edits(diagnosis: Diagnosis) -> Iterator[tuple[str, list[str]]]:
     if best:
         yield "change", list(_change_lines(diagnosis, best))
     elif not diagnosis.corrected.violations:
+        # The layout stays, but the prediction assumes some settings that the file lacks.
         yield "change", list(map(str, diagnosis.assumed_settings))
 
     # A repair only makes the layout fit, so it is worth showing only if it takes fewer edits.
@@ -217,7 +231,8 @@ def _edits(diagnosis: Diagnosis) -> Iterator[tuple[str, list[str]]]:
 
 def _remedies(diagnosis: Diagnosis) -> Iterator[tuple[str, list[str]]]:
     """Yield a label and the lines of each way to change the job."""
-    label = "faster with" if diagnosis.summary.result.value else "fits with"
+    search_found_plan = bool(diagnosis.summary.result.value)
+    label = "faster with" if search_found_plan else "fits with"
     for remedy in diagnosis.remedies:
         title = remedy.label
         if remedy.changes_training:
@@ -230,7 +245,7 @@ def _change_lines(
     diagnosis: Diagnosis, proposal: Proposal, *, is_marked: bool = True
 ) -> Iterator[str]:
     """Yield the edits of a proposal; if `is_marked`, each says whether it changes the training."""
-    if proposal.changes is None:
+    if proposal.changes is None:  # No edit makes the file's program run this plan.
         yield f"needs another trainer than {diagnosis.program}, such as TRL"
         return
 
@@ -241,8 +256,10 @@ def _change_lines(
         yield "the changes above, and"
         changes = [change for change in changes if change not in recommended]
 
-    # The user's own file, which is `None` here, comes first. The files that it names get headings.
+    # A change prints its `file` and `changes_training`, unless these are blanked in a copy.
     unprinted_fields = {"file": None} if is_marked else {"file": None, "changes_training": False}
+
+    # The user's own file, which is `None` here, comes first. The files that it names get headings.
     for file in dict.fromkeys([None, *(change.file for change in changes)]):
         if file:
             yield f"in {Path(file).name}:"
@@ -258,6 +275,8 @@ def _change_lines(
 
 def _remarks(diagnosis: Diagnosis) -> Iterator[Row]:
     """Yield the assumptions and warnings that stand neither in the verdict nor by the duration."""
+    # The verdict already quotes the remarks that say which job is judged (`is_premise`), and those
+    # that may cause a large error (`affects`).
     remarks = [
         remark
         for remark in diagnosis.remarks
@@ -277,10 +296,12 @@ def _remarks(diagnosis: Diagnosis) -> Iterator[Row]:
 
 def _assumption_lines(diagnosis: Diagnosis) -> Iterator[str]:
     """Yield what the predictions assume about the file's settings, the cluster and the software."""
+    # A change whose `new` value is `None` removes a setting.
     added = [change.setting for change in diagnosis.assumed_settings if change.new is not None]
     if added:
         yield f"Yours is priced as if it had {', '.join(added)}."
-    if MEGATRON_VERSION.startswith(diagnosis.program):
+    is_for_megatron = MEGATRON_VERSION.startswith(diagnosis.program)  # `Megatron-LM` and a number.
+    if is_for_megatron:
         yield f"Flags and speed are those of {MEGATRON_VERSION}; older versions differ."
 
     of_file = assumptions(training_instance(diagnosis.current))
