@@ -94,7 +94,7 @@ class Loads:
         # Each node belongs to a pool, and a position accepts only nodes of one pool.
         self._nodes_by_pool = np.argsort(job.pool, kind="stable")
         self.effort = 0
-        """A machine-independent measure of time: the array entries processed, with tuned weights."""
+        """A machine-independent measure of time: array entries processed, with tuned weights."""
         self.reset(job.as_given())
 
     def _incident_flows(self) -> IntArray:
