@@ -5,6 +5,7 @@ metrics in which the plans differ. Remarks below them explain special rows.
 
 A bound may be valid only for a class of plans, its *scope*, such as plans with contiguous stages.
 A randomised method reports each metric as a mean over its samples, and adds the `STATISTICS`.
+`shown.judged` formats a value or a bound in the unit of the objective.
 """
 
 from collections.abc import Iterator, Mapping
@@ -24,7 +25,7 @@ if TYPE_CHECKING:
     from planner.results.result import Result
 
 STATISTICS = ("p5", "p95", "stderr", "draws", "seed")
-"""What a stochastic method gives beside the mean of a metric, as `<name>_p5` and so on."""
+"""What a randomised method gives beside the mean of a metric, as `<name>_p5` and so on."""
 MARK = "*"
 """Footnote mark of a status that holds only within a scope: `*` for the first, then `**`."""
 
@@ -77,6 +78,7 @@ def _show_methods(compared: "Comparison", objective: "Objective | None") -> None
 
 
 def _method_cells(row: "Row", problem: str, marks: Mapping[str, str]) -> tuple[str, ...]:
+    """Return a row of the first table; a method without a status could not run."""
     status = "-" if row.status is None else status_words(row.status, None)
     if row.bound_scope and _has_scoped_status(row):
         status += marks[row.bound_scope]
@@ -84,12 +86,14 @@ def _method_cells(row: "Row", problem: str, marks: Mapping[str, str]) -> tuple[s
     value = ratio = "-"
     if row.objective is not None:
         value = _objective_text(row.objective, row.metrics, problem)
+        # `best_bound` is the best bound of any method that is valid for this row's plan.
         if row.objective.value is not None and row.best_bound:
             ratio = shown.number(row.objective.value / row.best_bound)
 
     seconds = "-" if row.seconds is None else f"{row.seconds:.3f} s"
     verified = "yes" if row.verified else "no"
-    return (row.method, row.proves or "-", status, value, ratio, verified, seconds)
+    method_type = row.proves or "-"  # `exact`, `bounded`, `heuristic` or `baseline`.
+    return (row.method, method_type, status, value, ratio, verified, seconds)
 
 
 def _marks_by_scope(compared: "Comparison") -> dict[str, str]:
@@ -127,7 +131,8 @@ def _show_differences(compared: "Comparison") -> None:
     all_values = values_by_method.values()
     labels = dict.fromkeys(label for values in all_values for label in values)
 
-    # Totals are listed even if they are equal, since the first table shows only a part of them.
+    # A total is the objective plus overheads. The first table lacks it, so it is listed even if it
+    # is the same for all methods.
     totals = {label for result in compared.results.values() for label in _totals(result)}
     columns = []
     for label in labels:
@@ -161,6 +166,7 @@ def _values(row: "Row", compared: "Comparison") -> dict[str, str]:
     left_out = {objective.name for objective in result.objectives}
     left_out |= {f"{name}_{statistic}" for name in row.metrics for statistic in STATISTICS}
     for name, value in row.metrics.items():
+        # A measure declares a metric's unit and importance. An undeclared metric counts as main.
         measure = measures.get(name)
         is_main = measure is None or measure.is_main
         if name in left_out or isinstance(value, list) or not is_main:
@@ -182,6 +188,7 @@ def _totals(result: "Result") -> dict[str, str]:
     For example, routing minimises the transfer time, but users see a total time that includes it.
     A metric declares this by naming the objective in `extends`. Otherwise the mapping is empty.
     """
+    # The headline values are the main `figure` and the `others`.
     performance = figures_of(result)
     if performance is None or result.objective is None:
         return {}
@@ -212,6 +219,7 @@ def _remarks(compared: "Comparison") -> Iterator[str]:
 
     for row in compared.rows:
         result = compared.results.get(_method_name(row))
+        # `solver_bound` is reported by a solver, and is tighter than the verified bound.
         if result is not None and result.solver_bound is not None:
             value = shown.judged(result.solver_bound, compared.problem, result.objective)
             yield f"{row.method}: tighter bound {value} ({reported_by(result.solver_bound_by)})"

@@ -1,7 +1,10 @@
 """The columns that identify and describe the cases of a study, and the export of all of them.
 
-Each column has a row for every case. `everything` collects all that is known of the cases, for
-CSV files and DataFrames.
+A case is one combination of values of the study's axes. Its `Entry` has its label on each axis, and
+its stored `row`, which is `None` until it has run. A `Column` has a value for every case, and
+optionally `words`, which gives the text to show for a case number.
+
+`everything` collects all that is known of the cases, for CSV files and DataFrames.
 """
 
 from dataclasses import replace
@@ -40,8 +43,8 @@ def keys_and_status(table: CaseTable) -> tuple[list[Column], list[Column]]:
     keys += [axis_column(table, axis) for axis in table.axes if axis != "method"]
     status = Column("status", [entry.status for entry in table])
 
-    # `auto` may pick different methods for neighbouring cases, which can cause a jump in their
-    # values. So the method that actually ran is always given.
+    # The method `auto` may pick different methods for neighbouring cases, which can cause a jump in
+    # their values. So the method that actually ran is always given.
     methods = [entry.row.method if entry.row else entry.labels["method"] for entry in table]
     if "method" not in table.axes:
         return keys, [status, Column("method", methods)]
@@ -88,7 +91,7 @@ def everything(table: CaseTable) -> Sheet:
     columns += [table.series(name).column() for name in ("objective", "bound", "gap")]
     columns += [stored_column(table, name) for name in ("bound_source", "bound_scope", "verified")]
 
-    objective_name = table.series().name
+    objective_name = table.series().name  # Without a name, `series` gives the objective.
     columns += [table.series(name).column() for name in table.metrics if name != objective_name]
 
     columns += [stored_column(table, name) for name in ("origin", "seconds", "version", "message")]
@@ -100,12 +103,12 @@ def everything(table: CaseTable) -> Sheet:
 def _exported_axis(table: CaseTable, axis: str) -> list[Column]:
     """Return an axis as labels, as numbers, or as both if its labels have a unit, like `16 GB`."""
     numbers = table.axis_series(axis)
-    if None in numbers.values:
+    if None in numbers.values:  # Some label is not a number.
         return [axis_column(table, axis)]
 
     if all(map(is_integer, table.study.axes[axis])):
         numbers = replace(numbers, values=list(map(int, numbers.values)))
-    if numbers.unit == "1":
+    if numbers.unit == "1":  # The labels have no unit.
         return [numbers.column()]
     return [axis_column(table, axis), numbers.column()]
 
@@ -113,8 +116,10 @@ def _exported_axis(table: CaseTable, axis: str) -> list[Column]:
 def _performance_columns(table: CaseTable) -> list[Column]:
     """Return the figure by which practitioners compare plans, its baseline, and the plan."""
     performances = table.performances
-    performances.compare_if_few()
-    figure = performances.figures[0]
+    performances.compare_if_few()  # Baselines are costly, so this runs them only in a small study.
+    figure = performances.figures[0]  # The main figure comes first.
+
+    # An entry `holds` if it has a feasible plan.
     figure_names = [performances.figure_name if entry.holds else None for entry in table]
     return [
         replace(figure.column(), name="figure"),
@@ -127,6 +132,6 @@ def _performance_columns(table: CaseTable) -> list[Column]:
 
 def _warning_codes(entry: Entry) -> str | None:
     codes = [warning.code for warning in entry.warnings]
-    if entry.is_outdated:
+    if entry.is_outdated:  # Catalog data or cost models have changed since it was solved.
         codes.insert(0, "figures-changed")
     return " ".join(dict.fromkeys(codes)) or None

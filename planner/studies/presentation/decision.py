@@ -10,7 +10,8 @@ first case. The choices are ranked by the goal, and narrowed down in steps:
 3. It is *eligible* if its values also meet the limits.
 4. It is *safe* if they still do at the adverse end of the likely range of a prediction.
 
-The best eligible choice wins, but one whose range puts a limit in doubt wins only if all do.
+An eligible choice is *doubtful* if its range puts a limit in doubt. The best eligible choice that
+is not doubtful wins. If all are doubtful, the best of them wins.
 """
 
 import functools
@@ -32,20 +33,27 @@ from planner.studies.presentation.table import CaseTable
 
 
 class Decision:
-    """The answer to the field `choose`. All lists hold the numbers of choices."""
+    """The answer to the field `choose`. Its lists of integers hold the numbers of choices.
+
+    `choices.members` maps each choice to its cases. These differ in the seed, and on the *adverse*
+    axes, such as failures. The *pooled* value of a choice is the mean over its seeds, at the worst
+    values of the adverse axes.
+    """
 
     def __init__(self, table: CaseTable, choose: Choose) -> None:
         self.cases = table
         self.choices = Choices(table, choose)
         self.axes = self.choices.axes
+        """The axes that tell the choices apart."""
         self.noun = "size" if self.axes == ["GPUs"] else "case"
         """What sentences call a choice."""
+        # A cost is a value with its sign chosen so that less is better.
         self._case_costs = functools.cache(lambda name: ranking.costs(table, table.series(name)))
 
         self.goal = self.choices.pooled(choose.goal)
         self.limits = list(read_limits(choose, self.choices))
         self.only_checked = [limit for limit in self.limits if limit.is_only_checked(table)]
-        """The limits that the solver did not know of."""
+        """The limits that the solver did not know of, and that are only checked on its plans."""
         limited = [limit.series for limit in self.limits]
         self.compared = list({series.name: series for series in (self.goal, *limited)}.values())
         """The goal and the limited metrics, each once."""
@@ -74,14 +82,16 @@ class Decision:
 
     def _ignored_titles(self) -> list[str]:
         """Return the titles of the axes that the decision needs, but the model ignores."""
-        if self.choices.effective_axes:  # Only an axis with the goal or a limit is needed.
+        # An axis is effective if it can be chosen, varies, and is not ignored. If there is such an
+        # axis, an ignored one matters only where it is itself the goal or has a limit.
+        if self.choices.effective_axes:
             needed = [series.name for series in self.compared]
-        else:  # The model ignores all that there is to choose.
+        else:
             needed = self.choices.varied_axes
         return [self.cases.titles[name] for name in needed if name in self.cases.ignored]
 
     def _is_known(self, choice: int) -> bool:
-        if self.ignored_titles:
+        if self.ignored_titles:  # Nothing can be decided by an axis that has no effect.
             return False
         return all(series.values[choice] is not None for series in self.compared)
 
@@ -104,11 +114,15 @@ class Decision:
         return shortfalls
 
     def _excess(self, choice: int, *, with_error: bool = False) -> float:
-        """Return the largest relative violation of a limit; it is not positive if all are met."""
+        """Return the largest relative violation of a limit; it is not positive if all are met.
+
+        With `with_error`, the values are taken at the adverse end of their likely range.
+        """
         excesses = (limit.excess(choice, with_error=with_error) for limit in self.limits)
         return max(excesses, default=0.0)
 
     def _is_doubtful(self, choice: int) -> bool:
+        """Return whether a choice misses some limit at the adverse end of its likely range."""
         return any(limit.is_doubtful(choice) for limit in self.limits)
 
     def name(self, case: int) -> str:
@@ -126,11 +140,13 @@ class Decision:
     def deciding_case(self, choice: int) -> int:
         """Return the worst case of a choice, by the metric with the tightest limit."""
         tightest_first = sorted(self.limits, key=lambda limit: -limit.excess(choice))
-        candidates = [*(limit.series for limit in tightest_first), self.goal, self.cases.series()]
+        objective = self.cases.series()
+        candidates = [*(limit.series for limit in tightest_first), self.goal, objective]
 
         # An axis of the choices has the same value in all cases of one, so it cannot decide.
         metric = next((series for series in candidates if series.name not in self.axes), self.goal)
-        return self.choices.worst_member(choice, self._case_costs(f"{metric.sense}:{metric.name}"))
+        directed_name = f"{metric.sense}:{metric.name}"  # `min:` or `max:` says what is better.
+        return self.choices.worst_member(choice, self._case_costs(directed_name))
 
     def without_replanning(self) -> list[tuple[Series, Limit | None]]:
         """Return each limited metric, with its limit, if nobody replans after a failure.
@@ -138,6 +154,8 @@ class Decision:
         If no limited metric has such values, the study's main metric stands in, without a limit.
         The list is empty if there are no such values at all, or if `choose` already names them.
         """
+        # `failovers` has these values by case. `running` gives them for one metric, and `RUNNING`
+        # is their name for the main metric.
         table = self.cases
         if not table.failovers or any(series.name == RUNNING for series in self.compared):
             return []
@@ -168,10 +186,12 @@ class Decision:
             rows = list(dict.fromkeys([*self.eligible, *closest_first, *rows]))
 
         sheet = Sheet(self._title(verdicts), columns, rows)
-        return replace(sheet, columns=[*columns, *self._baseline_and_plan(sheet.kept())])
+        shown_rows = sheet.kept()  # Those that remain if the table is cut short.
+        return replace(sheet, columns=[*columns, *self._baseline_and_plan(shown_rows)])
 
     def _verdicts(self) -> list[str]:
         """Return a verdict for each case number. Each step overrides the earlier ones."""
+        # An entry `holds` if it has a feasible plan.
         verdicts = {
             entry.number: "unknown" if entry.holds else entry.status.replace("_", " ")
             for entry in self.cases
@@ -205,6 +225,8 @@ class Decision:
     def _baseline_and_plan(self, shown_rows: Sequence[int]) -> Iterator[Column]:
         """Yield the baseline in a compared metric, and the plan, of each row's deciding case."""
         performances = self.cases.performances
+
+        # Row r of a column will be `picked` from the case `case_by_row[r]`.
         case_by_row = list(range(len(self.cases)))
         if self.choices.adverse_axes:
             for choice in set(shown_rows) & set(self.known):

@@ -3,7 +3,7 @@
 The *figure* is the metric by which practitioners compare plans, such as bus bandwidth. It may
 differ from the objective. *Current practice* is the best baseline of a case, such as tuned ECMP,
 and the *gain* is the factor by which the plan beats it. A `Performance` holds all of these for one
-case with a feasible plan (`Entry.holds`).
+case with a feasible plan (`Entry.holds`). An entry's `row` is its stored outcome, if it has run.
 
 Baselines take time to run, so they are requested only for the cases that are shown (`compare`).
 Until then, a case may have no values under current practice.
@@ -68,7 +68,8 @@ class Performances:
         self._source = source
         self._failed_comparisons: set[int] = set()
 
-        # Rows that an earlier version stored have no performance.
+        # A study may hold rows from an earlier version of the planner, which stored no performance.
+        # Their figures are requested from the source.
         self._by_case = [entry.row.performance if entry.row else None for entry in entries]
         for entry in entries:
             if entry.holds and self[entry.number] is None:
@@ -82,6 +83,7 @@ class Performances:
         pending = []
         for case in sorted(set(cases) - self._failed_comparisons):
             performance = self[case]
+            # A performance is final once all baselines have run that ever will.
             if performance and not performance.is_final:
                 pending.append(case)
         if not pending or self._source.was_stopped:
@@ -120,6 +122,7 @@ class Performances:
         return list(map(self._series, self.declared)) or [self._objective]
 
     def _series(self, figure: Figure) -> Series:
+        """Return a figure over all cases; one that is a share is shown as a percentage."""
         # The objective's own series is preferred: for a randomised method, it holds the mean.
         if figure.name == self._objective.name:
             return replace(self._objective, unit=PERCENT) if figure.is_share else self._objective
@@ -133,8 +136,10 @@ class Performances:
         unit = shown.objective_unit(self._problem, figure)
         series = Series(name, figure.label, unit, figure.sense, values)
 
-        # The error of a predicted time applies to the main figure and to rates, but not to memory.
-        if is_main or figure.sense == "max":
+        # `predicted` attaches the expected error of each case's time, if that is a prediction. The
+        # error applies to the main figure and to rates, but not to memory.
+        is_rate = figure.sense == "max"
+        if is_main or is_rate:
             return series.predicted(self._entries)
         return series
 
@@ -157,8 +162,8 @@ class Performances:
         if performance is None or row is None or performance.baseline is None:
             return None
 
-        # `planned` is the plan's value as measured for this baseline. If it is not the figure,
-        # both were simulated or measured in another metric, and only their ratio can be shown.
+        # `practice.planned` is the plan's value under the baseline's conditions. It differs from
+        # the figure if, for example, both were simulated. Then only their ratio can be shown.
         practice = performance.baseline
         if not math.isclose(practice.planned, performance.figure.value or 0.0):
             return None
@@ -235,11 +240,13 @@ class Performances:
             return ""
         if case in self._failed_comparisons:
             return "the baselines failed"
+
+        # `skipped` is a code for why baselines were left out, and `SKIPPED` has its wording.
         if performance.skipped == "not_requested":
             if self._source.was_stopped:
                 return "no baselines, because the run was stopped"
             return "no baselines, because the plans are not stored"
-        if performance.infeasible_baseline:
+        if performance.infeasible_baseline:  # A clause such as `DDP does not fit in memory`.
             return performance.infeasible_baseline
         return SKIPPED[performance.skipped] if performance.skipped else ""
 
@@ -255,6 +262,7 @@ class Performances:
 
         reasons = {}
         for axis in self._choice_axes:
+            # A sweep is a group of cases that differ only in this axis.
             for sweep in sweeps(self._entries, axis):
                 first_values: dict[str, float] = {}
                 for performance in filter(None, (self[entry.number] for entry in sweep)):

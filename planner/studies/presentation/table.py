@@ -41,12 +41,15 @@ from planner.studies.presentation.sheet import WARNED
 from planner.studies.storage.rows import Running
 
 _SPREAD_SUFFIX = re.compile("_(p5|p95|stderr)$")
-"""Marks a percentile or the standard error of a sampled metric, which has that metric's unit."""
+"""Marks a percentile or the standard error of a sampled metric, as in `makespan_p95`."""
 _UNDECLARED_MEASURE = Measure(meaning="")
 
 
 class CaseTable:
     """The cases of a study in their order, with their labels and metrics.
+
+    Each case is an `Entry`. Its `labels` give its value on each axis as text, and its `row` is the
+    stored outcome, or `None` until it has run. It `holds` if it has a feasible plan.
 
     Whole results and baselines are too costly to hold for thousands of cases, so they are requested
     by case number from `result_of` and `source`.
@@ -63,6 +66,7 @@ class CaseTable:
         self.entries = entries
         self.result_of = result_of
         self._source = source
+        # Parses a label such as `16 GB` to (value, dimension), or to `None` if it is no number.
         self._magnitude = functools.cache(magnitude)
         self.axes = [name for name, labels in study.axes.items() if len(labels) > 1]
         """The axes that vary, `method` and `seed` among them."""
@@ -70,6 +74,7 @@ class CaseTable:
         self.rows = [entry.row for entry in entries if entry.row is not None]
         self.measures = shown.measures_of(study.problem.name)
         """The unit, label and direction of each metric that the problem declares."""
+        # A caveat is a function that turns the metrics of a case into a remark.
         self._caveats = {
             name: measure.caveat for name, measure in self.measures.items() if measure.caveat
         }
@@ -86,8 +91,7 @@ class CaseTable:
     @functools.cached_property
     def performances(self) -> Performances:
         """The figure, the short plan and the comparison with current practice, by case number."""
-        # Failures are always compared with the intact system, whatever else they change.
-        choice_axes = [axis for axis in self.axes if axis not in self.intact]
+        choice_axes = [axis for axis in self.axes if axis not in self.intact]  # Without failures.
         problem = self.study.problem.name
         return Performances(problem, self.entries, self.series(), choice_axes, self._source)
 
@@ -101,11 +105,13 @@ class CaseTable:
         declared = [
             describe(metrics) for name, describe in self._caveats.items() if name in metrics
         ]
+        # A shortfall is a requirement that the plan misses, as in `overloads a link`.
         return ", ".join(filter(None, [entry.shortfall, *declared]))
 
     @functools.cached_property
     def ignored(self) -> dict[str, str]:
         """The axes that the model ignores, each with the reason."""
+        # A sweep is a group of cases that differ only in the given axis.
         reasons = {name: why_ignored(self.study, name, sweeps(self, name)) for name in self.axes}
         return {name: reason for name, reason in reasons.items() if reason}
 
@@ -123,6 +129,8 @@ class CaseTable:
             intact_row = self[intact_case].row
             if failed_row is None or intact_row is None:
                 continue
+
+            # Stored running values count only if they belong to the intact case's present plan.
             running = failed_row.running_under(intact_row)
             if running and running.values:
                 failovers[failed_case] = running
@@ -135,7 +143,7 @@ class CaseTable:
     def running(self, series: Series) -> Series | None:
         """Return a series without replanning after failures; `None` if no failure has a value."""
         name = series.name
-        if name == FIGURE:
+        if name == FIGURE:  # Running values are stored under the figure's specific name.
             name = self.performances.figure_name or name
         after_failure = {
             case: failover.values[name]
@@ -224,7 +232,10 @@ class CaseTable:
         return all(map(self._magnitude, self.study.axes[axis]))
 
     def axis_series(self, name: str) -> Series:
-        """Return the values of an axis as numbers, `None` for a non-numeric label."""
+        """Return the values of an axis as numbers, `None` for a non-numeric label.
+
+        The unit "1" stands for plain numbers, here and in all other series.
+        """
         values = []
         axis_dimension: Dimension | None = None
         for entry in self:
@@ -245,7 +256,7 @@ class CaseTable:
         if name.startswith("max:"):
             return replace(self.series(name.removeprefix("max:")), sense="max")
 
-        if name in OWN_FIGURES:
+        if name in OWN_FIGURES:  # `objective`, `bound`, `gap` and `seconds`.
             return self._row_series(name)
         # An axis may have the name of a metric. The metric wins only if some case has it.
         if name in self.metrics or (name in self.measures and name not in self.study.axes):
@@ -255,7 +266,7 @@ class CaseTable:
         if name == RUNNING:
             unknown = Series(name, "figure with running routes", "1", "min", [None] * len(self))
             return self.running(self.performances.figures[0]) or unknown
-        if name in NAMES:  # What remains of them is `figure`, `baseline` and `gain`.
+        if name in NAMES:  # `figure`, `baseline` or `gain`.
             return self.performances.series(name)
 
         fix = suggest(name, [*NAMES, *self.metrics, *OWN_FIGURES, *self.axes], "metrics")
@@ -276,6 +287,8 @@ class CaseTable:
         return Series(name, name, objective.unit, objective.sense, values)
 
     def _metric_series(self, name: str) -> Series:
+        """Return a metric over all cases, with its declared unit and direction."""
+        # A percentile or a standard error has the unit of the metric that it describes.
         base_name = _SPREAD_SUFFIX.sub("", name)
         measure = self.measures.get(name) or self.measures.get(base_name, _UNDECLARED_MEASURE)
         label = shown.label(name, self.measures.get(name))
@@ -292,4 +305,5 @@ class CaseTable:
             # name. A sampled metric is left alone, because only the rows hold its mean.
             series = replace(series, values=self.performances.figures[0].values)
 
+        # A predicted metric also carries the expected error of each value.
         return series.predicted(self.entries) if measure.is_predicted else series
