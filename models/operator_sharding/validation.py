@@ -1,6 +1,8 @@
 """Validation across fields: of the model, the mesh and a GNN's pipeline, and then of the graph.
 
-The graph and the pins are checked while the instance is compiled to its `View`.
+The *mesh* is the grid of devices. A *layout* says how something is split over it, and is called a
+placement for a tensor and a signature for an operator. A *pin* is a layout that the user has fixed.
+The operator graph and the pins are checked while the instance is compiled to its `View`.
 """
 
 from collections.abc import Callable, Iterator
@@ -15,6 +17,7 @@ from planner.models.operator_sharding.input.fields import Fields, Model
 from planner.models.operator_sharding.input.graph_errors import GraphError
 from planner.models.operator_sharding.view import View
 
+# For each error code: its meaning, an example, and the fix.
 INPUT_ERRORS = {
     "graph-fields": (
         "The model is missing, or its fields cannot be combined.",
@@ -54,8 +57,8 @@ INPUT_ERRORS = {
 }
 
 MAX_PLACEMENTS = 700
-"""Resharding times between n placements take n^3 steps. This limit allows transformers on three
-mesh dimensions."""
+"""The most placements of one tensor. Computing the resharding times between n placements takes n^3
+steps. This limit allows transformers on three mesh dimensions."""
 
 
 def find_issues(instance: Fields, compile_view: Callable[[], View]) -> Iterator[Issue]:
@@ -69,7 +72,8 @@ def find_issues(instance: Fields, compile_view: Callable[[], View]) -> Iterator[
         first_issue = next(_graph_issues(compile_view()), None)
     except GraphError as error:
         for issue in error.issues:
-            # Generated operators are not in the user's file, so their errors point at the model.
+            # `loc` is the path of a field, such as ("model", "operators", 3). Operators that were
+            # generated are not in the user's file, so their errors point at the model instead.
             is_generated = issue.loc[1] == "operators" and not instance.model.operators
             yield replace(issue, loc=("model",)) if is_generated else issue
         return
@@ -106,7 +110,7 @@ def _model_issues(model: Model) -> Iterator[Issue]:
 
 
 def _mesh_issues(instance: Fields) -> Iterator[Issue]:
-    if instance.is_normalised:
+    if instance.is_normalised:  # Sizes and rates are bare numbers.
         fix = "Remove `units`, and write every quantity with its unit."
         yield _issue("units", "operator sharding needs physical units", fix, "units-physical")
 
@@ -144,6 +148,7 @@ def _pipeline_issues(instance: Fields) -> Iterator[Issue]:
             message = f"`{name}` does not apply when planning pipeline stages"
             yield _issue(name, message, "Remove it.")
 
+    # Each entry of `partitions` is a candidate for cutting the GNN's input graph into `parts`.
     devices = dimensions[0].size
     part_counts = [partition.parts for partition in instance.pipeline.partitions]
     are_distinct = len(set(part_counts)) == len(part_counts)
@@ -171,7 +176,8 @@ def _graph_issues(view: View) -> Iterator[Issue]:
     # Every operator and parameter needs at least one allowed layout.
     owners: list[Node | Tensor] = [*view.nodes, *view.parameters]
     for owner in owners:
-        if view.domain(owner):
+        allowed_layouts = view.domain(owner)
+        if allowed_layouts:
             continue
         if view.policy.frameworks:
             rules = "; ".join(f"{name}: {RULES[name]}" for name in view.policy.frameworks)

@@ -1,4 +1,4 @@
-"""Verifies certificates: every bound is recomputed, and no stored value is trusted.
+"""Verifies certificates of project scheduling by recomputing what they claim.
 
 A `BoundsCertificate` claims a lower bound on the objective, and all others claim infeasibility.
 This module checks that the numbers in a certificate are well formed, passes the proof to the module
@@ -10,6 +10,8 @@ refuting that horizon proves infeasibility.
 
 A `View` is the project with its shortest durations and least demands, and without budgets and
 breaks. It is a relaxation, so whatever a proof shows for the view also holds for the project.
+`project.relaxed` is that view. `project.anchored`, which is also `instance.view`, adds a dummy
+activity for time 0 if there are time windows.
 """
 
 import numpy as np
@@ -120,6 +122,8 @@ def _check_lagrangian(
             "certificate-shape", "the multipliers are negative, too large or of the wrong number"
         )
 
+    # The relaxation bounds the tardiness or, in an `OverrunProof`, the periods by which activities
+    # end after `proof.horizon`. A positive bound on those refutes that horizon.
     if isinstance(proof, TardinessProof):
         proved = tardiness.proved(project, proof, claimed)
         return _check_claim("weighted_tardiness", claimed, proved)
@@ -131,7 +135,11 @@ def _check_lagrangian(
 def _check_multi_mode(
     project: Project, proof: PricesProof | TreeProof, claimed: float
 ) -> CheckedBound:
-    """Verify a bound on the makespan that accounts for modes, budgets and breaks."""
+    """Verify a bound on the makespan that accounts for modes, budgets and breaks.
+
+    A `PricesProof` lists Lagrange multipliers, which give a bound directly. A `TreeProof` refutes
+    a horizon by a branch-and-bound tree, and uses such multipliers to exclude modes at each node.
+    """
     prices = proof if isinstance(proof, PricesProof) else proof.prices
     if not are_shaped(project, prices):
         return refused("certificate-shape", "the multipliers are negative or of the wrong number")
@@ -152,6 +160,7 @@ def _check_exhaustive(view: View, claimed: float) -> CheckedBound:
     if claimed != round(claimed) or abs(claimed) > _largest_time(view):
         return refused("certificate-value", f"no makespan is {claimed:g}")
 
+    # `outcome.start` holds the starts of a schedule that ends by the given time, if one is found.
     outcome = search(view, round(claimed) - 1)
     if outcome.start is not None:
         reached = int((outcome.start + view.duration).max())
@@ -171,6 +180,8 @@ def _check_view_proof(view: View, proof: ViewProof, claimed: float) -> CheckedBo
     proved = _proved_makespan(view, proof)
     if proved is None:
         return refused("certificate-kind", f"the proof `{proof.proof}` does not hold")
+
+    # The optimal makespan is a multiple of the GCD of all durations and lags, so round up to one.
     return _check_claim("makespan", claimed, bounds.whole_periods(view, proved))
 
 
@@ -184,7 +195,8 @@ def _is_shaped(view: View, proof: ViewProof) -> bool:
     if isinstance(proof, CliqueProof):
         if not _are_activities(view, proof.members):
             return False
-        # In a large project, only a clique on one machine can be verified quickly.
+        # A clique is a set of activities of which no two can overlap. In a large project, this can
+        # be verified quickly only if they share a machine.
         is_small = view.activities <= bounds.MAX_ACTIVITIES_FOR_CLIQUES
         return is_small or share_a_machine(view, proof.members)
 
@@ -220,7 +232,7 @@ def _check_cycle(instance: Rcpsp, cycle: IntArray) -> CheckedBound:
     if not _are_activities(view, cycle):
         return refused("certificate-shape", "the cycle names activities that do not exist")
 
-    arcs = view.heaviest()
+    arcs = view.heaviest()  # By (source, target): the largest lag, and its input field.
     pairs = list(zip(cycle.tolist(), np.roll(cycle, -1).tolist(), strict=True))
     if any(pair not in arcs for pair in pairs):
         return refused(
@@ -242,7 +254,9 @@ def _check_demand(project: Project, certificate: DemandCertificate) -> CheckedBo
     if not (0 <= activity < view.activities and 0 <= resource < view.resources):
         return refused("certificate-shape", "there is no such activity or resource")
 
-    first_mode_fits = project.held[project.first[activity], resource] <= view.capacity[resource]
+    # `held` [mode, resource] has the units that a mode uses while it runs.
+    first_mode = project.first[activity]
+    first_mode_fits = project.held[first_mode, resource] <= view.capacity[resource]
     usable_modes = project.modes(activity)
     if first_mode_fits or usable_modes:
         return refused("certificate-kind", "the activity's demand does not exceed the capacity")
@@ -273,8 +287,13 @@ def _check_part(instance: Rcpsp, certificate: PartCertificate) -> CheckedBound:
 
 
 def _check_refuted(view: View, steps: IntArray) -> CheckedBound:
-    """Verify that shaving steps refute a horizon that suffices if there is any plan."""
-    # The steps count time in multiples of `view.period`.
+    """Verify that shaving steps refute a horizon that suffices if there is any plan.
+
+    Each step narrows an activity's start times or orders two activities. It is valid if assuming
+    the opposite leads to a contradiction by constraint propagation.
+    """
+    # `longest` is an upper bound on the optimal makespan. The steps count time in multiples of
+    # `view.period`, the GCD of all durations and lags.
     horizon = longest(view) // view.period
     if not refutation.is_shaped(view, horizon, steps):
         return refused("certificate-shape", "the steps refer to something that does not exist")
@@ -290,7 +309,7 @@ def _check_by_search(view: View, certificate: RcpspCertificate) -> CheckedBound:
             return refused("certificate-shape", "the conflict names activities that do not exist")
         view = view.among(np.unique(certificate.members))
 
-    outcome = search(view, None)
+    outcome = search(view, None)  # Without a limit on the makespan.
     if not outcome.is_complete or outcome.start is not None:
         return refused("certificate-kind", "the search ends without showing that there is no plan")
     reasons = exhausted_reasons(view)

@@ -18,8 +18,9 @@ from planner.models.base.record import Name, Record
 from planner.models.rcpsp.calendar import DAY, LENGTH, ONE_OR_MORE, Calendar, DayOff, checked_date
 
 LONGEST = 1_000_000
-"""Periods; the longest duration and the longest lag."""
+"""The longest duration and the longest lag, in periods."""
 
+# `WHOLE` also accepts integers that are written as `1_000` or `1e6`.
 Periods = Annotated[int, Field(strict=True, ge=0, le=LONGEST), WHOLE]
 """A duration in whole periods."""
 Lag = Annotated[int, Field(strict=True, ge=-LONGEST, le=LONGEST), WHOLE]
@@ -35,18 +36,19 @@ class _OrLength:
         self._number = number
 
     @staticmethod
-    def _read(value: object, number: core_schema.ValidatorFunctionWrapHandler) -> object:
+    def _read(value: object, read_number: core_schema.ValidatorFunctionWrapHandler) -> object:
         if isinstance(value, str) and LENGTH.fullmatch(value):
             return value.strip()
 
-        # A number with an unknown unit gets its own message. `0x1f` is no such thing.
+        # A number with an unknown unit, such as `3 months`, gets its own message. The pattern
+        # leaves out hexadecimal numbers, such as `0x1f`.
         if isinstance(value, str) and re.fullmatch(r"-?\d(?![xX]).{0,30}[a-zA-Z]", value):
             fix = (
                 "Write an integer number of periods, or one number with `min`, `h`, `d` or "
                 "`weeks`: `1.5 d`."
             )
             raise field_error("calendar-value", f"`{value}` is not a duration", fix)
-        return number(value)
+        return read_number(value)
 
     def __get_pydantic_core_schema__(
         self, source: object, handler: GetCoreSchemaHandler
@@ -66,23 +68,23 @@ class _OrDate(_OrLength):
     """Like `_OrLength`, but also accepts a date. A length counts from the project's start."""
 
     @staticmethod
-    def _read(value: object, number: core_schema.ValidatorFunctionWrapHandler) -> object:
-        # pandas and spreadsheets write a day as its midnight.
+    def _read(value: object, read_number: core_schema.ValidatorFunctionWrapHandler) -> object:
+        # pandas and spreadsheets write a day as its midnight: `2027-03-01 00:00:00`.
         day = re.sub(r"[ T]00:00:00$", "", value.strip()) if isinstance(value, str) else ""
         if DAY.fullmatch(day):
             return checked_date(day)
 
-        # A date in another notation, or with a time of day, gets its own message.
+        # Other dates, such as `1/3/2027` or `2027-03-01 12:00`, get their own message.
         if isinstance(value, str) and re.match(r"\s*\d+[-/.]\d+[-/.]\d", value):
             fix = "Write a day as `2027-03-01`, or the working time since the start: `12 h`."
             raise field_error("calendar-value", f"`{value[:40]}` is not a date without a time", fix)
-        return _OrLength._read(value, number)
+        return _OrLength._read(value, read_number)
 
 
-Length = Annotated[int | str, _OrLength(Periods)]
-Distance = Annotated[int | str, _OrLength(Lag)]
-Moment = Annotated[int | str, _OrDate(Periods)]
-Due = Annotated[int | str, _OrDate(Lag)]
+Length = Annotated[int | str, _OrLength(Periods)]  # A duration.
+Distance = Annotated[int | str, _OrLength(Lag)]  # A lag, which may be negative.
+Moment = Annotated[int | str, _OrDate(Periods)]  # A point in time.
+Due = Annotated[int | str, _OrDate(Lag)]  # A due time, which may precede the project's start.
 
 
 class ResolvedMode(NamedTuple):

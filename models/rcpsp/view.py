@@ -7,7 +7,8 @@ S_j - S_i >= w of the starts S:
 - A minimum lag x from i to j is the arc (i, j, x).
 - A maximum lag x from i to j is the backward arc (j, i, -x).
 
-A view knows nothing of modes, budgets and breaks; `project.Project` has those.
+Times are integer numbers of periods. A view leaves out alternative modes, budgets (non-renewable
+resources) and the breaks of resources.
 """
 
 from dataclasses import dataclass, replace
@@ -57,7 +58,7 @@ class View:
 
     @property
     def period(self) -> int:
-        """The greatest common divisor of all durations and lags, at least 1."""
+        """The coarsest time step, in periods: the GCD of all durations and lags, at least 1."""
         return max(1, int(np.gcd.reduce([*self.duration, *self.arcs[:, WEIGHT]])))
 
     def coarse(self) -> "View":
@@ -72,7 +73,7 @@ class View:
 
     def among(self, members: IntArray) -> "View":
         """Return the project of some activities (k,) alone, with the arcs between them."""
-        new_index = np.full(self.activities, -1)
+        new_index = np.full(self.activities, -1)  # It stays -1 for those that are left out.
         new_index[members] = np.arange(len(members))
 
         source, target, weight = self.arcs.T
@@ -100,7 +101,7 @@ class View:
         return start[:-1] - start[-1] if self.has_origin else start
 
     def heaviest(self) -> dict[tuple[int, int], tuple[int, str]]:
-        """Map each (source, target) to the (weight, field) of the heaviest arc between them."""
+        """Map each (source, target) to the (weight, field) of its strictest arc, the heaviest."""
         heaviest: dict[tuple[int, int], tuple[int, str]] = {}
         for (source, target, weight), field in zip(self.arcs.tolist(), self.fields, strict=True):
             if (source, target) in heaviest:

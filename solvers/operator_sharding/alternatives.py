@@ -1,11 +1,15 @@
 """Sensitivity analysis of a plan: the next best sharding of each operator and tensor, and its cost.
 
 Each operator and parameter is a *variable*, whose values are its allowed *layouts*: signatures for
-an operator, placements for a parameter. An alternative value is costed in one of two ways:
+an operator, placements for a parameter. A *value* is an index into the variable's `domain` of layouts, and its
+cost arrays have one entry per value. An alternative value is costed in one of two ways:
 
 - with all other variables fixed, which gives its change of time and memory;
 - with all other variables re-optimised for time, ignoring memory. This is only meaningful if the
   plan is itself the fastest of all plans.
+
+A plan's memory is the sum of all `resident` bytes, such as parameters, plus the largest `working`
+set of any operator.
 """
 
 from collections import defaultdict
@@ -52,7 +56,7 @@ class _Changes(NamedTuple):
 
 
 class Alternatives:
-    """The alternatives to a plan, which must respect the pins and the policy."""
+    """The alternatives to a plan, which must respect the policy and the pins (fixed layouts)."""
 
     def __init__(self, instance: OperatorSharding, sharding: Sharding) -> None:
         self._instance = instance
@@ -61,8 +65,9 @@ class Alternatives:
 
         self._index_of: dict[Node | Tensor, int] = {}
         values = []
-        working_sets = [0.0]
+        working_sets = [0.0]  # The zero ensures that there is a second largest.
         for index, variable in enumerate(self._costs.variables):
+            # A parameter's optimizer state may be a variable of its own, which gets no alternatives.
             if variable.is_state:
                 layout = sharding.states[variable.owner]
             else:
@@ -72,7 +77,7 @@ class Alternatives:
             values.append(value)
             working_sets.append(variable.working[value])
 
-        self._point = self._costs.point(values)
+        self._point = self._costs.point(values)  # The plan's values, with its time and memory.
         self._second_working, self._largest_working = sorted(working_sets)[-2:]
         self._rounding_noise = self._point.seconds * 1e-11
 
@@ -83,14 +88,17 @@ class Alternatives:
         other_splits = {}
         for index in indices:
             domain = self._costs.variables[index].domain
+            # `symbols` drops the order of the splits from a layout. Identical operators share their
+            # domain, so the list is cached by the domain's identity.
             unordered: list[list[str]] = self._memo.once(
                 id(domain), list, map(layouts.symbols, domain)
             )
             other_signatures[index] = self._other_values(index, domain)
             other_splits[index] = self._other_values(index, unordered)
 
-        # `losses` computes the cheapest values up to the first of those that it is given. The other
-        # splits are a subset of the other signatures, so asking for them covers both.
+        # The loss of a value is the extra time of the best plan that has it. `losses` computes the
+        # smallest ones, until it has reached one of the wanted values. The other splits are a
+        # subset of the other signatures, so asking for them covers both.
         losses = {}
         if self._is_fastest_plan():
             wanted = {index: other_splits[index] or other_signatures[index] for index in indices}
@@ -105,9 +113,13 @@ class Alternatives:
         ]
 
     def _is_fastest_plan(self) -> bool:
-        """Return whether elimination confirms that no plan of any size is faster."""
+        """Return whether variable elimination confirms that no plan is faster, ignoring memory."""
         elimination = elimination_of(self._instance)
-        fastest = elimination.solve(0.0, Region()) if elimination.is_narrow else None
+        if not elimination.is_narrow:  # Its tables would exceed their size limits.
+            return False
+
+        # Memory has the price 0, and the default region excludes no plan.
+        fastest = elimination.solve(0.0, Region())
         if not fastest:
             return False
         return self._costs.point(fastest).seconds >= self._point.seconds * (1 - 1e-9)
@@ -115,6 +127,7 @@ class Alternatives:
     def _runner_up(
         self, index: int, candidates: list[int], reoptimised_seconds: FloatArray | None
     ) -> Alternative | None:
+        """Return the best candidate value of a variable, by re-optimised times if there are any."""
         if reoptimised_seconds is not None:
             return self._cheapest(index, candidates, reoptimised_seconds)
 
@@ -160,7 +173,7 @@ class Alternatives:
             reason = max(by_cause, key=lambda cause: by_cause[cause][value])
         elif not self._fits(changes.memory[value]):
             reason = "memory"
-        elif alternative.seconds:
+        elif alternative.seconds:  # Negative, so the alternative is faster.
             reason = "nothing"
         else:
             reason = "tie"
@@ -204,6 +217,7 @@ class Alternatives:
         )
 
     def _changes(self, index: int) -> _Changes:
+        """Return the change of time and memory for each value of a variable."""
         variable = self._costs.variables[index]
         values = self._point.values
         current = values[index]
@@ -216,6 +230,10 @@ class Alternatives:
 
         seconds: dict[str, FloatArray] = defaultdict(lambda: np.zeros(len(variable.domain)))
         seconds["operator"] += variable.seconds
+
+        # A term is a table of the time to reshard a tensor, or of the memory of its saved copies.
+        # Its `ends` are the variables that produce and read the tensor. The `positions` of an end
+        # map each of its values to a row or column of the table.
         for term_index in self._costs.incident_terms[index]:
             # Look the term up for all values of this variable, and the plan's value of the others.
             term = self._costs.terms[term_index]

@@ -32,6 +32,7 @@ def model_field(model: Transformer | str | Path) -> str | dict[str, Any]:
         return _as_fields(model)
 
     if name := catalog_name(model):
+        # A date or another suffix that the catalog does not know may mean a different release.
         if names.has_unknown_release(str(model), name, model_catalog()):
             log.warning(
                 "%s is read as `%s`. Releases may differ in RoPE and other settings: for a launch "
@@ -39,7 +40,10 @@ def model_field(model: Transformer | str | Path) -> str | dict[str, Any]:
                 quote(str(model)),
                 name,
             )
-        return str(model)  # The TRL export needs the repository or variant, such as `-instruct`.
+
+        # Keep the user's spelling. An exported launch file for TRL needs the full name of the
+        # repository or variant, such as `-instruct`.
+        return str(model)
 
     try:
         return _as_fields(hf_config.read_checkpoint(model))
@@ -48,7 +52,7 @@ def model_field(model: Transformer | str | Path) -> str | dict[str, Any]:
 
 
 def _with_fix_for_train(finding: Finding) -> Finding:
-    """Return an error of a `config.json` with a fix that needs no instance file."""
+    """Adapt an error of a `config.json` to the command `train`, which has no instance file."""
     suggests_instance_field = "`model: {" in finding.fix
     if not suggests_instance_field:
         return finding
@@ -60,7 +64,7 @@ def catalog_name(model: str | Path) -> str | None:
 
     Raises `InputError` for a plain name that the catalog lacks.
     """
-    if not isinstance(model, str) or is_document(model):
+    if not isinstance(model, str) or is_document(model):  # A YAML, JSON or TOML file.
         return None
     is_in_catalog = len(names.matches(model, model_catalog())) == 1
 
@@ -68,16 +72,19 @@ def catalog_name(model: str | Path) -> str | None:
     if _exists(model) and (not is_in_catalog or _exists(Path(model) / hf_config.FILE)):
         return None
 
-    # `owner/name` is a repository, which needs no download if the catalog knows it. A mistyped
-    # path must not be taken for one.
+    # `owner/name` is a Hugging Face repository, which needs no download if the catalog knows it.
+    # A mistyped path must not be taken for one.
     if "/" in model:
         is_path = _exists(Path(model).parent) or model.count("/") > 1
         if is_path or not is_in_catalog:
             return None
+
+    # `catalog_entry` calls the given look-up, and turns its error into an `InputError`.
     return cast("str", catalog_entry(_catalog_fields, model)["name"])
 
 
 def _catalog_fields(name: object) -> dict[str, Any]:
+    """Return the fields of the catalog's model of this name."""
     key = names.find(
         name,
         model_catalog(),
@@ -106,6 +113,7 @@ def cluster_fields(cluster: Cluster | str | Path) -> dict[str, Any]:
 
 def _cluster_by_name(text: str) -> str | dict[str, Any]:
     """Return the field `cluster` for `NAME`, `NAME:NODES` or `GPU:COUNT,...`."""
+    # A name gives {"base": NAME}, perhaps with "nodes". A list of GPUs gives a whole description.
     fields = named_cluster(text)
     is_in_catalog = "base" in fields
     if not is_in_catalog:
@@ -116,7 +124,7 @@ def _cluster_by_name(text: str) -> str | dict[str, Any]:
 
 
 def _fields_of_instance(file: str | Path) -> dict[str, Any]:
-    """Return the cluster and the measurements of an instance, as from `import training-runs`."""
+    """Return the cluster and the measurements of an instance file, whose `clusters` are pools."""
     data = load_instance(file).data()
     cluster = {"pools": data["clusters"]}
     if "links" in data:

@@ -8,6 +8,7 @@ Together they give two matrices [switch, host]:
 - `lane`: which of the parallel cables to the next switch is used, counted from 0.
 
 Devices are numbered with the switches first, so the host in column h is device `switch_count + h`.
+A *GUID* is a hardware identifier in hexadecimal. An *adapter* is the host's end of a cable.
 """
 
 from collections import Counter
@@ -59,9 +60,10 @@ def read_tables(path: Path, fabric: Inventory) -> Tables:
     if lane.any():
         forwarding["lane"] = lane
 
+    leaf_of_host = np.array([port.switch for port in fabric.host_ports().values()])
+
     # A route without a loop has fewer hops than there are switches. From leaf to leaf, a route
     # without a detour has at most two. Both masks are [switch, host].
-    leaf_of_host = np.array([port.switch for port in fabric.host_ports().values()])
     arrives = _switch_after(next_hop, hops=switch_count) == leaf_of_host
     is_detour = arrives & (_switch_after(next_hop, hops=2) != leaf_of_host)
     leaves = np.unique(leaf_of_host)
@@ -87,6 +89,7 @@ def _read_matrices(
     lane = np.zeros(next_hop.shape, dtype=np.int16)
     header_lines: dict[int, int] = {}  # Of the tables read so far, by switch.
     for table in parse_tables(file, owners):
+        # `table.switch` is a GUID. `table.ports` and `table.lines` are keyed by LID.
         if table.switch not in switch_by_guid:
             message = f"the fabric has no switch with the GUID 0x{table.switch}"
             file.stop("import-reference", message, SAME_TIME, line=table.line)
@@ -100,9 +103,9 @@ def _read_matrices(
             port = table.ports.get(adapter.lid, NO_PORT)
             peer, cable_index = cable_at_port.get((switch, port), (NO_ENTRY, 0))
             lane[switch, column] = cable_index
-            if peer == wiring.hosts[column]:
+            if peer == wiring.hosts[column]:  # The port leads to the target itself.
                 next_hop[switch, column] = switch
-            elif port == NO_PORT or 0 <= peer < switch_count:
+            elif port == NO_PORT or 0 <= peer < switch_count:  # No entry, or another switch.
                 next_hop[switch, column] = peer
             else:
                 # If the two dumps assign different LIDs, that is the more useful error.
@@ -131,6 +134,9 @@ def _index_switches(
     switch_by_guid = {}
     cable_at_port = {}
     cables_so_far: Counter[tuple[int, int]] = Counter()
+
+    # A cable has the device numbers `a` and `b`. Its link has the same two ends as the dump lists
+    # them, `near` and `far`, each with a GUID (`device`) and a port.
     for cable, link in zip(fabric.wiring.cables, fabric.links, strict=True):
         lane = cables_so_far[cable.a, cable.b]
         cables_so_far[cable.a, cable.b] += 1
@@ -177,6 +183,7 @@ def _address_findings(fabric: Inventory, owners: Mapping[int, LidOwner]) -> list
         if lid_counts[port.adapter.device] > 1
     ]
 
+    # The cables that the import has left out, such as excluded ones, are known to the dump too.
     all_links = list(fabric.links)
     for links in fabric.left_out.values():
         all_links += links
@@ -205,6 +212,7 @@ def _switch_after(next_hop: NDArray[np.int32], hops: int) -> IntArray:
     reached = np.vstack([next_hop, np.full_like(next_hop[0], NO_ENTRY)])
     rounds = (hops - 1).bit_length()  # log2(hops), rounded up.
     for _ in range(rounds):
+        # The new reached[s, h] is reached[reached[s, h], h].
         reached = np.take_along_axis(reached, reached, axis=0)
     return reached[:-1]
 

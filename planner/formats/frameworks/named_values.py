@@ -15,7 +15,7 @@ from planner.formats.frameworks.configuration import Quantity, Remark, RemarkKin
 from planner.models.base.errors import Finding, InputError
 
 _NOWHERE = Written("")
-"""The place of a setting that the file lacks: it has no line."""
+"""Stands for a setting that the file lacks: its value is empty, and its line and file are `None`."""
 
 
 class NamedValues(ABC):
@@ -31,7 +31,7 @@ class NamedValues(ABC):
         """Return a setting with its value, for a message."""
 
     def definition(self, name: str, value: str = "VALUE") -> str:
-        """Return the option that replaces a setting."""
+        """Return the command-line option that overrides a setting, for a message."""
         return f"`--define {name}={value}`"
 
     def remark(
@@ -48,7 +48,8 @@ class NamedValues(ABC):
         Parameters
         ----------
         kind
-            Whether something is assumed, unresolved, unpriced or unsupported.
+            `assumed`: the file does not state it. `unresolved`: its value is unknown. `unpriced`:
+            the cost model leaves it out. `unsupported`: no prediction is possible.
         text
             The remark. It may be empty if `about` names a setting.
         about
@@ -77,7 +78,7 @@ class NamedValues(ABC):
         )
 
     def premise(self, text: str) -> None:
-        """Add an assumption about which job the file describes; it is shown before the verdict."""
+        """Add an assumption about which job the file describes; the answer begins with these."""
         self.remarks.append(Remark(kind="assumed", text=text, is_premise=True))
 
     def explained(self, message: str) -> str:
@@ -93,7 +94,7 @@ class NamedValues(ABC):
             fix = f"Correct the file, or give {self.definition(name)}."
 
         place = self.written.get(name, _NOWHERE)
-        file = place.file or str(self.path)
+        file = place.file or str(self.path)  # Only a setting from another file names its file.
         message = f"{self.shown(name)} {what}"
         return Finding(code=code, message=message, fix=fix, file=file, line=place.line)
 
@@ -106,7 +107,8 @@ class NamedValues(ABC):
     def refuse_lookalikes(self, unknown: Sequence[str], lookalikes: Mapping[str, str]) -> None:
         """Raise `InputError` if an unknown name matches the pattern of a missing setting.
 
-        Forks and private scripts rename settings; the default would then describe another job.
+        Forks and private scripts rename settings. Such a setting would seem to be missing, and its
+        default would describe another job. `unknown` lists the file's unrecognised names, and
         `lookalikes` maps the name of a setting to a regular expression for its other names.
         """
         errors = []

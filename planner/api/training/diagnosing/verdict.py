@@ -4,7 +4,10 @@ A `Diagnosis` has two results for the file's layout. `current` is the bare predi
 `corrected` also takes measured runs into account, such as the file's own log. They can disagree: a
 run may have worked although it is predicted not to fit, or the reverse. Its `remarks` list what the
 reader of the file had to assume, and its `assumed_settings` are edits that the prediction takes for
-granted.
+granted. `recommended` is a better plan, if one was found.
+
+A result has `violations` if its layout does not fit or cannot run. A remark's `affects` names the
+predictions that it puts in doubt, "time" or "memory". `figure(result, name)` reads a metric.
 """
 
 from __future__ import annotations
@@ -40,7 +43,7 @@ def verdict(diagnosis: Diagnosis) -> str:
     ]
     sentences = [*_premises(diagnosis), *doubts]
 
-    # A doubt about the fit replaces the judgement, unless that is about an edited file.
+    # A doubt about the fit replaces the judgement, unless the judgement assumes edits of the file.
     doubtful_fit = _doubtful_fit(diagnosis)
     if doubtful_fit:
         sentences.append(doubtful_fit)
@@ -55,8 +58,11 @@ def verdict(diagnosis: Diagnosis) -> str:
 def _premises(diagnosis: Diagnosis) -> Iterator[str]:
     """Yield the remarks that say which job is judged, as sentences."""
     may_fit = not diagnosis.current.violations or not diagnosis.corrected.violations
+
+    # Times are shown for any plan that may fit; a remedy is a plan for a changed job or more GPUs.
     shows_times = diagnosis.recommended or diagnosis.remedies or may_fit
     for remark in diagnosis.remarks:
+        # `FULL_LENGTH` says that times are the worst case, as the mean sample length is unknown.
         is_about_times = remark.text == FULL_LENGTH
         if remark.is_premise and (shows_times or not is_about_times):
             yield f"{remark.text[0].upper()}{remark.text[1:]}."
@@ -127,10 +133,12 @@ def _subject(diagnosis: Diagnosis) -> str:
     subject = diagnosis.file
     assumed = diagnosis.assumed_settings
     if assumed and training_instance(diagnosis.current).view.training.uses_trainer:
-        # A setting whose value is a whole mapping is only named.
+        # These are settings of Hugging Face's Trainer. `change.setting` is the name with its value,
+        # as the file would hold it. If that value is a whole mapping, only the name is shown.
         settings = [change.name if "{" in change.setting else change.setting for change in assumed]
         subject += f" with `{'` and `'.join(settings)}`"
 
+    # `UNKNOWN` is the text "unknown setting".
     unknown = [remark for remark in diagnosis.remarks if remark.text.endswith(UNKNOWN)]
     if unknown:
         subject += f", read without {counted(len(unknown), UNKNOWN)},"
@@ -151,13 +159,15 @@ def _infeasible_words(subject: str, diagnosis: Diagnosis) -> str:
 
     if best := diagnosis.recommended:
         outcome = "should fit" if diagnosis.ran_out_of_memory else "fits"
-        if best.slowdown:
+        if best.slowdown:  # A clause on the short samples for which it is slower than the file.
             outcome += f", but {best.slowdown}"
         return f"{problem}{hint} With the changes below, it {outcome}."
     if any(remark.is_premise and remark.text == NO_LAUNCHER for remark in diagnosis.remarks):
         return f"With DDP, {problem} No change is proposed until the launcher is known."
     if offloading_decides(diagnosis):
         return f"{problem} Offloading may make it fit, so no change is proposed."
+
+    # `summary.result` is the outcome of the search over all layouts of the same job.
     is_proved = diagnosis.summary.result.is_infeasible
     return f"{problem}{hint} No other layout {'fits' if is_proved else 'was found'}."
 
@@ -168,6 +178,7 @@ def _gain_words(subject: str, diagnosis: Diagnosis, best: Proposal) -> str:
     ratio = figure(best.result, "tokens_per_second") / figure(own, "tokens_per_second")
     error = max(error_of(own), error_of(best.result))
 
+    # Both are seconds per step. `USUAL_ERROR` is the default relative error of a prediction.
     logged = diagnosis.logged_step_time
     predicted = diagnosis.current.value
     if logged and predicted and logged * (1 + 2 * USUAL_ERROR) < predicted:
@@ -198,16 +209,19 @@ def _failure(diagnosis: Diagnosis) -> str:
     peak_gib = figure(current, "peak_memory") / GIB
     fails = "does not fit" if excess_gib > _MEMORY_ERROR * peak_gib else "may run out of memory"
     stages = _stages(current)
+
+    # The memory may peak before training begins, while the model is loaded.
     if stages[0].peak_moment == "loading":
         return f"{fails} while transformers 5.27 loads the model, which takes {peak_gib:.1f} GiB"
 
     # Activations and logits are predicted for the longest sequence, and shrink with shorter ones.
-    sizes = stages[0].breakdown
+    sizes = stages[0].breakdown  # The terms of its memory in bytes, if they are known.
     if sizes and _may_have_short_samples(diagnosis):
         if excess_gib * GIB < sizes.activations + sizes.logits:
             fails += " if samples reach the full length"
 
-    # A stage's `headroom` is the memory that uneven routing to experts adds.
+    # `expert_load` is the routed tokens of the busiest GPU over the mean, if the job states it. A
+    # stage's `headroom` is the memory that such uneven routing adds.
     if load := training_instance(current).view.training.expert_load:
         fails += f" at an expert load of {load:g}"
         peak_gib = max(stage.memory + stage.headroom for stage in stages) / GIB

@@ -56,7 +56,7 @@ def outline(summary: TrainingSummary) -> Outline:
     instance = cast("HeterogeneousTraining", instance_of(result))
     iteration = shown_iteration(result, instance.view)
 
-    if start.answer:
+    if start.answer:  # It has one section if there is a plan, and otherwise none.
         (plan_section,) = start.answer
         rows = [*plan_section.rows, *_advice(summary)]
         answer = [Section("Plan", rows=rows), ranking_table(summary, instance)]
@@ -64,8 +64,8 @@ def outline(summary: TrainingSummary) -> Outline:
         answer = [Section("Why there is no plan", rows=list(_no_plan(summary, iteration)))]
     answer.append(remedy_table(summary))
 
-    # Short answers omit the sentences of the class `Aside`. The summary stores plain strings, so
-    # look each up among the newly generated sentences to recover its class.
+    # `Aside` is a subclass of `str` for sentences that short answers omit. The summary stores plain
+    # strings, so look each up among the newly generated sentences to recover its class.
     with_class = {sentence: sentence for sentence in assumptions(instance)}
     assumed = [with_class.get(sentence, sentence) for sentence in summary.assumptions]
     basis = [
@@ -85,6 +85,8 @@ def plan_outline(summary: TrainingSummary) -> Outline:
     """Return the headline, its table and the layout, which are known before any advice."""
     result = summary.result
     instance = cast("HeterogeneousTraining", instance_of(result))
+
+    # The costs of a training step under the plan or, if nothing fits, under the closest layout.
     iteration = shown_iteration(result, instance.view)
     has_plan = result.value is not None
 
@@ -111,7 +113,8 @@ def _warnings(summary: TrainingSummary) -> list[str]:
     if not summary.launch_refusal:
         return list(map(str, warnings))
 
-    # The export's refusal has the same cause as this warning, and replaces it.
+    # `launch_refusal` says why no launch file can be written for the plan. It replaces the warning
+    # `needs-modified-software`, which has the same cause.
     others = [str(warning) for warning in warnings if warning.code != "needs-modified-software"]
     return [summary.launch_refusal, *others]
 
@@ -121,7 +124,8 @@ def _does_not_fit(summary: TrainingSummary, instance: HeterogeneousTraining) -> 
     job = f"{method_words(instance.view)} of {model_words(instance)}"
     verdict = f"{job} does not fit on {gpu_words(instance)}"
 
-    written_search = for_result(instance).get("search", {})
+    fields_as_written = for_result(instance)
+    written_search = fields_as_written.get("search", {})
     if written_search.keys() - _UNRESTRICTIVE_SEARCH_FIELDS:
         verdict += " in the layouts that `search` allows"
     verdict += "."
@@ -131,7 +135,10 @@ def _does_not_fit(summary: TrainingSummary, instance: HeterogeneousTraining) -> 
 
 
 def _no_plan(summary: TrainingSummary, closest: Iteration | None) -> Iterator[Row]:
-    """Yield why there is no plan; `closest` is the layout that comes closest to fitting, if any."""
+    """Yield why there is no plan; `closest` is the layout that comes closest to fitting, if any.
+
+    `summary.enough` is the fewest GPUs with which a plan was found, or `None`.
+    """
     if closest and closest.stages[0].peak_moment == "loading":
         yield (
             "no plan",
@@ -148,7 +155,8 @@ def _no_plan(summary: TrainingSummary, closest: Iteration | None) -> Iterator[Ro
         reasons = [reason for reason in reasons if reason.code != "nothing-fits"]
     yield from under("no plan", (f"{reason.where}: {reason.message}" for reason in reasons))
 
-    # A remedy that changes no field of the job adds GPUs, and so says the same.
+    # `remedy.job` has the fields of the job that change. A remedy without any adds GPUs, and so
+    # already says what would fit.
     has_gpu_remedy = any(not remedy.job for remedy in summary.remedies)
     if summary.enough is not None and not has_gpu_remedy:
         yield "would fit", _enough_words(summary.enough)
@@ -160,15 +168,19 @@ def _advice(summary: TrainingSummary) -> Iterator[Row]:
     for broken in violations_of(result):
         yield "violates", f"[{broken.code}] {broken.constraint}: {broken.where}"
 
-    # The gain from mixing GPU types is left out if the headline compares with a single pool anyway.
+    # `mixing` describes the gain from using several GPU types. It is left out if the headline
+    # compares the plan with a single pool of GPUs anyway.
     baseline = result.performance.baseline if result.performance else None
     compares_with_one_pool = baseline is not None and baseline.method == "single_cluster"
     if summary.mixing and not compares_with_one_pool:
         yield "mixing", summary.mixing
+
+    # `idle` names the GPUs that the plan leaves out, or a nearby batch size that does better.
     if summary.idle:
         label = "idle" if result.metrics["idle_gpus"] else "batch"
         yield label, summary.idle
 
+    # The runners-up are the best layouts of other kinds; `None` means that they are unknown.
     if summary.runners_up is None and not result.violations:
         yield "runners-up", "unknown: the search was stopped"
     elif summary.runners_up == () and result.metrics["gpus"] != 1:
@@ -192,7 +204,7 @@ def notes(summary: TrainingSummary) -> Iterator[str]:
 def _enough_words(enough: Enough) -> str:
     """Return what would fit, in a sentence."""
     how = f"{counted(enough.nodes, 'node')} in the pool `{enough.pool}`"
-    if enough.argument is not None:
+    if enough.argument is not None:  # The user gave `--gpus`, and this is its new value.
         how = f"--gpus {enough.argument}"
 
     # Only `--gpus` can ask for a part of a node, and only within the first node.

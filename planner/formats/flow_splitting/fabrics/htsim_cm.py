@@ -26,8 +26,8 @@ from planner.formats.source import Source, whole
 MOST_CONNECTIONS = 200_000
 _HEADER_KEYS = ("nodes", "connections", "triggers", "failures")
 _FIRING_KEYS = ("send_done_trigger", "recv_done_trigger")
-_ENDS = re.compile(r"([0-9]{1,15})->([0-9]{1,15})")
-_START_TIME = re.compile(r"[0-9]{1,20}(\.[0-9]*)?([eE][+]?[0-9]{1,2})?")
+_ENDS = re.compile(r"([0-9]{1,15})->([0-9]{1,15})")  # As `0->1`.
+_START_TIME = re.compile(r"[0-9]{1,20}(\.[0-9]*)?([eE][+]?[0-9]{1,2})?")  # As `0` or `1.5e+6`.
 _NEVER = -1
 """The round of a connection that does not start."""
 _LINE_FIX = (
@@ -82,8 +82,10 @@ class _Trigger:
 
     is_multishot: bool = False
     firings_needed: int = 0
-    """A barrier's count. Otherwise it is 0 until the connections that fire it have been counted."""
+    """The firing at which all start: a barrier's count, or else the number of all its firings.
+    It is 0 until `_connect_triggers` has counted those."""
     waiting: list[int] = field(default_factory=list)
+    """The indices of the connections that wait for it."""
     firings: int = 0
 
     def fire(self) -> list[int]:
@@ -99,9 +101,10 @@ def read_connections(file: Source, hosts: int) -> Matrix:
     rows: list[_ConnectionLine] = []
     triggers: dict[int, _Trigger] = {}
     failures: list[Failure] = []
-    announced: dict[str, int] = {}
+    announced: dict[str, int] = {}  # The counts in the header.
     for line, words in file.lines():
         key = words[0].lower()
+        # `whole` parses an integer, and gives `None` for any other word.
         if key in _HEADER_KEYS and len(words) == 2 and whole(words[1]) is not None:
             announced[key] = int(words[1])
         elif key == "trigger":
@@ -196,7 +199,7 @@ def _add_trigger(file: Source, line: int, words: list[str], triggers: dict[int, 
 
 
 def _read_failure(file: Source, line: int, words: list[str]) -> Iterable[Failure]:
-    """Yield the failure in a line, or add an error to `file`."""
+    """Yield the failure in a line, or add an error to `file`. AGG means an aggregation switch."""
     # The word `failure` is followed by three keys, each with its value.
     values = dict(zip(words[1::2], words[2::2], strict=False))
     switch, link = (whole(values.get(key, "")) for key in ("switch_id", "link_id"))

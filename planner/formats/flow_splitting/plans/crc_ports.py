@@ -28,11 +28,12 @@ UDP_PROTOCOL = 17
 ROCE_PORT = 4791
 """The UDP target port of RoCEv2."""
 FIRST_TRIES_PER_PATH = 8
-"""So many ports per path are tried before all ports are. This tuning value only saves time."""
+"""A first attempt tries this many ports per possible path, and only a second one tries all `PORTS`,
+the dynamic UDP ports. This tuning value only saves time."""
 
 
 class _Choice(NamedTuple):
-    """The next hops of a switch, and the index of the one that the plan takes."""
+    """Whether each next hop of a switch works, and the index of the one that the plan takes."""
 
     is_up: BoolArray
     planned: int
@@ -55,12 +56,15 @@ def crc_ports(
     port_effect = np.array(
         [crc(struct.pack("!HH", port, 0), 0) ^ crc(bytes(4), 0) for port in PORTS]
     )
+
+    # `Routes` numbers the `count` possible paths of a flow in one step of the workload.
     routes_of_step = [Routes(fabric, step.flows) for step in instance.view.steps]
 
     ports = []
     for subflow in subflows:
         routes = routes_of_step[subflow.step]
         choices = _choices(routes, subflow)
+        # `nics` are the sending and the receiving host.
         addresses = b"".join(address[host].packed for host in subflow.nics)
         hash_of_port_0 = crc(addresses + struct.pack("!BHH", UDP_PROTOCOL, 0, ROCE_PORT), seed)
 
@@ -79,16 +83,19 @@ def crc_ports(
 
 def _choices(routes: Routes, subflow: PartRow) -> list[_Choice]:
     """Return the choices of uplink, core switch and lane down; none for a path within a leaf."""
-    if len(subflow.path) <= 1:
+    if len(subflow.path) <= 1:  # `path` lists the switches.
         return []
 
     # is_up[lane up, spine, core, lane down] says whether the subflow could take that path.
+    # A path's `width` is the rate of its slowest link, and 0 if it cannot be used.
     all_routes = np.arange(routes.count).reshape(routes.shape)
     is_up = routes.width(np.array([subflow.flow]), all_routes) > 0
     uplink_is_up = np.asarray(is_up.any(axis=(2, 3)))  # [lane up, spine]
 
+    # `path_number` is the leaf's uplink, numbered as spine * lanes + lane.
     spine, up_lane = divmod(subflow.path_number, routes.fabric.lanes)
-    if routes.fabric.port is None:  # The leaf chooses among all its links, spine by spine.
+    has_planes = routes.fabric.port is not None
+    if not has_planes:  # The leaf chooses among all its links, spine by spine.
         uplink = _Choice(uplink_is_up.T.ravel(), subflow.path_number)
     else:  # The lanes are planes (copies of the fabric), of which the NIC has chosen one.
         uplink = _Choice(uplink_is_up[up_lane], spine)
@@ -96,7 +103,7 @@ def _choices(routes: Routes, subflow: PartRow) -> list[_Choice]:
     beyond_uplink = is_up[up_lane, spine]  # [core, lane down]
     core = _Choice(beyond_uplink.any(axis=1), subflow.core)
 
-    # Where a path cannot change its plane, there is one way down, and the modulo gives 0.
+    # Where a path must keep its lane, the axis `lane down` has length 1, and the modulo gives 0.
     _, down_lane = subflow.lanes
     downlink_is_up = beyond_uplink[subflow.core]
     downlink = _Choice(downlink_is_up, down_lane % len(downlink_is_up))
@@ -112,6 +119,7 @@ def _takes_path(hashes: IntArray, choices: list[_Choice], bits: int, rotate: int
         planned_rank = is_up[:planned].sum()
         takes_path &= is_up[planned] & (chosen_rank == planned_rank)
 
+        # Rotate right for the next choice.
         low_bits = hashes % 2**rotate
         hashes = (hashes >> rotate) | (low_bits << (bits - rotate))
     return takes_path

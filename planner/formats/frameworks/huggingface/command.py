@@ -1,4 +1,4 @@
-"""The Trainer command of a shell script, as settings with the names that a YAML file would have.
+"""Reads the Hugging Face Trainer command of a shell script as settings, named as in a YAML file.
 
     CUDA_VISIBLE_DEVICES=0,1 torchrun --nnodes 1 sft.py --per_device_train_batch_size 4 --bf16
 
@@ -29,11 +29,12 @@ _MEMORY_AND_TIME: Final = ("memory", "time")
 CONFIG = "config"
 """The setting that names the command's YAML or JSON file."""
 _CONFIG_FLAG = re.compile(r"|--(\w+_)?(config|cfg|yaml)(.file|.path)?")
-"""Matches the flags of that setting, including the empty flag of a positional argument."""
+"""Matches the flags of that setting, such as `--config_file`, and "" for a positional argument."""
 _PLAIN_PYTHON = re.compile(r"(\w+=\S* |nohup )*\S*python\S* (-\w )*")
 """Matches a launcher that is only the interpreter, such as `A=1 nohup python3 -u `."""
 _NOT_RUN = re.compile(r"\s*(--|\++ (echo|eval|\w+='))")
-"""Matches a stray continuation line, and a line of `set -x` that only quotes a command."""
+"""Matches a stray continuation line (`--lr 2`), and a line of a `set -x` trace that only quotes a
+command (`+ echo torchrun ...`)."""
 
 
 class Command(NamedValues):
@@ -50,7 +51,8 @@ class Command(NamedValues):
     folder
         The known end of the path to which the script has changed with `cd`.
     has_launcher
-        Whether a launcher such as torchrun starts it, which reads no default file of Accelerate.
+        Whether a launcher such as torchrun or deepspeed starts it. `accelerate launch` does not
+        count, since it can take settings from a default file that the command does not name.
     is_one_process
         Whether nothing starts a process for each GPU.
     """
@@ -63,6 +65,9 @@ class Command(NamedValues):
 
         launcher, self.entry, arguments = _split_command(command.value)
         self.name = Path(MARK.sub("", self.entry)).name
+
+        # `environments` has the shell's variables at each command, and its directory under `FOLDER`.
+        # Only the part after the last mark is known: `$UNSET/examples/sft` gives `examples/sft`.
         working_folder = shell.environments[command].get(FOLDER, "")
         self.folder = Path(re.sub(rf".*{MARK.pattern}/?", "", working_folder))
 
@@ -73,6 +78,8 @@ class Command(NamedValues):
 
         self.has_launcher = bool(re.search(COMMANDS["launcher"], launcher + self.entry))
         self.is_one_process = self._starts_one_process(launcher)
+
+        # `shell.places` has every variable that the script assigns, whether exported or not.
         if self.is_one_process and "swift " in self.entry and "NPROC_PER_NODE" in shell.places:
             self.premise("`NPROC_PER_NODE` has no effect without `export`")
         self._count_gpus()
@@ -84,25 +91,26 @@ class Command(NamedValues):
     def stage(self) -> str | None:
         """Return the stage of training, such as `sft` or `dpo`, if the entry's name shows it."""
         for pattern, stage in COMMANDS["stages"].items():
+            # The pattern must match a whole word, such as `sft` in `run_sft.py`.
             if word := re.search(rf"(?<![a-z])({pattern})(?![a-z])", self.name.lower()):
                 return word.expand(stage)
         return None
 
     def _read_variables(self, launcher: str) -> None:
         """Add the settings in exported variables, and in assignments in front of the command."""
-        # The shell's state has a further key for each variable that is exported.
+        # The key `EXPORTED + name` has a non-empty value if the variable `name` is exported.
         state = self.shell.environments[self.place]
         variables = {name: value for name, value in state.items() if state.get(EXPORTED + name)}
-        variables |= dict(re.findall(r"(\w+)=(\S+)", launcher))
+        variables |= dict(re.findall(r"(\w+)=(\S+)", launcher))  # As in `A=1 torchrun`.
         for name, value in variables.items():
             setting = _setting_for(name, "variables")
             if value and setting:
-                self.shell.variables.used.add(name)
+                self.shell.variables.used.add(name)  # So `--define` may name this variable.
                 self._put(setting, name, value)
 
     def _read_launcher_options(self, launcher: str) -> None:
         for flag, value in self._options(launcher, is_launcher=True):
-            # A switch such as `--use_fsdp` stands for a setting with a value, as `name=value`.
+            # The table gives a setting's name, or `name=value` for a switch such as `--use_fsdp`.
             translation = _setting_for(_name_of(flag), "launcher_arguments")
             setting, _, implied_value = translation.partition("=")
             if setting:
@@ -115,7 +123,9 @@ class Command(NamedValues):
             name = _name_of(flag)
             is_positional = not flag
 
-            # If flags give the settings, a positional argument need not be a file of settings.
+            # A positional argument is taken for the file of settings, unless flags give the
+            # settings and it does not look like `a.yaml` or `a.json`. `other_config` matches flags
+            # such as `--data_config`, whose files hold something else.
             if is_positional and has_batch_flag and not re.search(r"\.(ya?ml|json)", value):
                 text = "the first argument is not read"
                 self.remark("unresolved", text, self.place, affects=_MEMORY_AND_TIME)
@@ -134,7 +144,7 @@ class Command(NamedValues):
         return bool(_PLAIN_PYTHON.fullmatch(launcher))
 
     def _count_gpus(self) -> None:
-        """Keep the launcher's counts if all are known; without any, count the visible devices."""
+        """Set `nproc_per_node` from the visible devices, unless something else gives a count."""
         # `include` holds CUDA_VISIBLE_DEVICES (`0,1`) or DeepSpeed's option (`a:0,1@b:0,1`).
         hosts, _, devices = self.written.pop("include", Written("")).value.rpartition(":")
         lists_one_node = re.fullmatch(r"\d+(,\d+)*", devices) and "@" not in hosts
@@ -142,6 +152,7 @@ class Command(NamedValues):
         if lists_one_node and not has_count:
             self.written["nproc_per_node"] = Written(str(devices.count(",") + 1))
 
+        # The number of GPUs is the product of these counts, so all are dropped if one is unknown.
         counts = self.written.keys() & {"nproc_per_node", "nnodes"}
         if not all(self.written[name].value.isdecimal() for name in counts):
             for name in counts:
@@ -159,7 +170,7 @@ class Command(NamedValues):
 
         `a.yaml --lr=2 --bf16` gives ("", "a.yaml"), ("--lr", "2") and ("--bf16", "true").
         """
-        # After a file, LLaMA-Factory takes `name=value`.
+        # Options start with `--`, except in LLaMA-Factory's form `a.yaml lr=2 bf16=true`.
         option_start = r" (?=--\w)" if "--" in text else r" (?=[\w.]+=)"
         positional, *options = re.split(option_start, " " + text)
         if positional.strip():
@@ -171,7 +182,8 @@ class Command(NamedValues):
             flag, *words = spaced.split(" ")
             words = [word for word in words if word]
 
-            # An unknown word after the first is taken for further arguments, not for the value.
+            # In `--lr 2 $EXTRA`, an unknown `$EXTRA` is taken for further arguments, and not for a
+            # part of the value.
             for word in words[1:]:
                 if mark := MARK.fullmatch(word):
                     words.remove(word)
@@ -198,7 +210,8 @@ class _Candidate(NamedTuple):
 def training_command(source: Source, supplied: Supplied, reader: NamedValues) -> Command:
     """Return the first training command, or the one that `--define command=N` selects.
 
-    All remarks are added to `reader`. Raises `InputError`.
+    `supplied.values` holds the user's definitions. All remarks are added to `reader`.
+    Raises `InputError`.
     """
     shell = follow_script(source, supplied, reader)
     candidates = _training_commands(shell)
@@ -218,8 +231,9 @@ def training_command(source: Source, supplied: Supplied, reader: NamedValues) ->
         text = f"this is the first of {count} training commands; `--define command=2` is next"
         reader.premise(text)
 
-        # If the first command may be skipped, another may run in its place. The exception is a
-        # later round of the same loop, which has the same line and flags.
+        # If the first command may be skipped, another may run in its place, so settings in which
+        # they differ become unknown. A later round of the same loop is no such rival; it is
+        # recognised by having the same line and flags.
         if conditions:
             for rival, _ in candidates[1:]:
                 if rival.place.line != command.place.line or rival.spelled != command.spelled:
@@ -233,6 +247,7 @@ def _training_commands(shell: Shell) -> list[_Candidate]:
     """Return the distinct commands that train, and not those that merge or evaluate a model."""
     candidates = []
     for place, conditions in dict.fromkeys(shell.commands):
+        # `COMMAND` matches what is typical of training, such as `--num_train_epochs` or `trl sft`.
         if COMMAND.search(place.value) and not _NOT_RUN.match(place.value):
             command = Command(shell, place)
             if not re.match(COMMANDS["no_training"], command.name):
@@ -263,11 +278,12 @@ def _either(
 
 def _split_command(command: str) -> tuple[str, str, str]:
     """Return the launcher with its options, the entry, and the entry's arguments."""
-    # Join the lines, and drop a redirection, a pipe or a further command after the last flag.
+    # Join the lines, and drop what follows the last flag: ` 2> log`, ` | tee log`, ` &` or `; ls`.
     text = " ".join(word for word in command.split() if word != "\\")
     text = re.split(r"(?: [\d&]?>| \|+ | &|; )(?!.*--)", text)[0]
 
-    # The entry precedes Trainer's own flags. It is a subcommand, or else the last file or module.
+    # The entry precedes Trainer's own flags, such as `--model_name` or `--per_device_...`. It is a
+    # subcommand such as `trl sft`, or else the last file or module.
     head = re.split("--model|--per.device", text)[0]
     entry = re.search(COMMANDS["subcommand"], head)
     files = list(re.finditer(COMMANDS["file"], head))
@@ -276,8 +292,8 @@ def _split_command(command: str) -> tuple[str, str, str]:
     if entry:
         return text[: entry.start()], entry[0], text[entry.end() :]
 
-    # The entry is a variable, as in `torchrun --nnodes 2 $SCRIPT --lr 1`. The arguments start after
-    # an option with two words, or else at the first flag.
+    # The entry is a variable, as in `torchrun --nnodes 2 $SCRIPT --lr 1`. The launcher ends with
+    # the first option that two words follow (`--nnodes 2 $SCRIPT`), or else before the first flag.
     launcher = re.match(r"(?:.*?--\S+[= ][^- ]\S* [^- ]\S*|.*?)(?= --|$)", head)
     end = launcher.end() if launcher else 0
     return text[:end], "", text[end:]

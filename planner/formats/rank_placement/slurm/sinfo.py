@@ -20,15 +20,15 @@ from planner.loading.words import quote
 
 _NEEDED = {"PARTITION", "STATE", "NODELIST"}
 _DEFAULT_COLUMNS = ["PARTITION", "AVAIL", "TIMELIMIT", "NODES", "STATE", "NODELIST"]
-_NODE_COLUMNS = ["NODELIST", "NODES", "PARTITION", "STATE"]
-_DATE = re.compile(r"\w{3} \w{3} \d+ \d+:\d+:\d+ \d{4}")
+_NODE_COLUMNS = ["NODELIST", "NODES", "PARTITION", "STATE"]  # Those of `sinfo -N`.
+_DATE = re.compile(r"\w{3} \w{3} \d+ \d+:\d+:\d+ \d{4}")  # As `Mon Mar 01 12:00:00 2027`.
 
 
 def free_nodes(options: Options) -> tuple[str, set[str]]:
-    """Return the chosen partition of the option `sinfo`, and its nodes in the state `idle`.
+    """Return a partition and its idle nodes, from the file that the option `sinfo` names.
 
-    A suffix such as `*` (not responding) or `~` (powered down) makes a node not free. Raises
-    `InputError`.
+    The option `partition` chooses another than the default. A state with a suffix, such as `idle*`
+    (not responding) or `idle~` (powered down), does not count as idle. Raises `InputError`.
     """
     source = Source(Path(options.text("sinfo", "")))
     idle_in, default = _idle_by_partition(source)
@@ -52,12 +52,12 @@ def free_nodes(options: Options) -> tuple[str, set[str]]:
 
 
 def _idle_by_partition(source: Source) -> tuple[dict[str, set[str]], str]:
-    """Return the usable nodes of each partition, and the default partition, which may be empty."""
+    """Return the usable nodes of each partition, and the default partition's name, or ""."""
     idle_in: dict[str, set[str]] = {}
     default = ""
     node_is_idle: dict[str, bool] = {}
     for line, row in _rows(source):
-        nodes = host_names(source, line, row["NODELIST"])
+        nodes = host_names(source, line, row["NODELIST"])  # Expands `gpu[1-6]`.
         if "NODES" in row and row["NODES"] != str(len(nodes)):
             message = f"the row counts {quote(row['NODES'])} nodes, but lists {len(nodes)}"
             source.stop("import-count", message, COPY_AGAIN, line=line)
@@ -79,13 +79,15 @@ def _idle_by_partition(source: Source) -> tuple[dict[str, set[str]], str]:
 
 
 def _rows(source: Source) -> Iterator[tuple[int, dict[str, str]]]:
-    """Yield the line and the cells of each row. Within a line, `#` is a state suffix."""
+    """Yield the line number of each row, and its cells by heading."""
     columns: list[str] = []
     for line, text in enumerate(source.text.split("\n"), start=1):
         words = text.split()
+        # Only a leading `#` starts a comment, since a state may also end in one.
         if not words or words[0].startswith(("#", "CLUSTER:")):
             continue
-        # Skip the command if it was copied too. Only the start is matched, as lines can be long.
+        # Skip a copied command line, such as `$ sinfo -l`, and the date. Only the start of a line
+        # is searched for the command, as lines can be long.
         if COMMAND.match(text[:300]) or _DATE.fullmatch(" ".join(words)):
             continue
 

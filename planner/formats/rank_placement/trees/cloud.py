@@ -1,7 +1,8 @@
 """The tree of a cloud allocation, from each node's path of switches.
 
 The importers for AWS and Kubernetes list the nodes. This module selects those of one instance type,
-groups them on each level of their paths, and fills in the hardware of a known instance type.
+groups them on each level of their paths, and fills in the hardware of a known instance type. A
+`Level` maps the name of each group to its nodes, and `level_of` builds one from each node's group.
 """
 
 from collections import Counter
@@ -27,6 +28,7 @@ CLOUD_OPTIONS = TREE_OPTIONS | {
     "instance_type": "the type of the nodes to use (default: the commonest known GPU machine)"
 }
 Named = TypeVar("Named", bound=Any)
+"""Any record with a `name`."""
 
 
 class Node(NamedTuple):
@@ -45,7 +47,10 @@ class Node(NamedTuple):
 
 
 def cloud_data(source: Source, nodes: Sequence[Node], options: Options) -> InstanceData:
-    """Return a cluster description or an instance for the selected nodes; raises `InputError`."""
+    """Return a cluster description of the selected nodes; raises `InputError`.
+
+    With the option `workload`, the result is an instance of rank placement instead.
+    """
     listed = Counter(node.name for node in nodes)
     if twice := [name for name, count in listed.items() if count > 1]:
         source.stop("import-syntax", f"{quote(twice[0])} is listed twice", "List each node once.")
@@ -62,6 +67,8 @@ def cloud_data(source: Source, nodes: Sequence[Node], options: Options) -> Insta
         for alias in entry.get("aliases", ())
     }
     nodes = _of_one_type(nodes, cluster_of_machine, options)
+
+    # Sort into the order of the tree. `natural` puts `node2` before `node10`.
     nodes.sort(key=lambda node: [natural(name) for name in (*node.path, node.domain, node.name)])
 
     # Keep the user's names and order, unless none of the remaining nodes was named.
@@ -69,12 +76,13 @@ def cloud_data(source: Source, nodes: Sequence[Node], options: Options) -> Insta
     names = {host: name for host, name in selected.items() if host in remaining} or remaining
 
     height = max(len(node.path) for node in nodes)
-    levels = [_level(nodes, depth) for depth in range(height, 0, -1)]
+    levels = [_level(nodes, depth) for depth in range(height, 0, -1)]  # From the leaves up.
     domains = level_of({node.name: node.domain or node.name for node in nodes})
     if len(domains) == len(nodes):  # No domain has several nodes.
         domains = {}
 
-    # In a cluster description, the hardware provides the defaults of the options.
+    # `CLUSTER_OPTIONS` apply only to a cluster description. Those that the user has not given are
+    # taken from the hardware.
     hardware = _hardware(nodes[0], cluster_of_machine)
     if "workload" not in options:
         defaults = [name for name in CLUSTER_OPTIONS if name in hardware and name not in options]
@@ -104,6 +112,7 @@ def _hardware(node: Node, cluster_of_machine: Mapping[str, str]) -> dict[str, An
     if node.machine in cluster_of_machine:
         pool = cluster_fields_of(cluster_of_machine[node.machine])["pools"][0]
 
+    # The reported GPU name counts only if it identifies one entry of the catalog.
     models = matches(node.gpu, catalog("gpus"))
     if len(models) == 1:
         pool["gpu"] = models[0]
@@ -120,7 +129,7 @@ def only(nodes: Sequence[Named], is_kept: Callable[[Named], object], reason: str
 
 
 def _level(nodes: Sequence[Node], depth: int) -> Level:
-    """Return the groups at a depth. A name that recurs under other parents gets a number."""
+    """Return the groups at a depth, 1 for the top. A name under several parents gets a number."""
     paths = dict.fromkeys(node.path[:depth] for node in nodes)
     uses = Counter(path[-1] for path in paths)
     group_name = {
