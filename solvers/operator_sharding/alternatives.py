@@ -1,8 +1,8 @@
 """Sensitivity analysis of a plan: the next best sharding of each operator and tensor, and its cost.
 
-Each operator and parameter is a *variable*, whose values are its allowed *layouts*: signatures for
-an operator, placements for a parameter. A *value* is an index into the variable's `domain` of layouts, and its
-cost arrays have one entry per value. An alternative value is costed in one of two ways:
+Each operator and parameter is a *variable*, which chooses among *layouts*: signatures for
+an operator, placements for a parameter. A *value* is an index into the variable's `domain` of
+layouts, and into its cost arrays. An alternative value is costed in one of two ways:
 
 - with all other variables fixed, which gives its change of time and memory;
 - with all other variables re-optimised for time, ignoring memory. This is only meaningful if the
@@ -67,7 +67,7 @@ class Alternatives:
         values = []
         working_sets = [0.0]  # The zero ensures that there is a second largest.
         for index, variable in enumerate(self._costs.variables):
-            # A parameter's optimizer state may be a variable of its own, which gets no alternatives.
+            # An optimizer state may be a variable of its own, which gets no alternatives.
             if variable.is_state:
                 layout = sharding.states[variable.owner]
             else:

@@ -24,6 +24,8 @@ def _parse_size(text: str) -> float:
     raise click.BadParameter("give a positive size with its unit, such as 4GB or 512MiB.")
 
 
+# `verb` makes this a subcommand, and adds the option `--json` (`as_json`). The arguments after the
+# name are the examples on the help page.
 @verb("serve", "--open", "--host 0.0.0.0 --token-file token --data /srv/topoplan")
 @click.option("--open", "opens_browser", is_flag=True, help="Open the page in a browser.")
 @click.option(
@@ -111,8 +113,9 @@ def command(
     given = {name: value for name, value in options.items() if value is not None}
     settings = Settings(data=data, token=token, **given)
 
+    # `audit.to_stderr` writes the log, in which it masks the token.
     with contextlib.suppress(KeyboardInterrupt), audit.to_stderr(token), opened(settings) as server:
-        server.keep_warm()
+        server.keep_warm()  # Starts worker processes now, and keeps them while they are idle.
         if as_json:
             show.document({"url": server.url, "data": str(data)})
         else:

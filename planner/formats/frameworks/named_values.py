@@ -15,7 +15,7 @@ from planner.formats.frameworks.configuration import Quantity, Remark, RemarkKin
 from planner.models.base.errors import Finding, InputError
 
 _NOWHERE = Written("")
-"""Stands for a setting that the file lacks: its value is empty, and its line and file are `None`."""
+"""Stands for a setting that the file lacks: its value is empty, and it has no line or file."""
 
 
 class NamedValues(ABC):

@@ -7,6 +7,8 @@ that plan and continues the batch. Workers are kept between batches ("warm"), to
 
 There are two ways to end early: after `pause` running cases finish, and after `stop` they are
 interrupted and keep their best plan.
+
+A *task* is the order to run one case, and a `Row` is its outcome. A `Child` is a worker process.
 """
 
 import itertools
@@ -44,7 +46,10 @@ TO_KEEP = 15.0
 
 
 class Local:
-    """Runs batches in `workers` processes of this machine; no case is begun after `pause`."""
+    """Runs batches in `workers` processes of this machine; no case is begun after `pause`.
+
+    Each worker may use `threads` threads. By default there are as many workers as the cores allow.
+    """
 
     def __init__(self, workers: int | None, threads: int, pause: threading.Event | None) -> None:
         if os.name != "posix":
@@ -124,6 +129,7 @@ def attend(
     No case is begun once `stop` is set, or after `seconds`. `listener` receives the progress of the
     methods. `supervise` is called at least every `TICK`; an exception from it ends the worker.
     """
+    # This run only keeps the batch's clock: `stopping()` is set after `seconds` or a stop.
     batch_run = Run(Budget(time_limit=seconds), stop=stop)
     task_count = len(batch.tasks)
     while batch.tasks:
@@ -134,7 +140,10 @@ def attend(
             if stop.is_set() or (batch_run.stopping() and has_done_a_case):
                 return
 
-        with worker(batch.budget.workers, fresh=task.attempt > 1) as child:
+        solver_threads = batch.budget.workers
+        is_retry_after_crash = task.attempt > 1
+        with worker(solver_threads, fresh=is_retry_after_crash) as child:
+            # `ask` starts the named function in the worker. It yields a row for each task.
             request = replace(batch, tasks=(task,)) if task.rescued else batch
             ask(child, "planner.studies.running.work:work", request, batch_run)
             while (reply := _await_task(child, batch, stop, listener, supervise)) is not None:
@@ -145,7 +154,7 @@ def attend(
                     break
 
                 yield reply
-                batch = batch.after(reply)
+                batch = batch.after(reply)  # Drops the task that is done.
                 if reply.has_crashed or reply.outcome == "memory" or child.has_ended:
                     break  # The rest of the batch goes to another worker.
 
@@ -165,7 +174,7 @@ class _Watchdog:
         self._stopped_at = math.inf
 
     def method_begun(self, now: float) -> None:
-        """Tighten the deadline. The methods of `auto` share a limit, counted from the first."""
+        """Tighten the deadline. If a case runs several methods, they share one time limit."""
         self._first_method_began = min(self._first_method_began, now)
         end_of_search = self._first_method_began + OVERRUN_FACTOR * self._time_limit
         self._deadline = max(end_of_search, now) + OVERRUN_SECONDS
@@ -202,21 +211,21 @@ def _await_task(
     run = Run(listener=listener)  # It collects the best plan that the worker reports.
     watchdog = _Watchdog(batch.budget.time_limit or math.inf)
     while True:
-        message = child.next_message(TICK)
+        message = child.next_message(TICK)  # `None` if nothing arrives in that time.
         now = run.elapsed()
         if isinstance(message, Part):  # One of the rows that `work` yields.
             row: Row = message.value
             return row
 
-        if isinstance(message, Report):
+        if isinstance(message, Report):  # A method's progress, perhaps with a better plan.
             if message.progress.phase == BEGUN:
                 watchdog.method_begun(now)
             elif message.progress.phase == ENDED:
                 watchdog.method_ended(now)
             run.relay(message.progress, message.answer)
         elif message is not None:
-            # An empty `Answer` follows the last row. Any other message means a lost worker, which
-            # does no harm if no task is left.
+            # An empty `Answer` follows the last row. The other messages mean a lost worker:
+            # `Failure` for an exception, and `Gone` for an exit. That is harmless without a task.
             if isinstance(message, Answer) or not batch.tasks:
                 return None
             return _rescue(child, batch, run, message, watchdog.kill_reason)
@@ -230,6 +239,9 @@ def _rescue(
 ) -> Row | Finished:
     """Return the best answer of a lost worker, or a row that says why its task has none."""
     child.end()
+
+    # Each of these calls returns the run's best answer, marked with the reason for its end. They
+    # may raise an error instead, such as `BackendError` for a crash before the first plan.
     try:
         if kill_reason is not None:
             answer = kept(run, kill_reason)
@@ -241,7 +253,7 @@ def _rescue(
         return batch.blank("crashed", str(error), seconds=run.elapsed())
 
     if run.incumbent is not None:
-        return Finished(replace(answer, trace=tuple(run.trace)), run.elapsed(), None)
+        return Finished(replace(answer, trace=tuple(run.trace)), run.elapsed(), build=None)
 
     outcome, explanation = WITHOUT_PLAN[answer.stopped_by]
     if child.is_over_limit:  # A server limits the memory of its workers.

@@ -66,7 +66,7 @@ class Command(NamedValues):
         launcher, self.entry, arguments = _split_command(command.value)
         self.name = Path(MARK.sub("", self.entry)).name
 
-        # `environments` has the shell's variables at each command, and its directory under `FOLDER`.
+        # `environments` has the variables at each command, and its directory under `FOLDER`.
         # Only the part after the last mark is known: `$UNSET/examples/sft` gives `examples/sft`.
         working_folder = shell.environments[command].get(FOLDER, "")
         self.folder = Path(re.sub(rf".*{MARK.pattern}/?", "", working_folder))
