@@ -3,6 +3,9 @@
 On two tiers they show the *lateness* of each pair of leaf and spine: the busy time of its busiest
 link, divided by the lower bound on the step's time. A small fabric is drawn as wiring, and a large
 one as a matrix. A fat-tree, or a fabric with parallel planes, gets the sorted loads of each tier.
+
+A `Comparison` covers one step of the workload. Its `routings` are the baseline, if there is one,
+and then the plan. Each has `links`, whose `time` is load over rate, and NaN for a failed link.
 """
 
 import math
@@ -30,13 +33,14 @@ MAX_LETTERS_IN_ROW = 24
 MAX_MARKED_FAILURES = 200
 """With more failed links, a matrix only leaves their cells empty."""
 TIER_NAMES = {2: "NIC and leaf", 3: "leaf and spine", 4: "spine and core"}
-"""A tier is recognised by the number of axes of its array of link rates."""
+"""A tier is recognised by the number of axes of its array of link rates: [host, plane],
+[leaf, spine, lane] or [pod, spine, core, plane]. Lanes are parallel links."""
 
 
 @guarded
 def wiring(compared: Comparison) -> Picture:
     """Return the leaves and the spines as two rows, joined by lines that show their lateness."""
-    labels = compared.plan.links.labels
+    labels = compared.plan.links.labels  # `labels.ends` are the names of the leaves.
     lateness = _lateness(compared)
     _, leaves, spines = lateness.shape
     scale_end = max(np.nanmax(lateness), MIN_SCALE_END)
@@ -45,7 +49,7 @@ def wiring(compared: Comparison) -> Picture:
     leaf, spine = np.indices((leaves, spines)).reshape(2, -1)
     leaf_points = np.c_[(leaf + 0.5) / leaves, np.zeros(len(leaf))]
     spine_points = np.c_[(spine + 0.5) / spines, np.ones(len(leaf))]
-    segments = np.stack([leaf_points, spine_points], axis=1)
+    segments = np.stack([leaf_points, spine_points], axis=1)  # [pair, end, (x, y)]
 
     figure, panels = _panels(compared, 2.5)
     for axes, ratio in zip(panels, lateness.reshape(len(panels), -1), strict=True):
@@ -89,10 +93,10 @@ def _draw_switches(axes: Axes, names: Sequence[str], tier: str, *, is_above: boo
 @guarded
 def matrices(compared: Comparison) -> Picture:
     """Return a heat map of the lateness by leaf and spine, with one colour for links in time."""
-    labels = compared.plan.links.labels
+    labels = compared.plan.links.labels  # `labels.ends` are the names of the leaves.
     lateness = _lateness(compared)
     span = (LATE, max(np.nanmax(lateness), MIN_SCALE_END))
-    in_time_colour = (SKY, 0.35)
+    in_time_colour = (SKY, 0.35)  # With its opacity.
 
     figure, panels = _panels(compared, 3.4, sharey=True)
     for axes, ratio in zip(panels, lateness, strict=True):
@@ -103,7 +107,7 @@ def matrices(compared: Comparison) -> Picture:
             ("spine", [name.removeprefix("spine") for name in labels.spines]),
             ("late: busy time / lower bound", "1"),
             span=span,
-            key=panels if axes is panels[-1] else False,
+            key=panels if axes is panels[-1] else False,  # One colour bar serves all panels.
             colours=AMOUNTS.with_extremes(under=in_time_colour),
         )
         axes.fill([], [], color=in_time_colour, linewidth=0, label="in time")  # For the legend.
@@ -141,7 +145,7 @@ def _late_links(compared: Comparison, lateness: FloatArray, figure: Figure) -> P
 def tiers(compared: Comparison) -> Picture:
     """Return a curve of sorted link loads for each tier."""
     links = compared.plan.links
-    scale = (links.quantity, links.unit)
+    scale = (links.quantity, links.unit)  # The name and the unit of `links.time`.
     highest = max(compared.bound, *(routing.links.max_time for routing in compared.routings))
 
     figure, panels = _panels(compared, 2.7, sharex=True, sharey=True)
@@ -158,12 +162,13 @@ def tiers(compared: Comparison) -> Picture:
 
 
 def _times_by_tier(links: Links) -> dict[str, FloatArray]:
+    """Return the times of the links of each tier, in both directions."""
     routes = links.routes
-    if routes is None:
+    if routes is None:  # The fabric has only links between leaves and spines.
         return {"leaf and spine": links.time}
 
-    # `routes.tiers` has two arrays of rates for each tier, up and then down. The links of array i
-    # have the numbers from `routes.first[i]` on.
+    # `routes.tiers` has two arrays of rates for each tier, up and then down. Here `links.time` is
+    # flat, and the links of array i begin at its index `routes.first[i]`.
     times = {}
     for up in range(0, len(routes.tiers), 2):
         rates = routes.tiers[up]

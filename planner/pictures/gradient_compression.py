@@ -1,7 +1,8 @@
 """Plots of gradient compression: each layer's choice, its size and error, and its arrival time.
 
-The view has tables [layers, choices], with the layers in sending order. A plan is an array `chosen`
-with one column for each layer, and `of(table, chosen)` picks its entries.
+A *choice* is a way to compress a layer's gradient. The view has tables `size`, `error` and `time`
+[layers, choices], with the layers in sending order. A plan is an array `chosen` [layers] of column
+indices, and `of(table, chosen)` gives `table[layer, chosen[layer]]` for every layer.
 """
 
 from collections import Counter
@@ -26,11 +27,11 @@ MAX_NAMED_CHOICES = 3
 
 
 def pictures(result: Result) -> tuple[Picture, ...]:
-    """Return `choices`, `layers` and, with a link, `arrivals`."""
+    """Return the plots `choices`, `layers` and, if the network link is given, `arrivals`."""
     instance = cast("GradientCompression", instance_of(result))
     view = instance.view
     plans = {"plan": cast("ChoicesPlan", result.plan).chosen(view)}
-    if instance.uniform:
+    if instance.uniform:  # The name of a baseline's choice for all layers.
         plans[f"uniform {instance.uniform}"] = view.uniform(instance.uniform)
 
     plots = [_layers(view, plans, instance.error_budget)]
@@ -54,6 +55,8 @@ def _choices(view: View, chosen: IntArray) -> Picture:
     if len(row_names) > MOST_ROWS:
         row_names = [name for name in row_names if name in counts]
     row_of = {name: row for row, name in enumerate(row_names)}
+
+    # The marked cells, as an array of their rows and one of their columns.
     cells = np.array([row_of[name] for name in choice_of_layer]), np.arange(layer_count)
 
     # Among many layers, a few of their names would say less than their numbers.
@@ -114,8 +117,11 @@ def _arrivals(view: View, plans: dict[str, IntArray]) -> Picture:
 def _arrival_times(view: View, chosen: IntArray) -> FloatArray:
     """Return when each gradient arrives, if the link sends them in turn as soon as they are ready.
 
-    This solves `arrival[i] = max(arrival[i - 1], ready[i]) + duration[i]`: a gradient arrives after
-    the link's busy time so far, plus its idle time so far.
+    Gradient i is ready at ready[i], and occupies the link for duration[i]. The recurrence
+    arrival[i] = max(arrival[i - 1], ready[i]) + duration[i] has the solution busy[i] + idle[i]:
+
+        busy[i] = duration[0] + ... + duration[i]
+        idle[i] = max over j <= i of (ready[j] - busy[j - 1]), with busy[-1] = 0
     """
     duration = of(view.time, chosen)
     busy = duration.cumsum()

@@ -4,8 +4,11 @@ Each pool is a frame with its hardware on the left, and each stage has a column 
 that. A bar in the column shows the stage's layers by its height, and the pool's share of the
 stage's data-parallel replicas by its width. The links between pools are drawn between the frames.
 
-`iteration.places` gives the GPUs of each stage as *parts*, each with a cluster and a number of
-replicas. Coordinates are inches from the top left corner, so they grow downwards.
+An `Iteration` is a training step under a plan. Its `places` give the GPUs of each stage as *parts*,
+each with the index of a pool (`cluster`) and a number of replicas.
+
+Coordinates are inches from the top left corner, so they grow downwards. `LINE` is the height of a
+line of text, `LETTER` the width of an average letter, and `PAD` the margin inside a frame.
 """
 
 import math
@@ -42,13 +45,15 @@ TITLE_LETTERS = 64
 def layers(result: Result, iteration: Iteration) -> Picture:
     """Return the diagram, with the pools in the order of their stages and the unused ones last."""
     view, plan = iteration.view, iteration.plan
+    # `view.alive` lists the pools that have nodes.
     pool_order = list(dict.fromkeys([*clusters_of(iteration.places), *view.alive]))
     communicating = _communicating_pools(iteration)
 
     diagram = Diagram()
-    degrees = result.performance.plan if result.performance else "Infeasible plan"
+    plan_in_words = result.performance.plan if result.performance else "Infeasible plan"
     top = 0.0
-    for line in textwrap.wrap(f"{degrees}, micro-batch size {plan.micro_batch}", TITLE_LETTERS):
+    heading = f"{plan_in_words}, micro-batch size {plan.micro_batch}"
+    for line in textwrap.wrap(heading, TITLE_LETTERS):
         diagram.write(LEFT, top, line, weight="bold")
         top += LINE
     top = _write_stage_numbers(diagram, len(plan.stages), top + PAD)
@@ -90,7 +95,7 @@ def _caption(iteration: Iteration) -> str:
         caption += f", in {iteration.plan.interleave} interleaved chunks"
     if any(len({part.cluster for part in place.parts}) > 1 for place in iteration.places):
         caption += "; a stage on several pools divides its replicas as the widths of its bars"
-    if iteration.plan.spread:
+    if iteration.plan.spread:  # The names of the pools whose stages are spread over the nodes.
         caption += "; spread stages have GPUs on many nodes, to use their NICs to the other pools"
     return f"{caption}."
 
@@ -101,7 +106,7 @@ def _communicating_pools(iteration: Iteration) -> list[set[int]]:
     places = iteration.places
     pairs = [pair for place in places for pair in pairwise(place.parts)]
     for sender, receiver in stage_pairs(places, is_interleaved=iteration.plan.interleave > 1):
-        pairs += facing(sender, receiver)
+        pairs += facing(sender, receiver)  # The pairs of parts that hold the same replicas.
     return [{one.cluster, other.cluster} for one, other in pairs]
 
 
@@ -129,7 +134,7 @@ def _draw_pool(diagram: Diagram, iteration: Iteration, index: int, top: float) -
     replicas = np.zeros(len(iteration.places), np.int64)  # Of each stage, on this pool.
     for stage, place in enumerate(iteration.places):
         replicas[stage] = sum(part.replicas for part in place.parts if part.cluster == index)
-    gpus_per_replica = [place.tensor for place in iteration.places]
+    gpus_per_replica = [place.tensor for place in iteration.places]  # The tensor-parallel degrees.
     idle_gpus = pool.gpus - int(replicas @ gpus_per_replica)
 
     gpus = f"{pool.gpus:,} {short(pool.gpu.name, 14)}"
@@ -151,7 +156,7 @@ def _draw_pool(diagram: Diagram, iteration: Iteration, index: int, top: float) -
         diagram.write(LEFT + PAD, top + PAD + row * LINE, line, text_width)
 
     if replicas.any():
-        # Context-parallel ranks count as replicas of a stage too.
+        # A stage's replicas number its data-parallel degree times its context-parallel degree.
         shares = replicas / (iteration.plan.data * iteration.plan.context)
         _draw_bars(diagram, iteration, shares, bottom - PAD, colour(index))
     else:
@@ -171,7 +176,7 @@ def _draw_bars(
     widths = min(0.8 * _column_width(len(stages)), MAX_BAR_WIDTH) * shares
 
     drawn = np.flatnonzero(layer_counts)
-    heights = -layer_height * layer_counts[drawn]
+    heights = -layer_height * layer_counts[drawn]  # Negative, since y grows downwards.
     diagram.axes.bar(centres[drawn], heights, widths[drawn], base, color=paint)
 
     # Under interleaving, lines divide each bar into the stage's chunks.
@@ -208,6 +213,7 @@ def _label_bars(diagram: Diagram, layer_counts: IntArray, base: float, layer_hei
             continue
         label_centres.append(centre)
 
+        # A label may be wider than its column, and must clear every bar below it.
         is_under_label = abs(centres - centre) < (label_width + column_width) / 2
         tallest = layer_counts[is_under_label].max()
         count = layer_counts.item(run[0])
@@ -223,7 +229,7 @@ def _draw_links(
     communicating: list[set[int]],
 ) -> float:
     """Draw the links from the pools drawn so far to the next `pool`, and return its upper edge."""
-    *earlier, above = bottoms
+    *earlier, above = bottoms  # Its keys are the pools, from the top down.
     distant = [other for other in earlier if {other, pool} in communicating]
     described = [above, *distant]
     top = bottoms[above] + LINE * len(described) + 2 * PAD
@@ -250,13 +256,15 @@ def _draw_links(
 
 def _link_description(view: View, pair: tuple[int, int]) -> str:
     """Describe what limits the traffic between two pools: the slower NICs, and a shared trunk."""
+    # A hop is the path on the fastest fabric that joins the pools.
     hop = view.network.hop(pair)
     if hop is None:
         return "no link"
 
+    # `nics[pool][fabric]` describes a node's NICs on that fabric.
     nics = (view.network.nics[pool][hop.fabric] for pool in pair)
     slower = min(nics, key=lambda nic: nic.count * nic.bandwidth)
     words = f"{slower.description} per node"
-    if math.isfinite(hop.trunk):
+    if math.isfinite(hop.trunk):  # The trunk's rate is infinite if there is none.
         words = f"{text(hop.trunk, LINK_RATE)} trunk; {words}"
     return words

@@ -4,6 +4,9 @@ The timetable repeats after a hyperperiod of slots. Qubits are counted by *pool*
 communication qubits or the storage qubits of one node. A small network gets a Gantt chart with a
 row for each qubit, and a large one a heat map of its busiest nodes. Of a long timetable only the
 busiest window is drawn, above an overview of the whole.
+
+A *demand* asks for entangled pairs between two nodes, and a *protocol* is one attempt to serve it.
+`view.capacity` [pools] counts the qubits of each pool, and `view.pool_node` [pools] gives its node.
 """
 
 from dataclasses import replace
@@ -33,6 +36,7 @@ WINDOW_PROTOCOLS = 12
 OVERVIEW_HEIGHT = 0.6
 """Inches."""
 OVERVIEW_STEPS = 512
+"""The most steps in the overview's curve. Each shows the maximum of its slots."""
 TABLE_ROWS = 12
 
 
@@ -41,9 +45,10 @@ def schedule(
     instance: EntanglementScheduling, plan: EntanglementPlan, timetable: Timetable
 ) -> Picture:
     """Return the picture of a plan, whose parsed form is `timetable`."""
+    # If the nodes share a budget of qubits, their capacities depend on the timetable.
     view = with_allocation(instance.view, timetable)
     in_use = occupation(view, timetable)  # [pools, slots]: qubits.
-    occupancy = in_use / np.maximum(view.capacity, 1)[:, None]
+    occupancy = in_use / np.maximum(view.capacity, 1)[:, None]  # A pool may have no qubits.
     mean_occupancy = occupancy.mean(axis=1)
     total_in_use = in_use.sum(axis=0)
     window = _busiest_window(view, timetable, total_in_use)
@@ -94,7 +99,8 @@ def _chart_height(row_count: int) -> float:
 def _busiest_window(view: View, timetable: Timetable, total_in_use: IntArray) -> range:
     """Return the consecutive slots to draw: those in which the most qubits are in use."""
     width = WINDOW_SLOTS
-    # With `link_success: fitted`, slots are short, and a protocol takes many of them.
+    # With the input `link_success: fitted`, slots are short, and a protocol takes many of them.
+    # `timetable.length` has the protocols' lengths in slots.
     if view.is_fitted:
         width = max(width, WINDOW_PROTOCOLS * int(np.median(timetable.length)))
     width = min(width, view.hyperperiod)
@@ -112,14 +118,16 @@ def _qubit_bars(
         bars = timeline(instance, plan)
     except CapabilityError:
         return None
+
+    # A bar's `group` is the index of its demand in `groups`, which holds the legend's texts.
     bars = replace(bars, groups=[view.described(demand) for demand in timetable.demand])
     return _wrapped(bars, view.hyperperiod)
 
 
 def _wrapped(bars: Timeline, hyperperiod: int) -> Timeline:
-    """Return the bars, with a copy one hyperperiod earlier of each that ends beyond the period."""
+    """Return the bars, with a copy one hyperperiod earlier of each that overruns it."""
     overrunning = np.flatnonzero(bars.end > hyperperiod)
-    original = np.r_[np.arange(len(bars)), overrunning]
+    original = np.r_[np.arange(len(bars)), overrunning]  # The index in `bars` of each new bar.
     is_copy = np.arange(len(original)) >= len(bars)
     shift = np.where(is_copy, hyperperiod, 0)
     group = bars.group[original]
@@ -146,7 +154,7 @@ def _draw_nodes(
 ) -> None:
     """Draw a row for each of the busiest nodes, with the occupancy of its fullest pool."""
     names = view.network.names
-    node_occupancy = np.zeros((len(names), len(window)))
+    node_occupancy = np.zeros((len(names), len(window)))  # [nodes, slots]
     np.maximum.at(node_occupancy, view.pool_node, occupancy[:, window.start : window.stop])
     node_mean = np.zeros(len(names))
     np.maximum.at(node_mean, view.pool_node, occupancy.mean(axis=1))
@@ -163,6 +171,7 @@ def _draw_overview(axes: Axes, total_in_use: IntArray, window: range) -> None:
     """Draw the qubits in use over the whole hyperperiod, with a frame around the window."""
     slots = len(total_in_use)
     one_row = total_in_use[None].astype(float)
+    # `binned` returns the maxima of a matrix's blocks, and the (rows, columns) of a block.
     (peaks,), (_, slots_per_step) = grids.binned(one_row, OVERVIEW_STEPS)
     axes.stairs(peaks, np.arange(len(peaks) + 1) * slots_per_step, fill=True, color=GREY)
     axes.axvspan(window.start, window.stop, fill=False, edgecolor=INK, clip_on=False)
