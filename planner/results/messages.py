@@ -1,11 +1,12 @@
 """The warnings, violations and reasons for infeasibility that views show for a result.
 
-`verify` checks the codes and amounts of violations and reasons, but not their text, so views show
-recomputed text. They fall back on the stored text only where none can be recomputed.
+A *view* is any display of a result, such as the terminal's. Verification checks the codes and
+amounts of violations and reasons, but not their text, so views show recomputed text. They fall back
+on the stored text only where none can be recomputed.
 
 Messages name the problem's own fields, which the loader may have *derived* from a description of a
 cluster, model or job. The functions `derived_...` return them like that. The functions `..._of`
-translate the fields to those that the user wrote; see `field_names`.
+translate the fields to those that the user wrote.
 """
 
 from collections.abc import Iterable, Sequence
@@ -23,6 +24,7 @@ from planner.results.records import ResultRecord
 from planner.results.shown import judged, time_range
 from planner.solvers.contract import Answer
 
+# For each warning code: its meaning, an example, and the fix.
 WARNINGS = {
     "result-outdated": (
         "A plan of an earlier version fails verification, because its evaluation was corrected.",
@@ -51,14 +53,14 @@ def text_as_written(result: ResultRecord, text: str) -> str:
 
 
 def reasons_of(result: ResultRecord) -> tuple[Reason, ...]:
-    """Return `result.why` as recomputed from the certificate."""
+    """Return the reasons for infeasibility (`result.why`), as recomputed from the certificate."""
     return as_written(result, derived_reasons(result))
 
 
 def derived_reasons(result: ResultRecord) -> tuple[Reason, ...]:
     """Return why there is no plan: as the certificate proves it, or else as stored."""
     if result.why:
-        checked = _findings(result).checked
+        checked = _findings(result).checked  # What the certificate proves, if it can be checked.
         if checked is not None and checked.infeasible:
             return checked.reasons
     return result.why
@@ -68,6 +70,7 @@ def bottleneck_text(reason: Reason) -> str:
     """Return the place of a bottleneck, its cause, and the field to change."""
     text = f"{reason.where}: {reason.message}"
 
+    # `constraint` is the path of an input field or, as in `metrics.NAME`, of a metric.
     is_input_field = not reason.constraint.startswith("metrics.")
     is_named_already = f"`{reason.constraint}" in text
     if is_input_field and not is_named_already:
@@ -113,7 +116,8 @@ def derived_warnings(result: ResultRecord) -> tuple[PlanWarning, ...]:
     if stores_warnings or result.plan is None:
         return result.warnings
 
-    # Earlier versions stored no warnings, so the plan is evaluated again to find them.
+    # A result file from an earlier version has no field `warnings`, so its plan is evaluated again
+    # to find them. The evaluation may have been corrected since, which adds a warning of its own.
     evaluation = _findings(result).evaluation
     if evaluation is None:
         return ()
@@ -125,6 +129,7 @@ def derived_warnings(result: ResultRecord) -> tuple[PlanWarning, ...]:
 
 def _outdated_warning(result: ResultRecord, evaluation: Evaluation) -> PlanWarning | None:
     """Return a warning if a stored plan now evaluates as infeasible, or to another objective."""
+    # `result.value` is the stored objective, and `CONTINUOUS` a relative tolerance.
     value = evaluation.objective.value
     if evaluation.violations and not result.violations:
         first = evaluation.violations[0]

@@ -3,6 +3,9 @@
 A bound is either verified from a certificate, or only reported by a solver. A result has one main
 bound, and may keep one of the other kind beside it. A bound's *scope* is the class of plans that it
 is valid for, if that is not all plans.
+
+`shown.judged` formats a bound in the unit of the objective. A result's `provenance` records how it
+was computed.
 """
 
 from collections.abc import Iterator
@@ -36,7 +39,7 @@ class Bound(NamedTuple):
 
 
 def bounds(result: Result) -> Iterator[Bound]:
-    """Yield the bound, then a tighter solver-reported or a looser verified one.
+    """Yield the main bound, then a tighter `solver_bound` or a looser, verified `checked_bound`.
 
     The scope is left out where the status `optimal` names it already.
     """
@@ -55,9 +58,9 @@ def bounds(result: Result) -> Iterator[Bound]:
 
 def proof_rows(result: Result, comparing: float = 0.0) -> list[Row]:
     """Return what is proved and what ran; `comparing` is the seconds that the baselines took."""
-    if is_outdated(warnings_of(result)):
+    if is_outdated(warnings_of(result)):  # A plan of an earlier version no longer verifies.
         proof = STALE
-    elif result.performance is None:
+    elif result.performance is None:  # The answer has no table of the plan's metrics.
         proof = proof_line(result)
     else:
         # The table of the answer has the verdict and the bound already, so the proof is an `Aside`,
@@ -91,7 +94,7 @@ def proof_line(result: Result) -> str:
         if result.bound is None:
             parts.append("no bound known")
 
-    # A smaller gap is only a rounding error.
+    # A gap within the relative tolerance `CONTINUOUS` is only a rounding error.
     if result.gap is not None and result.gap > CONTINUOUS:
         parts.append(f"gap {shown.percent(result.gap)}")
     parts += [f"bound {bound.value} ({bound.source})" for bound in bounds(result)]
@@ -141,16 +144,18 @@ def algorithm_line(result: Result) -> str:
     The form is "Local search; LP and ILP, by HiGHS (`method`)".
     """
     methods = {method.name: method for method in get(result.problem).methods()}
-    if result.method not in methods:  # The plan was given.
+    if result.method not in methods:  # The user gave the plan, so no method ran.
         return result.method
     algorithm = methods[result.method].algorithm
 
+    # A program is a kind of mathematical program, such as "LP".
     programs_by_solver: dict[str, list[str]] = {}
     for program, solver in result.provenance.programs or ():
         programs_by_solver.setdefault(solver, []).append(program)
     solver_clauses = _solver_clauses(result, programs_by_solver)
 
-    # The algorithm's name adds nothing if the method only solves a mathematical program.
+    # The algorithm's name adds nothing if the method only solves a mathematical program. That is
+    # so for the method `FORMULATION`, and if the name is that of a solver's only program.
     is_one_program = [algorithm] in programs_by_solver.values()
     if programs_by_solver and (result.method == FORMULATION or is_one_program):
         line = "; ".join(solver_clauses)
@@ -169,7 +174,8 @@ def _solver_clauses(result: Result, programs_by_solver: dict[str, list[str]]) ->
         f"{' and '.join(programs)}, by {solver}" for solver, programs in programs_by_solver.items()
     ]
 
-    # Older results, and methods that call a solver directly, record its library but no program.
+    # `backends` lists the libraries that were used. A solver may appear only there: result files
+    # of earlier versions have no `programs`, and a method that calls it directly records none.
     for library, name in SOLVER_NAMES.items():
         is_named_already = any(name in solver for solver in programs_by_solver)
         if library in result.provenance.backends and not is_named_already:
@@ -179,7 +185,7 @@ def _solver_clauses(result: Result, programs_by_solver: dict[str, list[str]]) ->
 
 def _credits_built_in_code(result: Result, algorithm: str) -> bool:
     """Return whether to say that an answer which names no solver was found by built-in code."""
-    # In older results `programs` is `None`, which does not show that no solver ran.
+    # `None` would not do: it means that the result was stored before programs were recorded.
     solved_no_program = result.provenance.programs == ()
     has_answer = result.status != "unknown"
     names_its_implementation = ", by " in algorithm

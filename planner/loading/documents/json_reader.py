@@ -4,6 +4,8 @@
 
 The standard library parses the data, but gives no positions. So a second pass, which runs only if
 there is an error to report, builds a tree of `Spot`s: the line and column of each key and value.
+A spot has the `place` of its value, the place of its `key` if it has one, and the spots `inside` it
+by key or list index.
 """
 
 import functools
@@ -23,6 +25,7 @@ from planner.loading.limits import DEPTH, DIGITS, VALUES
 from planner.models.base.errors import Finding, InputError
 from planner.models.base.field_errors import field_error
 
+# For each error code: its meaning, an example, and the fix.
 INPUT_ERRORS = {
     "too-deep": (
         "Lists and mappings are nested more than 100 levels.",
@@ -46,14 +49,16 @@ _TOKEN = re.compile(
     r"|(?P<punctuation>[{}\[\],:])"
     r'|(?P<literal>[^\s{}\[\],:"]+))'
 )
+"""The next token. `{"a": 1.5}` has the string `"a"`, the literal `1.5` and three delimiters."""
 
 
 def read_json(text: str) -> Reading:
-    """Return the data of a JSON text.
+    """Return the data of a JSON text, a function that finds its spots, and any repeated keys.
 
-    Raises `InputError` (`json-syntax`, `too-deep`, `too-many-values`). Repeated keys are findings
-    of the reading; NaN and Infinity are read, for the value check to refuse them with their place.
+    Raises `InputError` (`json-syntax`, `too-deep`, `too-many-values`). NaN and Infinity are
+    accepted here, so that a later check can refuse them with their line and column.
     """
+    # The commas estimate the number of values before anything is parsed.
     if text.count(",") >= VALUES:
         message = f"the file contains more than {VALUES:,} values"
         fix = (
@@ -131,7 +136,7 @@ class _OpenCollection:
 
     spot: Spot
     step: str | int
-    """The position or key of the next value."""
+    """The index or key of the next value. In a mapping it is a placeholder before the first key."""
     expects_key: bool
     """Whether a key comes next, which will replace `step`."""
 
@@ -200,7 +205,7 @@ class _Scanner:
         spot = parent.spot.inside.get(parent.step)
         if spot is None:  # An entry of a list.
             spot = parent.spot.inside[parent.step] = Spot(place)
-        elif spot.place == spot.key:  # The first value of a key.
+        elif spot.place == spot.key:  # The key has had no value yet; see `_add_key`.
             spot.place = place
         else:  # The value of a repeated key stays out of the tree.
             spot = Spot(place)

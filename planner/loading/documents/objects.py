@@ -25,6 +25,7 @@ IS_NORMALISED = "_is_normalised"
 _NODE_FIELDS = ("topology", "nodes", "edges", "links", "arcs", "a", "b")
 """The fields that can name nodes; `a` and `b` are the ends of a link."""
 _PLAIN = (int, str, list, tuple, range, PurePath, np.ndarray, np.generic, type(None))
+"""The types, besides floats and mappings, that a cell may have without being turned into text."""
 
 
 def as_data(value: Any) -> Any:
@@ -54,21 +55,25 @@ def as_data(value: Any) -> Any:
 
 def as_list(array: Any) -> Any:
     """Return a numpy array or scalar as Python values; a `timedelta64` keeps its unit."""
-    if array.dtype.kind == "m":
+    if array.dtype.kind == "m":  # numpy's code for `timedelta64`.
         seconds = np.asarray(array / np.timedelta64(1, "s"))
         array = np.char.add(seconds.astype(str), " s")
     return array.tolist()
 
 
 def keep_nodes(record: BaseModel, *sources: Any) -> None:
-    """Attach to a record the node objects of the data that it was made from; later ones prevail."""
+    """Attach to a record the node objects of its source data; a later source wins a shared name."""
     nodes_by_name = {node_name(node): node for source in sources for node in _nodes_in(source)}
     if nodes_by_name:
         vars(record)[NODE_OBJECTS] = NodeObjects(nodes_by_name)
 
 
 def _nodes_in(value: Any, field: str = "topology") -> Iterator[Hashable]:
-    """Yield the nodes that the value of one of `_NODE_FIELDS` names; it has passed validation."""
+    """Yield the nodes that a validated value names.
+
+    `field` is the one of `_NODE_FIELDS` that holds the value. A whole document is treated like
+    `topology`, since both are searched by their keys.
+    """
     if isinstance(value, BaseModel):
         yield from vars(value).get(NODE_OBJECTS, {}).values()
         return
@@ -79,7 +84,7 @@ def _nodes_in(value: Any, field: str = "topology") -> Iterator[Hashable]:
     if is_graph or (is_frame and field == "topology"):
         yield from value
     elif isinstance(value, dict):
-        # The keys of overrides are dotted paths, such as `topology.links`.
+        # The user may also override fields by dotted paths, such as `topology.links`.
         for key, inner in value.items():
             inner_field = str(key).removeprefix("topology.")
             if inner_field in _NODE_FIELDS:
@@ -98,7 +103,7 @@ def _nodes_in_list(entries: Iterable[Any], *, holds_links: bool) -> Iterator[Has
         is_link_tuple = holds_links and isinstance(entry, list | tuple)
         items = entry[:2] if is_link_tuple else [entry]
         for item in items:
-            # As for the end `a` of a link, this may be a node, a mapping or a record.
+            # The field `a` is passed because it accepts a single node, a mapping or a record.
             yield from _nodes_in(item, "a")
 
 
@@ -121,15 +126,18 @@ def mark_normalised(value: object) -> None:
 
 def _record(record: BaseModel) -> dict[str, Any]:
     """Return the fields of a record that were given, quantities with their units."""
+    # In normalised units, sizes and rates are bare numbers, and must be written as such.
     is_bare = IS_NORMALISED in vars(record) or getattr(record, "units", None) == "normalised"
     context = {"normalised": is_bare}
     return record.model_dump(mode="json", by_alias=True, exclude_unset=True, context=context)
 
 
 def _series(series: Any) -> Any:
-    """Return values by name, or a list; numbers under the labels 0, 1, ... are put in order."""
+    """Return a pandas Series as a mapping if its labels are distinct texts, or else as a list."""
     if series.index.inferred_type == "string" and series.index.is_unique:
         return series.dropna().to_dict()
+
+    # Integers or floats whose labels are a permutation of 0, 1, ... are sorted by label.
     is_numbered = series.dtype.kind in "iuf" and set(series.index) == set(range(len(series)))
     return (series.sort_index() if is_numbered else series).tolist()
 
@@ -193,11 +201,14 @@ def _view(view: Any) -> Any:
 
     edges = []
     for source, target, *extras in items:
+        # An edge is (source, target), then any key of a multigraph, then the data of a data view.
         attributes = extras[-1] if extras and "Data" in class_name else {}
         if not isinstance(attributes, dict):
             # With `data="weight"` an edge ends in a value without its name; validation refuses it.
             return items
         edges.append(_edge(source, target, attributes))
+
+    # Only directed graphs have the views `Out...` and `In...`.
     return {"directed": class_name.startswith(("Out", "In")), "nodes": [], "edges": edges}
 
 

@@ -5,7 +5,8 @@ The *template* is the example file that `planner new PROBLEM` writes. It often h
 then *derives* from them. The instance's record type knows nothing of descriptions, so `Template`
 combines both to say which fields a user may write at a path, and which one an unknown key means.
 
-Throughout, `data` is the user's file, and `self.data` is the template.
+Throughout, `data` is the user's file, and `self.data` is the template. A `Path` is a tuple of keys
+and list indices, and `at(data, path)` gives the value there, or `None`.
 """
 
 import functools
@@ -42,7 +43,7 @@ _GENERIC_NAMES = {
 }
 """Fields whose meaning depends on their section, so that they are not suggested from another."""
 _BETWEEN_POOLS = re.compile("wan|(cross|inter)_?(pool|cluster|site|dc|region)")
-"""Names that users give to a section on the network between pools."""
+"""Names that users give to a section on the network between GPU pools, such as `inter_site`."""
 _TEMPLATE_FABRIC = "eth"
 """The name of the one fabric in a template's cluster."""
 
@@ -68,7 +69,7 @@ def _alternative_template(problem: Problem, data: Any) -> str:
     # The file may be far from valid, so its network is looked for under several names.
     networks = [at(data, (key,)) for key in ("topology", "network", "graph", "wan")]
     keys = {key for mapping in (data, *networks) if isinstance(mapping, dict) for key in mapping}
-    if keys & {"cluster", "leaves", "spines"}:
+    if keys & {"cluster", "leaves", "spines"}:  # A cluster or a leaf-spine fabric, not a graph.
         return ""
 
     lists_links = bool(keys & {"links", "edges", "edge_table"})
@@ -139,7 +140,7 @@ class Template:
         return value
 
     def has_own(self, path: Path) -> bool:
-        """Return whether the template has descriptions, and gives this field in addition."""
+        """Return whether the template has descriptions, and also this field outside of them."""
         is_own = bool(self.descriptions and path) and path[0] not in self.descriptions
         return is_own and self.value_at(path) is not None
 
@@ -162,7 +163,8 @@ class Template:
         elif path and is_shared(str(path[0]), data.get(path[0]), self.problem):
             model = Descriptions
 
-        # A missing tag would leave all members of a union, so it is inferred from the other keys.
+        # The key `kind` is the tag that selects a member of a union of records. Without it, every
+        # member would be possible, so it is inferred from the other keys.
         tag_path = (*path, "kind")
         if not exists(data, tag_path):
             tag = implied_kind(model, path, data)
@@ -177,7 +179,7 @@ class Template:
         if is_top and self.problem.expand is not None:  # The problem takes descriptions.
             names += ["cluster", *self.descriptions]
         elif path == ("model",) and "model" in self.descriptions:
-            names.append("base")
+            names.append("base")  # It names a model of the catalog to start from.
 
         in_template = self.value_at(path)
         if isinstance(in_template, dict):
@@ -210,7 +212,7 @@ class Template:
         return vacant
 
     def _meant_elsewhere(self, path: Path, data: Any) -> Path | None:
-        """Return the field of another section that an unknown key means; `None` if ambiguous."""
+        """Return the field of another section that an unknown key means, if exactly one is best."""
         parent = path[:-1]
         key = str(path[-1])
         if key in _GENERIC_NAMES:
@@ -245,6 +247,7 @@ class Template:
     def _reachable_fields(self, parent: Path, data: Any) -> Iterator[Path]:
         """Yield the paths of all fields below `parent` to which a misplaced key may move."""
         names = self.fields(parent, data)
+        # `pools` and `links` are lists, and the keys of `fabrics` are names that the user chooses.
         if parent in (("cluster", "pools"), ("cluster", "links")):
             yield from self._reachable_fields((*parent, 0), data)  # Only the first entry.
         elif parent == ("cluster", "fabrics"):
