@@ -22,7 +22,7 @@ MAX_PARAMETERS = 10**14
 """A limit that keeps counts exact as floats, and their sums over all shards within 64 bits."""
 
 Parameters = Annotated[float, Field(ge=1, le=MAX_PARAMETERS), COUNT]
-"""A number of parameters, which may be written as `1e9`."""
+"""A number of parameters, which may be written as `1e9` or `7B`."""
 
 
 class Tensor(Record):
@@ -34,8 +34,8 @@ class Tensor(Record):
     """Rows (outputs) and columns (inputs), stored row by row."""
     split: Literal["replicated", "column", "row", "vocabulary"] = "replicated"
     """`replicated`: every rank has all of it. `column`: split along the first axis (the outputs).
-    `row`: split along the last axis. `vocabulary`: like `column`, after padding the rows to a
-    multiple.
+    `row`: split along the last axis. `vocabulary`: like `column`, after padding the number of
+    rows to a multiple of the layout's `vocabulary_multiple` times its tensor-parallel degree.
     """
     parts: Count = 1
     """Equal sub-tensors concatenated along the split axis, for example 2 for fused gate and up
@@ -54,7 +54,9 @@ class State(Record):
     """Training state; exactly one of `parameters`, `size` and `tensors` is given."""
 
     bytes_per_parameter: Annotated[float, Field(gt=0, le=64), NUMBER] = 12.0
-    """12 for a 32-bit weight and both Adam moments; 1 to count ranges in bytes."""
+    """Bytes of state per parameter: 12 for a 32-bit weight and both Adam moments. With 1, ranges
+    count bytes.
+    """
     parameters: Parameters | None = None
     """Number of parameters, for example `7e9`."""
     size: Size | None = None
@@ -91,15 +93,16 @@ COLUMNS = ("shard", "start", "stop")
 class FlatLayout(Record):
     """Equal consecutive shards of the flattened state (ZeRO, FSDP); the last may be shorter.
 
-    Shard k of n holds the parameters from k c to (k + 1) c, where c is the quotient rounded up.
-    This is how flat buffers are padded (arXiv 1910.02054); the padding is never moved.
+    With P parameters and c = ceil(P / shards), shard k holds the parameters from k x c up to, but
+    not including, (k + 1) x c. This is how flat buffers are padded (arXiv 1910.02054); the padding
+    is never moved.
     """
 
     kind: Literal["flat"]
     shards: Count
     """Number of shards, not counting replicas."""
     replicas: Count = 1
-    """Replicas of every shard: replica r of shard k is shard r n + k."""
+    """Replicas of every shard: replica r of shard k is shard r x `shards` + k."""
 
 
 class Range(Record):
@@ -120,9 +123,9 @@ class RangesLayout(Record):
     ranges: tuple[Range, ...] = ()
     """The ranges of a shard must be disjoint, and every parameter must be in some shard."""
     table: Sidecar | None = None
-    """`.csv` or `.npz` with the columns `shard`, `start` and `stop`."""
+    """A `.csv` or `.npz` file with the columns `shard`, `start` and `stop`."""
     replicas: Count = 1
-    """Replicas of every shard: replica r of shard k is shard r n + k."""
+    """Replicas of every shard: with n listed shards, replica r of shard k is shard r x n + k."""
 
     def columns(self) -> IntArray:
         """Return one row (shard, start, stop) per range; the table must have been checked."""
@@ -137,8 +140,8 @@ class ParallelLayout(Record):
     """Tensor, pipeline and data parallelism; needs `state.tensors`.
 
     The rank of pipeline stage p, data-parallel rank d and tensor-parallel rank t is
-    (p x data + d) x tensor + t. Stages have consecutive layers, the first stages one more where
-    the number does not divide.
+    (p x data + d) x tensor + t. Each stage has consecutive layers. If the layers do not divide
+    evenly, the first stages have one more.
     """
 
     kind: Literal["parallel"]
@@ -149,8 +152,8 @@ class ParallelLayout(Record):
     data: Count = 1
     """Data-parallel (DP) degree."""
     zero: bool = False
-    """Whether data-parallel ranks shard the flattened state of their model-parallel rank (ZeRO)
-    instead of replicating it.
+    """Whether the data-parallel ranks with the same stage and tensor-parallel rank shard their
+    flattened state (ZeRO) instead of replicating it.
     """
     vocabulary_multiple: Count = 1
     """Vocabularies are padded to a multiple of this times `tensor`; padding is never moved."""
@@ -185,16 +188,16 @@ class Devices(Record):
     new: Nodes
     """A count or a list of names; every new shard and replica needs its own device."""
     per_node: Count | None = None
-    """Devices per node, counted through the old devices and then those that are only new; by
-    default each device is its own node.
+    """Devices per node. The nodes are filled in order, first with the old devices and then with
+    those that are only new. By default each device is its own node.
     """
 
     def old_names(self) -> Naming:
-        """Return the names of the devices before."""
+        """Return the names of the devices that hold the old layout."""
         return Naming(self.old, PREFIX)
 
     def new_names(self) -> Naming:
-        """Return the names of the devices after."""
+        """Return the names of the devices that hold the new layout."""
         return Naming(self.new, PREFIX)
 
 

@@ -2,6 +2,9 @@
 
 An *event* is a robot's step from one leg of its path to the next, and `earliest` gives the time of
 each event in integer ticks. A *stay* is a robot's time in a shared place, between two events.
+
+`waits_of` turns a plan into constraints ((earlier, later, gap), place). Each says that, because of
+that place, the event `later` comes at least `gap` ticks after the event `earlier`.
 """
 
 from collections import Counter
@@ -36,6 +39,7 @@ def table(instance: PassingOrder, plan: OrdersPlan) -> Table:
     times = earliest(view, waits_of(view, plan))
     stays = sorted(view.stays, key=lambda stay: (stay.place, times[stay.enter], times[stay.leave]))
 
+    # A robot that ends inside a place never leaves it.
     leaves = [np.nan if stay.ends_inside else view.seconds(times[stay.leave]) for stay in stays]
     columns = [
         Column("place", np.array([stay.place for stay in stays], object)),
@@ -47,28 +51,32 @@ def table(instance: PassingOrder, plan: OrdersPlan) -> Table:
 
 
 def timeline(instance: PassingOrder, plan: OrdersPlan) -> Timeline:
-    """Return a lane per robot with its visits and its waits, in seconds."""
+    """Return a Gantt chart in seconds, with a row (`lane`) of moves and waits for each robot."""
     view = instance.view
     times = earliest(view, waits_of(view, plan))
 
+    # `view.visits` lists the legs robot by robot, each with the event that begins it.
     bars = []
     for index, leg, event in view.visits:
         robot = instance.robots[index]
         visit = robot.path[leg]
+
+        # `ready` is the tick from which the robot could begin this leg. It carries over from the
+        # robot's previous leg.
         if leg == 0:
             ready = view.ticks(robot.start)
-
-        # `ready` is the tick from which the robot could begin its next leg.
         begin = max(ready, times[event])
         if ready < begin:
             bars.append(_Bar(index, "waits", ready, begin, label="waits"))
         ready = begin + view.ticks(visit.time)
         bars.append(_Bar(index, "moves", begin, ready, label=" ".join(visit.places) or "travels"))
 
-        # If the path ends in a lane, the robot cannot arrive before the robot ahead of it.
+        # The event after the last leg is the arrival. It is late if the path ends in a place
+        # without overtaking, and the robot has to follow another.
         if leg == len(robot.path) - 1 and ready < times[event + 1]:
             bars.append(_Bar(index, "waits", ready, times[event + 1], label="waits"))
 
+    # `view.tick` is the length of a tick in microseconds.
     return Timeline(
         lanes=view.names,
         groups=_STATES,
@@ -94,11 +102,13 @@ def waited_for(instance: PassingOrder, plan: OrdersPlan) -> list[tuple[str, floa
         if times[earlier] + gap == times[later]:
             binding_place[later] = place
 
-    # A robot waits at an event for as long as its delay has grown since its previous event.
+    # The delay of an event is its time minus the `unhindered` time without any waits. A robot
+    # waits at an event for as long as its delay has grown since its previous event.
     waited: Counter[str] = Counter()
     for event, place in binding_place.items():
         previous_delay = 0
-        if event > view.events[view.robot_of[event]].start:
+        first_event_of_robot = view.events[view.robot_of[event]].start  # Of a range of events.
+        if event > first_event_of_robot:
             previous_delay = times[event - 1] - view.unhindered[event - 1]
         waited[place] += times[event] - view.unhindered[event] - previous_delay
     return [(place, view.seconds(ticks)) for place, ticks in waited.most_common() if ticks]

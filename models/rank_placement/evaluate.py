@@ -3,6 +3,9 @@
 On a fabric with cables the objective is the communication time of a training step. On groups of
 nodes, which have no link rates, there is one objective per level of groups: the bytes that leave
 their group. An `order` is the index of the candidate node at each position of the job.
+
+A step consists of *phases* of communication. A *port* is one NIC port of a node. The first level of
+groups is the input field `groups`, and `further_groups` lists the other levels.
 """
 
 from planner.models.base.arrays import IntArray
@@ -86,6 +89,7 @@ def evaluate(instance: RankPlacement, plan: OrderPlan) -> Evaluation:
     if all(violation.code == "order-pool" for violation in violated):
         order = plan.order(instance.allocation)
 
+    # `grouping` is `None` on a cabled fabric, unless that has multi-node NVLink `domains`.
     if instance.grouping:
         evaluation = _on_groups(instance.grouping, order)
     else:
@@ -96,11 +100,13 @@ def evaluate(instance: RankPlacement, plan: OrderPlan) -> Evaluation:
 
 
 def traffic_name(level: int) -> str:
-    """Return the name of the objective of a level; 0 stands for `groups`."""
+    """Return the name of the objective of a level; the first level is 0."""
     return f"{TRAFFIC}_{level + 1}" if level else TRAFFIC
 
 
 def _on_groups(grouping: Grouping, order: IntArray | None) -> Evaluation:
+    """Return the bytes that leave their group on each level; without an order they are unknown."""
+    # `phase.size` has the bytes of each flow of a phase.
     sent = sum(float(phase.size.sum()) for phase in grouping.allocation.phases)
     metrics: dict[str, Metric] = {"total_traffic": sent}
     if order is None:
@@ -108,8 +114,9 @@ def _on_groups(grouping: Grouping, order: IntArray | None) -> Evaluation:
         return Evaluation(objectives=(unknown,), metrics=metrics, notes=(_NO_TIME,))
 
     metrics["phase_traffic"] = grouping.leaving(order).tolist()
-    metrics["groups_used"] = len(set(grouping.group[order].tolist()))
-    if grouping.further:
+    group_at_position = grouping.group[order]
+    metrics["groups_used"] = len(set(group_at_position.tolist()))
+    if grouping.further:  # There are several levels.
         metrics["crossings"] = [level.crossings(order) for level in grouping.levels]
 
     objectives = tuple(
@@ -120,10 +127,12 @@ def _on_groups(grouping: Grouping, order: IntArray | None) -> Evaluation:
 
 
 def _on_cables(cables: Cables, order: IntArray | None) -> Evaluation:
+    """Return the communication time of a step; without an order it is unknown."""
+    # `forwarding` holds the switches' forwarding tables, if they are given.
     metrics: dict[str, Metric] = {"routing": "adaptive" if cables.forwarding is None else "tables"}
     total = None
     if order is not None:
-        times = cables.times(order)
+        times = cables.times(order)  # [phases], in seconds.
         total = float(times.sum())
         metrics["nic_time"] = float(cables.nic_times(order).sum())
         if cables.forwarding is not None:

@@ -1,8 +1,11 @@
-"""Synchronisation plans, and the variants from which they are built.
+"""Plans for synchronising training across distant sites, and the variants that they are built from.
 
-A *variant* is one combination of the instance's `choices`: a schedule, its period (the inner steps
-H), a precision and so on. `plan_of` expands it to a plan, which assigns each layer to a *fragment*,
-and each fragment to the step of the period that sends it.
+In DiLoCo and its relatives, each site trains alone for a *period* of H inner steps. The sites then
+all-reduce their *outer gradients*, the changes of the parameters over that period.
+
+A *variant* is one combination of the instance's `choices`: a schedule, its period, a precision and
+so on. `plan_of` expands it to a plan, which assigns each layer to a *fragment*, and each fragment
+to the step of the period that sends it.
 """
 
 import math
@@ -72,8 +75,9 @@ class Variant(NamedTuple):
     inner_steps: int
     bits: float
     fragment_layers: int | None = None
+    """Layers per fragment."""
     fragment_interval: int | None = None
-    """`None` also where the fragments are spread evenly."""
+    """Steps between the sends of two fragments; `None` also where they are spread evenly."""
     overlap_steps: int | None = None
 
     def __str__(self) -> str:
@@ -90,7 +94,11 @@ class Variant(NamedTuple):
 def variants_of(
     schedule: Schedule, choices: Choices, gradient_bits: float, outer_bits: tuple[float, ...]
 ) -> list[Variant]:
-    """Return the variants of one schedule, in the order of the lists."""
+    """Return the variants of one schedule, in the order in which `choices` lists their values.
+
+    `dp` sends its gradients with `gradient_bits` per parameter. The other schedules send outer
+    gradients, with any of the precisions `outer_bits`.
+    """
     if schedule == "dp":
         return [Variant("dp", 1, gradient_bits)]
 
@@ -109,7 +117,7 @@ def variants_of(
 
 
 def allowed_variants(instance: Fields) -> list[Variant]:
-    """Return every variant that the choices allow, including those that exceed the limits."""
+    """Return every variant that the choices allow, whether or not it is feasible."""
     choices = instance.choices
     variants = []
     for schedule in choices.schedules:
@@ -148,8 +156,10 @@ def plan_of(variant: Variant, layers: int) -> SchedulePlan:
     """Return the plan of a variant for a model of L = `layers` layers.
 
     With k layers per fragment there are P = ceil(L / k) interleaved fragments: fragment p has the
-    layers p, p + P, p + 2 P, and so on. It is sent in step p x `fragment_interval` modulo the
-    period H, or without an interval in step floor(p H / P).
+    layers p, p + P, p + 2 P, and so on. In a period of H steps, it is sent at the offset
+
+        (p * fragment_interval) mod H    if the variant has an interval,
+        floor(p * H / P)                 otherwise.
     """
     period = variant.inner_steps
     fragment_count = 1
