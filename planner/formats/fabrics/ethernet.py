@@ -2,6 +2,9 @@
 
 A cable list names the devices and ports at both ends, but seldom their roles. Unless the option
 `switches` lists the switches, they are guessed from the devices' names and cabling.
+
+A cable is a `Link` with the ends `near` and `far`, and its `speed` as a text. Each `End` is a port
+of a device. A `Finding` is a title and a list of items for the import's report.
 """
 
 import re
@@ -33,6 +36,7 @@ SERVER_PORTS = 8
 _SWITCH_NAME = re.compile(
     r"leaf|spine|switch|core|(?<![a-z])(sw|tor|aggr?|t[0-2])(?![a-z])", re.IGNORECASE
 )
+"""Matches names such as `leaf01`, `rack3-sw` and `t1-04`, but not the `tor` in `storage`."""
 _SWITCH_PORT = re.compile(r"swp\d|[Ee]thernet-?\d|e\d+-\d|(et|xe|ge)-\d")
 """Port names that only switches use, such as `swp1`, `Ethernet1/1` and `et-0/0/1`."""
 
@@ -44,17 +48,21 @@ def port_of(device: str, port: str, place: object = "") -> End:
     """
     device = clean_name(device)
     if not port:
-        port = f"{UNNAMED_PORT} {place})"
+        port = f"{UNNAMED_PORT} {place})"  # Such as `(line 7)`; the constant is `(line`.
     return End(kind="adapter", device=device, port=port, description=f"{device} {port}")
 
 
 def data_at_one_rate(
     file: Source, cables: Sequence[Link], options: Options, is_switch: Mapping[str, bool] = {}
 ) -> InstanceData:
-    """Return `ethernet_data` for a format without rates, which needs the option `rate`."""
+    """Return `ethernet_data` for a format without rates, which needs the option `rate`.
+
+    `is_switch` holds the roles that the file states, by device name.
+    """
     if "rate" not in options:
         raise options.refuse("rate", "the cables have no rates", "Add `--option rate=400G`, say.")
-    bits_per_second = 8 * Fraction(options.quantity("rate", LINK_RATE, ""))  # From bytes/s.
+    bytes_per_second = options.quantity("rate", LINK_RATE, "")  # The empty default is never read.
+    bits_per_second = 8 * Fraction(bytes_per_second)
     speed = rate_text(bits_per_second)
     rated_cables = [link._replace(speed=speed) for link in cables]
 
@@ -130,14 +138,16 @@ def _guess_switches(cables: Collection[Link], is_switch: Mapping[str, bool]) -> 
         if is_switch.get(device, has_switch_name):
             named_switches.add(device)
 
-    # `mgmt1` may be a switch or a server. Only a switch has several peers that are not switches.
+    # A name from the management network, such as `mgmt1` or `oob2`, may be that of a switch or of a
+    # server. Only a switch has several peers that are not switches.
     named_switches |= {
         device
         for device, peers in cables_by_peer.items()
         if MANAGEMENT_NAME.search(device) and len(peers.keys() - named_switches) > 1
     }
 
-    # A server is cabled only to named switches, or to a single device by a few cables.
+    # A device of unknown role is a server if it is cabled only to named switches, or to a single
+    # device by a few cables. Any other is a switch.
     switches = set(named_switches)
     for device, peers in cables_by_peer.items():
         if device in is_switch or named_switches.issuperset(peers):

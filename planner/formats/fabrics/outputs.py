@@ -1,4 +1,9 @@
-"""What the importers of real clusters write: a cluster description, or a training job."""
+"""Builds what the importers of real clusters write: a cluster description, or a training job.
+
+Both take values from the user's `Options`. Its methods `text`, `whole` (an integer) and `quantity`
+parse one option or return the given default, and `refuse` builds the error for an option.
+A job's *nodes* are the servers that it runs on.
+"""
 
 import logging
 from collections.abc import Iterable, Mapping, Sequence
@@ -31,6 +36,7 @@ JOB_OPTIONS = {
     "pipeline_size": "training: bytes per port and step to the next stage (default: 500 MB)",
     "expert_size": "training: bytes per port and step to the expert group; needs `expert_group`",
 }
+# `HOST_OPTIONS` are `hosts` and `hostfile`, with which the user lists the job's servers.
 TRAINING_OPTIONS = HOST_OPTIONS | JOB_OPTIONS
 
 log = logging.getLogger(__name__)
@@ -83,6 +89,7 @@ def training_workload(options: Options, hosts: Sequence[str]) -> dict[str, objec
     if expert_group == 1:
         refuse_unused(options, ["expert_size"], "with `expert_group` above 1")
     elif "expert_size" in options:
+        # The option is given, so the empty default is never read.
         training |= {"expert_group": expert_group, "expert_size": size("expert_size", "")}
     else:
         raise options.refuse("expert_group", "its traffic is missing", "Add `expert_size`.")
@@ -90,7 +97,11 @@ def training_workload(options: Options, hosts: Sequence[str]) -> dict[str, objec
 
 
 def _job_nodes(options: Options, servers: int, pipeline: int) -> int:
-    """Return the option `nodes`; unless the user chose the servers, as many as fill the stages."""
+    """Return the job's number of nodes, which is the option `nodes` if that is given.
+
+    Otherwise the job takes all `servers`. If the user has not listed them, the number is rounded
+    down to a multiple of `pipeline`, so that the stages are equal.
+    """
     is_chosen = any(name in options for name in ("nodes", *HOST_OPTIONS))
     spare = 0
     if not is_chosen and pipeline <= servers:
@@ -119,13 +130,13 @@ def cluster_data(
     fields
         The cluster's other fields, such as `name`, `source`, `fabrics` and `hosts`.
     header, comments
-        As in `InstanceData`.
+        Comments for the YAML file: those at its top, and those of single fields, by field name.
     """
     refuse_unused(options, JOB_OPTIONS, "with `workload=training`")
 
     gpu = options.text("gpu", DEFAULT_GPU)
     try:
-        look_up("gpus", gpu)
+        look_up("gpus", gpu)  # This only checks that the catalog has the model.
     except PydanticCustomError as error:
         raise options.refuse("gpu", error.message(), fix_of(error)) from None
     gpus_per_node = options.whole("gpus_per_node", DEFAULT_GPUS_PER_NODE, least=1, most=64)

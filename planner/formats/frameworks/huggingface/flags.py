@@ -7,8 +7,9 @@ are rewritten as in these examples:
     env.ACCELERATE_USE_FSDP: true          ->  export ACCELERATE_USE_FSDP=true
     deepspeed.zero_optimization.stage: 3   ->  --deepspeed '{"zero_optimization": {"stage": 3}}'
 
-The *root* of a dotted name is its first part. `command.spelled` holds the flag of each setting that
-the script's command already has.
+The *root* of a dotted name is its first part. A `Change` has a setting's name, its `old` and `new`
+text (`None` if absent), and the file and line to edit. `settings.program` names the trainer that
+reads the settings; "Trainer" stands for a user's own program that uses Hugging Face's class.
 """
 
 import json
@@ -25,6 +26,8 @@ from planner.formats.frameworks.huggingface.settings import KEYS, MAPPING, Setti
 
 def restyled(settings: Settings, name: str, change: Change, wanted: Mapping[str, str]) -> Change:
     """Return the change of the setting `name`; `wanted` holds all settings after the edits."""
+    # `command` is a script's training command, or `None` if the user gave only a YAML file.
+    # Its `spelled` maps each setting that it already has to the flag as written.
     command = settings.command
     root = name.partition(".")[0]
     is_nested = root != name
@@ -35,7 +38,8 @@ def restyled(settings: Settings, name: str, change: Change, wanted: Mapping[str,
         return change.model_copy(update={"name": name.removeprefix("env.")})
 
     # A key of a linked file, such as DeepSpeed's JSON, is edited there, unless a flag overrides it.
-    if is_nested and name not in flags and settings.files.get(root):
+    is_in_linked_file = is_nested and name not in flags and settings.files.get(root)
+    if is_in_linked_file:
         return change
 
     # A setting goes on the command line if it is there already, or if there is no YAML file.
@@ -73,17 +77,19 @@ def _flag_change(
     settings: Settings, command: Command, name: str, value: str | None, change: Change, *, root: str
 ) -> Change:
     """Return the change of the argument `name` on the command line."""
-    # A user's own program may lack any flag beyond the standard ones and those that the command
-    # already has. Other settings must then be changed in its code.
+    # The standard flags are common fields of `TrainingArguments`, such as `bf16`, except those that
+    # the program is known not to accept.
     is_standard = re.fullmatch(COMMANDS["training_arguments"], name) and settings.accepts(name)
     has_flag = is_standard or root == "accelerate" or name in command.spelled
+    # A user's own program may have no flag for the setting, so its code must be changed.
     if settings.program == "Trainer" and not has_flag:
         return change.model_copy(update={"file": command.name or "your program"})
 
     flag = command.spelled.get(name, f"--{name.rpartition('.')[2]}")
-    if value is None or re.match("--no[-_]|--use.(fsdp|deepspeed)", flag):
-        new = None  # Remove the flag. One without a value, such as `--no_bf16`, has no other edit.
-    elif value.startswith("["):
+    takes_no_value = re.match("--no[-_]|--use.(fsdp|deepspeed)", flag)  # `--no_bf16`, `--use_fsdp`
+    if value is None or takes_no_value:
+        new = None  # Remove the flag, which is the only way to change one without a value.
+    elif value.startswith("["):  # The list `[a, b]` becomes the words `a b`.
         new = shlex.join(value[1:-1].split(", "))
     else:
         new = shlex.quote(value.strip("'"))
@@ -98,22 +104,22 @@ def _place(settings: Settings, name: str) -> dict[str, object]:
 
 def _inline(settings: Settings, name: str, wanted: Mapping[str, str]) -> str:
     """Return a mapping as one argument: the name of the preset that equals it, or JSON."""
-    # The key of a preset has the form `deepspeed=zero3`.
+    # A preset is a short name for a mapping: {"deepspeed=zero3": {"deepspeed": {...}}}.
     for setting, preset in settings.table("presets").items():
         if preset == {name: _nested(name, wanted)}:
             return setting.partition("=")[2]
 
-    # The JSON replaces a whole mapping, so it must repeat what was implied before: the values that
-    # DeepSpeed takes from Trainer, and a default of ms-swift.
+    # The JSON replaces a whole mapping, so it must repeat what was implied before. With "auto",
+    # DeepSpeed takes a value such as `gradient_clipping` from Trainer.
     implied = {f"deepspeed.{key}": "auto" for key in KEYS["automatic"]}
     if settings.program == "ms-swift":
-        implied["accelerator_config.dispatch_batches"] = "false"
+        implied["accelerator_config.dispatch_batches"] = "false"  # Its default.
     return json.dumps(_nested(name, {**implied, **wanted}))
 
 
 def _nested(name: str, values: Mapping[str, str]) -> Any:
     """Return the JSON value of a setting: for `a`, {"a.b": "1"} gives {"b": 1}."""
-    text = values.get(name, MAPPING)
+    text = values.get(name, MAPPING)  # `MAPPING` is the placeholder "{...}", which is not JSON.
     with suppress(ValueError):
         return json.loads(text)
 

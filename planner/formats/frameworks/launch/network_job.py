@@ -7,6 +7,9 @@
 The *site* is the cluster of the new instance: the one that the plan was made for, or the file in
 the option `cluster`. Each pool of the plan is mapped to a pool of the site with as many GPUs per
 node. The problem `rank_placement` chooses the order of the hosts, and may also use spare ones.
+
+A cluster description may select a part of its `pools` for a job, by the fields `pool`, `nodes` or
+`hosts` (the `SELECTORS`). `site.selected` holds the pools cut down to that part.
 """
 
 import logging
@@ -57,29 +60,38 @@ class _Target(NamedTuple):
 def job_fields(
     result: "Result", instance: "Instance", options: Options, problem: str
 ) -> InstanceData:
-    """Return an instance with the whole `cluster` inline; raises `CapabilityError`."""
+    """Return an instance of the network `problem` for the training plan in `result`.
+
+    `instance` is the one that the plan solves. Raises `CapabilityError` if the plan does not fit
+    the site, or its traffic cannot be expressed.
+    """
     from planner.models.heterogeneous_training.simulation.traffic.workload import (
         tensor_rings,
         training_traffic,
     )
 
+    # A `Launch` lists the plan's ranks, one per GPU. Its `costs` describe one training step.
     launch = Launch(result, instance, f"A `{problem}` instance")
     cluster_fields = _cluster_fields(result, launch, options)
     site = ClusterSource.model_validate(cluster_fields)
     targets = _targets(launch, site, options)
     chooses_order = problem == "rank_placement"
 
-    # Traffic is given per NIC. A plan on several fabrics is accepted only if it is moved to a site
-    # with a single one.
+    # Traffic is given per NIC, so it depends on the NICs of a node (`ports`).
     nics = [_fastest_nic(target.pool) for target in targets.values()]
-    ports = nics[0].count if nics[0] else 1  # Slurm's groups have no NICs.
+    ports = nics[0].count if nics[0] else 1  # A pool need not describe its NICs.
+
+    # A plan on several fabrics is refused, unless it is moved to a site with a single one.
     fabrics = {nic.fabric if nic else None for nic in nics}
     is_moved = "cluster" in options and len(fabrics) == 1
     traffic = training_traffic(launch.costs, ports, is_moved=is_moved)
-    if chooses_order:  # Without their traffic, an order could split tensor groups among racks.
+    if chooses_order:
+        # Add the all-reduces of tensor-parallel groups that span nodes. Without this traffic, an
+        # order could split such a group among racks.
         other = traffic.other + tensor_rings(launch.costs, ports)
         traffic = traffic.model_copy(update={"other": other})
 
+    # Each node is a list of its ranks. A rack is an NVLink domain of several nodes.
     nodes = launch.nodes()
     hosts, spare_hosts = _assign_hosts(nodes, targets)
     has_racks = any(target.pool.nodes_per_domain > 1 for target in targets.values())
@@ -106,7 +118,8 @@ def job_fields(
     comments = {"workload": _workload_comment(ports, lists_flows=bool(traffic.flows))}
 
     if chooses_order and has_racks:
-        values["schema_version"] = 2  # Version 1 ignores NVLink domains.
+        # Version 1 of the file format of `rank_placement` would ignore the racks.
+        values["schema_version"] = 2
     if chooses_order and len(targets) > 1:
         values["limits"] = {"pools": [_hosts_in(target, hosts) for target in targets.values()]}
         comments["limits"] = "A position keeps its kind of node, for which its layers were planned."
@@ -118,13 +131,17 @@ def _assign_hosts(
 ) -> tuple[list[str], list[str]]:
     """Return a host for each node of the plan, and the usable hosts that are left."""
     unused = {name: iter(target.hosts) for name, target in targets.items()}
+    # A rank's `cluster` is the name of its pool in the plan.
     hosts = [next(unused[ranks[0].cluster]) for ranks in nodes]
     spare_hosts = [host for remaining in unused.values() for host in remaining]
     return hosts, spare_hosts
 
 
 def _takes_spare_hosts(options: Options, *, has_racks: bool) -> bool:
-    """Return whether an order may use all usable hosts, as it may if the user has listed them."""
+    """Return whether the rank order may choose among more hosts than the job needs.
+
+    It may with the option `candidates=all`, or if the user lists the hosts (`HOST_OPTIONS`).
+    """
     # If NVLink spans racks, idle nodes let an order keep groups within them.
     default = "all" if has_racks else "job"
     candidates = options.choice("candidates", ("job", "all"), default)
@@ -146,6 +163,7 @@ def _hosts_in(target: _Target, hosts: list[str]) -> str:
 
 
 def _warn_of_limits(site: Cluster, targets: dict[str, _Target], nodes: list[list[Rank]]) -> None:
+    # Switches are described by `fabrics`, or by the scheduler's `groups` of hosts.
     if not (site.fabrics or getattr(site, "groups", None)):
         log.warning(
             "warning: the cluster describes no switches, so every order and routing is equally "
@@ -175,6 +193,7 @@ def _cluster_fields(result: "Result", launch: Launch, options: Options) -> dict[
     """Return the site's description: the option's file, or else the instance's own `cluster`."""
     if "cluster" in options:
         path = Path(options.text("cluster", ""))
+        # Read the CSV files that it names into the document, so that the result stands alone.
         document = with_cluster_rows(load_document(path), (), FolderReader(path.parent))
         document, _ = read_description(document, Cluster)
         return dict(document.data)
@@ -197,13 +216,15 @@ def _cluster_fields(result: "Result", launch: Launch, options: Options) -> dict[
 def _targets(launch: Launch, site: Cluster, options: Options) -> dict[str, _Target]:
     """Map each pool of the plan, by its name, to a different pool of the site."""
     # Take the site's pools whole, since the user may list hosts that its selection leaves out.
-    # But `nodes` can enlarge a pool without host names, so such a pool is taken as selected.
+    # The exception is a pool without host names if `site.nodes` is set: that can enlarge the pool,
+    # so its selected form is kept.
     free_pools = {pool.name: pool for pool in site.selected}
     free_pools |= {pool.name: pool for pool in site.pools if pool.hosts or not site.nodes}
     pool_of = {host: name for name, pool in free_pools.items() for host in pool.host_names}
 
     listed_hosts = list(selected_hosts(options, pool_of))
-    first_ranks = [ranks[0] for ranks in launch.nodes(may_renumber=True)]  # One for each node.
+    # One rank stands for each node. `may_renumber` accepts nodes whose ranks are not consecutive.
+    first_ranks = [ranks[0] for ranks in launch.nodes(may_renumber=True)]
     usable_hosts = listed_hosts
     if not listed_hosts:
         # The plan's own hosts come first, so that the job stays on them.
@@ -252,12 +273,16 @@ def _best_target(launch: Launch, name: str, node_count: int, candidates: list[_T
 
 
 def _fastest_nic(pool: Pool) -> PoolNic | None:
+    """Return the kind of NIC that gives a node the most bandwidth in large transfers, if any."""
     nics = [nic for nic in pool.nics if nic.count]
     return max(nics, key=lambda nic: nic.node_bandwidth * nic.large_efficiency, default=None)
 
 
 def _with_units(value: Any, key: str = "") -> Any:
-    """Return a record as plain values without its defaults; sizes have six digits and a unit."""
+    """Return a record as plain values without its defaults; sizes have six digits and a unit.
+
+    `key` is the name of the field that holds `value`. Sizes are the fields that end in `size`.
+    """
     if isinstance(value, tuple):
         return [_with_units(each, key) for each in value]
     if isinstance(value, dict):

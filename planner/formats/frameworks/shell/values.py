@@ -41,9 +41,11 @@ _ANY = "<any>"
 """Is present once a statement may have assigned any variable."""
 
 NAME = re.compile(r"\b[A-Za-z_]\w*")
+"""The name of a variable, such as `TP` in `2 * TP`."""
 _SIDE_EFFECT = re.compile(r"(?<![=!<>])=(?!=)|<<=|>>=|\+\+|--")
-"""An arithmetic operator that assigns."""
+"""An arithmetic operator that assigns, as in `N = 4`, `N += 1` or `N++`, but not `N <= 4`."""
 _VARIABLE = re.compile(r"\$([A-Za-z_]\w*|[\d@*#?])")
+"""A variable without braces, such as `$TP`, `$1` or `$@`."""
 _PARAMETER = re.compile(r"(\w+|[@*#])(?:\[[@*]\])?(?:(:?)([-=+?])(.*))?", re.DOTALL)
 """The inside of `${name}`, `${name[@]}` or `${name:-word}`: name, colon, action and word."""
 
@@ -148,6 +150,7 @@ class Variables:
         `is_quoted` says that the text stands within double quotes. With `is_pattern`, the result is
         a glob pattern, in which the quoted parts match only themselves.
         """
+        # Published scripts leave values to their users, as in `DATA=<path to data>`.
         text = PLACEHOLDER.sub(unknown(), text)
         value = ""
         at = 0
@@ -156,6 +159,7 @@ class Variables:
                 end = variable.end()
                 expansion = self._expand_parameter(variable[1])
             else:
+                # Take one piece: a character, or a whole quotation or substitution.
                 end = end_of(text, at, is_quoted=is_quoted)
                 expansion = self._expand_piece(text[at:end])
             if is_pattern and text[at] in "'\"\\":
@@ -179,7 +183,7 @@ class Variables:
             return inner
         if piece[0] == '"':
             return self.expand(inner, is_quoted=True)
-        if piece[0] == "(":
+        if piece[0] == "(":  # The elements of an array, or a bracket within a formula.
             return f"({self.expand(inner, is_quoted=True)})"
         if piece.startswith("${"):
             return self._expand_parameter(inner)
@@ -207,7 +211,7 @@ class Variables:
         has_several_elements = self.values.get(ARRAY + name) and " " in value
         if has_several_elements and not text.startswith(f"{name}["):
             return unknown()
-        if action in (None, "?"):
+        if action in (None, "?"):  # `${name:?word}` only adds an error for an unset variable.
             return value
 
         # The other actions ask whether the variable is set. With a colon, empty counts as unset.
@@ -222,7 +226,7 @@ class Variables:
 
         # `${name:+word}` gives the word if the variable is set.
         if action == "+":
-            if isinstance(is_set, str):
+            if isinstance(is_set, str):  # It is unknown, so either result is possible.
                 return merged(self.expand(word), "", cause=is_set)
             return self.expand(word) if is_set else ""
 
@@ -254,13 +258,15 @@ class Variables:
         if "(" in words:
             return unknown(*words)
 
-        # OR binds less tightly than AND, so the test is split there first.
+        # OR binds less tightly than AND, so the test is split there first. A word at position 0 has
+        # no left operand, and so does not count as an operator.
         if at := _position(words, "||", "-o"):
             return _either(self.test(words[:at]), self.test(words[at + 1 :]))
         if at := _position(words, "&&", "-a"):
             return _both(self.test(words[:at]), self.test(words[at + 1 :]))
 
         match words:
+            # `-z value` negates `[ value ]`, which tests that the value is not empty.
             case ["!" | "-z", *rest]:
                 status = self.test(rest)
                 return status if isinstance(status, str) else not status
