@@ -37,7 +37,7 @@ def show(value: object) -> str:
         return f"`{str(value).lower()}`"
     if isinstance(value, str):
         return f"the text `{shorten(value)}`" if value else "an empty text"
-    if isinstance(value, int) and abs(value) >= 10**DIGITS:
+    if isinstance(value, int) and abs(value) >= 10**DIGITS:  # More digits than input may have.
         return "an extremely large number"
     if isinstance(value, int | float):
         return f"`{shorten(str(value))}`"
@@ -49,7 +49,7 @@ def show(value: object) -> str:
 
 
 def quote(value: object) -> str:
-    """Return a value as `show` does, but texts and numbers in backticks alone."""
+    """Return a value as `show` does, but without the words "the text" before a text."""
     return f"`{shorten(value)}`" if isinstance(value, str) and value else show(value)
 
 
@@ -72,7 +72,7 @@ def choices(options: Iterable[str], most: int = 20) -> str:
 
 
 def with_values(name: str, values: Iterable[object]) -> str:
-    """Return the name of a column with its first distinct values."""
+    """Return a column's name with its first distinct values, such as "`gpu` (`A100`, `H100`)"."""
     distinct = dict.fromkeys(shorten(str(value), 20) for value in values if value not in ("", None))
     return printable(f"{quote(name)} ({choices(distinct, 3) or 'empty'})")
 
@@ -87,7 +87,10 @@ def in_lines(lines: Sequence[int], most: int = 8) -> str:
 
 
 def suggest(word: str, options: Iterable[str], what: str) -> str:
-    """Return a fix: the nearest option, or else all options, which the plural `what` names."""
+    """Return the fix for an unknown word: the nearest option, or else a list of the options.
+
+    `what` is a plural noun for the options, such as "methods".
+    """
     names = list(options)
     meant = nearest(word, names)
     if meant is not None:
@@ -96,7 +99,10 @@ def suggest(word: str, options: Iterable[str], what: str) -> str:
 
 
 def fold(word: str) -> str:
-    """Return a word without case, spaces and punctuation: `Link Rate` gives `linkrate`."""
+    """Return a word without case, spaces and punctuation: `Link Rate` gives `linkrate`.
+
+    A word of nothing but such characters is returned unchanged.
+    """
     return _NOT_ALPHANUMERIC.sub("", unicodedata.normalize("NFKC", word).casefold()) or word
 
 
@@ -107,7 +113,10 @@ def same_word(word: str, options: Iterable[str]) -> str | None:
 
 
 def synonym(word: str, options: Iterable[str]) -> str | None:
-    """Return the only option that shares `LINKS` or `RATES` with `word`, or `None`."""
+    """Return the option that is a synonym of `word`; `None` unless there is exactly one.
+
+    Two words are synonyms if both are in `LINKS`, or both in `RATES`.
+    """
     for names in (LINKS, RATES):
         if same_word(word, names):
             matches = [option for option in options if same_word(option, names)]

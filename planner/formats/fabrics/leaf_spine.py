@@ -3,6 +3,10 @@
 A *bundle* is the set of parallel links between a leaf and a spine. The most frequent bundle and
 host rate describe the regular fabric. Pairs without a link become `failed_links`, other bundles
 `link_overrides`, and other rates of hosts `host_rates`.
+
+A `Wiring` lists hosts and switches by number, and their cables. Its `names` are indexed by these
+numbers, and are empty if the file has none. `Tiers` divides the switches into leaves and spines,
+and holds the `bundles` by (leaf, spine). A host is one port of a server.
 """
 
 import itertools
@@ -41,6 +45,7 @@ def recognise(wiring: Wiring) -> Shape:
             notes.append("The links have different latencies; `latency` is the largest of them.")
 
     topology |= _link_exceptions(tiers, usual_bundles, names)
+    # The field `servers` lists the hosts of each server that has several ports.
     topology |= wiring.server_field()
     hosts = tuple(names[host] for host in sorted(wiring.hosts))
     return Shape(topology=topology, hosts=hosts, notes=tuple(notes))
@@ -61,7 +66,8 @@ def _usual_bundles(tiers: Tiers, *, has_names: bool) -> list[Bundle]:
     if not tiers.spines:
         return []
 
-    # Spines that differ are written as `spine_groups`, which cannot have names.
+    # Only `spine_groups` can give spines different regular bundles, and that field has no place
+    # for names. Named spines therefore all share one regular bundle.
     usual_overall = most_common(list(tiers.bundles.values()))
     if has_names:
         return [usual_overall] * len(tiers.spines)
@@ -69,6 +75,7 @@ def _usual_bundles(tiers: Tiers, *, has_names: bool) -> list[Bundle]:
     by_spine: defaultdict[int, list[Bundle]] = defaultdict(list)
     for (_, spine), bundle in tiers.bundles.items():
         by_spine[spine].append(bundle)
+    # `preferred` wins a tie, and stands in for a spine without links.
     return [most_common(by_spine[spine], preferred=usual_overall) for spine in tiers.spines]
 
 

@@ -3,6 +3,10 @@
 1. Cables that carry no traffic between servers are left out, as are those that the user excludes.
 2. The adapter ports are grouped into servers, and every switch and port gets a unique name.
 3. The switches are numbered, and then the *hosts*. A host is one adapter port, not a whole server.
+
+A `Link` is a cable as the dump lists it, with the ends `near` and `far`. An `End` is one port: its
+`kind` is `switch`, `adapter` or `router`, and its `device` is a GUID or a name. A `Cable` is the
+same link between two device numbers.
 """
 
 from collections import defaultdict
@@ -36,12 +40,17 @@ def take_inventory(
     """
     links, left_out = _usable_links(cables, options)
 
-    # The servers that the user selects take the user's spelling.
+    # Adapters are at the near ends. A port whose server cannot be told from its description becomes
+    # a server of its own, and is listed in `unnamed`.
     adapters = [link.near for link in links if link.near.kind == "adapter"]
     servers, unnamed = group_by_server(adapters)
+
+    # The servers that the user selects take the user's spelling, which may differ from the dump's
+    # in case or domain.
     user_spelling = selected_hosts(options, servers)
     servers = {user_spelling.get(name, name): ends for name, ends in servers.items()}
 
+    # Hosts are called `gpu01/0`, `gpu01/1`, ..., or `gpu01` if their server has only one port.
     host_names: dict[End, str] = {}
     for server, ends in servers.items():
         host_names.update(zip(ends, device_names([server], len(ends)), strict=True))
@@ -52,7 +61,7 @@ def take_inventory(
     host_numbers = {end: number for number, end in enumerate(host_names, start=len(switch_names))}
     numbered = _in_canonical_order(links, switch_numbers, host_numbers)
 
-    no_latency = Fraction(0)
+    no_latency = Fraction(0)  # A dump gives no latencies.
     wiring = Wiring(
         hosts=tuple(host_numbers.values()),
         switches=tuple(switch_numbers.values()),
@@ -67,7 +76,10 @@ def take_inventory(
 def _usable_links(
     cables: Iterable[Link], options: Options
 ) -> tuple[list[Link], dict[str, list[Link]]]:
-    """Return the cables of the fabric with a switch at the far end, and the others by cause."""
+    """Return the usable cables, and those that are left out, by cause.
+
+    Each usable cable is turned so that its far end is a switch.
+    """
     links = [link if link.far.kind == "switch" else link.reversed() for link in cables]
 
     # The option `exclude` refers to switches by name, and to other ports by description.

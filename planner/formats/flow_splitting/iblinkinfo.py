@@ -65,13 +65,18 @@ _KINDS: dict[str, Kind] = {"Switch": "switch", "CA": "adapter", "Router": "route
 
 _GUID = r"0x(?P<guid>[0-9a-fA-F]{1,16})"
 _LID_AND_PORT = r"(?P<lid>\d{1,5})\s+(?P<port>\d{1,3})\[[ \d]*\]"
+# `Switch: 0x10 leaf1:` or `CA: gpu01 mlx5_0:`. A CA (channel adapter) is a server's NIC.
 _HEADING = re.compile(rf"(?P<kind>Switch|CA|Router):?\s+(?:{_GUID}\s*)?(?P<description>.*):")
+# A whole port line, as in the samples above. `peer` is all that follows the arrow.
 _PORT = re.compile(
     rf'(?:{_GUID}\s+(?:"(?P<description>.*?)"\s+)?)?{_LID_AND_PORT}'
     r"\s*==\((?P<state>.*)\)==>\s*(?P<peer>.*)"
 )
+# `12  1[  ] "gpu01 mlx5_0" ( )`, with `-l` after a GUID.
 _PEER = re.compile(rf'(?:{_GUID}\s+)?{_LID_AND_PORT}\s*"(?P<description>.*)"\s*\(.*\)')
+# `[  ] "" ( )` or `"Port not available"`.
 _NO_PEER = re.compile(r'\[\s*\]\s*""\s*\(.*\)|"Port not available"')
+# `4X 106.25 Gbps`: the number of lanes, and the rate of each.
 _SPEED = re.compile(r"\s*(?P<width>\d+)X\s+(?P<lane_rate>\d+\.?\d*) Gbps\s*(?P<fdr10>\(FDR10\))?")
 
 
@@ -79,8 +84,12 @@ class _Port(NamedTuple):
     """The line of one port."""
 
     end: End
+    """The port itself. Its `device` is a GUID, and its `kind` is one of `_KINDS`."""
     peer: End | None
-    """As far as the line describes it, which is without its kind and perhaps without its GUID."""
+    """The port at the other end, or `None` if the link is down or the line names no peer.
+
+    The line does not give the peer's kind, and may lack its GUID.
+    """
     state: str
     """Such as `4X 106.25 Gbps Active/ LinkUp`."""
     line: int
@@ -88,6 +97,7 @@ class _Port(NamedTuple):
 
 def signature(sample: Sample) -> Match:
     """Match the arrow between a port and its peer."""
+    # As in `1[  ] ==( 4X 106.25 Gbps Active/ LinkUp)==>`.
     return Match.of(sample.has(r"\d\[[ \d]*\] *==\(.{0,100}\)==>"))
 
 
@@ -97,8 +107,9 @@ def read(source: Path, options: Options) -> InstanceData:
     ports = _read_ports(file)
     cables, one_ended = merge_ends(file, _links(file, ports))
 
-    # A complete dump lists each cable from both ends. Old versions and `--switches-only` name
-    # adapters only as peers, so that only the cables between switches must then be listed twice.
+    # A complete dump lists each cable from both ends. But old versions of `iblinkinfo`, and its
+    # option `--switches-only`, name adapters only as peers. Then only the cables between switches
+    # must be listed twice.
     lists_adapters = any(port.end.kind != "switch" for port in ports)
     incomplete = [link for link in one_ended if lists_adapters or link.far.kind == "switch"]
     refuse_one_ended(file, incomplete)
@@ -122,6 +133,7 @@ def _read_ports(file: Source) -> list[_Port]:
     """Return the ports in the order of the file."""
     ports = []
     heading = None
+    # Anything before the first heading or port line is skipped.
     for line, text in dump_lines(file, first=r"(Switch|CA|Router):? .*:$|.*\]\s*==\("):
         port_match = _PORT.fullmatch(text)
         if port_match is None:
@@ -141,21 +153,21 @@ def _read_ports(file: Source) -> list[_Port]:
             peer = _peer_end(peer_match)
         ports.append(_Port(end, peer, state, line))
 
-    if heading is None:
+    if heading is None:  # This is the output of `-l`, which does not state the kinds of devices.
         return _with_switches_marked(ports)
     return ports
 
 
 def _refuse_line(file: Source, line: int, text: str) -> NoReturn:
     message = f"{quote(text)} is not a complete line of `iblinkinfo`"
-    file.stop("import-syntax", message, AGAIN, line=line)
+    file.stop("import-syntax", message, AGAIN, line=line)  # `AGAIN` advises a new dump.
 
 
 def _local_end(file: Source, line: int, match: re.Match[str], heading: re.Match[str] | None) -> End:
     """Return the port that a line describes. Without `-l`, its device is in the last heading."""
-    kind: Kind = "adapter"
+    kind: Kind = "adapter"  # With `-l`, this stands until `_with_switches_marked` corrects it.
     digits, description = match["guid"], match["description"]
-    if description is None:
+    if description is None:  # Only a line of `-l` has one.
         if heading is None or not (digits or heading["guid"]):
             file.stop("import-syntax", "this port follows no heading with a GUID", AGAIN, line=line)
         kind = _KINDS[heading["kind"]]
@@ -186,7 +198,10 @@ def _with_switches_marked(ports: list[_Port]) -> list[_Port]:
 
 
 def _links(file: Source, ports: list[_Port]) -> list[Link]:
-    """Return a link for each port with a peer, whose kind and GUID come from its own lines."""
+    """Return a link for each port with a peer.
+
+    The peer's kind and GUID are taken from the lines that list the peer's own ports.
+    """
     by_guid = {port.end.device: port.end for port in ports}
     by_address = defaultdict(list)
     for end in by_guid.values():
@@ -221,6 +236,7 @@ def _speed(state: str) -> str:
     if match := _SPEED.match(state):
         for name, lane_rate in SIGNALLING.items():
             if round(float(match["lane_rate"]), 1) == round(lane_rate, 1):
+                # The lane rate does not identify FDR10, so the line names it in brackets.
                 generation = "FDR10" if match["fdr10"] else name
                 return f"{match['width']}x{generation}"
     return " ".join(state.split())

@@ -18,9 +18,12 @@ from planner.models.base.sidecar import AmbiguousPoints
 _THOUSANDS_GAP = re.compile(r"(?<=\d)[\s'\u2019](?=\d{3}(?!\d))")
 """The space or apostrophe in `1 234` or `1'234`."""
 _NEEDS_NORMALISING = re.compile(r"\d[\s'\u2019]\d|,|\..*\.")
-"""A gap between digits, a comma, or two points."""
+"""A gap between digits, a comma, or two points: `1 234`, `0,5` or `1.234.567`."""
 _NUMBER_PARTS = re.compile(r"([+-]?)([\d.,]*\d)((?:[eE][+-]?\d+)?(?:\s*[^\d\s.,].*)?)", re.DOTALL)
-"""Captures the sign, the digits with their marks, and any exponent or unit."""
+"""Captures the sign, the digits with their marks, and any exponent or unit.
+
+`-1.234,5 MB` gives `-`, `1.234,5` and ` MB`.
+"""
 _GROUPED = re.compile(r"\d{1,3}(?:([.,])\d{3})(?:\1\d{3})*(?:(?!\1)([.,])\d+)?")
 """`1.234.567` or `1.234,5`. Captures the thousands separator and any decimal mark."""
 _AMBIGUOUS = re.compile(r"[1-9]\d{0,2}([.,])\d{3}")
@@ -28,7 +31,10 @@ _AMBIGUOUS = re.compile(r"[1-9]\d{0,2}([.,])\d{3}")
 _CELL_WITH_MARK = re.compile(
     r'(?<![^;\t\n])[ "]*+[+-]?(\d*+[.,][\d.,]++)(?: ?[^\W\d][\w/+-]*+)?[ "]*+(?![^;\t\n])'
 )
-"""A cell between semicolons or tabs, with a number that has a mark. Captures its digits."""
+"""A cell between semicolons or tabs, with a number that has a mark. Captures its digits.
+
+Quotes and a unit may surround the number: `a;"6.100 MB";b` gives `6.100`.
+"""
 
 
 class TableError(PicklableError, ValueError):
@@ -54,6 +60,7 @@ class _Marks(NamedTuple):
 
 
 _UNKNOWN = _Marks(decimal="", thousands="")
+"""The marks of a number that shows nothing about them: `12`, `1,234` or `1.2.3`."""
 _DECIMAL_ONLY = {mark: _Marks(decimal=mark, thousands="") for mark in ".,"}
 
 
@@ -89,8 +96,9 @@ def write_points(rows: Sequence[Row], columns: Collection[int], separator: str) 
         if ambiguous := _AMBIGUOUS.fullmatch(digits):
             decimal, thousands = _resolve(ambiguous, table_marks, row.cells[column], row.line)
 
-        # Anything else, such as `1.2.3`, is no number and stays as it is.
+        # Digits whose marks have no role, such as `1.2.3`, are no number and stay as they are.
         if decimal or thousands or digits.isdigit():
+            # For a mark that the number lacks, the replacement changes nothing.
             normalised = digits.replace(thousands, "").replace(decimal or ".", ".")
             row.cells[column] = f"{sign}{normalised}{suffix}"
 
@@ -103,7 +111,8 @@ def _infer_table_marks(unambiguous: set[_Marks], separator: str) -> _TableMarks:
     # If one mark separates thousands, the other one is the decimal mark.
     decimal |= {"." if mark == "," else "," for mark in thousands}
     if not decimal:
-        # Spreadsheets separate cells by semicolons in the locales that have decimal commas.
+        # No number decides, so the point is taken to be decimal. With semicolons between cells the
+        # comma is too, since spreadsheets use them in the locales that have decimal commas.
         decimal = {".", ","} if separator == ";" else {"."}
     return _TableMarks(decimal, thousands)
 
@@ -128,8 +137,10 @@ def _resolve(ambiguous: re.Match[str], table_marks: _TableMarks, cell: str, line
 
 
 def ambiguous_points(text: str) -> AmbiguousPoints | None:
-    """Return the first number such as `6.100` in a table with semicolons or tabs, and their count.
+    """Find the numbers such as `6.100`, whose point may be decimal or may separate thousands.
 
+    `text` is a table with semicolons or tabs. The result has the first such number, its line, and
+    the count of all.
     Returns `None` if there is no such number, or if another number shows what the marks mean.
     """
     if "." not in text:
