@@ -2,7 +2,11 @@
 
 The plan has one cyclic schedule, a `Rhythm`, per batch size. A rhythm splits the batch into parts
 (micro-batches), and says when each part runs each operation of a layer. Its *period* is the time
-per layer. `Layer.in_turns` gives the baselines: it runs the parts of a split in round-robin order.
+per layer.
+
+`instance.layer(tokens)` returns the tasks of one layer for parts of these sizes, and its `in_turns`
+schedules them in round-robin order. This gives the two baselines: the unsplit batch, and
+*dual-batch overlap*, in which two halves alternate.
 """
 
 from typing import Literal, NamedTuple
@@ -103,6 +107,7 @@ def timeline(instance: Fields, plan: RhythmPlan) -> Timeline:
 def _bars(instance: Fields, rhythm: Rhythm, first_lane: int) -> _Bars:
     """Return a bar for every combination of layer, part and operation of one rhythm."""
     tasks = instance.layer(rhythm.tokens)
+    # `tasks.times` holds seconds by (part, operation). Each index array has one entry per bar.
     layer, part, operation = np.indices((SHOWN_LAYERS, *tasks.times.shape)).reshape(3, -1)
     lane = first_lane + tasks.resource[operation]
     start = np.array(rhythm.start)[part, operation] + layer * rhythm.period
@@ -114,9 +119,11 @@ def _bars(instance: Fields, rhythm: Rhythm, first_lane: int) -> _Bars:
 
 def explain(instance: Fields, plan: RhythmPlan, certificate: Certificate | None) -> list[Reason]:
     """Return for each batch size its busiest resource, and the time of dual-batch overlap."""
+    # The input field that the times come from: a roofline estimate, or measured operations.
     field = "estimate" if instance.estimate else "operations"
     reasons = []
     for batch, rhythm in zip(instance.batches, plan.rhythms, strict=True):
+        # `layer.busy` holds the seconds of work per period, by resource.
         layer = instance.layer(rhythm.tokens)
         message = (
             f"`{instance.resources[layer.busy.argmax()]}` is busy for "

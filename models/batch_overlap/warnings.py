@@ -1,4 +1,9 @@
-"""Warnings that a layer may take longer on real GPUs than the planned time per layer."""
+"""Warnings that a layer may take longer on real GPUs than the planned time per layer.
+
+A plan has one cyclic schedule, a *rhythm*, per batch size. Its `tokens` are the sizes of the parts
+into which it splits the batch, and its `period` is the time per layer. The times of operations are
+either measured, or come from `instance.estimate`, a roofline model.
+"""
 
 from collections.abc import Iterator
 from statistics import fmean
@@ -10,6 +15,7 @@ from planner.models.batch_overlap.fields import Fields
 from planner.models.batch_overlap.plan import RhythmPlan
 from planner.models.batch_overlap.roofline import Estimate
 
+# For each code: its meaning, an example, and the fix.
 WARNINGS = {
     "batch-over-memory": (
         "The KV cache of a planned batch does not fit in memory with the weights.",
@@ -62,6 +68,8 @@ def warnings(instance: Fields, plan: RhythmPlan, halves_from: int | None) -> Ite
             "down. Set `slowdown`; T3 measured 1.21 for compute and 1.07 for the network.",
         )
 
+    # Both are means over the batch sizes. vLLM and SGLang run a batch unsplit below `halves_from`,
+    # and as halves from there on. Only a custom runtime can follow any other plan.
     planned = fmean(rhythm.period for rhythm in plan.rhythms)
     served = instance.server_period(halves_from)
     if not instance.custom_runtime and served > planned * (1 + NOTABLE_SLOWDOWN):
@@ -78,7 +86,7 @@ def warnings(instance: Fields, plan: RhythmPlan, halves_from: int | None) -> Ite
 
 def _roofline_warnings(estimate: Estimate, batch: int, *, is_split: bool) -> Iterator[PlanWarning]:
     """Yield the warnings of a roofline whose largest planned batch has `batch` tokens."""
-    if batch > estimate.largest_batch:
+    if batch > estimate.largest_batch:  # The largest batch whose KV cache fits in memory.
         yield PlanWarning(
             code="batch-over-memory",
             field="batch",
@@ -86,10 +94,12 @@ def _roofline_warnings(estimate: Estimate, batch: int, *, is_split: bool) -> Ite
             f"room for only {int(estimate.largest_batch):,}. Lower `batch`, or add GPUs.",
         )
 
-    # Causal attention takes 4 * hidden FLOPs per layer for each of the prompt^2 / 2 token pairs.
+    # The estimate leaves out the attention of prefill, so compare its FLOPs with those that count.
     model = estimate.model
     prompt = estimate.workload.prompt
+    # Causal attention takes 4 * hidden FLOPs per layer for each of the prompt^2 / 2 token pairs.
     attention_flops = 2 * model.hidden * model.layers * prompt**2
+    # Each token of the prompt and of the output takes 2 FLOPs per active parameter.
     dense_flops = 2 * model.active * (prompt + estimate.workload.output)
     omitted = ""
     if attention_flops >= NOTABLE_SHARE * dense_flops:

@@ -1,7 +1,8 @@
 """The working calendar: converts between periods, lengths such as `3 d`, and dates.
 
-Periods count working time only, so the search never sees nights, weekends or holidays. Period t
-lies on working day t // `per_day`, which numpy's business-day functions turn into a date.
+A *period* is the schedule's unit of time. Periods count working time only, so the search never sees
+nights, weekends or holidays. Period t lies on working day t // `per_day`, which numpy's
+business-day functions turn into a date. `times` is always a vector (k,) of period numbers.
 
 Validation normalises a day to one of three texts: `fri`, `2027-03-01`, or
 `2027-12-24 to 2027-12-31`. So `isalpha` recognises a day of the week.
@@ -29,8 +30,11 @@ LENGTH = re.compile(
 """A number and a unit of time, such as `1.5 d`."""
 WEEK = ("monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday")
 DAY = re.compile(r"\d{4}-\d\d-\d\d")
+"""A date, such as `2027-03-01`."""
 _DATES = re.compile(r"(\d{4}-\d\d-\d\d)(?:\s*(?:to|-|/|\.\.)\s*(\d{4}-\d\d-\d\d))?")
+"""A date, or a range such as `2027-12-24 to 2027-12-31`."""
 _HOURS = re.compile(r"(\d\d?)(?::([0-5]\d))?\s*(?:-|\u2013|to)\s*(\d\d?)(?::([0-5]\d))?")
+"""`08:00-12:30` or `8 to 12`. Captures the hour and any minutes of both ends."""
 _MAX_DAYS_IN_RANGE = 3660
 """About ten years."""
 _DATE_LENGTH = 10
@@ -135,6 +139,7 @@ class Calendar(Record):
     @model_validator(mode="after")
     def _check_period(self) -> Self:
         day = len(self.clock)
+        # A text that is no length counts as 0 minutes, and is refused below.
         minutes = self.minutes(self.period) if LENGTH.fullmatch(self.period) else 0
         is_positive_integer = minutes > 0 and minutes % 1 == 0
         if not is_positive_integer or day % minutes != 0:
@@ -146,7 +151,7 @@ class Calendar(Record):
 
     @functools.cached_property
     def clock(self) -> tuple[int, ...]:
-        """The working minutes of a day, since midnight."""
+        """Each working minute of a day, counted from midnight: 540 to 1019 for `09:00-17:00`."""
         return tuple(sorted({minute for hours in self.hours for minute in _minutes_of_day(hours)}))
 
     @functools.cached_property
@@ -181,15 +186,22 @@ class Calendar(Record):
         return int(days if end >= first else -days) * self.per_day
 
     def begins(self, times: IntArray) -> NDArray[Any]:
-        """Return the date (k,) on which each period begins; periods below a day add the time."""
+        """Return the date on which each period begins, with the time if a day has several."""
         return self._date_texts(times, is_end=False)
 
     def ends(self, times: IntArray) -> NDArray[Any]:
-        """Return when the period before each time (k,) ends: on Friday, not on Monday morning."""
+        """Return the date on which work that lasts until each time ends.
+
+        This is the end of the preceding period, so it is Friday rather than Monday morning. Time 0
+        has no such period, and gives the project's start.
+        """
         return np.where(times > 0, self._date_texts(times - 1, is_end=True), self.begins(times))
 
     def regular_from(self, days_off: Iterable[str]) -> int:
-        """Return a period that lies after all holidays and all dates among `days_off`."""
+        """Return a period from which all weeks are alike.
+
+        It lies after all holidays, and after all dates among `days_off`.
+        """
         last_day = self.start
         for text in (*self.holidays, *days_off):
             if not text.isalpha():

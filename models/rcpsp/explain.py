@@ -6,6 +6,11 @@ The explanation has up to four parts, in this order:
 2. The bottleneck that the proof of the lower bound names, which no plan can avoid.
 3. The budgets and breaks that lengthen the chain.
 4. The release time at which the chain begins, and the activities that miss their due dates.
+
+An activity runs in one of its *modes*, each with a duration and demands. A *renewable* resource has
+its capacity in every period, and any other is a *budget* for the whole project. A `Project` has
+arrays by mode, and a `View` has one duration and demand per activity. `project.relaxed` is a view
+that serves here only for its names.
 """
 
 from collections.abc import Iterator
@@ -33,6 +38,7 @@ from planner.models.rcpsp.project import Project
 from planner.models.rcpsp.view import View
 from planner.models.rcpsp.wording import SHOWN, dated, listed
 
+# For each code: its meaning, and an example.
 REASONS = {
     "binding-release": ("The critical chain waits for an `earliest_start`.", "`delivery`"),
     "binding-due": ("An activity ends after its `due`.", "`test`"),
@@ -87,7 +93,10 @@ def explain(instance: Rcpsp, plan: RcpspPlan, certificate: RcpspCertificate | No
 
 
 def _bottleneck(instance: Rcpsp, proof: Proof) -> Reason | None:
-    """Return the resources or activities that a proof rests on, if it names any."""
+    """Return the resources or activities that a proof rests on, if it names any.
+
+    A proof with a `horizon` shows that no schedule ends by that period.
+    """
     view = instance.view
     if isinstance(proof, EnergyProof | WindowProof):
         return _energy_reason(view, proof)
@@ -115,6 +124,7 @@ def _bottleneck(instance: Rcpsp, proof: Proof) -> Reason | None:
 
 
 def _energy_reason(view: View, proof: EnergyProof | WindowProof) -> Reason:
+    """Name the resource whose work exceeds its capacity, in one interval or over the project."""
     if isinstance(proof, WindowProof):
         message = (
             f"Periods {proof.begin} to {proof.end} would be overloaded if the project ended "
@@ -136,7 +146,8 @@ def _refutation_reason(view: View, proof: RefutationProof) -> Reason:
     else:
         outcome = "some interval would be overloaded"
 
-    # This proof counts time in multiples of `view.period`.
+    # This proof counts time in multiples of `view.period`, the greatest common divisor of all
+    # durations and time lags.
     return Reason(
         code="binding-refutation",
         constraint="activities",
@@ -154,7 +165,10 @@ def _most_mentioned(steps: IntArray) -> list[int]:
 
 
 def _prices_reason(view: View, proof: PricesProof) -> Reason | None:
-    """Name the resources with a positive multiplier, since the bound rests on their capacities."""
+    """Name the resources whose capacities a Lagrangian bound rests on.
+
+    These have a positive entry in `proof.resources`, which holds one multiplier per resource.
+    """
     if not proof.resources.any():
         return None
     return Reason(
@@ -166,7 +180,11 @@ def _prices_reason(view: View, proof: PricesProof) -> Reason | None:
 
 
 def _overrun_reason(project: Project, proof: OverrunProof) -> Reason | None:
-    """Name the budgets with a positive multiplier, and the resources with one in any period."""
+    """Name the resources whose capacities a time-indexed Lagrangian bound rests on.
+
+    These have a positive multiplier. A budget has a single one, and a renewable resource has one
+    in each period.
+    """
     by_period = proof.periods.reshape(proof.horizon, int(project.renewable.sum()))
     is_priced = np.zeros(len(project.capacity), bool)
     is_priced[project.renewable] = by_period.any(axis=0)
@@ -183,17 +201,19 @@ def _overrun_reason(project: Project, proof: OverrunProof) -> Reason | None:
 
 def _resource_reasons(project: Project, plan: RcpspPlan, chain: list[int]) -> Iterator[Reason]:
     """Yield the budgets and the breaks that make activities of the critical chain end later."""
-    view = project.realised(plan)
-    chosen = project.chosen(plan)
+    view = project.realised(plan)  # Its durations include the pauses for breaks.
+    chosen = project.chosen(plan)  # The mode of each activity.
     end = plan.start + view.duration
     # From `ready` until its start, an activity waits only for a break to end.
     ready = project.ready(plan)
 
-    # For each mode of each activity: is it a faster alternative on the chain, and what would the
-    # whole plan consume (modes, resources) if it replaced the activity's chosen mode?
+    # The modes of all activities share one axis. Mode k belongs to the activity `owner[k]`, where
+    # it would replace the mode `replaced[k]`. It is `usable` if the capacities and breaks allow it.
     replaced = chosen[project.owner]
     is_faster = project.usable & (project.duration < project.duration[replaced])
     is_faster &= np.isin(project.owner, chain)
+
+    # Entry [k, r] is what the whole plan would consume of resource r after a switch to mode k.
     total_if_chosen = project.demand[chosen].sum(axis=0) + project.demand - project.demand[replaced]
 
     for resource, name in enumerate(view.resource_names):
@@ -204,10 +224,11 @@ def _resource_reasons(project: Project, plan: RcpspPlan, chain: list[int]) -> It
                 cheapest = over_budget[np.argmin(spending[over_budget])]
                 yield _budget_reason(project, resource, cheapest, spending[cheapest])
 
+        # A resource with breaks has a shift, whose `worked(t)` counts the working periods before t.
         shift = project.resource_shifts[resource]
         if shift is not None:
             periods_off = (end - ready) - (shift.worked(end) - shift.worked(ready))
-            demand = project.held[chosen, resource]
+            demand = project.held[chosen, resource]  # The units in use while each activity runs.
             delayed = [activity for activity in chain if periods_off[activity] and demand[activity]]
             if delayed:
                 yield Reason(

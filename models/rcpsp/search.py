@@ -1,13 +1,16 @@
 """Depth-first search over resource conflicts, small enough for a verification to repeat it.
 
-Activities start as early as the lags allow. If they then exceed a capacity, a *conflict* is a
-minimal set of them that does so. In any schedule, one of its members ends before another starts, so
-the search branches on each such order (Bartusch, Moehring, Radermacher 1988).
+Activities start as early as the *lags*, the least differences between two starts, allow. If they
+then exceed a capacity, a *conflict* is a minimal set of them that does so. In any schedule, one of
+its members ends before another starts, so the search branches on each such order (Bartusch,
+Moehring, Radermacher 1988).
 
 A node of the search is a matrix `distance` (n + 2, n + 2) of longest paths, which requires
 S_j - S_i >= distance[i, j] of the starts S. After the n activities come the *origin*, which stands
 for time 0, and the *sink*, which stands for the project's end. The origin's row thus holds the
 earliest starts. Each order, and the horizon, is one more arc.
+
+A `View` holds the project as arrays: `duration` (n,), `demand` (n, resources) and `capacity`.
 """
 
 import itertools
@@ -50,7 +53,7 @@ def search(view: View, horizon: int | None, steps: int = STEPS) -> Searched:
     """
     if view.activities > LARGEST:
         return Searched(start=None, is_complete=False, steps=0)
-    if heads(view).cycle:
+    if heads(view).cycle:  # The lags form a positive cycle, and so contradict each other.
         return Searched(start=None, is_complete=True, steps=0)
 
     root = _root(view, horizon)
@@ -77,7 +80,7 @@ def search(view: View, horizon: int | None, steps: int = STEPS) -> Searched:
 
 
 def optimum(instance: Rcpsp) -> float | None:
-    """Return the optimal makespan in periods; `None` without a plan, or for a large project."""
+    """Return the optimal makespan; `None` if there is no schedule, or the search is too large."""
     view = instance.view
     if view.activities > _OPTIMUM_MAX_ACTIVITIES or find_impossible(view) is not None:
         return None
@@ -98,17 +101,21 @@ def _root(view: View, horizon: int | None) -> IntArray | None:
     """Return the initial distances, or `None` if the lags alone exceed the horizon."""
     n = view.activities
     origin, sink = n, n + 1
+    # `NEVER` is a hugely negative integer that stands for "no path".
     distance = np.full((n + 2, n + 2), NEVER, np.int64)
     distance[:n, :n] = distances(view)
     np.fill_diagonal(distance, 0)
 
-    # Every activity ends before the sink, and starts after the origin.
+    # Every activity j ends before the sink, and starts after the origin:
+    #     distance[i, sink] = max over j of (distance[i, j] + duration[j]),
+    #     distance[origin, i] = max over j of distance[j, i].
     distance[:n, sink] = (distance[:n, :n] + view.duration).max(axis=1)
     distance[origin, :n] = distance[:n, :n].max(axis=0)
     distance[origin, sink] = max(0, int((distance[origin, :n] + view.duration).max()))
 
     if horizon is None:
         return distance
+    # S_origin - S_sink >= -horizon says that the project ends by the horizon.
     return _with_arc(distance, sink, origin, -horizon)
 
 
@@ -117,6 +124,7 @@ def _with_arc(distance: IntArray, source: int, target: int, weight: int) -> IntA
     if weight + distance[target, source] > 0:
         return None
 
+    # via_arc[i, j] = distance[i, source] + weight + distance[target, j].
     via_arc = distance[:, source, None] + (weight + distance[target])
     updated: IntArray = np.maximum(distance, via_arc)
     # Adding to `NEVER` has changed it slightly, but it still means that there is no path.
@@ -145,8 +153,9 @@ def _with_forced_orders(
     n = view.activities
     duration = view.duration[:, None]
     while True:
-        # Entry [i, j] is about i ending before j starts. That order is possible unless its arc
-        # would close a positive cycle.
+        # Entry [i, j] is about i ending before j starts. The distances imply that order if
+        # distance[i, j] >= duration[i]. They allow it if duration[i] + distance[j, i] <= 0, since
+        # its arc then closes no positive cycle.
         between = distance[:n, :n]
         precedes = between >= duration
         can_precede = duration + between.T <= 0
@@ -167,6 +176,7 @@ def _with_forced_orders(
 
 def _first_conflict(view: View, start: IntArray) -> list[int] | None:
     """Return a conflict at the first time at which a capacity is exceeded, or `None`."""
+    # usage[k, r] is the amount of resource r in use from times[k] on, and the times ascend.
     times, usage = view.usage(start)
     overloads = np.argwhere(usage > view.capacity)
     if not len(overloads):
