@@ -13,6 +13,7 @@ import importlib
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
+    # Type checkers read these imports. At run time, `__getattr__` imports the same names.
     from planner import types
     from planner.api.catalogue import methods, new, problems
     from planner.api.check import check
@@ -129,9 +130,9 @@ __all__ = [
     "verify",
 ]
 
-__version__: str
+__version__: str  # `__getattr__` supplies the value.
 
-_WHERE = {
+_NAMES_BY_MODULE = {
     "planner.api.catalogue": ("methods", "new", "problems"),
     "planner.api.check": ("check",),
     "planner.api.compare": ("Comparison", "compare"),
@@ -177,7 +178,7 @@ _WHERE = {
     "planner.studies.sources": ("study",),
     "planner.studies.study": ("Study",),
 }
-_MODULE = {name: module for module, names in _WHERE.items() for name in names}
+_MODULE_OF_NAME = {name: module for module, names in _NAMES_BY_MODULE.items() for name in names}
 
 
 def __getattr__(name: str) -> Any:
@@ -186,11 +187,11 @@ def __getattr__(name: str) -> Any:
         value: Any = importlib.import_module("planner.results.version").VERSION
     elif name == "types":
         value = importlib.import_module("planner.types")
-    elif name in _MODULE:
-        value = getattr(importlib.import_module(_MODULE[name]), name)
+    elif name in _MODULE_OF_NAME:
+        value = getattr(importlib.import_module(_MODULE_OF_NAME[name]), name)
     else:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    globals()[name] = value
+    globals()[name] = value  # Later lookups find it without calling this function.
     return value
 
 

@@ -1,4 +1,9 @@
-"""`study`: makes a `Study` from a study file, from data, or from an instance and some axes."""
+"""`study`: makes a `Study` from a study file, from data, or from an instance and some axes.
+
+A study solves variants of one instance. Each of its *axes* lists values for some fields, which it
+names by their paths. Every source is first turned into a `Document`: plain `data`, with the errors
+found while reading it (`findings`). In that data, `study: 1` gives the version of the file format.
+"""
 
 import functools
 import os
@@ -53,6 +58,8 @@ def study(
     if keys and isinstance(document.data, dict):
         # Only an instance or a result has the key `problem`. It is wrapped in an empty study.
         if "problem" in document.data:
+            # A file is referred to by its path. Other data go inline, and get the `name` and
+            # `schema_version` that they may leave out.
             instance = with_default_head(document).data if path is None else str(path)
             document = from_data({"study": 1, "instance": instance})
             path = None
@@ -67,17 +74,21 @@ def study(
 
 
 def _study_of_object(source: Instance | Result, keys: dict[str, Any], where: Where | None) -> Study:
-    """Return a study that has a loaded instance, or that of a result, inline."""
+    """Return a study of a loaded instance, or of the instance that a result solves."""
     if isinstance(source, Result):
         instance = instance_of(source)
-        data = asked_in(source)
+        data = asked_in(source)  # The input as the user wrote it.
     else:
-        # A shorthand such as `gpu: H100-80G` must be written out if an axis sets a field in it.
         instance = source
         parsed_keys = map(parse_path, _nested_keys(keys.get("axes")))
-        data = for_change(instance, *(path for path, _ in parsed_keys if path))
+        axis_paths = [path for path, _rest in parsed_keys if path]  # Not every key is a path.
+        # Take the input as the user wrote it, but write out a shorthand such as `gpu: H100-80G` if
+        # an axis sets a field in it.
+        data = for_change(instance, *axis_paths)
 
     document = from_data({"study": 1, "instance": data, **keys})
+    # Sidecars are the data files that fields name. Those that the instance has read are reused, and
+    # any others are looked for in the working directory.
     return Study(document, sidecars=KnownReader(instance, FolderReader(Path())), where=where)
 
 

@@ -1,6 +1,7 @@
-"""Values along an axis: their labels, the quantities that labels stand for, and ranges.
+"""The values that a study gives a field: their labels, the quantities of labels, and ranges.
 
-A label is the text of a value, such as `16`, `40 %` or `400 Gbit/s`. A range is written as
+A label is the text of a value, such as `16`, `40 %` or `400 Gbit/s`. A `Dimension` is a kind of
+quantity, such as a size or a duration, and has a base unit. A range is written as
 
     {from: 1 Gbit/s, to: 64 Gbit/s, factor: 2}
 
@@ -32,7 +33,7 @@ _NUMBERS: tuple[TypeAdapter[float], ...] = (
 )
 """Parsers of values without a dimension: plain numbers, and shares such as `40 %`."""
 _NUMBER_AND_UNIT = re.compile(r"\s*([+-]?(?:\d[\d_]*\.?\d*|\.\d+)(?:[eE][+-]?\d{1,2})?)(\D*)")
-"""A number, and the unit after it."""
+"""A number, and the unit after it: `1.5e3 GB` gives `1.5e3` and ` GB`."""
 _FLOAT_DIGITS = Context(prec=15)
 """Rounds to the number of decimal digits that a float always preserves."""
 
@@ -79,19 +80,23 @@ def magnitude(label: str) -> Magnitude | None:
 def is_integer(label: str) -> bool:
     """Return whether a label is that of an integer: `16` or `1.5e9`, but not `1.0` or `16 GB`."""
     number = magnitude(label)
-    if number is None or not re.fullmatch(r"-?(\d+|[\d.]+e\d+)", label):
+    if number is None or not re.fullmatch(r"-?(\d+|[\d.]+e\d+)", label):  # `-16` or `1.5e9`
         return False
     # Beyond 2^53, a float cannot represent every integer.
     return number.value.is_integer() and abs(number.value) <= 2**53
 
 
 def threshold(written: Any, unit: Unit) -> float:
-    """Return a limit on values of a unit, in base units; raises `PydanticCustomError`."""
-    dimension = shown.dimension_of(unit)
+    """Parse the user's limit on a metric, and return it in base units.
+
+    The metric's `unit` is a dimension, or a name such as `periods`; `1` means a plain number.
+    Raises `PydanticCustomError`.
+    """
+    dimension = shown.dimension_of(unit)  # `None` for a unit that takes no prefixes.
     if dimension is not None and dimension != PERCENT:
         return parse(written, dimension)
 
-    # A unit without prefixes may follow the number: `periods` as it is, and `1/s` as `/s`.
+    # Remove the unit, which may follow the number: `40 periods`, or `40/s` for the unit `1/s`.
     text = label_of(written)
     if unit not in ("1", PERCENT):
         text = text.removesuffix(str(unit).removeprefix("1")).strip()
@@ -137,9 +142,10 @@ def expand_range(written: Mapping[str, Any], most: int) -> list[Any]:
     numbers = [first * factor**index + step * index for index in range(int(step_count) + 1)]
 
     # A step such as 1/3 has no exact decimals. The inner values are then rounded to the fourth
-    # significant digit of the step, and the final value gives way to `last`.
+    # significant digit of the step, and the final value is replaced by `last`.
     if step != step.normalize(_FLOAT_DIGITS):
-        resolution = Decimal(1).scaleb(step.adjusted() - 3)
+        leading_exponent = step.adjusted()  # -1 for 0.333..., which gives a resolution of 0.0001.
+        resolution = Decimal(1).scaleb(leading_exponent - 3)
         inner = [round(number / resolution) * resolution for number in numbers[1:-1]]
         numbers = [numbers[0], *inner]
 
@@ -152,7 +158,8 @@ def _progression(
 ) -> tuple[Decimal, Decimal, Decimal]:
     """Return the factor, the step, and the number of steps to `last`, which may be fractional.
 
-    A geometric range has the step 0, and an arithmetic one the factor 1.
+    Value i of the range is first * factor^i + step * i. A geometric range has the step 0, and an
+    arithmetic one the factor 1.
     """
     factor = Decimal(1)
     step = Decimal(0)

@@ -1,8 +1,9 @@
 """The client side of running batches on an existing `dask.distributed` cluster.
 
-Each batch of cases becomes one Dask task (see `cluster_tasks`). A task works for a few seconds and
-returns the rows that it has; the rest of its batch is then resubmitted. Only the client writes to
-the store, so no disk is shared.
+A *case* is one solve of a study, and a `Row` is its outcome. A `Batch` lists cases in its field
+`tasks`, but in the comments here a *task* is always Dask's. Each batch becomes one task, which
+works for a few seconds and returns the rows that it has; the rest of its batch is then resubmitted.
+Only the client writes rows to the study's store, so no disk is shared.
 
 The client keeps a bounded number of tasks in flight. If some workers have other package versions,
 each task is restricted to the usable ones. A batch is also resubmitted when its workers leave.
@@ -29,6 +30,7 @@ from planner.studies.running.cluster_workers import Workers
 from planner.studies.running.local import TICK, TO_KEEP
 from planner.studies.storage.rows import Row
 
+# For each code: its meaning, an example, and the fix.
 INPUT_ERRORS = {
     "cluster-unusable": (
         "Dask is not installed, the scheduler does not respond, or all workers have different "
@@ -46,7 +48,7 @@ RESTRICTED_TASKS_PER_THREAD = 2
 MIN_THREADS = 16
 """Work is divided and submitted for at least so many threads, because a cluster may grow."""
 MAX_LOSSES = 3
-"""Times that a batch may lose all its workers before it counts as their cause, as in Dask."""
+"""Times that a batch may lose all its workers before it is blamed for their deaths, as in Dask."""
 TO_CONNECT = 10.0
 """Seconds for the scheduler to answer."""
 
@@ -103,6 +105,8 @@ class Cluster:
             message = f"no scheduler answers at `{self._address}` ({error})"
             raise refuse("cluster-unusable", message, fix) from None
 
+        # The pool tracks the `usable` workers, whose package versions match, and their `threads`.
+        # Its `restriction` is the set of these workers, or `None` while there are no others.
         self._pool = Workers(self._client, self._address)
         # The client is closed if the check fails; otherwise `pop_all` leaves that to `__exit__`.
         with contextlib.ExitStack() as stack, self._connected():
@@ -118,7 +122,10 @@ class Cluster:
         self._client.close()
 
     def rows(self, batches: Iterator[Batch], stop: threading.Event) -> Iterator[Row | None]:
-        """Yield rows as they arrive, and `None` at least every `TICK`; raises `SchedulerLost`."""
+        """Yield rows as they arrive, and `None` at least every `TICK` seconds.
+
+        After `pause`, the running tasks finish; `stop` interrupts them. Raises `SchedulerLost`.
+        """
         if stop.is_set() or self._pause.is_set():
             return
         with self._connected():
@@ -144,6 +151,7 @@ class Cluster:
             if stop.is_set():  # Interrupted tasks get `TO_KEEP` seconds to return their plans.
                 deadline = min(deadline, time.monotonic() + TO_KEEP)
 
+            # Each worker stops beginning tasks, and replies with the keys of those it has begun.
             # This is repeated, because the task of a worker that dies returns to Dask's queue.
             replies = self._client.run(
                 close_run, self._run_id, interrupts=stop.is_set(), on_error="ignore"
@@ -178,7 +186,8 @@ class Cluster:
 
     def _submit(self, batch: Batch) -> None:
         if self._bases is None:
-            # Unlike scattered data, the result of a task is recomputed when its worker dies.
+            # The instances are sent once, as the result of a trivial task. Unlike scattered data,
+            # such a result is recomputed when its worker dies.
             self._bases = self._client.submit(bytes, pickle.dumps(batch.bases), pure=False)
 
         key = f"topoplan-{uuid.uuid4().hex}"
@@ -210,9 +219,9 @@ class Cluster:
                 continue
 
             self._cancel([future])
-            first = submitted.batch.tasks[0]
-            self._losses[first.id] += 1
-            if self._losses[first.id] > MAX_LOSSES:
+            first_case = submitted.batch.tasks[0]
+            self._losses[first_case.id] += 1
+            if self._losses[first_case.id] > MAX_LOSSES:
                 yield from self._split_or_fail(submitted.batch)
             else:
                 self._to_resubmit.append(submitted.batch)
@@ -245,11 +254,11 @@ class Cluster:
             return
 
         if content is None:  # The worker has other package versions, and has done nothing.
-            self._pool.distrust()
+            self._pool.distrust()  # The next check compares the versions again.
         else:
             for row in pickle.loads(content):
                 yield row
-                batch = batch.after(row)
+                batch = batch.after(row)  # What remains to be done.
         if batch.tasks:
             self._to_resubmit.append(batch)
 
@@ -258,7 +267,7 @@ class Cluster:
         if len(batch.tasks) == 1:
             yield batch.blank("crashed", "every Dask worker that ran this case died")
         else:
-            self._to_resubmit.extend(replace(batch, tasks=(task,)) for task in batch.tasks)
+            self._to_resubmit.extend(replace(batch, tasks=(case,)) for case in batch.tasks)
 
     @contextlib.contextmanager
     def _connected(self) -> Iterator[None]:
