@@ -28,11 +28,13 @@ class _Checked(Record):
             # The loader returns a finished record, whose state this object takes over.
             self.__setstate__(self._read(fields).__getstate__())
 
-        # Without this mark, which `RootModel` has too, `model_validate` would call `__init__`.
+        # Pydantic's `model_validate` calls a custom `__init__`, and ours validates in turn. This
+        # flag, which pydantic's `RootModel` sets too, prevents that call.
         __init__.__pydantic_base_init__ = True
 
     @classmethod
     def _read(cls, fields: Mapping[str, Any]) -> Self:
+        # The loader's functions return the document that they have read, and its record.
         _, record = validate_record(from_data(fields), cls)
         return record
 
@@ -88,6 +90,7 @@ class Cluster(cluster.Cluster, _Checked):
         hosts: str | Sequence[str] = (),
     ) -> Self:
         """Return the cluster restricted to these nodes, replacing an earlier selection."""
+        # Drop the earlier selection: the `SELECTORS` are the fields `pool`, `nodes` and `hosts`.
         whole = self.model_dump(mode="json", exclude_unset=True, exclude=set(cluster.SELECTORS))
         selectors = {"pool": pool, "nodes": nodes, "hosts": hosts or None}
         given = {key: value for key, value in selectors.items() if value is not None}
@@ -104,6 +107,7 @@ class Transformer(transformer.Transformer, _Checked):
     """
 
     if TYPE_CHECKING:
+        # For type checkers, the constructor takes any sequence here.
         dense_layers: Sequence[int] = ()  # type: ignore[assignment]
 
     @classmethod
@@ -138,6 +142,7 @@ class Job(job.Job, _Checked):
     """
 
     if TYPE_CHECKING:
+        # For type checkers, these also take texts such as `92 %` and `4.2 s`.
         memory_share: Any = 0.92
         step_time: Any = None
 

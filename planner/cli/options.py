@@ -15,6 +15,7 @@ from planner.cli import complete
 
 Function = TypeVar("Function", bound=Callable[..., Any])
 
+# click's `context_settings` for every subcommand.
 CONTEXT = {"help_option_names": ["-h", "--help"], "max_content_width": 100}
 
 FILE = click.Path(path_type=Path)
@@ -27,6 +28,7 @@ class Limit(click.FloatRange):
     """The type of a positive time limit (`90`, `10m`) or of a relative gap (`0.01`, `1%`)."""
 
     def __init__(self, what: Literal["time", "gap"]) -> None:
+        # A gap may be 0, but a time limit may not.
         super().__init__(min=0, min_open=what == "time")
         self._is_time = what == "time"
 
@@ -61,6 +63,7 @@ class _Command(click.Command):
     """A command whose help page lists options in sections; the rest come last."""
 
     sections: Mapping[str, str]
+    """The long flags under each heading, such as {"Limits": "--time-limit --gap"}."""
 
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         help_by_flag = {}
@@ -111,7 +114,7 @@ def verbosity_options() -> list[click.Option]:
             callback=_enable_logging,
             help="Write logs to stderr; -vv for more.",
         ),
-        # `main` looks for this flag itself before parsing, so click only has to accept it.
+        # The entry point reads this flag from the raw arguments, so click only has to accept it.
         click.Option(
             ["--debug"], is_flag=True, expose_value=False, help="Show tracebacks of errors."
         ),
@@ -174,7 +177,7 @@ def budget_options(function: Function) -> Function:
 
 
 def progress_option(function: Function) -> Function:
-    """Add `--progress`; `auto` is a line where stderr is a terminal, and `none` elsewhere."""
+    """Add `--progress`; `auto` means `line` if stderr is a terminal, and `none` otherwise."""
     kinds = click.Choice(["auto", "line", "json", "none"])
     text = "Progress on stderr: a live line or JSON lines; auto is a line on a terminal."
     option = click.option("--progress", type=kinds, default="auto", show_default=True, help=text)

@@ -1,5 +1,6 @@
 """Neighbourhood search for the smallest change that makes the layout of a user's file feasible.
 
+The file is a training script or configuration, and its *layout* is the way it parallelises the job.
 The search fixes every choice of the layout to the file's value, except one or two, such as the
 micro-batch or the tensor-parallel degree. It does so through the instance's `search`, which lists
 the allowed values of each choice.
@@ -33,22 +34,28 @@ _CHOICES: tuple[tuple[str, ...], ...] = (
     ("pipeline", "interleave", "data"),
     ("context", "data", "shard_group"),
 )
-"""What a user would change in one step, each with the fields of `search` that follow from it."""
+"""The choices that a user would change in one step, as fields of `search`.
+
+The first field is the choice itself, and the others may have to change with it.
+"""
 
 
 def admitted(instance: HeterogeneousTraining, plan: PipelinePlan) -> Result:
     """Return the result of a plan, on the instance with its `search` widened to allow that plan."""
     view = instance.view
     result = evaluate(instance, plan)
+    # The values that the instance allows now, by field of `search`.
     allowed = open_choices(view) | {"tensor": view.tensors, "interleave": view.search.interleave}
     allowed |= {"context": view.ranges.contexts, "expert_tensor": view.ranges.expert_tensors}
 
-    # Add the plan's values to each list that excludes them.
+    # Add the plan's values to each list that excludes them. `pinned_fields` gives these values as a
+    # list for each field of `search`.
     violated = {violation.constraint for violation in result.violations}
     wider: dict[str, object] = {}
     for name, plan_values in pinned_fields(plan).items():
         if f"search.{name}" in violated:
             wider[f"search.{name}"] = list(dict.fromkeys([*allowed.get(name, ()), *plan_values]))
+    # A spread stage is placed round-robin on nodes, which needs a switch of its own.
     if plan.spread and not view.search.spread_stages:
         wider["search.spread_stages"] = True
 
@@ -69,8 +76,11 @@ def find_repair(
     """Return a feasible plan that takes few edits of a file, or `None`.
 
     In the order of preference, it is another layout with the same sharding, the file's layout with
-    fused kernels, or a layout with another sharding. Unless `may_slow`, a new layout must not be
-    worse than the file's for any value of what the file leaves open (a regret of 1).
+    fused kernels, or a layout with another sharding.
+
+    `caution` holds the file's plan, and scenarios for what the file leaves open, such as the length
+    of samples. A plan's *regret* is its worst ratio to the file's plan over these scenarios, in
+    step time or, if that is in doubt, memory. Unless `may_slow`, it must not exceed 1.
     """
     file_plan = caution.plan
     repair = _nearest_feasible(instance, file_plan, run)
@@ -79,6 +89,8 @@ def find_repair(
     if repair and cast("PipelinePlan", repair.plan).sharding == file_plan.sharding:
         return repair
 
+    # `improvements` are the switches that the file could turn on without changing the training
+    # result.
     can_fuse_loss = configuration.improvements.get("loss") == "fused"
     if can_fuse_loss:
         with without_notes():
@@ -95,7 +107,8 @@ def _nearest_feasible(
     """Return the fastest feasible plan that differs in one of the `_CHOICES`, or else in two."""
     neighbourhoods = [combinations(_CHOICES, count) for count in (1, 2)]
     if instance.view.training.uses_trainer:
-        # With Hugging Face's Trainer, sharding takes more edits than both these choices together.
+        # With Hugging Face's Trainer, a change of sharding takes more edits than changing both the
+        # micro-batch and the recomputation, so these two are tried first.
         cheaper = [combinations(_SINGLE_SETTINGS, count) for count in (1, 2)]
         neighbourhoods = cheaper + neighbourhoods
 
@@ -106,6 +119,7 @@ def _nearest_feasible(
             for freed_choices in neighbourhood:
                 fixed_names = set(plan_values).difference(*freed_choices)
                 fixed = {name: tuple(plan_values[name]) for name in fixed_names}
+                # With `steps=0`, the search stops at its first plan.
                 search = quick_search(narrowed(instance, fixed), run, steps=0)
                 if search.solution:
                     plans_by_seconds[search.objective] = search.solution

@@ -1,7 +1,8 @@
 """The remedies of a training summary, as a table and as notes.
 
 A *remedy* is a change of the job or of its GPUs, with the verified plan after it. If the job has a
-plan, its remedies make it faster. Otherwise they make it fit into memory.
+plan, its remedies make it faster. Otherwise they make it fit into memory. A result's `value` is its
+step time in seconds, and `figure` reads one of its metrics.
 """
 
 from __future__ import annotations
@@ -100,24 +101,27 @@ def _details(remedy: Remedy) -> Iterator[str]:
     if _short_label(remedy) != remedy.label:
         yield remedy.label
 
+    # `remedy.job` maps the changed fields of the job to their values. It is empty for more GPUs.
     adds_gpus = not remedy.job
     if adds_gpus:
         has_several_nodes = sum(pool.nodes for pool in view.clusters) > 1
         yield "the fewest found in whole nodes" if has_several_nodes else "the fewest found"
     yield layout_words(view, cast("PipelinePlan", result.plan))
 
-    # The longest likely time gives the lowest throughput.
+    # The true step time likely lies between `low` and `high` times the predicted one. The
+    # throughput is therefore between 1 / high and 1 / low times the predicted one.
     if likely := shown.time_range(result.metrics):
         lowest_rate = tokens_per_second(result, 1 / likely.high)
         highest_rate = tokens_per_second(result, 1 / likely.low)
         yield f"likely {lowest_rate} to {highest_rate} tokens/s"
-    if view.run_tokens:
+    if view.run_tokens:  # The length of the whole training run is known.
         yield from (f"{metric.label} {metric.value}" for metric in run_metrics(result))
     if result.metrics.get("host_memory"):
         yield f"needs {host_memory(result)}"
 
+    # There is no command if the model or the cluster was given as a Python object.
     if not adds_gpus and remedy.command is None:
         overrides = [f"`job.{name}={json.dumps(value)}`" for name, value in remedy.job.items()]
         yield "set " + ", ".join(overrides)
-    if remedy.launch_refusal:
+    if remedy.launch_refusal:  # Why no launch file can be written for this plan.
         yield remedy.launch_refusal
