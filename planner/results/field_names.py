@@ -32,8 +32,9 @@ from planner.results.records import ResultRecord
 
 Message = TypeVar("Message", PlanWarning, Reason, Violation)
 
+# A text in backticks, such as `clusters[0].nodes`.
 _CODE_SPAN = re.compile(r"`([^`]+)`")
-# A command-line option that sets a field; the groups are the flag, the path and the value.
+# An option such as `--set 'clusters[0].nodes=4'`; the groups are the flag, the path and the value.
 _OPTION = re.compile(r"(--set|--vary) '?([^=]+)=(.*?)'?")
 
 
@@ -44,7 +45,10 @@ class FieldNames:
     written: Mapping[str, Any] = field(default_factory=dict)
     """The input as the user wrote it."""
     derivation: Derivation = field(default_factory=Derivation)
-    """The loader's record of where each derived field came from."""
+    """The loader's record of where each derived field came from.
+
+    Its `sources` map the path of a derived field to that of its origin, both as texts.
+    """
 
     def messages(self, found: Iterable[Message]) -> tuple[Message, ...]:
         """Return warnings, reasons or violations with the user's fields; their codes stay."""
@@ -65,7 +69,7 @@ class FieldNames:
             return cell
 
         # The user may have written a synonym, such as `capacity` for `topology.links[3].rate`.
-        # Synonyms are recorded for a whole list, so the index is left out of the lookup.
+        # Synonyms are recorded for a whole list, so the lookup is for `topology.links.rate`.
         list_path, key = edited[:-2], edited[-1]
         if synonym := self.derivation.synonyms.get((*list_path, key)):
             edited = (*edited[:-1], synonym)
@@ -165,11 +169,15 @@ class FieldNames:
 
         Either takes precedence over the descriptions.
         """
+        # `at` gives the value at a path, or `None` if there is none.
         ancestors = (at(self.written, path[:depth]) for depth in range(1, len(path)))
         return exists(self.written, path) or any(isinstance(value, list) for value in ancestors)
 
     def _with_wildcard(self, path: Path) -> Path:
-        """Return `edges[*].min_rate` for `edges.min_rate`, which stands for that of any entry."""
+        """Insert `[*]` into a path that names a field of a list's entries without an index.
+
+        For example, `edges.min_rate` becomes `edges[*].min_rate`.
+        """
         is_in_list = isinstance(at(self.written, path[:-1]), list)
         if is_in_list and type(path[-1]) is str:
             return (*path[:-1], Selector("*"), path[-1])
@@ -177,6 +185,8 @@ class FieldNames:
 
     def _csv_cell(self, path: Path) -> str | None:
         """Return the file, line and column of `list[row].key`, if the list is from a CSV file."""
+        # Each file fills the list at its `path`. Its `lines` hold the line number of each entry,
+        # and its `columns` the heading of each key.
         for csv_file in self.derivation.row_files:
             if path[:-2] != csv_file.path:
                 continue
@@ -191,7 +201,8 @@ class FieldNames:
 def names_of(result: ResultRecord) -> FieldNames:
     """Return the names for a result, which caches them."""
     if result._memo.names is None:
-        # A result stores large fields of the input only once, in `data`.
+        # A result stores the input twice: as `written`, and in canonical form as `data`. Large
+        # fields are only in `data`, from which `unabridged` restores them.
         written = unabridged(result.instance.written, result.instance.data)
         result._memo.names = _names(written, result.problem, result._instance)
     names: FieldNames = result._memo.names
@@ -207,7 +218,8 @@ def names_in(instance: Instance | None) -> FieldNames:
 
 def _names(written: dict[str, Any], problem: str, loaded: Instance | None) -> FieldNames:
     """Return the names for an input, with the derivation of `loaded` or else a recomputed one."""
-    # A changed copy of an instance has no `_written`, and its derivation is outdated.
+    # The loader leaves the user's input (`_written`) and its `_derivation` on an instance. A
+    # changed copy has no `_written`, which shows that its derivation is outdated.
     if loaded is not None and loaded._written and loaded._derivation:
         return FieldNames(written, loaded._derivation)
 

@@ -25,6 +25,7 @@ from planner.models.descriptions.hostlist import hostlist
 
 def rack_warnings(instance: Any, plan: Any) -> Iterator[PlanWarning]:
     """Yield a warning for each pool of a valid pipeline plan that has a better host selection."""
+    # Hosts are selected in the `cluster` description of the user's input, which need not have one.
     cluster = descriptions_in(instance._written or {}, get(instance.problem)).cluster
     if cluster is None or all(pool.nodes_per_domain == 1 for pool in cluster.pools):
         return
@@ -41,7 +42,8 @@ def _used_gpus(instance: Any, plan: Any) -> Counter[str]:
     """Return the number of GPUs that a plan uses in each pool, by the pool's name."""
     gpus = Counter[str]()
     for stage in instance.view.places(plan):
-        # A stage has one part in each pool that it uses. An instance calls its pools `clusters`.
+        # A pipeline stage has one part in each pool that it uses, with `replicas` groups of
+        # `tensor` GPUs. `part.cluster` indexes the pools, which an instance calls `clusters`.
         for part in stage.parts:
             pool_name = instance.clusters[part.cluster].name
             gpus[pool_name] += part.replicas * stage.tensor
@@ -63,7 +65,7 @@ def _uneven_message(cluster: Cluster, selected: Pool, used_nodes: int) -> str | 
     if loses_nvlink:
         message += f"it is priced with `nodes_per_domain: {selected.nodes_per_domain}`, "
         message += "which understates its NVLink."
-    elif len(shares) > 1 and better_hosts:
+    elif len(shares) > 1 and better_hosts:  # The shares differ, but fit the assumed domains.
         # This is a milder loss, so it is mentioned only if there is a remedy.
         message += "groups that straddle them may wait for the network."
     else:
@@ -105,7 +107,8 @@ def _distinct_shares(racks: list[list[str]], hosts: Sequence[str]) -> set[int]:
 
 def _candidate_shares(pool: Pool, nodes: int, *, may_leave_idle: bool) -> list[int]:
     """Return the shares to try for a job of `nodes` nodes, in order of preference."""
-    # First come the shares that divide the job evenly, and exceed half of the largest possible one.
+    # First come the shares that divide the job evenly and exceed half of the largest possible one,
+    # in descending order. For 32 nodes in racks of 18, that is only 16.
     largest = min(pool.nodes_per_domain, nodes)
     shares = [share for share in range(largest, largest // 2, -1) if nodes % share == 0]
 

@@ -2,6 +2,9 @@
 
 *Plain data* are lists, mappings with text keys, `None`, booleans, finite numbers and valid Unicode
 text. `plain` copies objects into this form, and `check_values` reports whatever violates it.
+
+A `Path` is the tuple of keys and list indices that leads to a value, so its length is the nesting
+depth. The limits are `DEPTH` levels, `VALUES` values in all, and `DIGITS` digits of an integer.
 """
 
 import itertools
@@ -18,6 +21,7 @@ from planner.loading.limits import DEPTH, DIGITS, VALUES
 from planner.loading.words import show
 from planner.models.base.errors import InputError, Issue, refuse
 
+# For each code: its meaning, an example, and the fix.
 INPUT_ERRORS = {
     "key-not-text": (
         "A key is a signed or decimal number, a boolean, null or a list.",
@@ -72,7 +76,7 @@ def _is_surely_valid(values: list[Any], depth: int) -> bool:
 
     This is a fast path for long lists. `False` only means that they must be checked one by one.
     """
-    # A list of mappings is flattened into its keys and values.
+    # A list of mappings is flattened into its keys and values, unless the mappings are too deep.
     types = set(map(type, values))
     if types == {dict} and depth + 1 < DEPTH:
         keys = set(itertools.chain.from_iterable(values))
@@ -112,8 +116,9 @@ def _scalar_issue(value: object, path: Path) -> Issue | None:
 def plain(value: object) -> Any:
     """Return a copy of Python data with lists, dicts and Python's own scalars only.
 
-    Tuples, ranges and arrays become lists, numpy scalars Python's, paths text; `as_data` converts
-    DataFrames, graphs and records. What cannot be turned is left for `check_values`.
+    Tuples, ranges and arrays become lists, numpy scalars become Python scalars, and file paths
+    become text. `as_data` converts DataFrames, graphs and records. Anything else is left as it is,
+    for `check_values` to report.
 
     Raises `InputError` (`too-deep`, `too-many-values`, `key-not-text`).
     """
@@ -137,6 +142,7 @@ class _Copier:
 
         if type(value) in (str, float, int):
             return value
+        # The kinds are booleans, signed and unsigned integers, and floats, of up to 64 bits.
         if is_array and value.dtype.kind in "biuf" and value.itemsize <= 8:
             return value.tolist()  # Its entries are counted already, and are plain.
 
@@ -164,6 +170,7 @@ class _Copier:
 
         copied = {}
         for key, item in value.items():
+            # An index such as 3 is accepted as a key, and becomes the text "3".
             if not isinstance(key, str) and not _is_index_key(key, value):
                 message = f"the key {show(key)} is not text"
                 raise refuse(

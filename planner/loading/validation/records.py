@@ -1,8 +1,12 @@
 """Validation of a document against a pydantic record type, with its errors worded for the user.
 
-Valid data in the standard spelling is validated just once. Only after a failure does
-`build_record` try to respell the data or to infer a missing `kind`. A pydantic error is a
-`FieldFailure`, and becomes a `Finding` once it has a message, a fix and a line of the file.
+A `Document` holds a file's `data`, the line of each value, and the errors found while reading it
+(`findings`). A pydantic error is a `FieldFailure`, and becomes a `Finding` once it has a message, a
+fix and a line of the file. `document.report` merges further findings with the document's own.
+
+Valid data in the standard spelling is validated just once. Only after a failure does `build_record`
+try to *respell* the data, which replaces accepted variants by the standard spelling, or to infer a
+missing `kind`, the key that selects the type of a record.
 """
 
 import logging
@@ -76,7 +80,7 @@ def build_record(
     # but the checks that need a whole record can then report their errors in the same run.
     unknown_keys = [failure.path for failure in failures if failure.type == "extra_forbidden"]
     has_only_unknown_keys = bool(failures) and len(unknown_keys) == len(failures)
-    if has_only_unknown_keys and len(failures) <= FINDINGS:
+    if has_only_unknown_keys and len(failures) <= FINDINGS:  # The most errors that a report shows.
         data = document.data
         for path in unknown_keys:
             data = remove(data, path)
@@ -91,7 +95,7 @@ def _with_implied_kinds(
     """Return the data with each missing `kind` that its other keys imply; `None` if none is."""
     completed = data
     for failure in failures[:FINDINGS]:
-        if failure.type != "union_tag_not_found":
+        if failure.type != "union_tag_not_found":  # This is pydantic's error for a missing `kind`.
             continue
         if kind := implied_kind(model, failure.path, data):
             completed = put(completed, (*failure.path, "kind"), kind)
@@ -113,8 +117,10 @@ def _attempt(
 def _findings(
     failures: list[pydantic_errors.FieldFailure], document: Document, model: type[BaseModel]
 ) -> list[Finding]:
-    # A report shows `FINDINGS` errors. One more makes it say that there are further ones.
+    """Return the failures in the user's words, except those that only follow from another."""
     distinct = pydantic_errors.without_follow_ups(failures, document.data)
+
+    # A report shows `FINDINGS` errors. One more makes it say that there are further ones.
     findings = []
     for failure in distinct[: FINDINGS + 1]:
         issue = word(failure, model, document.data)
