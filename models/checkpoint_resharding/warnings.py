@@ -1,5 +1,8 @@
 """Warnings about a resharding plan: split tensor-parallel groups, and missing bandwidths.
 
+A plan places each shard of the new layout on one of the new devices. Devices are numbered, and
+device d is on node d // `per_node`. `view.new_devices` lists the numbers of the new ones.
+
 A tensor-parallel (TP) group consists of `layout.new.tensor` consecutive shards. Its ranks
 communicate in every layer, so it should span as few nodes as possible. The placement that moves the
 fewest bytes ignores this.
@@ -17,6 +20,7 @@ from planner.models.base.readable import readable
 from planner.models.checkpoint_resharding.fields import ParallelLayout
 from planner.models.checkpoint_resharding.instance import CheckpointResharding
 
+# For each code: its meaning, an example, and the fix.
 WARNINGS = {
     "tensor-group-split": (
         "Tensor-parallel groups span more nodes than their size requires, which slows training.",
@@ -40,13 +44,14 @@ def split_groups(instance: CheckpointResharding, device: IntArray) -> Iterator[P
     """Yield a warning if placing shard k on `device[k]` spreads TP groups over too many nodes."""
     layout = instance.layout.new
     if not isinstance(layout, ParallelLayout) or layout.tensor == 1:
-        return
+        return  # There are no TP groups.
 
     view = instance.view
     groups = view.shard_count // layout.tensor
     per_node = instance.devices.per_node
     if per_node is None:
         # The nodes are unknown, so treat the devices that a group has in rank order as one node.
+        # `position` maps the number of a device to its index among the new devices.
         position = np.zeros(len(view.names), dtype=np.int64)
         position[view.new_devices] = np.arange(len(view.new_devices))
         scattered = _count_split(position[device], layout.tensor, per_node=layout.tensor)
@@ -70,9 +75,12 @@ def split_groups(instance: CheckpointResharding, device: IntArray) -> Iterator[P
         field = "devices.new"
         fix = "List `devices.new` group by group, each in a node, and use `--method in_place`."
     else:
+        # Each overlap is the `amount` of a shard's parameters that the new device with the index
+        # `position` holds already. All other parameters of the new shards must be moved.
         overlaps = instance.overlaps
         kept_in_place = int(overlaps.amount[overlaps.shard == overlaps.position].sum())
-        moved = readable((view.total - kept_in_place) * view.weight, SIZE)
+        bytes_per_parameter = view.weight
+        moved = readable((view.total - kept_in_place) * bytes_per_parameter, SIZE)
         field = "layout.new.tensor"
         fix = f"`--method in_place` keeps the groups of `{field}` together and moves {moved}."
     yield PlanWarning(
@@ -85,6 +93,7 @@ def split_groups(instance: CheckpointResharding, device: IntArray) -> Iterator[P
 
 def _count_split(device: IntArray, group_size: int, per_node: int) -> int:
     """Return how many groups of consecutive shards lie on more nodes than their size requires."""
+    # The node of each shard, as (groups, group_size). In a sorted row, each change is a new node.
     nodes_by_group = np.sort((device // per_node).reshape(-1, group_size), axis=1)
     distinct_nodes = 1 + np.count_nonzero(np.diff(nodes_by_group, axis=1), axis=1)
     return int((distinct_nodes > math.ceil(group_size / per_node)).sum())
@@ -93,7 +102,7 @@ def _count_split(device: IntArray, group_size: int, per_node: int) -> int:
 def missing_rates(
     instance: CheckpointResharding, moved: int, between_nodes: int
 ) -> Iterator[PlanWarning]:
-    """Yield a warning if only one of the bandwidths of devices and nodes is given, but both count.
+    """Yield a warning if the plan needs the bandwidths of devices and nodes, but has only one.
 
     `moved` is the number of parameters sent, and `between_nodes` the number that leave their node.
     """
@@ -108,6 +117,7 @@ def missing_rates(
             "the NICs of their nodes. Set `rates.device_bandwidth`.",
         )
 
+    # A node's bandwidth is a separate limit only if several devices share it.
     shares_nics = (instance.devices.per_node or 1) > 1
     if between_nodes and shares_nics and rates.device_bandwidth and not rates.node_bandwidth:
         size = readable(between_nodes * bytes_per_parameter, SIZE)

@@ -1,9 +1,12 @@
 """Plots of a training pipeline: its schedule, and where the time of each stage goes.
 
-An `Iteration` is one simulated training step of a plan. A stage's `work` is the time of one
-micro-batch's forward and backward pass. `pools` draws the stages on the hardware, and
-`stage_memory` their memory. Two other kinds of instance have one plot each: devices that are
-scattered over regions, and a graph of layers.
+An `Iteration` is one simulated training step of a plan, with `batches` micro-batches. A stage's
+`work` is the time of one micro-batch's forward and backward pass, including its `collectives`. Its
+`sync` (of gradients) and `update` (by the optimizer) are times per step.
+
+The imported `layers` draws the stages on the hardware, and `memory` their memory. Two other kinds
+of instance have one plot each: devices that are scattered over regions, and a graph of layers.
+A `guarded` function returns a placeholder if its drawing fails.
 """
 
 from collections.abc import Iterator
@@ -68,8 +71,9 @@ def pictures(result: Result, *, every: bool = False) -> tuple[Picture, ...]:
             *memory(iteration),
         )
 
+    # A single stage has no pipeline, so only the plots that compare something are drawn.
     plots = []
-    has_several_pools = len(instance.view.alive) > 1
+    has_several_pools = len(instance.view.alive) > 1  # `alive` lists the pools that have nodes.
     if has_several_pools:
         plots.append(layers(result, iteration))
     plots.extend(memory(iteration))
@@ -84,7 +88,10 @@ def all_pictures(result: Result) -> tuple[Picture, ...]:
 
 
 def infeasible_pictures(result: Result) -> Iterator[Picture]:
-    """Yield the `memory` of the layout that comes closest to fitting, under cost model 2."""
+    """Yield the memory plot of the layout that comes closest to fitting, if memory is the obstacle.
+
+    Only the current cost model, version 2, has this plot. Older files may still select version 1.
+    """
     instance = cast("HeterogeneousTraining", instance_of(result))
     if not lacks_memory(result) or instance.cost_model != 2:
         return
@@ -96,13 +103,15 @@ def _schedule(
     instance: HeterogeneousTraining, iteration: Iteration, names: list[str], error_words: str
 ) -> Iterator[Picture]:
     """Yield the Gantt chart of a step; `error_words` state the expected error of its time."""
-    # Such an instance is timed by the formula of Sailor's simulator, not by a schedule.
+    # An instance imported from the planner Sailor is timed by Sailor's formula, without a schedule.
     if instance.sailor_network:
         return
 
     bars = replace(timeline(instance, iteration.plan), labels=None)
     last_pass_end = iteration.stages[0].passes[-1].end  # The backward passes end at stage 0.
     windows = _windows(iteration, last_pass_end)
+
+    # A panel grows with its lanes up to a limit, and has a fixed margin.
     panel_height = min(0.19 * len(bars.lanes), 3.0) + 0.7
     figure, panels = canvas(*[panel_height] * len(windows))
     for axes, (title, window) in zip(panels, windows.items(), strict=True):
@@ -160,7 +169,7 @@ def _activities(iteration: Iteration) -> dict[str, FloatArray]:
 
 
 def _activity_shares(iteration: Iteration) -> dict[str, float]:
-    """Return the visible shares of the step in the first stage."""
+    """Return each activity's share of the step in the first stage, from `VISIBLE_SHARE` on."""
     shares = {name: times[0] / iteration.time for name, times in _activities(iteration).items()}
     return {name: round(share, 3) for name, share in shares.items() if share >= VISIBLE_SHARE}
 
@@ -197,7 +206,8 @@ def _grid(scattered: Scattered, plan: GridPlan) -> Picture:
     """Draw how many devices of each stage are in each region."""
     sync_times, boundary_times = stage_seconds(scattered, plan)
     names = [region.name for region in scattered.regions]
-    # `plan.regions` has the region of each device, by stage. NaN leaves a cell empty.
+    # `plan.regions` has the region of each device, by stage. `counts` is indexed [region][stage],
+    # and NaN leaves a cell empty.
     counts = [[devices.count(name) or np.nan for devices in plan.regions] for name in names]
     figure, (axes,) = canvas(rows=min(len(names), MAX_REGION_ROWS) + 4)
     charts.heat_map(axes, counts, ("region", names), ("stage", None), ("devices", "1"))

@@ -1,7 +1,8 @@
 """Plots of a sharding: time against memory, and the parts of the step time and of the memory.
 
-The Pareto front is that of the *uniform* plans, which shard all layers alike. `hierarchy` draws the
-plan on the levels of the machine.
+The Pareto front is that of the *uniform* plans, which shard all layers alike. The imported `levels`
+draws the plan on the levels of the machine. `view.memory` is the memory limit of a device in bytes,
+or `None`. A `guarded` function returns a placeholder if its drawing fails.
 """
 
 import math
@@ -55,7 +56,8 @@ def pictures(result: Result) -> tuple[Picture, ...]:
     metrics = cast("dict[str, float]", result.metrics)
     chosen = (metrics["memory"], metrics[view.objective_name])
 
-    # The front would ignore the user's changes to the model of an extended result.
+    # An extended result solves an optimisation model that the user has changed, and the front would
+    # ignore those changes. `landscape` too gives `None` where the front is not known.
     alternatives = None if result.is_extended else landscape(view)
     front = []
     if alternatives is not None and alternatives.front:
@@ -67,7 +69,7 @@ def pictures(result: Result) -> tuple[Picture, ...]:
 def pareto(view: View, front: Sequence[Candidate], chosen: charts.Point | None) -> Picture:
     """Return the plot of a front sorted by memory, with a ring at the `chosen` (memory, time)."""
     objective = view.objective_name.replace("_", " ")
-    device, *_ = unit_names(view.machine)
+    device, *_ = unit_names(view.machine)  # The noun for the machine's smallest unit.
     points = [(candidate.memory, candidate.time) for candidate in front]
     fastest = front[-1]
 
@@ -134,7 +136,7 @@ def _step(metrics: dict[str, float]) -> Picture:
     step_time, compute_time = metrics["step_time"], metrics["compute_time"]
     times = {label: metrics[f"{name}_time"] for name, label in COLLECTIVE_LABELS.items()}
 
-    # Each part has a length in both bars, of which one is 0.
+    # Each part has the lengths [in the bar of collectives, in the bar of the step].
     parts = {label: [time, 0] for label, time in times.items()}
     parts["compute"] = [0, compute_time]
     parts["exposed communication"] = [0, step_time - compute_time]
@@ -163,8 +165,9 @@ def _memory(metrics: dict[str, float], view: View) -> Picture:
         label: sum(metrics.get(f"memory_{name}", 0) for name in names)
         for label, names in MEMORY_PARTS.items()
     }
-    # FSDP2's master weights are its parameters, so its correction to the memory can be negative. A
-    # bar cannot show that, so it is taken off the optimizer states.
+    # "buffers" includes `memory_framework`, which is negative if the framework needs less than the
+    # plan counts. FSDP2 can, since its parameters are also its master weights. A bar cannot be
+    # negative, so the saving is taken off the optimizer states.
     if sizes["buffers"] < 0:
         sizes["optimizer"] += sizes.pop("buffers")
 

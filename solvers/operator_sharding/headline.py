@@ -1,4 +1,10 @@
-"""The first sentence of an answer: the strategy of each mesh dimension, and its baselines."""
+"""The first sentence of an answer: the strategy of each mesh dimension, and its baselines.
+
+The devices form a *mesh*, and a `SignaturePlan` shards each operator along each of its dimensions.
+A *strategy* is the common name of such a sharding, such as DP or TP. A `StagePlan` instead divides
+the layers into pipeline stages. The plan is compared with *baselines*, which the caller computes
+with the methods that they name.
+"""
 
 import math
 from collections import Counter
@@ -41,7 +47,11 @@ _NAMES = {
 def headline(
     instance: OperatorSharding, plan: SignaturePlan | StagePlan, outcome: Outcome
 ) -> Headline:
-    """Return the strategy and its predicted time."""
+    """Return the strategy and its predicted time.
+
+    The argument `outcome` holds the plan's metrics. The headline's field of that name is unrelated:
+    it is a template, whose `{}` stands for the time.
+    """
     if isinstance(plan, StagePlan):
         stages = counted(len(plan.layers), "pipeline stage")
         parts = counted(outcome.metrics["graph_parts"], "graph partition")
@@ -60,12 +70,13 @@ def headline(
             sizes.append(dimension.size)
 
     baselines = _baselines(instance, set(dimensions_by_strategy))
-    is_small = len(view.nodes) <= MAX_OPERATORS and len(view.sizes) <= MAX_DIMENSIONS
+    is_small = len(view.nodes) <= MAX_OPERATORS and len(view.mesh) <= MAX_DIMENSIONS
     return Headline(
         decision=_decision(dimensions_by_strategy, sizes),
         outcome="predicted {} per step",
         is_too_large=bool(baselines) and not is_small,
         baselines=baselines if is_small else [],
+        # The words for an infeasible baseline, by the code of its violation.
         failures={"memory-over-limit": "does not fit in memory"},
     )
 
@@ -85,7 +96,8 @@ def _baselines(instance: OperatorSharding, strategies: set[str]) -> list[Baselin
     if not strategies:
         return []  # There is only one device.
 
-    # The baselines respect pins and Megatron-LM's layout, and are then no longer pure.
+    # The baselines must keep the shardings that the user fixes (pins), and the layout of
+    # Megatron-LM if the policy names that framework. They are then no longer pure.
     template = "pure {}"
     if instance.view.pins:
         template = "{} with the same pins"
@@ -104,8 +116,10 @@ def _prevailing_strategy(sharding: Sharding, dimension: int) -> str:
     """Name the strategies of most parameters along a mesh dimension, the most used first."""
     view = sharding.view
     bytes_by_strategy: Counter[str] = Counter()
+    # A node is an operator. Its axes have letters, as in einsum, and one of them is the batch.
     for node, batch_letter in batch_letters(view).items():
         words = strategy(sharding, node, batch_letter, dimension)
+        # Column and row parallelism both count as TP.
         words = words.removesuffix(" (column)").removesuffix(" (row)")
 
         # In a graph without parameters, operators are weighted by their outputs instead.

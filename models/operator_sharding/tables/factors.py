@@ -1,9 +1,13 @@
 """The factor graph of the sharding problem, on which variable elimination works.
 
-Each variable chooses the sharding of an operator or parameter, and has costs of its own. A *term*
-is the cost of resharding or saving a tensor: a table whose row is selected by the variable of the
-tensor's source, and whose columns by the variables of its readers (see `costs`). This module turns
-all these costs into *factors*: arrays with one axis for each variable in their *scope*.
+Each variable chooses the sharding of a parameter, or that of an operator (its *signature*). For
+each value, it has `seconds`, `resident` bytes, and the `working` bytes that an operator needs while
+it runs. A plan's memory is the sum of all resident bytes, plus its largest working set.
+
+A *term* is the cost of resharding or saving a tensor. Its *ends* are the variables of the tensor's
+source and of its readers. For each value, an end's `positions` select a row (source) or a column
+(reader) of the term's table. This module turns all these costs into *factors*: arrays with one axis
+for each variable in their *scope*.
 
 The memory limit, and the limits on counts that branching adds, are not enforced by the factors.
 They enter as Lagrange multipliers: a `price` per byte, and a *toll* per counted variable.
@@ -68,6 +72,7 @@ class Region:
             many = replace(self, quotas=(*self.quotas, complement))
             return few, many
 
+        # Any other split asks whether one variable has one of the listed values.
         value_count = len(costs.variables[split.variable].domain)
         all_pairs = {(split.variable, value) for value in range(value_count)}
         listed_pairs = all_pairs & {(split.variable, value) for value in split.values}
@@ -77,7 +82,7 @@ class Region:
 
     def min_working(self, costs: Costs) -> float:
         """Return a lower bound on a plan's largest working set; infinite if no size is possible."""
-        sizes = costs.working_sizes
+        sizes = costs.working_sizes  # All sizes that the largest working set can have.
         return float(sizes[(sizes > self.above) & (sizes <= self.cap)].min(initial=np.inf))
 
 
@@ -130,13 +135,15 @@ class Factors:
     ) -> list[Factor]:
         """Return the factors of seconds + `price` x resident bytes, or of bytes alone for `None`.
 
-        Values that the region bans, or whose working set exceeds its cap, cost infinity. Values
-        that a quota of the region counts cost its toll more. Equal tables are the same object.
+        Values that the region bans, or whose working set exceeds its cap, cost infinity. `tolls`
+        go with the region's quotas in order, and each is added to the cost of the values that its
+        quota counts. Equal tables are the same object.
         """
 
         def objective(seconds: FloatArray, resident: FloatArray) -> FloatArray:
             if price is None:
-                # An impossible resharding takes infinitely long, and must stay infinite.
+                # An impossible resharding takes infinitely long, and must stay infinite. `scaled`
+                # keeps such entries, and sets the others to 0.
                 return scaled(seconds, 0.0) + resident
             if price and resident.any():
                 return seconds + price * resident
@@ -147,7 +154,7 @@ class Factors:
             table = np.where(variable.working > region.cap, np.inf, cost)
             for values, penalty in penalties:
                 table[list(values)] += penalty
-            return table.squeeze()
+            return table.squeeze()  # A variable with a single value has no axis.
 
         penalties_of = defaultdict[int, list[_Penalty]](list)
         for index, value in sorted(region.banned):
@@ -157,6 +164,8 @@ class Factors:
                 for index in quota.variables:
                     penalties_of[index].append((quota.values, toll))
 
+        # Identical layers share their arrays, so `id` recognises them. `memo.once(key, f, ...)`
+        # calls f only for a new key.
         memo = Memo()
         tables = []
         for index, variable in enumerate(self.costs.variables):
@@ -209,6 +218,7 @@ class Factors:
 
     def _with_proxies(self, terms: list[Term]) -> list[Term]:
         """Return the terms of one tensor, with proxies for its readers where that is worthwhile."""
+        # These are the readers that share a term with another reader.
         joint_readers = {
             end.variable for term in terms if len(term.readers) > 1 for end in term.readers
         }
@@ -263,11 +273,13 @@ class _ValueClasses(NamedTuple):
 
 def _value_classes(position_arrays: list[IntArray]) -> _ValueClasses:
     """Group the values of a variable that select the same row or column in every term."""
+    # The arrays are stacked to the shape (arrays, values), so a class is a set of equal columns.
     _, first_value, unique_index = np.unique(
         position_arrays, axis=1, return_index=True, return_inverse=True
     )
 
     # Number the classes by their first value, so that ties still go to the earliest value.
+    # `order` maps this numbering to that of `np.unique`, and `np.argsort(order)` maps it back.
     order = np.argsort(first_value)
     indices = np.arange(len(first_value))
     return _ValueClasses(
