@@ -132,7 +132,8 @@ __all__ = [
 
 __version__: str  # `__getattr__` supplies the value.
 
-_NAMES_BY_MODULE = {
+# The public names that each module defines; `_MODULE` below is the inverse.
+_WHERE = {
     "planner.api.catalogue": ("methods", "new", "problems"),
     "planner.api.check": ("check",),
     "planner.api.compare": ("Comparison", "compare"),
@@ -178,7 +179,7 @@ _NAMES_BY_MODULE = {
     "planner.studies.sources": ("study",),
     "planner.studies.study": ("Study",),
 }
-_MODULE_OF_NAME = {name: module for module, names in _NAMES_BY_MODULE.items() for name in names}
+_MODULE = {name: module for module, names in _WHERE.items() for name in names}
 
 
 def __getattr__(name: str) -> Any:
@@ -187,8 +188,8 @@ def __getattr__(name: str) -> Any:
         value: Any = importlib.import_module("planner.results.version").VERSION
     elif name == "types":
         value = importlib.import_module("planner.types")
-    elif name in _MODULE_OF_NAME:
-        value = getattr(importlib.import_module(_MODULE_OF_NAME[name]), name)
+    elif name in _MODULE:
+        value = getattr(importlib.import_module(_MODULE[name]), name)
     else:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     globals()[name] = value  # Later lookups find it without calling this function.

@@ -142,7 +142,7 @@ class Job(job.Job, _Checked):
     """
 
     if TYPE_CHECKING:
-        # For type checkers, these also take texts such as `92 %` and `4.2 s`.
+        # For type checkers, these take any value, since a text such as `4.2 s` may be given.
         memory_share: Any = 0.92
         step_time: Any = None
 

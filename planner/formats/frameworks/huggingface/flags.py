@@ -86,8 +86,8 @@ def _flag_change(
         return change.model_copy(update={"file": command.name or "your program"})
 
     flag = command.spelled.get(name, f"--{name.rpartition('.')[2]}")
-    takes_no_value = re.match("--no[-_]|--use.(fsdp|deepspeed)", flag)  # `--no_bf16`, `--use_fsdp`
-    if value is None or takes_no_value:
+    valueless_flags = "--no[-_]|--use.(fsdp|deepspeed)"  # Such as `--no_bf16` and `--use_fsdp`.
+    if value is None or re.match(valueless_flags, flag):
         new = None  # Remove the flag, which is the only way to change one without a value.
     elif value.startswith("["):  # The list `[a, b]` becomes the words `a b`.
         new = shlex.join(value[1:-1].split(", "))
