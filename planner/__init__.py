@@ -13,6 +13,7 @@ import importlib
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
+    # Type checkers read these imports. At run time, `__getattr__` imports the same names.
     from planner import types
     from planner.api.catalogue import methods, new, problems
     from planner.api.check import check
@@ -129,8 +130,9 @@ __all__ = [
     "verify",
 ]
 
-__version__: str
+__version__: str  # `__getattr__` supplies the value.
 
+# The public names that each module defines; `_MODULE` below is the inverse.
 _WHERE = {
     "planner.api.catalogue": ("methods", "new", "problems"),
     "planner.api.check": ("check",),
@@ -190,7 +192,7 @@ def __getattr__(name: str) -> Any:
         value = getattr(importlib.import_module(_MODULE[name]), name)
     else:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    globals()[name] = value
+    globals()[name] = value  # Later lookups find it without calling this function.
     return value
 
 
