@@ -4,6 +4,11 @@ A decision picks the *choice* with the best goal among those that meet the limit
 by a case number. Predicted values have a likely range, and a choice is *safe* if it meets the
 limits over all of that range. A choice is *passed over* if it would win, but its plan misses a
 requirement of the instance, as an overloaded link does.
+
+`decision.requirement` is the limits as a phrase, such as `finish within 30 days`. The *adverse
+axes*, such as failures, cannot be chosen: a choice has a case for each of their values, and is
+judged by the worst. A *series* has a metric's value for each choice, and `decision.compared` has
+the series of the goal and of the limited metrics.
 """
 
 from collections.abc import Iterator, Sequence
@@ -23,14 +28,16 @@ MAX_NAMED = 3
 
 def recommendation(decision: Decision) -> str:
     """Return the choice and whether it is safe, or else the closest one."""
-    if decision.ignored_titles:
+    if decision.ignored_titles:  # The decision needs axes that have no effect in the model.
         return f"Nothing can be chosen by {joined(decision.ignored_titles)}."
     if decision.chosen is None and decision.passed_over:
         which = f" that would {decision.requirement}" if decision.limits else ""
         return f"Nothing can be chosen: every {decision.noun}{which} misses its own requirements."
+    # `closest` misses the limits by the least. It exists if any choice has all compared values.
     if decision.closest is None:
         return _why_no_values(decision)
 
+    # This describes a better choice that meets the limits with current practice instead of a plan.
     with_baseline = better_choice_with_baseline(decision)
     if decision.chosen is None:
         if with_baseline:
@@ -49,7 +56,7 @@ def recommendation(decision: Decision) -> str:
 def _why_no_values(decision: Decision) -> str:
     """Return why no choice has a value in all compared metrics."""
     table = decision.cases
-    if any(map(training.is_stalled, table)):
+    if any(map(training.is_stalled, table)):  # Checkpoints and lost work take all the time.
         return "The run would never finish: nodes fail too often for the speed of the storage."
     if decision.choices.adverse_axes and "infeasible" in table.statuses:
         return "Nothing can be chosen: each choice has a case without a plan."
@@ -64,7 +71,8 @@ def _why_no_values(decision: Decision) -> str:
 
 
 def _none_meets(decision: Decision, noun: str) -> str:
-    if decision.only_checked:  # The solver did not know of a limit, so another plan may meet it.
+    # `only_checked` has the limits that the solver did not know of; another plan may meet them.
+    if decision.only_checked:
         return f"None of the plans found would {decision.requirement}."
     return f"No {noun} tried can {decision.requirement}."
 
@@ -76,6 +84,7 @@ def _described(decision: Decision, choice: int) -> str:
         return decision.name(choice)
 
     values = ", ".join(f"{series.label} {series.with_error(choice)}" for series in metrics)
+    # The duration and cost of a training run have their own wording.
     values = training.duration_and_cost(metrics, choice) or values
     if decision.choices.adverse_axes:
         values += " at worst"
@@ -98,8 +107,10 @@ def justification(decision: Decision) -> Iterator[str]:
     yield from _on_checked_limits(decision)
     yield from _on_passed_over(decision)
 
-    choices = decision.choices.members.values()
-    feasible_count = sum(all(entry.holds for entry in members) for members in choices)
+    # Count the choices whose cases all have a feasible plan (`holds`), but that are not `known`,
+    # which means that they lack a compared value.
+    cases_by_choice = decision.choices.members.values()
+    feasible_count = sum(all(entry.holds for entry in members) for members in cases_by_choice)
     uncompared_count = feasible_count - len(decision.known)
     if decision.known and uncompared_count:
         yield f"Not compared, for lack of a usable value: {counted(uncompared_count, 'case')}."
@@ -110,15 +121,17 @@ def _why_chosen(decision: Decision) -> str:
     if decision.passed_over:
         tried = f"valid {tried}"
     if decision.limits:
+        # `better_but_doubtful` has a better goal, but lost as its range puts a limit in doubt.
         safely = "" if decision.better_but_doubtful is None else "safely "
         tried += f" that {safely}{decision.requirement}"
 
-    # With such a baseline, the recommendation has named two choices.
+    # If current practice allows a better choice, the recommendation has named two choices.
     subject = "The first" if better_choice_with_baseline(decision) else "It"
     return f"{subject} has the {ranking.better(decision.goal)} of the {tried}."
 
 
 def _without_replanning(decision: Decision, chosen: int) -> Iterator[str]:
+    """Yield the worst values if the plan is kept after a failure, rather than made again."""
     for series, limit in decision.without_replanning():
         worst = series.values[chosen]
         if worst is None:
@@ -131,7 +144,7 @@ def _without_replanning(decision: Decision, chosen: int) -> Iterator[str]:
 
 def _close_rivals(decision: Decision, chosen: int) -> list[int]:
     """Return the other choices that meet the limits, and reach the goal within its error."""
-    rivals = decision.eligible[1:]
+    rivals = decision.eligible[1:]  # These meet the limits; the first entry is the chosen one.
     if decision.better_but_doubtful is not None:  # Safety has decided, so rivals need it too.
         rivals = [rival for rival in rivals if rival in decision.safe]
     return [rival for rival in rivals if decision.goal.is_close(rival, chosen)]
@@ -165,8 +178,10 @@ def _safer_or_riskier(decision: Decision, chosen: int) -> Iterator[str]:
 def _near_miss(decision: Decision, chosen: int) -> int | None:
     """Return a notably better choice that meets the limits at the favourable end of its range."""
     goal = decision.goal
-    for choice in decision.valid:
+    for choice in decision.valid:  # Those that miss no requirement of the instance, best first.
+        # `sign` is 1 for a goal that is minimised, and otherwise -1.
         gain = goal.sign * (goal.values[chosen] - goal.values[choice])
+        # `excess` is the relative violation of a limit; within the range it may fall by `margin`.
         may_meet_limits = all(
             limit.excess(choice) <= limit.margin(choice, is_adverse=False)
             for limit in decision.limits
@@ -182,7 +197,8 @@ def _rivals_with_more_margin(
     """Yield for each limit a rival that is clearly better in it, at almost no cost in the goal."""
     candidates = [chosen, *rivals]
     for limit in decision.limits:
-        # Of the candidates within the error of the widest margin, take the first in the ranking.
+        # The lowest `excess` over the limit is the widest margin. Of the candidates within the
+        # error of that, take the first in the ranking.
         widest = min(candidates, key=limit.excess)
         preferred = next(choice for choice in candidates if limit.series.is_close(choice, widest))
 
@@ -192,7 +208,7 @@ def _rivals_with_more_margin(
 
 
 def _on_checked_limits(decision: Decision) -> Iterator[str]:
-    """Yield what the plans were optimised for, if the solver did not know of a limit."""
+    """Yield notes on the limits that were not passed to the solver, but only checked afterwards."""
     table = decision.cases
     if decision.only_checked and decision.known:
         objectives = joined([table.series(objective.name).label for objective in table.objectives])

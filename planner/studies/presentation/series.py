@@ -36,6 +36,7 @@ class Series:
     name: str
     label: str
     unit: Unit
+    """A physical dimension, or the name of a unit; `"1"` is a plain number."""
     sense: Sense
     """Whether less (`min`) or more (`max`) is better."""
     values: Sequence[Any]
@@ -58,12 +59,14 @@ class Series:
         return not any(isinstance(value, str) for value in self.values)
 
     def predicted(self, entries: Sequence[Entry]) -> "Series":
-        """Return the series with the errors of the cases, if they are predictions."""
+        """Return the series with the errors and likely ranges of the cases, if they have any."""
+        # A case that has not run has no `row`. The metric `shown.ERROR` marks a prediction.
         metrics_by_case = [entry.row.metrics if entry.row else {} for entry in entries]
         if not any(shown.ERROR in metrics for metrics in metrics_by_case):
             return self
 
         errors = [shown.expected_error(metrics) for metrics in metrics_by_case]
+        # A predicted metric of which more is better, such as a throughput, is taken as a rate.
         return replace(self, errors=errors, metrics=metrics_by_case, is_rate=self.sense == "max")
 
     def error(self, case: int) -> float:
@@ -77,6 +80,7 @@ class Series:
 
     def deviations(self, case: int) -> tuple[float, float]:
         """Return by how much the real value may lie below and above a predicted one."""
+        # The ratios are real value / predicted value. Without a likely range, the error sets them.
         time_range = shown.time_range(self.metrics[case]) if self.metrics else None
         if time_range is None:
             low_ratio = 1 - self.error(case)
@@ -119,7 +123,7 @@ class Series:
     def _digits(self, number: float) -> str:
         """Return a number without its unit, usually with three significant digits."""
         if self.errors:  # A prediction is not exact, even if it is a count.
-            return shown.rounded(number, None)
+            return shown.rounded(number, error=None)  # Three digits, with trailing zeros.
 
         # Near 1, as of a hit rate or a convergence factor, the distance from 1 matters.
         if self.unit == "1" and abs(number - 1) < NEAR_ONE:
@@ -132,12 +136,13 @@ class Series:
 
         if self._is_count and float(number).is_integer():  # A count is written in full.
             return shown.number(number)
-        return shown.rounded(three_digits, None)
+        return shown.rounded(three_digits, error=None)
 
     def with_error(self, case: int) -> str:
         """Return the value of a case, a prediction as in `17.4 d (likely 14.8 to 20.7 d)`."""
         value = self.values[case]
         metrics = self.metrics[case] if self.metrics else {}
+        # The function formats an end of the range, which is given as a ratio to the value.
         likely = shown.error_words(metrics, lambda ratio: self.text(ratio * value), self.is_rate)
         return self.text(value) + likely
 
@@ -152,6 +157,7 @@ class Series:
             return None
 
         sizes = [abs(value) for value in self.values if value and not isinstance(value, str)] or [0]
+        # `natural_unit` returns the largest unit in which its argument is at least 1.
         return natural_unit(min(10 * min(sizes), max(sizes)), dimension)
 
     @property

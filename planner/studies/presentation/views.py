@@ -7,6 +7,9 @@ the others keep their rows.
 `value` is the name of the metric to show, and `by` is an axis whose values are treated separately.
 The *figure* is the metric by which practitioners compare plans, such as bus bandwidth. The *cost*
 of a case is its value, signed so that less is better, and infinite if the case cannot be ranked.
+
+A `Sheet` lists case numbers as its rows. If it is cut short, it keeps rows of each of its `groups`.
+`with_answers` adds the usual columns: the axes, the given metrics, the baseline and the plan.
 """
 
 import math
@@ -30,20 +33,21 @@ def cases(
 ) -> Sheet:
     """Return every case with its figure, its baseline and its plan.
 
-    If the table is cut short, it keeps the series that the headline has `stated`, and the cases
-    that it has named.
+    `stated` and `named_cases` are the metrics and cases that the sentence above the table mentions.
+    They are shown even if the table is cut short.
     """
     series = table.series(value) if value else table.performances.figures[0]
     rows = range(len(table))
 
     # Every group keeps its first row, so each named case forms a group of its own.
     groups = [str(case) if case in named_cases else "" for case in rows]
-    return with_answers(table, Sheet("", [], rows, groups), [series], stated)
+    return with_answers(table, Sheet("", columns=[], rows=rows, groups=groups), [series], stated)
 
 
 def failed(table: CaseTable) -> Sheet:
     """Return the cases without an answer, and why."""
     messages = stored_column(table, "message")
+    # `words` gives the text of a cell, which is one line of the stored message.
     errors = replace(messages, words=lambda case: error_line(str(messages.values[case])))
     keys, status = keys_and_status(table)
     rows = [entry.number for entry in table if entry.row and entry.row.has_failed]
@@ -66,6 +70,8 @@ def pivot(table: CaseTable, rows: str | None, columns: str | None, value: str | 
 def best(table: CaseTable, by: str | None, value: str | None) -> Sheet:
     """Return the best cases with their ties, of all cases or for each value of an axis."""
     series = ranking.comparable(table, value or "figure")
+    # An eligible cost is also infinite if the case must not win, as when its plan misses a
+    # requirement of the instance by overloading a link.
     eligible_costs = ranking.eligible_costs(table, series)
     plain_costs = ranking.costs(table, series)
 
@@ -123,13 +129,13 @@ def against(table: CaseTable, case: int | Mapping[str, Any] | None, value: str |
     absolute, relative = difference_columns(table, series, references)
     methods = [entry.labels["method"] for entry in table]
 
-    def position(row: int) -> tuple[int, bool, bool, float]:
-        """Sort by method, then the cases without a plan, the largest losses, and those not run."""
-        method_index = table.study.axes["method"].index(methods[row])
-        is_not_run = table[row].row is None
-        change = relative.values[row] or absolute.values[row] or 0.0
+    def position(case_number: int) -> tuple[int, bool, bool, float]:
+        """Sort by method. Within one: cases without a plan, falling loss, and cases not run."""
+        method_index = table.study.axes["method"].index(methods[case_number])
+        is_not_run = table[case_number].row is None  # `row` is what the store has of a case.
+        change = relative.values[case_number] or absolute.values[case_number] or 0.0
         loss = ranking.rounded(series.sign * change)
-        return method_index, is_not_run, table[row].holds, -loss
+        return method_index, is_not_run, table[case_number].holds, -loss
 
     title = f"{series.label} against {reference_name}, the worst first"
     rows = sorted(range(len(table)), key=position)

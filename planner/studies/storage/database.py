@@ -1,4 +1,8 @@
-"""Opens the SQLite file of a store for writing, and checks that it is a store and is intact."""
+"""Opens the SQLite file of a store for writing, and checks that it is a store and is intact.
+
+A *store* holds the results of a study, and is recognised by the application id in its header. A
+damaged store is *repaired* by replacing it with a new file that has its intact rows.
+"""
 
 import sqlite3
 from collections.abc import Iterator, Mapping
@@ -9,6 +13,7 @@ from planner.models.base.errors import refuse
 from planner.studies.storage.reader import LOCK_TIMEOUT, Reader, connect, lenient_text
 from planner.studies.storage.schema import APPLICATION_ID, COLUMNS, FORMAT, is_json, row_digest
 
+# By error code: its meaning, an example and the suggested fix.
 INPUT_ERRORS = {
     "store-format": (
         "The file is not a result store, or was written by a newer version.",
@@ -48,9 +53,9 @@ def _connect_writer(path: Path | str) -> sqlite3.Connection:
         check_same_thread=False,
         cached_statements=cached_statements,
     )
-    db.text_factory = lenient_text
+    db.text_factory = lenient_text  # Invalid UTF-8 in a damaged row must not fail the query.
 
-    # The SQL conditions for intact rows call these functions.
+    # The `checks` of `is_intact` call these. `digest` is the SHA-256 of a row's columns.
     db.create_function("digest", len(COLUMNS), lambda *values: row_digest(values))
     db.create_function("is_json", 1, is_json)
     return db
@@ -83,8 +88,8 @@ def refuse_foreign_file(path: Path) -> None:
     if not path.exists() or (path.is_file() and not path.stat().st_size):
         return
 
-    # SQLite is asked first, because closing a file that we opened ourselves would release the
-    # locks that all connections of this process hold on it.
+    # Read the id through SQLite if possible. Under POSIX, closing a file that was opened directly
+    # would release the locks that all connections of this process hold on it.
     with suppress(sqlite3.DatabaseError), closing(connect(path, "immutable=1")) as db:
         (application_id,) = db.execute("PRAGMA application_id").fetchone()
         if application_id == int.from_bytes(APPLICATION_ID):
@@ -113,7 +118,10 @@ def check_format(db: Reader | sqlite3.Connection, path: Path) -> None:
 
 
 def is_intact(path: Path, checks: Mapping[str, str]) -> bool:
-    """Return whether a store is undamaged; `checks` has an SQL condition for some tables' rows."""
+    """Return whether a store is undamaged.
+
+    `checks` maps the name of a table to an SQL condition that each of its intact rows satisfies.
+    """
     try:
         with closing(_connect_writer(path)) as db:
             check_format(db, path)  # A repair would drop the rows of a newer format.
@@ -128,6 +136,7 @@ def is_intact(path: Path, checks: Mapping[str, str]) -> bool:
                 if table in tables
             )
     except sqlite3.OperationalError as error:
+        # Only the generic code, as for a missing column, counts as damage.
         if error.sqlite_errorcode != sqlite3.SQLITE_ERROR:
             raise  # The file is locked or out of reach, which is no damage.
         return False

@@ -53,10 +53,13 @@ _COPIED = (
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Running:
-    """What the intact system's plan achieves after a failure, before anyone plans again."""
+    """What a plan achieves if it keeps running after a failure, before anyone plans again.
+
+    The plan is that of the *intact* case, which is the same case without the failure.
+    """
 
     values: Mapping[str, float] = field(default_factory=dict)
-    """The objective, the figures and the metrics by name; empty if they are unknown."""
+    """The objective and the other metrics by name; empty if they are unknown."""
     assumption: str = ""
     """How the plan reacts to the failure."""
     intact: str = ""
@@ -100,7 +103,8 @@ class Row:
     warnings: tuple[PlanWarning, ...] | None = ()
     """`None` in a row that was stored before results had warnings."""
     performance: Performance | None = None
-    """`None` without a feasible plan, and in a row that an earlier version stored."""
+    """The plan's key metrics in the units of its field. It is `None` without a feasible plan, and
+    in a row that was stored before this field existed."""
     document: bytes | None = None
     """The result as JSON, compressed with zlib."""
     running: Running | None = None
@@ -149,13 +153,14 @@ def filled(row: Row, result: Result) -> Row:
 
 def _plan_values(result: Result) -> dict[str, Any]:
     """Return the fields of a row that describe a result's plan."""
-    # These are the plan's own values, except for a stochastic method: its plan is only one draw,
-    # so the means over all draws are reported.
+    # `baseline_of` returns the result's own objective and metrics. The plan of a stochastic method
+    # is only one draw, so for such a method it returns the means over all draws.
     reported = baseline_of(result)
     objective = reported.objective
     values: dict[str, Any] = {}
     is_mean = objective.value != result.value
-    if is_mean and reported.keeps_limits:  # The status and gap of that one draw do not apply.
+    is_feasible = reported.keeps_limits
+    if is_mean and is_feasible:  # The status and gap of that one draw do not apply.
         values = {"status": "feasible", "gap": relative_gap(objective.value, result.bound)}
 
     metrics = {each.name: each.value for each in result.objectives} | dict(reported.metrics)
@@ -171,15 +176,16 @@ def _plan_values(result: Result) -> dict[str, Any]:
 
 
 def _scalar_metrics(result: Result, metrics: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the metrics that are single values; the index of a part becomes that part's name."""
+    """Return the metrics that are single values; an index into a list of names becomes a name."""
     measures = measures_of(result.problem)
     scalars = {}
     for name, value in metrics.items():
         if isinstance(value, list | None):
             continue
-        if name == "changed_parts":  # It compares with an earlier attempt at the same case.
+        if name == "changed_parts":  # It counts changes since an earlier attempt at the same case.
             continue
 
+        # A measure defines a metric. If it has `names`, an integer value is an index into them.
         is_index = name in measures and measures[name].names is not None
         scalars[name] = metric(value, measures[name], instance_of(result)) if is_index else value
     return scalars
@@ -194,6 +200,7 @@ def pack(result: Result) -> bytes:
 def unpack(document: bytes, sidecars: SidecarReader | None) -> Result:
     """Return a stored result; raises `InputError` where this version cannot read it."""
     result = parse(Result, from_json(zlib.decompress(document)))
+    # This reads the data files that the instance names, which a result does not contain.
     result._sidecars = sidecars
     return result
 
@@ -214,7 +221,8 @@ def relabelled(result: Result, about: Mapping[str, str | None]) -> Result:
                 del merged[key]
         return merged
 
-    # The digests of the instance and of the result cover these texts, and are computed again.
+    # The texts occur in `data`, the validated instance, and in `written`, the user's own input if
+    # that was kept. Each has a digest, as has the whole result (`sealed`), so all are recomputed.
     data = updated(record.data)
     changed = {
         "name": data["name"],
