@@ -2,7 +2,7 @@
 
 A demand requests entangled pairs at a rate and a minimum fidelity. The plan admits or rejects it,
 and a timetable schedules attempts for it, of which only some deliver a pair. `qubit_schedule` draws
-the timetable itself.
+the timetable itself. `view` holds the instance as arrays, and the unit `"1"` is a plain number.
 """
 
 from typing import Any, NamedTuple, cast
@@ -56,11 +56,12 @@ def pictures(result: Result) -> tuple[Picture, ...]:
     plan = cast("EntanglementPlan", result.plan)
     plots = [_demands(view, plan)] if view.demands else []
 
-    # Other kinds of plan reserve or allocate memories, and have no timetable.
+    # Despite the cast, the plan may be of another kind, which only reserves or allocates memories.
     has_timetable = isinstance(plan, EntanglementPlan)
     if has_timetable:
         timetable = parse_plan(view, plan).rows  # `None` if the plan is malformed.
-        if timetable is not None and len(timetable.held.pool):  # Some qubit is used.
+        # `held.pool` has an entry for each reservation of qubits, so this skips an empty plot.
+        if timetable is not None and len(timetable.held.pool):
             plots.insert(0, schedule(instance, plan, timetable))
 
     # A rigid workload is a list of tasks, which has no routes to show.
@@ -73,9 +74,9 @@ def pictures(result: Result) -> tuple[Picture, ...]:
 @guarded
 def _map(view: View, plan: Plan) -> Picture:
     """Draw the network with each node's memories, and with its routes or else its link loads."""
-    names, ends = view.network.names, view.network.ends
-    used = footprint(view, plan)
-    link_rate = used.carried(len(ends))
+    names, ends = view.network.names, view.network.ends  # `ends` [links, 2] has node numbers.
+    used = footprint(view, plan)  # The plan's `routes`, and its `memories` [nodes].
+    link_rate = used.carried(len(ends))  # [links]: the total rate of the routes over each link.
     rate_label = "admitted pairs/s" if view.demands else "granted requests/h"
 
     positions = network.layout(len(names), ends)
@@ -148,7 +149,10 @@ def _demands(view: View, plan: EntanglementPlan) -> Picture:
 
 
 def _sorted_records(view: View, plan: EntanglementPlan) -> list[dict[str, Any]]:
-    """Return a record per demand: the rejected first, then by requested and delivered rate."""
+    """Return a record per demand: the rejected first, then by requested and delivered rate.
+
+    `rate` and `min_fidelity` are what a demand requests. A value that is not known is `None`.
+    """
     records = cast("list[dict[str, Any]]", quality_table(view, plan))
     named = [record | {"demand": view.described(index)} for index, record in enumerate(records)]
     return sorted(
@@ -188,7 +192,7 @@ def _draw_comparison(axes: Axes, values: _Comparison, planned_label: str) -> Non
 
 def _set_rate_axes(axes: Axes, rates: _Comparison, names: list[str]) -> None:
     all_rates = np.concatenate(rates)
-    if charts.is_wide(all_rates):
+    if charts.is_wide(all_rates):  # The largest rate is many times the smallest.
         axes.set(xscale="log")
     else:
         axes.set(xlim=(0, 1.08 * np.nanmax(all_rates)))

@@ -3,6 +3,9 @@
 `placed` [layers, GPUs, slots] is the expert in each slot, or -1 if the slot is empty. `copies`
 [layers, experts] counts the slots of each expert. `view.profile` is the routing that was planned
 on, and its `loads` [layers, experts] are tokens. Loads and traffic are drawn beside the baseline's.
+
+Arrays leave out failed GPUs; `view.working` [GPUs] has the original number of each remaining one.
+The objective is either a peak load (`view.fields.balances`) or the traffic between GPUs.
 """
 
 from typing import cast
@@ -100,8 +103,9 @@ def _placement(view: View, placed: IntArray, copies: IntArray) -> Picture:
 @guarded
 def _load(result: Result, view: View, plan: Placement) -> Picture:
     """Draw each GPU's load in each layer, relative to the layer's mean."""
-    # Like the headline, the plot compares on held-out tokens if there are any. They are the
-    # `evaluation` of `test_view`, and `placed` was planned without them.
+    # Compare on held-out tokens if there are any: `test_view.evaluation` is their routing, and
+    # `placed` was planned without them. `shares` is each slot's share of its expert's tokens, or
+    # `None` for equal shares.
     test_view, placed, shares = scored_placement(view, plan)
     routing = test_view.evaluation or view.profile
 
@@ -111,14 +115,15 @@ def _load(result: Result, view: View, plan: Placement) -> Picture:
             view, test_view, result.method, baseline
         )
         if view.fields.balances:
-            # The baseline, such as EPLB, keeps its own split among replicas, not the instance's.
+            # `gpu_loads` would split tokens among replicas by the instance's rule, but a baseline
+            # such as EPLB keeps its own split. `by_slot` is [layers, GPUs, slots].
             by_slot = slot_loads(routing.loads, baseline_placed, baseline_shares)
             tokens[baseline.name] = by_slot.sum(axis=2)
         else:
             tokens[baseline.name] = gpu_loads(view, routing, baseline_placed, baseline_shares)
     tokens["plan"] = gpu_loads(view, routing, placed, shares)
 
-    # A GPU's load is its tokens divided by its relative speed.
+    # A GPU's load is its tokens divided by its relative `speed` [GPUs]. The mean is [layers, 1].
     mean_load = np.maximum(routing.loads.sum(axis=1, keepdims=True) / view.speed.sum(), _TINY)
     ratios = {name: counts / view.speed / mean_load for name, counts in tokens.items()}
     matrices = {name: ratio.T for name, ratio in ratios.items()}
@@ -131,7 +136,7 @@ def _load(result: Result, view: View, plan: Placement) -> Picture:
         f"Each cell is a GPU's load in one layer, summed over the {which_tokens} tokens and "
         "divided by the mean."
     )
-    if view.sums_steps:
+    if view.sums_steps:  # The objective adds up the peaks of single steps, which are not drawn.
         caption += " Single steps are less even than their sum."
 
     peaks = {name: ratio.max(axis=1) for name, ratio in ratios.items()}
@@ -146,7 +151,8 @@ def _load(result: Result, view: View, plan: Placement) -> Picture:
 def _copies(view: View, copies: IntArray) -> Picture:
     """Draw the replicas of each layer's experts, from the busiest expert down."""
     loads = view.profile.loads
-    replicas = copies - 1  # As in the answer, an expert's first copy is not a replica.
+    replicas = copies - 1  # An expert's first copy is not a replica.
+    # `by_load` is [layers, rank]: column 0 has the replicas of each layer's busiest expert.
     by_load = np.take_along_axis(replicas, np.argsort(-loads, axis=1, kind="stable"), axis=1)
     last_replicated = np.flatnonzero(by_load.max(axis=0) > 0)[-1]
     cells = by_load[:, : last_replicated + 1 + UNREPLICATED_COLUMNS]
@@ -174,9 +180,11 @@ def _copies(view: View, copies: IntArray) -> Picture:
 
 @guarded
 def _traffic(result: Result, view: View, placed: IntArray) -> Picture:
+    """Draw the tokens that each GPU sends to each other GPU."""
     planned = _tokens_between_gpus(view, placed)
     matrices = {}
     if baseline := baseline_of(result):
+        # Traffic is compared on the planned tokens, so `view` also serves as the test view.
         baseline_placed, _ = baseline_placement(view, view, result.method, baseline)
         matrices[baseline.name] = _tokens_between_gpus(view, baseline_placed)
     matrices["plan"] = planned
@@ -197,7 +205,8 @@ def _traffic(result: Result, view: View, placed: IntArray) -> Picture:
 
 def _tokens_between_gpus(view: View, placed: IntArray) -> FloatArray:
     """Return the tokens [GPUs, GPUs] of all exchanges, with NaN on the diagonal."""
-    tokens = sum(link_traffic(view, placed, None), np.zeros_like(view.distance))
+    no_tokens = np.zeros_like(view.distance)  # [GPUs, GPUs]
+    tokens = sum(link_traffic(view, placed, shares=None), no_tokens)
     return np.where(np.eye(view.gpus), np.nan, tokens)
 
 
@@ -212,7 +221,10 @@ def _side_by_side(
     columns: tuple[str, list[str] | None],
     key_label: str,
 ) -> Figure:
-    """Return a heat map under each name, with one colour scale beside the last."""
+    """Return a heat map under each name, with one colour scale (the key) beside the last.
+
+    `rows` and `columns` are each an axis label and the names of the ticks, or `None` for numbers.
+    """
     values = np.nan_to_num(list(matrices.values()))
     span = (values.min(), values.max())
 

@@ -3,6 +3,9 @@
 A result stores the baseline's time but not its loads, so the baseline is routed again here. Under
 ECMP, switches hash each flow onto a path, and mean loads would hide the collisions. Such a routing
 is therefore represented by one typical random sample of the hashes.
+
+A workload is a sequence of *steps*, each a set of concurrent flows that runs `repeat` times. The
+argument `step` is an index into them. `Links` holds the load and busy time of every link in a step.
 """
 
 from collections.abc import Callable
@@ -66,7 +69,7 @@ class Comparison:
     bound: float
     """The lower bound on the time of the step."""
     totals: dict[str, str]
-    """The answer's time of the whole workload, by the name of the routing."""
+    """The formatted time of the whole workload, by the name of the routing."""
     undrawn: str = ""
     """The name of a baseline whose loads are not known."""
 
@@ -107,20 +110,21 @@ def compared_loads(result: Result) -> Comparison | None:
     instance = cast("FlowSplitting", instance_of(result))
     plan = cast("FlowPlan", result.plan)
     step, busiest = heaviest_step(instance, plan)
-    if busiest.all_loads is None:
+    if busiest.all_loads is None:  # These are the loads of all links in that step.
         return None
 
     context = EvaluationContext(instance)
     links = Links(context, step, busiest.all_loads)
     if uses_ecmp(plan):
-        # The plan leaves flows to ECMP, so it is sampled as well. `forwarding` yields each step.
+        # The plan leaves flows to ECMP, so it is sampled as well. For each step, `forwarding`
+        # yields an object whose `sample(seed)` draws the routes of the subflows.
         hashed = next(islice(forwarding(instance.view, plan), step, None))
         links = _typical(
             lambda seed: Links(context, step, hashed.routes.loads(hashed.sample(seed))),
             int(hashed.subflows.sum()),
         )
 
-    practice = baseline_of(result)
+    practice = baseline_of(result)  # The record of the baseline: its name, method and time.
     baseline = _baseline(instance, step, practice) if practice else None
     return Comparison(
         plan=Routing("plan", links, _setting(result), is_sample=uses_ecmp(plan)),
@@ -136,6 +140,7 @@ def _setting(result: Result) -> str:
     if result.performance is None:
         return "infeasible"
 
+    # The count of split flows serves as the sign that the plan lists the paths of single flows.
     lists_paths = result.metrics.get("split_flows") is not None and not uses_ecmp(result.plan)
     # These two methods only list the paths that the switches would choose by themselves.
     if lists_paths and result.method not in ("ecmp", "tables"):
@@ -145,9 +150,9 @@ def _setting(result: Result) -> str:
 
 def _step_bound(result: Result, links: Links, step: int) -> float:
     """Return a lower bound on one execution of the step, from the result if it has one."""
-    if len(links.view.steps) == 1 and result.bound:
+    if len(links.view.steps) == 1 and result.bound:  # That bound covers all repeats.
         return result.bound / links.step.repeat
-    if isinstance(result.certificate, BoundsCertificate):
+    if isinstance(result.certificate, BoundsCertificate):  # It has a bound for each step.
         return result.certificate.steps[step].value
     return best_simple_proof(links.view, links.step).value
 
@@ -158,6 +163,7 @@ def _totals(result: Result, instance: FlowSplitting) -> dict[str, str]:
     if result.performance is None or result.value is None or not ecmp.is_hashed(instance.view):
         return {}
 
+    # The objective is the transfer time alone. The start-up time is 0 where it is negligible.
     startup = stated_startup(instance, {**result.metrics, "completion_time": result.value})
     totals = {"plan": format_time(instance, result.value + startup)}
     practice = baseline_of(result)
@@ -175,9 +181,11 @@ def _baseline(instance: FlowSplitting, step: int, practice: Practice) -> Routing
     context = EvaluationContext(instance)
     loads: Loads | FloatArray | None
     if practice.method is None:
-        # On a graph, only the baseline of single shortest paths has no method of `solve`.
+        # Here, a baseline without a solver method is routing on single shortest paths. `best_igp`
+        # takes the better of two link costs: hop counts, and those of OSPF.
         loads = best_igp(context.network, context.steps[step].flows, single_path_loads).load
     else:
+        # Run the baseline's method again; `entry` names its function.
         method = next(method for method in METHODS if method.name == practice.method)
         answer = resolve(method.entry)(instance, Run())
         loads = busiest_in_step(instance, answer.plan, step).all_loads
@@ -185,19 +193,25 @@ def _baseline(instance: FlowSplitting, step: int, practice: Practice) -> Routing
 
 
 def _hashed(instance: FlowSplitting, step: int, name: str) -> Routing | None:
-    """Return a typical sample of tuned ECMP; `None` if there are too many subflows to list."""
+    """Return a typical sample of tuned ECMP; `None` if there are too many subflows to list.
+
+    Tuning chooses the number of queue pairs per connection, `tuning.count`.
+    """
     tuning = tune_queue_pairs(instance)
     if tuning is None:
         return None
 
-    # Flows take the ports that NCCL gives them. Each queue pair is a subflow with its own hash.
+    # In `under_nccl`, flows take the NIC ports that NCCL gives them, not those that a plan chooses.
     context = EvaluationContext(instance.under_nccl)
+
+    # Each queue pair is a subflow with its own hash. The count is one number, or an array [flows].
     subflows_per_flow = tuning.count * ecmp.nccl_connections(instance.under_nccl)[step]
     subflows = len(context.steps[step].traffic) * int(np.max(subflows_per_flow))
     if subflows > MAX_SUBFLOWS:
         return None
 
     flows = context.steps[step].flows
+    # The type of `paths`, the routes that a hash chooses among, depends on the kind of network.
     paths = ecmp_sampling.Sampler(
         context.view, context.steps[step], is_weighted=tuning.is_weighted
     ).hashed
@@ -215,6 +229,7 @@ def _hashed(instance: FlowSplitting, step: int, name: str) -> Routing | None:
             loads = Routes(context.fabric, flows).loads(routed)
         return Links(context, step, loads)
 
+    # On InfiniBand, all queue pairs to one target take the same route, so their count is not shown.
     setting = "random" if instance.is_infiniband else counted(tuning.count, "queue pair")
     return Routing(name, _typical(sample, subflows), setting, is_sample=True)
 

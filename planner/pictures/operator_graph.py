@@ -1,7 +1,8 @@
 """A diagram of one layer of a sharded model: its operators, their strategies and reshardings.
 
 The operators are boxes from top to bottom, joined by arrows for their activations. Beside each box
-stand its strategy and its *moves*: the reshardings of its tensors, which are collectives.
+stand its strategy and its *moves*: the reshardings of its tensors. The `path` of a move is its
+sequence of collectives, each along one dimension of the device mesh, or `None` if there is none.
 
 The horizontal coordinate is a share of the figure's width. The vertical one counts lines of text
 from the top.
@@ -37,13 +38,14 @@ def layer(sharding: Sharding) -> Picture:
     """Return the diagram of a typical layer, or of the whole graph if it is small."""
     view = sharding.view
     nodes, selection = _typical_nodes(sharding)
-    batch_letter = batch_letters(view)
+    batch_letter = batch_letters(view)  # By operator, the letter of the batch axis in its einsum.
 
-    # Each operator's box has a height y, which is looked up by the tensor that it produces.
+    # Place the boxes. The y of a box's centre is stored under the tensor that its operator produces.
     moves_by_node = []
     y_of_output: dict[Tensor, float] = {}
     next_y = ROW_MARGIN
     for node in nodes:
+        # An operator owns its output, and the inputs and parameters that it is the first to read.
         moves = [move for move in sharding.moves(sharding.owned(node)) if move.seconds]
         moves_by_node.append(moves)
         y_of_output[node.output] = next_y
@@ -91,7 +93,8 @@ def _typical_nodes(sharding: Sharding) -> tuple[list[Node], str]:
     if not nodes_of_layer or max(map(len, nodes_of_layer.values())) > MAX_OPERATORS:
         return nodes[:MAX_OPERATORS], f"The first {MAX_OPERATORS} of {len(nodes):,} operators"
 
-    # Layers are alike if the plan makes the same choices for their operators and operands.
+    # Draw the middle layer of the largest set of layers that are sharded alike. `chosen` has the
+    # layout of each operator and parameter; an activation has no entry.
     layers_by_choices = defaultdict(list)
     for number, members in nodes_of_layer.items():
         choices = tuple(
@@ -125,6 +128,7 @@ def _draw_inputs(axes: Axes, node: Node, y_of_output: dict[Tensor, float]) -> No
 
 
 def _arrow(axes: Axes, start: charts.Point, end: charts.Point, bend: float) -> None:
+    """Draw an arrow whose curvature `bend` is relative to its length; 0 gives a straight one."""
     style = {"arrowstyle": "-|>", "color": GREY, "connectionstyle": f"arc3,rad={bend}"}
     axes.annotate("", end, start, arrowprops=style | {"shrinkA": 0, "shrinkB": 0})
 

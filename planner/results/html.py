@@ -1,4 +1,7 @@
-"""Results as HTML tables, for Jupyter."""
+"""Results as HTML tables, for Jupyter.
+
+A `Section` is a table of texts, with a `title`, column headings (`head`), `rows` and a `note`.
+"""
 
 import re
 from collections.abc import Iterable, Sequence
@@ -50,7 +53,7 @@ def section_table(section: Section) -> str:
 
 
 def lead(text: str, warnings: Sequence[object], comparison: Section | None = None) -> str:
-    """Return a headline with its table and its warnings below it, escaped."""
+    """Return a headline, its table of the plan against the baselines, and warnings, escaped."""
     html = f"<p><b>{_with_code(text)}</b></p>"
     if comparison:
         html += section_table(comparison)
@@ -68,15 +71,16 @@ def outline_html(outline: Outline) -> str:
     parts = [
         lead(outline.headline, outline.warnings, outline.comparison),
         f"<p>{question}</p>",
-        table(("", "", ""), metrics),
+        table(("", "", ""), metrics),  # The three columns have no headings.
     ]
 
+    # `answer` has the sections on the plan and its alternatives, `basis` assumptions and proof.
     for section in (*outline.answer, *outline.basis):
         # A section without a head has two columns, a label and a text.
         head = section.head or ("", "")
         rows = section.rows
 
-        # The detail line and the shell command of each row become two more columns.
+        # A section may have, for each row, a line with its layout (`details`) and a shell command.
         if section.details:
             head = (*head, "layout", "command")
             rows = [
@@ -88,7 +92,7 @@ def outline_html(outline: Outline) -> str:
 
 
 def _with_code(text: str) -> str:
-    """Return a text escaped, with backticked spans as code."""
+    """Return a text escaped, with backticked spans as code: `x` becomes <code>x</code>."""
     return re.sub(r"`([^`]+)`", r"<code>\1</code>", escape(text))
 
 
@@ -117,11 +121,12 @@ def failure_tables(result: ResultRecord) -> str:
     if result.violations:
         rows = []
         for violation in violations_of(result):
+            # This is the size of the violation with its unit; the template adds no words to it.
             amount = shown.excess(result.problem, violation, form="{}")
             rows.append((violation.code, violation.constraint, violation.where, amount))
         parts.append(table(("violation", "constraint", "where", "amount"), rows[:MAX_ROWS]))
 
-    if result.why:
+    if result.why:  # The reasons why the instance is infeasible.
         why = [(reason.constraint, reason.where, reason.message) for reason in reasons_of(result)]
         parts.append(table(("why", "where", ""), why[:MAX_ROWS]))
     return "".join(parts)
