@@ -28,6 +28,7 @@ from planner.models.base.refusals import refused
 from planner.models.base.rounding import COMBINATORIAL, keeps_digits, lower
 from planner.models.gradient_compression.instance import GradientCompression, of
 
+# By code of a reason for infeasibility: its meaning and an example.
 REASONS = {
     "budget-below-errors": ("Even the smallest errors exceed the budget.", "`budget: 11` of 12")
 }
@@ -44,7 +45,7 @@ class PricesCertificate(Certificate):
     weights: Floats | None = None
     """Weight of each layer's time, in sending order: non-decreasing from 0 to 1. `None`: all 1."""
     optimum: float | None = None
-    """No plan is better; verification enumerates all non-dominated partial sums that could be."""
+    """A value that no plan beats. It is verified by enumerating the non-dominated partial plans."""
 
 
 class BudgetCertificate(Certificate):
@@ -59,6 +60,8 @@ CERTIFICATES = (PricesCertificate, BudgetCertificate)
 class Lagrangian:
     """The relaxation at the multipliers of a certificate; tables have the shape [layers, choices].
 
+    The instance's `view` has r as `release` [layers], and c and e as the tables `cost` and `error`.
+
     Attributes
     ----------
     weights, price
@@ -68,7 +71,8 @@ class Lagrangian:
     error_limit
         The budget B, widened by `rounding`.
     knapsack
-        The multiple-choice knapsack with the costs (w_l - w_(l-1)) r_l + w_l c_lo.
+        The multiple-choice knapsack with the costs (w_l - w_(l-1)) r_l + w_l c_lo. Its method
+        `priced(p)` returns the table of these costs plus p e_lo.
     error
         The table of errors, rounded down so that sums within the budget are exact.
     bound
@@ -92,12 +96,13 @@ class Lagrangian:
         weighted_cost = self.weights[:, None] * finite_cost + weighted_release[:, None]
         self.knapsack = Knapsack(
             cost=np.where(is_choice, weighted_cost, np.inf),
-            uses=finite_error[:, :, None],
+            uses=finite_error[:, :, None],  # [layers, choices, budgets], with one budget.
             budgets=np.array([self.error_limit]),
         )
         self.bound = self.knapsack.bound(self.price)
 
-        # With exact sums, plans that only permute the choices of equal layers tie, and are merged.
+        # Round errors down to multiples of the budget's last binary digit, so that sums are exact.
+        # Plans that only permute the choices of equal layers then tie, and are merged.
         self.error = view.error - finite_error % math.ulp(self.error_limit)
 
     def viable_choices(self, target: float) -> list[IntArray]:
@@ -106,7 +111,7 @@ class Lagrangian:
         cheapest = priced.min(axis=1, keepdims=True)
         reduced_cost = priced - cheapest
 
-        # The target less the bound, widened by the rounding error.
+        # gap = target - bound, where bound = sum(cheapest) - p B. It is widened for rounding.
         gap = (target + self.price * self.error_limit) * (1 + self.rounding) - cheapest.sum()
         return [np.flatnonzero(is_viable) for is_viable in reduced_cost <= gap]
 
@@ -144,10 +149,12 @@ class RemainderBounds:
         for price in self._prices:
             priced = relaxation.knapsack.priced(price[None])
             cheapest = priced.argmin(axis=1)
+            # `of(table, columns)` takes the given column of each row.
             cost_by_price.append(of(priced, cheapest))
             error_by_price.append(of(errors, cheapest))
 
         def sums_after_each_step(by_layer: FloatArray) -> FloatArray:
+            """Return, for each step k, the sum over the layers `order[k + 1:]`, rounded down."""
             later_layers_reversed = by_layer[order[:0:-1]]
             sums = np.cumsum(later_layers_reversed, axis=0)[::-1] * (1 - relaxation.rounding)
             return np.concatenate([sums, np.zeros_like(by_layer[:1])])
@@ -158,7 +165,9 @@ class RemainderBounds:
 
     def after(self, step: int, error_left: FloatArray) -> FloatArray:
         """Return the bound for each amount of error left; infinite if no choices fit in it."""
-        # Every price gives a bound. The best are the two at which about `error_left` is used.
+        # Every price p gives the bound: priced cost - p * error_left. As the price falls, the error
+        # of the cheapest choices rises; the best two prices are where it passes `error_left`.
+        # Leaving out the first and last price keeps `higher` and `higher + 1` in range.
         higher = np.searchsorted(self._error[step, 1:-1], error_left)
         at_higher_price, at_lower_price = (
             self._priced_cost[step][index] - self._prices[index] * error_left
@@ -175,12 +184,14 @@ def can_beat(relaxation: Lagrangian, value: float) -> bool | None:
     the last layer back to the first, whereas the search that it verifies runs forwards.
     """
     view = relaxation.view
-    target = value * (1 - COMBINATORIAL)
+    target = value * (1 - COMBINATORIAL)  # The constant is the tolerance of 1e-9.
     choices = relaxation.viable_choices(target)
     order = relaxation.enumeration_order(np.arange(len(choices))[::-1], choices)
     remainder_bounds = RemainderBounds(relaxation, order)
+    # By step, the largest weight w of the layers that remain, or 0 if none does.
     next_weight = np.append(relaxation.weights[order[1:]], 0)
 
+    # These are the sums of each partial plan, over the layers that are enumerated so far.
     error = np.zeros(1)
     cost = np.zeros(1)
     plans_formed = 0
@@ -194,7 +205,7 @@ def can_beat(relaxation: Lagrangian, value: float) -> bool | None:
         cost = np.add.outer(view.cost[layer, choices[layer]], cost).ravel()
 
         # To meet the target, this layer must be ready, and all earlier layers sent, by
-        # `latest_start`. The bound weighs their finish time with the largest of their weights.
+        # `latest_start`. If the earlier layers end at time T, earlier_bound <= next_weight * T.
         latest_start = target * (1 + relaxation.rounding) - cost
         earlier_bound = remainder_bounds.after(step, relaxation.error_limit - error)
         can_send_earlier_layers = earlier_bound <= next_weight[step] * latest_start

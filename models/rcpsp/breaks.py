@@ -75,10 +75,12 @@ class Shift:
     def last_start(self, duration: int, *, pauses: bool) -> float:
         """Return the last period in which work of `duration` periods, at least 1, can start.
 
+        With `pauses`, the work may be interrupted by breaks; otherwise it must fit between two.
+
         The result is infinite if the work fits into the cycles, and -1 if it fits nowhere.
         """
-        unbroken = 1 if pauses else duration
-        if self.longest_stretch >= unbroken:
+        needed_stretch = 1 if pauses else duration
+        if self.longest_stretch >= needed_stretch:
             return math.inf
 
         # Work that may pause fits any cycle with a working period, so here the cycles have none.
@@ -87,12 +89,14 @@ class Shift:
                 return -1
             return int(self.period(self._work_in_beginning - duration))
 
+        # Entry t counts the working periods in [t, t + duration).
         work_in_window = self._worked_before[duration:] - self._worked_before[:-duration]
         return int(np.flatnonzero(work_in_window == duration).max(initial=-1))
 
     @functools.cached_property
     def longest_stretch(self) -> float:
         """The most consecutive working periods in the cycles; infinite if they have no break."""
+        # These are the periods without work in one cycle, counted from its start.
         periods_off = np.flatnonzero(np.diff(self._worked_before[self.regular :]) == 0)
         if not len(periods_off):
             return math.inf
@@ -109,11 +113,13 @@ def _lookup(table: NDArray[Any], index: Any) -> Any:
 
 def extent(instance: Fields) -> tuple[int, int]:
     """Return the lengths of the beginning and of the cycle, which all shifts share."""
+    # A break lasts from `begin` until before `end`, and recurs after `every` periods if that is set.
     breaks = [break_ for resource in instance.resources for break_ in resource.breaks]
     beginning = max((break_.end for break_ in breaks), default=0)
     cycle = math.lcm(*{break_.every or 1 for break_ in breaks})
 
-    # A day off is either a date, or the name of a day that recurs every week.
+    # A day off is either a date, or the name of a weekday, which has only letters. `regular_from`
+    # returns a period after all dates and holidays, and `per_week` is the periods in a week.
     days_off = [day for resource in instance.resources for day in resource.days_off]
     if days_off and instance.calendar is not None:
         beginning = max(beginning, instance.calendar.regular_from(days_off))

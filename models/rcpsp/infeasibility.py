@@ -27,6 +27,7 @@ from planner.models.rcpsp.project import Project
 from planner.models.rcpsp.view import View
 from planner.models.rcpsp.wording import SHOWN, dated, listed
 
+# By code of a reason: its meaning and an example.
 REASONS = {
     "lags-contradict": (
         "Time lags form a cycle of positive length.",
@@ -67,7 +68,7 @@ def cycle_reasons(
 
     `pairs` are the consecutive activities along the cycle, and `length` is the sum of their lags.
     """
-    heaviest = view.heaviest()
+    heaviest = view.heaviest()  # By (source, target): the weight and field of the heaviest arc.
     cycle = [_Arc(source, target, *heaviest[source, target]) for source, target in pairs]
 
     # A cycle with a deadline is easier to understand as a chain that ends too late.
@@ -104,7 +105,11 @@ def _lag_text(view: View, arc: _Arc) -> str:
 def _window_reasons(
     view: View, chain: list[_Arc], deadline_arc: _Arc, delay: int, calendar: Calendar | None
 ) -> tuple[Reason, ...]:
-    """Return a deadline that is missed by `delay`, and then the chain from the origin up to it."""
+    """Return a reason for a deadline that is missed by `delay`, and one for each arc of its chain.
+
+    The chain leads from the origin to the late activity. `dated` adds the date to a period, if
+    there is a calendar.
+    """
     late_activity = deadline_arc.source
     deadline = int(view.duration[late_activity]) - deadline_arc.weight
     deadline_text = dated(calendar, deadline, is_end=True)
@@ -147,7 +152,8 @@ def _deadline_reasons(view: View) -> tuple[Reason, ...]:
 
     # The negated weight of a deadline's arc is the latest start of its source.
     source, _, weight = view.arcs.T
-    slack = -weight - heads(view).length[source]
+    earliest_start = heads(view).length  # By activity, under the lags alone.
+    slack = -weight - earliest_start[source]
     deadline_arcs.sort(key=lambda arc: slack[arc])
 
     reason = Reason(
@@ -164,8 +170,12 @@ def _deadline_reasons(view: View) -> tuple[Reason, ...]:
 
 
 def demand_reason(project: Project, activity: int, resource: int) -> Reason:
-    """Return the reason if an activity exceeds a capacity in every mode; it quotes the first."""
-    view = project.relaxed
+    """Return the reason if an activity exceeds a capacity in every mode; it quotes the first.
+
+    A *mode* is one way to carry out an activity, with its own duration and demands. The modes of
+    all activities are numbered together, and `project.demand` is [modes, resources].
+    """
+    view = project.relaxed  # A `View` without modes, needed here only for names and capacities.
     name = view.names[activity]
     mode = project.first[activity]
     demand = int(project.demand[mode, resource])
@@ -190,7 +200,11 @@ def demand_reason(project: Project, activity: int, resource: int) -> Reason:
 
 
 def excluded_reasons(project: Project, proof: PricesProof | TreeProof) -> tuple[Reason, ...]:
-    """Return the most specific reasons why no choice of modes and starts is feasible."""
+    """Return the most specific reasons why no choice of modes and starts is feasible.
+
+    A *budget* is a resource that is not renewable. A `PricesProof` has Lagrange multipliers for the
+    `arcs` and the `resources`, whereas a `TreeProof` is a branch-and-bound tree.
+    """
     single_budgets = _single_budget_reasons(project)
     if single_budgets:
         return single_budgets
@@ -222,6 +236,7 @@ def excluded_reasons(project: Project, proof: PricesProof | TreeProof) -> tuple[
     if not project.dates.has_deadlines:
         return (general,)
 
+    # `anchored` is the view with the origin. `project.arcs` lacks the arcs of the time windows.
     deadlines = _deadline_reasons(project.anchored)
     _, _, lag, _ = project.arcs.T
     has_maximum_lag = (lag < 0).any()
@@ -232,6 +247,8 @@ def excluded_reasons(project: Project, proof: PricesProof | TreeProof) -> tuple[
 
 def _single_budget_reasons(project: Project) -> tuple[Reason, ...]:
     """Return a reason for each budget that even the cheapest usable modes exceed."""
+    # `least` takes the minimum over each activity's modes: [modes, resources] becomes [activities,
+    # resources]. A mode that capacities or breaks rule out gets the highest demand, to have no say.
     highest = project.demand.max(initial=0)
     usable_demand = np.where(project.usable[:, None], project.demand, highest)
     least_total = project.least(usable_demand).sum(axis=0)
@@ -257,10 +274,10 @@ def _resource_list(project: Project, is_listed: NDArray[np.bool_]) -> str:
 
 
 def part_reason(view: View, members: IntArray) -> Reason:
-    """Return the reason if some activities (k,) have no plan even without the others."""
+    """Return the reason if the activities `members` have no plan even without the others."""
     # The origin must be included, or the arcs of the members' deadlines would be lost.
     nodes = np.append(members, view.activities - 1) if view.has_origin else members
-    part = view.among(nodes)
+    part = view.among(nodes)  # These activities, with only the arcs between them.
     limits = [field for field in part.fields if field.endswith((".max", ".latest_end"))]
     relax = ", ".join(f"`{field}`" for field in limits[:SHOWN]) or "a time lag"
     return Reason(
@@ -276,7 +293,7 @@ def part_reason(view: View, members: IntArray) -> Reason:
 
 def exhausted_reasons(view: View) -> tuple[Reason, ...]:
     """Return the reasons if resources conflict with deadlines or maximum lags."""
-    if not view.has_origin:
+    if not view.has_origin:  # There are no time windows, and so no deadlines.
         return (_lag_reason(view),)
 
     deadlines = _deadline_reasons(view)

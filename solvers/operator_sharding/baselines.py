@@ -1,6 +1,8 @@
 """Baselines: data parallelism, FSDP, Megatron-LM's layouts, and two greedy heuristics.
 
-A baseline is built in two steps:
+A *layout* has a symbol for each dimension of the device mesh, such as the axis to split, or `B` to
+replicate. An operator's layout is its *signature*, and a tensor's is its *placement*. A *pin* is a
+layout that the user has fixed. A baseline is built in two steps:
 
 1. Each operator gets the baseline's *target* signature or, if pins or uneven shards rule that out,
    the nearest allowed one. `propagate` has no targets, and takes the cheapest signature given the
@@ -8,8 +10,7 @@ A baseline is built in two steps:
 2. Variable elimination finds the fastest placements of parameters and optimizer state among those
    that the baseline allows.
 
-Baselines respect the pins and the policy, but ignore the memory limit. An approximation of
-Megatron-LM's layout serves only as a warm start: `cannot_run` refuses it as a method.
+Baselines respect the pins and the user's policy on allowed layouts, but ignore the memory limit.
 """
 
 import functools
@@ -50,12 +51,16 @@ def refuses(name: str, instance: OperatorSharding) -> str | None:
 
 
 def cannot_run(name: str, instance: OperatorSharding) -> str | None:
-    """Say why a baseline has no layout, or why Megatron-LM could not run the one named after it."""
+    """Say why a baseline has no layout, or why Megatron-LM could not run the one named after it.
+
+    The nearest allowed layout may still serve as a warm start, but must not be reported as theirs.
+    """
     refusal = refuses(name, instance)
     if refusal or name not in frameworks.MEGATRON:
         return refusal
 
-    # Identical layers share their allowed layouts, so only the first of them is checked.
+    # An owner's *domain* is the tuple of its allowed layouts, and its *role* is its name without the
+    # layer number. Identical layers share both, so only the first of them is checked.
     view = instance.view
     owners: list[Node | Tensor] = [*view.nodes, *view.parameters]
     distinct = {(role_of(owner.name), id(view.domain(owner))): owner for owner in reversed(owners)}
@@ -70,14 +75,20 @@ def cannot_run(name: str, instance: OperatorSharding) -> str | None:
 
 
 def layout(name: str, instance: OperatorSharding) -> Point | None:
-    """Return the plan of a baseline; `None` if it does not produce a partial sum that is pinned."""
+    """Return the plan of a baseline; `None` if it does not produce a partial sum that is pinned.
+
+    `costs` has a *variable* for each operator, parameter and optimizer state. Its *value* is an
+    index into its domain. A `Point` has the values of all variables, with their time and memory.
+    """
     costs = instance.costs
     signatures = _choose_signatures(costs, _targets(name, instance))
     banned = _banned_placements(name, instance)
 
+    # A price of 0 on memory minimises the time alone.
     values = Elimination(costs.fixed(signatures)).solve(0.0, Region(banned=banned))
     if values is None:
         return None
+    # `fixed` has renumbered each operator's one value to 0, so the original values are put back.
     return costs.point([signatures.get(index, value) for index, value in enumerate(values)])
 
 
@@ -97,6 +108,7 @@ def _targets(name: str, instance: OperatorSharding) -> dict[Node, Layout]:
         }
 
     if name == "per_dimension":
+        # Solve each mesh dimension on its own, and join the symbols of each operator to a layout.
         # If any dimension has no solution, its list is empty and there are no targets.
         by_dimension = [_solve_dimension(instance, index) for index in range(len(view.sizes))]
         signatures = map(layouts.in_order, zip(*by_dimension, strict=False))
@@ -113,11 +125,13 @@ def _solve_dimension(instance: OperatorSharding, dimension: int) -> list[str]:
     """Return each operator's best symbol on a mesh of only this dimension; empty if that fails."""
     view = instance.view
     mesh = instance.topology.model_copy(update={"dimensions": (view.mesh[dimension],)})
+    # Keep only the policy on whether a replicated tensor may become a partial sum.
     policy = Policy(to_partial=instance.policy.to_partial)
     pins = {owner.name: layouts.symbols(pin)[dimension] for owner, pin in view.pins.items()}
     costs = instance.changed(topology=mesh, pin=pins, policy=policy).costs
 
-    # Costing at most four readers of a tensor jointly keeps the tables small.
+    # Costing at most four readers of a tensor jointly keeps the tables small. `is_narrow` says
+    # whether they are within the size limits.
     elimination = Elimination(costs.relaxed(max_readers=4))
     values = elimination.solve(0.0, Region()) if elimination.is_narrow else None
     if values is None:
@@ -156,14 +170,16 @@ def _seconds_given_earlier(
     """Return the seconds of each signature of an operator, with the resharding of its operands."""
     seconds = costs.variables[index].seconds.copy()
     for term_index in costs.incident_terms[index]:
-        # A term's table has a row per placement of the source, and a column per one of a reader.
+        # A term is the cost of resharding one tensor: `table[produced placement, needed placement]`.
+        # `rows` and `columns` map the values of the source and reader variables to these indices.
         term = costs.terms[term_index]
         source, rows = term.source
         for reader, columns in term.readers:
             if reader != index or term.is_memory:
                 continue
             if source == index:
-                # An input or a pinned tensor has a fixed row, which is listed under its reader.
+                # An input or a pinned tensor has no variable, so its reader stands in as the
+                # source, and `rows` has the fixed placement for each of the reader's values.
                 seconds += term.table[rows, columns]
             elif source in chosen:
                 seconds += term.table[rows[chosen[source]], columns]
@@ -174,6 +190,7 @@ def _seconds_given_earlier(
 
 
 def _distances(signatures: tuple[Layout, ...], target: Layout) -> FloatArray:
+    """Return how far each signature is from the target."""
     distances = []
     for signature in signatures:
         distance = 0.0 if layouts.is_in_order(signature) else _OUT_OF_ORDER_DISTANCE
@@ -193,7 +210,7 @@ def _banned_placements(name: str, instance: OperatorSharding) -> frozenset[tuple
             continue
 
         values: list[int] = []
-        resident = variable.resident
+        resident = variable.resident  # By value, the bytes on a device: least if fully sharded.
         if name in frameworks.MEGATRON:
             key = (role_of(variable.owner.name), id(variable.domain))
             values = memo.once(key, _inexpressible_values, name, instance.view, variable)

@@ -5,7 +5,8 @@ A population is an array (p, n): the starts of n activities in p schedules. In e
 1. Peak crossover gives every schedule one child. The child keeps the father's order within a busy
    time window, and orders the other activities as its mother does (Valls, Ballestin, Quintanilla
    2008). A mutation moves one activity in the order.
-2. The serial generation scheme decodes the child in one direction of time, and then *justifies* it:
+2. The serial generation scheme (`serial`) starts one activity after another as early as possible,
+   by rising priority value. It decodes the child in one direction of time, and then *justifies* it:
    it schedules the activities again from the opposite end.
 3. The shortest schedules survive, but those too near a better one rank last. The required distance
    shrinks to zero (Segura et al. 2016, "A novel diversity-based replacement strategy for
@@ -51,18 +52,22 @@ class Evolution:
         self._rng = rng
 
         # Decoding takes time in proportion to the horizon, so long horizons get a coarser unit.
-        # `view.period` divides all durations and lags, so that unit loses nothing.
+        # `view.period` is the greatest common divisor of all durations and lags, so that unit loses
+        # nothing. `coarse` is the project in that unit, and `longest` bounds its makespan.
         coarse = view.coarse()
         factor_for_horizon = longest(coarse) // (_MAX_PERIODS_PER_ACTIVITY * view.activities)
         factor_for_tables = view.activities * int(coarse.duration.max()) // _MAX_CELLS
         self._unit = view.period * max(1, factor_for_horizon, factor_for_tables)
         self._duration = np.rint(view.duration / self._unit).astype(np.int64)
-        source, target, weight = view.arcs.T
+        source, target, weight = (
+            view.arcs.T
+        )  # The target starts at least `weight` after the source.
         arcs = np.column_stack([source, target, np.rint(weight / self._unit).astype(np.int64)])
         rounded = replace(view, duration=self._duration, arcs=arcs)
 
         self._forward = BatchGenerator(rounded)
         self._backward = BatchGenerator(backwards(rounded))
+        # `energy` (n, resources) is duration times demand.
         self._work = (rounded.energy / np.maximum(1, rounded.capacity)).sum(axis=1)
         """(n,): duration times the shares of all resources that an activity uses."""
         self._tail = tails(rounded).length
@@ -81,6 +86,7 @@ class Evolution:
         priority = self._duration / 2 - self._tail + noise
         priority[0] = known
         is_mirrored = False
+        # The starts of a schedule serve as priorities. `_decode` takes them in reversed time.
         population = self._decode(self._mirror(self._forward.serial(priority)), is_mirrored)
 
         for generation in range(1, generations + 1):
@@ -134,15 +140,17 @@ class Evolution:
 
         # Keep each father's window with the most work, going by the activities' midpoints.
         midpoint = father + self._duration / 2
+        # Midpoints (p, n) against begins (draws, p, 1) give (draws, p, n).
         is_in_drawn_window = (midpoint >= drawn_begins) & (midpoint < drawn_begins + width)
         work = (is_in_drawn_window * self._work).sum(axis=2)  # (draws, p)
-        begin = drawn_begins[work.argmax(axis=0), np.arange(size)]
+        begin = drawn_begins[work.argmax(axis=0), np.arange(size)]  # (p, 1)
 
         # Sort the activities first by section: 0 is before the window, 1 inside it, 2 after it.
         # Within a section, sort by the father's starts if inside, and else by the mother's.
         section = (father >= begin).astype(np.int64) + (father >= begin + width)
         is_inside = section == 1
         key = np.where(is_inside, father, mother) + section * (makespans.max() + 1)
+        # Sorting twice gives each activity's position in the sorted order.
         position: FloatArray = key.argsort(kind="stable").argsort().astype(np.float64)
 
         mutated = rng.integers(activities, size=size)
@@ -150,7 +158,10 @@ class Evolution:
         return position
 
     def _rank(self, start: IntArray, progress: float) -> IntArray:
-        """Sort schedules by makespan, but put those last that are too near a better one."""
+        """Sort schedules by makespan, but put those last that are too near a better one.
+
+        `progress` is the share of the search that is done, from 0 to 1.
+        """
         by_makespan = start[self._makespans(start).argsort(kind="stable")]
         min_distance = (1 - progress) * _INITIAL_DISTANCE * self._duration.mean()
         return by_makespan[diverse_first(by_makespan, min_distance)]
@@ -163,7 +174,8 @@ class Evolution:
         if self._unit == view.period:
             return best * self._unit
 
-        # Times were rounded, so keep only the order. Among equal starts, short activities go first.
+        # Times were rounded, so keep only the order, and decode and justify it with exact times.
+        # Among equal starts, short activities go first.
         forward = network(view)
         exact = serial(forward, best + self._duration / 1e6)
         return justify(view, forward, mirrored(view), exact)
