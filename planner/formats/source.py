@@ -2,6 +2,7 @@
 
 An importer opens a `Source`, and reads it as lines, a table, JSON or YAML. It collects errors with
 `add_error` and raises them together with `stop_if_faulty`, so that the user sees all at once.
+`accounting` collects notes for the user on what an import has left out or assumed.
 """
 
 import re
@@ -24,6 +25,7 @@ from planner.loading.words import choices, in_lines
 from planner.models.base.errors import Finding, InputError
 from planner.models.base.quantities import Dimension
 
+# By error code: its meaning, an example and the suggested fix.
 INPUT_ERRORS = {
     "import-missing": (
         "The source, or a package needed to read it, is missing.",
@@ -77,7 +79,7 @@ _MESSAGES = {
 """Replacements for the messages of pydantic that name Python types."""
 
 _SHELL_COMMAND = re.compile(r"\A(\s*).{0,200}[$%>#] +(aws|kubectl|cat) .*")
-"""A prompt and a command in the first line; group 1 is the white space before them."""
+"""A first line such as `me@host:~$ kubectl get nodes`; group 1 is the white space before it."""
 
 Record = TypeVar("Record", bound=BaseModel)
 
@@ -96,7 +98,7 @@ def whole_cell(cell: str) -> int | None:
 
 
 def share(word: str) -> float | None:
-    """Return a number from 0 to below 1, or `None`."""
+    """Return a number from 0 to below 1, such as `0.25`, `.5` or `1e-3`, or else `None`."""
     if not re.fullmatch(r"[0-9]{0,15}\.?[0-9]{0,15}([eE]-?[0-9]{1,2})?", word):
         return None
     try:
@@ -175,7 +177,7 @@ class Source:
             extra_columns = [name for name in table.columns if is_used(name)]
         used_columns = {*columns, *needed, *extra_columns}
         accounting.note_unused(table.columns, table.rows, set(table.columns) - used_columns)
-        if table.above:
+        if table.above:  # These lines look like data, but stand above the header.
             accounting.note(f"Not used, as the header comes later: {in_lines(table.above)}.")
 
         defaults = {**dict.fromkeys(extra_columns, "unknown"), **(empty or {})}
@@ -198,8 +200,9 @@ class Source:
     ) -> Any:
         """Return the text as JSON; raises `InputError` (`import-syntax`, `duplicate-key`).
 
-        A note lists the keys other than `keys`, unless `keys` is `None`. `named` exempts keys that
-        the user chooses: `{"demands": 2}` accepts any key in the two levels below `demands`.
+        `keys` are those that the importer uses. A note lists all others, unless `keys` is `None`.
+        `named` exempts keys that the user chooses: `{"demands": 2}` accepts any key in the two
+        levels below `demands`.
         """
         try:
             reading = read_json(self.text)
@@ -214,6 +217,7 @@ class Source:
 
     def document(self, fix: str) -> Any:
         """Return the text as JSON if it begins as JSON does, else as YAML; raises `InputError`."""
+
         # A command may have been copied with its output.
         self.text = _SHELL_COMMAND.sub(r"\1", self.text)
         if self.text.lstrip().startswith(("{", "[")):
@@ -259,7 +263,7 @@ class Source:
             Finding(code=code, message=message, fix=fix, path=path, file=where, line=line)
         )
 
-    fault = add_error  # Released name, for formats that live in other packages.
+    fault = add_error  # Formats in other packages may still call it by this name.
 
     def stop_if_faulty(self) -> None:
         """Raise `InputError` with every error noted so far, if there is one."""

@@ -37,7 +37,11 @@ def file_error(
 
 @contextlib.contextmanager
 def reading(path: Path, expected: str, line: int | None = None) -> Iterator[None]:
-    """Turn a missing key or a wrong shape into one `InputError` that says what is `expected`."""
+    """Turn any failure to parse a file into one `InputError`.
+
+    The validation errors of fields, tables and texts keep their own message. `expected` describes
+    a correct file, for the suggested fix where the error has none.
+    """
     try:
         yield
     except InputError:
@@ -81,6 +85,7 @@ def sources(path: Path, *patterns: str) -> list[Path]:
         raise file_error(path, "import-missing", message, "Check the name of the source.")
 
     ignored = set(path.iterdir()) - set(matching)
+    # This tells the user which files of the folder are not read.
     note_unused_keys(sorted(file.name for file in ignored), "Files")
     return sorted(matching, key=_natural_key)
 
@@ -118,7 +123,8 @@ def _load_with_torch(path: Path) -> Any:
         torch = importlib.import_module("torch")
     except ImportError:
         torch = None
-    # Before 2.6 `weights_only` could be made to run code (CVE-2025-32434).
+    # Before 2.6 `weights_only` could be made to run code (CVE-2025-32434). `torch.__version__`
+    # compares as a version, not as a text.
     if torch is None or torch.__version__ < "2.6":
         fix = "Install it (`pip install torch`; the CPU build will do), or save the dump as JSON."
         raise file_error(

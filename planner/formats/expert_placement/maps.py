@@ -7,7 +7,8 @@ slots of GPU 0 first, and -1 for an empty slot. For three experts on two GPUs wi
      [2, 1, 0, 1]]
 
 An exporter gets the checked plan from `placement_of` and encodes it. `save` writes the file only if
-it decodes to the same plan. The functions `from_...` decode the various formats.
+it decodes to the same plan. The functions `from_...` decode the various formats. `view` holds the
+sizes and arrays of the instance, and `view.fields` is the user's input.
 """
 
 import logging
@@ -59,8 +60,8 @@ def placement_of(
         raise CapabilityError(
             f"no engine can run this placement: [{violation.code}] {violation.where}"
         )
-    if shortfall := does_not_fit(view, result.metrics.get("memory_per_gpu")):
-        raise CapabilityError(shortfall)
+    if memory_message := does_not_fit(view, result.metrics.get("memory_per_gpu")):
+        raise CapabilityError(memory_message)
 
     placed: IntArray = result.plan.by_gpu(view)
     if filled and (placed < 0).any():
@@ -78,12 +79,13 @@ def placement_of(
 
 
 def need_whole_model(view: View, *, may_have_more: bool = False) -> None:
-    """Refuse a plan whose sizes differ from those of its named model: loaders do not notice.
+    """Refuse a plan whose numbers of layers and experts differ from those of its named model.
 
-    With `may_have_more`, the plan may have more layers than the model.
+    The engines would not notice when they load it. With `may_have_more`, the plan may have more
+    layers than the model.
     """
     sizes = named_sizes(view.model.name)
-    if not sizes:
+    if not sizes:  # The model has no name, or is not in the catalog.
         return
 
     layers = min(view.layers, sizes["layers"]) if may_have_more else view.layers
@@ -101,6 +103,7 @@ def decoder_rows(view: View, options: Options) -> tuple[IntArray, int]:
 
     model_states_dense_layers = model.name is not None or model.dense_layers is not None
     if model_states_dense_layers:
+        # `model.dense_layers` lists layer indices, whereas the option of that name is a count.
         dense = len(set(model.dense_layers or ()))
         if "dense_layers" in options and leading_dense != dense:
             raise options.refuse("dense_layers", f"the model has {dense}", "Leave the option out.")
@@ -131,7 +134,7 @@ def save(
 
     if view.fields.workload.is_synthetic:
         log.warning("This map fits synthetic loads. Plan on a recording before you deploy it.")
-    if result.plan.shares is not None:
+    if result.plan.shares is not None:  # The plan also splits tokens unevenly among replicas.
         log.warning("The file holds the placement only, not the shares of `split: uneven`.")
     if view.fields.topology.failed_gpus:
         log.warning("The file numbers the %d working GPUs from 0, in their order.", view.gpus)
@@ -142,7 +145,7 @@ def _is_same_placement(view: View, decoded: Placement, placed: IntArray) -> bool
     """Return whether each GPU has the same experts, in any order, and the cost is the same."""
     if any(malformations(view, decoded)):
         return False
-    decoded_by_gpu = decoded.by_gpu(view)
+    decoded_by_gpu = decoded.by_gpu(view)  # [layers, GPUs, slots]; `np.sort` orders the slots.
     if (np.sort(decoded_by_gpu) != np.sort(placed)).any():
         return False
     return agrees(total_cost(view, decoded_by_gpu), total_cost(view, placed))
@@ -159,7 +162,8 @@ def from_json(path: Path) -> IntArray:
         placed = np.array([[device["device_expert"] for device in layer] for layer in layers])
         return placed.reshape(len(placed), -1)
 
-    # vLLM-Ascend's snapshot has SGLang's key inside `target`, and `phy2log` is EPLB's key.
+    # EPLB calls the map `phy2log`, and SGLang `physical_to_logical_map`. A snapshot of vLLM-Ascend
+    # has the latter key inside `target`.
     arrays = values.get("target", values)
     key = "phy2log" if "phy2log" in arrays else "physical_to_logical_map"
     return np.atleast_2d(np.asarray(arrays[key]))

@@ -66,6 +66,7 @@ _GIVE_PLACEMENT = "Give the load balancer's file of the recorded run: `--option 
 
 def signature(sample: Sample) -> Match:
     """Match a safetensors header whose tensors are named `iteration_layer`."""
+    # `head` is the first bytes of the file, or of one in the folder. The pattern finds `"100_3": {"`.
     header = sample.inside("*.safetensors").head[_HEADER_START:]
     return Match.of(header.startswith(b"{") and re.search(rb'"\d+_\d+"\s*:\s*\{\s*"', header))
 
@@ -87,14 +88,18 @@ def read(source: Path, options: Options) -> InstanceData:
         _, steps = np.unique(iterations, return_inverse=True)
         rows = _per_expert(np.array(list(counts.values())), layers, options)
 
+        # `loads` is [steps, decoder layers, experts]. Its layers include the dense ones, which
+        # `of_whole_decoder` records in the instance.
         loads = np.zeros((steps.max() + 1, layers.max() + 1, rows.shape[1]), dtype=rows.dtype)
         loads[steps, layers] = rows
         data = of_whole_decoder(instance_of(source, options, "loads", loads))
 
+    # `model` has the sizes of the model that the options name, or `None` for unknown sizes.
     model = named_model(options)
+    # Each row is one forward pass of a layer, in which a token counts once for each of its experts.
     add_pass_size(data, rows.sum(axis=1), model.experts_per_token)
     layer_count = len(set(layers))
-    if layer_count - 1 == model.layers:
+    if layer_count - 1 == model.layers:  # The recording has one MoE layer more than the model.
         data["model"]["layers"] = layer_count
         data.comments["model"] = "The last layer is assumed to be the multi-token prediction layer."
     return data
@@ -147,6 +152,7 @@ def _through_placement(
         message = f"it lacks layer {missing[0]} of the recording"
         raise options.refuse("placement", message, _GIVE_PLACEMENT)
 
+    # Row i of `counts` [n, slots] is summed by the experts in row `placement_row[i]` of the placement.
     placement_row = np.searchsorted(placed_layers, layers)
     tokens = by_expert(placement[placement_row], experts, counts)
     note(f"The counts of {slots} slots are mapped to {experts} experts through `{path.name}`.")
@@ -182,7 +188,7 @@ def _tensors(raw: bytes) -> Iterator[tuple[tuple[int, int], NDArray[Any]]]:
 
     for name, entry in header.items():
         begin, end = entry["data_offsets"]
-        numbers = re.fullmatch(r"(\d{1,15})_(\d{1,3})", name)
+        numbers = re.fullmatch(r"(\d{1,15})_(\d{1,3})", name)  # As in `100_3`.
         if numbers is None or entry["dtype"] not in _TYPES:
             raise ValueError(f"the tensor name `{name}` is not of the form `iteration_layer`")
         iteration, layer = map(int, numbers.groups())

@@ -19,7 +19,7 @@ LANE_RATES = {
     "DDR": Fraction(4),
     "QDR": Fraction(8),
     "FDR10": Fraction(10),
-    "FDR": Fraction("14.0625") * 64 / 66,
+    "FDR": Fraction("14.0625") * 64 / 66,  # The signalling rate, with 64b/66b coding.
     "EDR": Fraction(25),
     "HDR": Fraction(50),
     "NDR": Fraction(100),
@@ -38,8 +38,9 @@ LONGEST_LINE = 1000
 """Characters of a line that are read."""
 
 _NOISE = re.compile(
-    r"#|\$ "  # A comment, or a bare prompt.
-    r"|\*\*\*|-[EWI]-|DR path|WARN|SubnGet|\S*\.c:\d+;|\S*(: )?ib(warn|error|panic)"  # Messages.
+    r"#|\$ "  # A comment, or a bare prompt as in `$ ibnetdiscover`.
+    # A message of a tool, such as `-W- ...`, `main.c:12; ...` or `ibwarn: [7] mad_rpc: ...`.
+    r"|\*\*\*|-[EWI]-|DR path|WARN|SubnGet|\S*\.c:\d+;|\S*(: )?ib(warn|error|panic)"
     r"|(\(\S+\) )?\[?[\w.-]+@[\w.-]+[: ].*[$#%]"  # A prompt such as `(env) [user@host ~]$`.
     r"|[\w.-]+(:[~/]\S* ?)?[$#]( |$)"  # A prompt such as `host:~ #`.
 )
@@ -51,7 +52,7 @@ class End(NamedTuple):
 
     kind: Kind
     device: str
-    """The identity: a GUID in 16 hexadecimal digits (of an adapter, its port's), or a name."""
+    """A name, or a GUID in 16 hexadecimal digits. For an adapter, it is the GUID of the port."""
     port: str
     description: str
     lid: int = 0
@@ -86,7 +87,10 @@ def is_noise(line: str) -> bool:
 
 
 def dump_lines(file: Source, first: str) -> Iterator[tuple[int, str]]:
-    """Yield the number and text of each line, from the first that starts with the pattern."""
+    """Yield the number and text of each line of the dump, without the noise from the terminal.
+
+    The dump begins at the first line whose start matches the regular expression `first`.
+    """
     start = re.compile(first)
     has_started = False
     for number, raw in enumerate(file.text.split("\n"), start=1):
@@ -118,13 +122,15 @@ def merge_ends(file: Source, links: Sequence[Link]) -> tuple[list[Link], list[Li
             cables[link.near] = link
             continue
 
+        # The cable was listed before: from its other end, or again from the same one.
         _check_agreement(file, link, earlier)
         cable = cables[earlier.near]
         if link.speed.endswith("FDR10"):  # The other end may show this speed as QDR.
             cable = cable._replace(speed=link.speed)
         if near == _port_key(earlier.far):
             listed_from_both_ends.add(earlier.near)
-            # `--node-name-map` renames an adapter only where it appears as a line's far end.
+            # Prefer the name that a device has as a line's far end: the tool's option
+            # `--node-name-map` renames an adapter only there.
             if link.far.description != earlier.near.description:
                 renamed = earlier.near._replace(description=link.far.description)
                 cable = cable._replace(near=renamed)
