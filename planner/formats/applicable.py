@@ -2,6 +2,8 @@
 
 `applicable` lists all of them. `main_export` chooses the one to recommend, from the problem's
 *main exports*: a mapping from format to file name, in order of preference.
+
+A variable `kind` is a `Format`. Its `write` and `check` name functions, which `resolve` imports.
 """
 
 import logging
@@ -40,7 +42,7 @@ class MainExport(NamedTuple):
     format: str
     file: str
     is_example: bool = False
-    """Whether it needs data of the user's site, for which its option `example` stands in."""
+    """Whether it needs data of the user's site, which its option `example` can make up."""
     options: Mapping[str, str] = {}
     """The recommended options."""
     companions: Mapping[str, str] = {}
@@ -75,6 +77,7 @@ def main_export(result: "Result") -> MainExport | None:
     """Return the first of the problem's main exports that accepts the plan, or else its table.
 
     Returns `None` if there is no valid plan that should be carried out, or nothing can hold it.
+    A stored plan is *outdated*, and so not valid, if it no longer passes verification.
     """
     if result.value is None or result.violations or is_outdated(warnings_of(result)):
         return None
@@ -82,7 +85,8 @@ def main_export(result: "Result") -> MainExport | None:
     # Without the instance's data files, or a folder for the trial run, no export can be tried.
     with suppress(InputError, OSError):
         file_names = get(result.problem).main_exports
-        advice = headline_parts(result)  # What the problem says about this plan, if anything.
+        # The problem may advise on this plan: whether it can run, and which exports suit it.
+        advice = headline_parts(result)
         if advice and not advice.can_run:
             return None
 
@@ -91,7 +95,7 @@ def main_export(result: "Result") -> MainExport | None:
             if export is not None:
                 return export
 
-        if 0 < len(plan_table(result)) <= LONGEST:
+        if 0 < len(plan_table(result)) <= LONGEST:  # The most rows that are written out.
             return MainExport("table", "plan.csv")
     return None
 
@@ -150,6 +154,7 @@ def _trial(
             skipping_generated(),  # Large files are not written.
             without_logging(),
         ):
+            # This refuses a format that would ignore constraints that the user has added.
             kind.check_extended(result)
             if kind.check is not None:
                 resolve(kind.check)(result, instance)

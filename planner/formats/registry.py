@@ -2,6 +2,9 @@
 
 A built-in format is the constant `FORMAT` of a module in this folder, or in a subfolder that is
 named after a problem. Plug-ins add formats through the entry-point group `planner.formats`.
+
+A variable `kind` is a `Format`. Its `read` and `write` name functions, which `resolve` imports;
+they are `None` if the format cannot be imported or exported.
 """
 
 import functools
@@ -23,6 +26,7 @@ from planner.formats.options import Options
 from planner.formats.yaml_writer import InstanceData
 from planner.models.base.errors import refuse
 
+# By error code: its meaning, an example and the suggested fix.
 INPUT_ERRORS = {
     "file-format-unknown": (
         "There is no such format.",
@@ -53,7 +57,7 @@ log = logging.getLogger(__name__)
 
 @functools.cache
 def formats() -> tuple[Format, ...]:
-    """Return every format, our own first, each kind in alphabetical order.
+    """Return every format, the built-in ones and then those of plug-ins, each by name.
 
     An entry point that cannot be loaded, is no `Format` or reuses a name is left out, with a
     warning in the log that names its package.
@@ -111,6 +115,7 @@ def import_file(
         data = resolve(kind.read)(Path(source), Options(kind, options))
     if not isinstance(data, InstanceData):
         data = InstanceData(data)
+    # The importer's notes on what it left out or assumed become comments at the top of the file.
     data.header += tuple(note for note in dict.fromkeys(notes) if note not in data.header)
     return data
 
@@ -135,6 +140,7 @@ def export_file(
         fix = f"Formats to export: {', '.join(served)}."
         raise refuse("file-format-export", message, fix, "format")
 
+    # This refuses a format that would ignore constraints that the user has added to the model.
     kind.check_extended(result)
     written: list[Path] = resolve(kind.write)(result, instance, Path(path), Options(kind, options))
     return written
@@ -143,6 +149,7 @@ def export_file(
 def _registered() -> tuple[tuple[Format, ...], dict[str, str]]:
     """Return the formats, and what is wrong with each broken entry point, by its name."""
     by_name = {kind.name: kind for kind in _built_in_formats()}
+    # This adds the formats of plug-ins to `by_name`.
     failures = add_entries(entry_points(group=GROUP), Format, by_name)
     return tuple(by_name.values()), failures
 

@@ -53,12 +53,15 @@ class Pins(NamedTuple):
 
 
 def checked_hops(result: Result, instance: FlowSplitting) -> NextHops:
-    """Return the next hops of a plan; raises `CapabilityError` unless BGP can hold them."""
+    """Return the next hops of a plan; raises `CapabilityError` unless BGP can hold them.
+
+    The hops are two parallel arrays: traffic for `target[i]` leaves a switch on `link[i]`.
+    """
     plan = result.plan
     hosts = Labels(instance).hosts
     if instance.is_infiniband:
         raise CapabilityError("InfiniBand has no BGP; order the ranks with `rank_placement`")
-    is_feasible = bool(result.value) and not result.violations
+    is_feasible = bool(result.value) and not result.violations  # `value` is the plan's time.
     if instance.view.fabric is None or not isinstance(plan, FabricPlan) or not is_feasible:
         raise CapabilityError("routes need a feasible plan for a leaf-spine fabric")
 
@@ -69,7 +72,7 @@ def checked_hops(result: Result, instance: FlowSplitting) -> NextHops:
     if has_nothing_to_route or has_leaf_as_target:
         raise CapabilityError("routes need flows that cross the fabric and end at hosts")
 
-    if len(hops.conflicts):
+    if len(hops.conflicts):  # These hops share their switch and target with another hop.
         message = f"a switch has two next hops for `{hosts[hops.target[hops.conflicts[0]]]}`"
         raise CapabilityError(f"{message}; solve with `--set workload.routes=per_target_or_ecmp`")
     return hops
@@ -84,8 +87,11 @@ def pins_by_switch(
     assert fabric is not None
     routes = Routes(fabric)  # This numbers the links.
 
-    # With `example`, missing tables are made up, and then read as if they were the user's.
+    # `sessions.links` maps (switch, neighbour) to a link. `sessions.missing_rows` has, by (switch,
+    # peer switch), a row for the user to fill in where a working link has no neighbour's name.
     sessions = find_sessions(instance, routes, options)
+
+    # With the option `example`, missing tables are made up, and then read as if they were given.
     example_tables: dict[str, Path] = {}
     if options.flag("example"):
         example_tables = _write_example_tables(instance, routes, path, options, sessions)
@@ -93,11 +99,13 @@ def pins_by_switch(
         sessions = find_sessions(instance, routes, options)
     _require_tables(options, sessions)
 
-    # A target is a port of a NIC. If only the NICs have addresses, the modulo maps it to its NIC.
+    # `addressed` names the ports or, if only these have addresses, the NICs. A target is a port;
+    # ports are numbered plane by plane, so in the second case the modulo gives the port's NIC.
     ports = Labels(instance).hosts
     addressed = addressed_names(options, ports, instance.topology.host_names())
     target_of_hop = hops.target % len(addressed)
     prefixes, warnings = read_prefixes(options, addressed, target_of_hop.tolist())
+    # Planes are `joined` if they share their spines.
     if instance.planes and instance.planes.joined and len(addressed) < len(ports):
         warnings.append(SHARED_ADDRESS.format(port=ports[0]))
 
@@ -117,7 +125,8 @@ def pins_by_switch(
 
 def _predicted_times(result: Result, instance: FlowSplitting) -> list[str]:
     """Return the lines on the time of a feasible plan, also after the failure of a link."""
-    # ECMP would ignore any constraints that a user has added to the model, so it is not compared.
+    # `is_extended` means that the user has added constraints to the model. ECMP would ignore them,
+    # so it is then not compared.
     plan = cast("FabricPlan", result.plan)
     time = cast("float", result.value)
     return failure_report(instance, plan, time, with_ecmp=not result.is_extended)

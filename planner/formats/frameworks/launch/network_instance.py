@@ -1,4 +1,6 @@
-"""Writes an instance of a network problem with the files that it needs, in any folder.
+"""Writes the input file for a network problem that follows from a result, such as a training plan.
+
+The new instance may go to any folder, and the files that it needs are written beside it. It reads:
 
     problem: rank_placement
     cluster: {file: job.cluster.yaml}
@@ -41,25 +43,28 @@ def write_network_instance(
 ) -> list[Path]:
     """Validate and write an instance; its forwarding tables are copied beside it.
 
-    It refers to the file of the option `cluster` if that is in the same folder. Raises
-    `CapabilityError` if the instance is invalid or the tables are not found.
+    `fields` are those of the new instance, whereas `instance` is the one that `result` solves. The
+    new one refers to the file of the option `cluster` if that is in the same folder. Raises
+    `CapabilityError` if it is invalid or the tables are not found.
     """
     values = {"schema_version": 1, "name": result.instance.name, **fields}
 
-    # Side-cars are beside the user's cluster file; otherwise in the result or the current folder.
+    # If the user names a cluster file, side-cars are read from its folder. Otherwise those that the
+    # result already knows come first, and then those in the current folder.
     cluster_file = Path(options.text("cluster", "")) if "cluster" in options else None
     readers: list[SidecarReader] = [KnownReader(instance, result._sidecars), FolderReader(Path())]
     if cluster_file:
         readers = [FolderReader(cluster_file.parent)]
     read = functools.partial(_read, readers)
 
+    # Load the new instance, without overrides, only to validate it.
     try:
-        build_instance(from_data(values), (), read, Origin(), "--set")
+        build_instance(from_data(values), changes=(), sidecars=read, origin=Origin(), label="--set")
     except InputError as error:
         finding = error.findings[0]
         fix = finding.fix
 
-        # A training plan needs no description of the switches, so its cluster may lack one.
+        # A training plan needs no switches (`fabrics`), so its cluster may not describe any.
         is_training = instance.problem == "heterogeneous_training"
         if is_training and not cluster_file and "fabrics" not in values.get("cluster", ()):
             fix = "Name a cluster with one fabric for all nodes with `--option cluster=FILE`."
@@ -98,7 +103,7 @@ def _long_cluster_text(cluster: object) -> str | None:
 def _read(readers: list[SidecarReader], file: str) -> SidecarContent:
     """Return a side-car from the first reader that finds it."""
     for reader in readers:
-        with suppress(PydanticCustomError):
+        with suppress(PydanticCustomError):  # A reader raises this if it cannot read the file.
             return reader(file)
     raise CapabilityError(
         f"The cluster's data file {quote(file)} cannot be read; keep it beside the cluster file, "
@@ -107,7 +112,10 @@ def _read(readers: list[SidecarReader], file: str) -> SidecarContent:
 
 
 def _with_copied_arrays(value: Any, read: SidecarReader, file: str, arrays: dict[str, Any]) -> Any:
-    """Return a value whose `{file, array}` entries refer to `file`, and add them to `arrays`."""
+    """Return `value` with all its references to arrays redirected to the new side-car `file`.
+
+    A reference is `{file: PATH, array: NAME}`. The arrays themselves are collected in `arrays`.
+    """
     if not isinstance(value, Mapping):
         return value
     is_reference = isinstance(value.get("file"), str) and "array" in value
