@@ -21,6 +21,7 @@ from planner.results.assessment import Assessment, is_better, matches
 from planner.results.records import BoundedObjective
 from planner.results.result import Result
 
+# By code of a violation: its meaning and an example.
 CLAIMS = {
     "instance-mismatch": (
         "The name, problem or version of the instance is wrong.",
@@ -64,7 +65,7 @@ def compare(
     """
     if checked is not None:
         yield from checked.violations
-    yield from assessment.conflicts
+    yield from assessment.conflicts  # Contradictions between the plan and the certificate.
 
     yield from _objectives(result, assessment.objectives, tolerance)
     yield from _bound(result, assessment, tolerance)
@@ -111,6 +112,7 @@ def _objectives(
     result: Result, objectives: tuple[BoundedObjective, ...], tolerance: float
 ) -> Iterator[Violation]:
     """Compare the stored objectives and their bounds with the recomputed `objectives`."""
+    # A result stores all objectives in order of priority, and the first one again as `objective`.
     first: Objective | None = objectives[0] if objectives else None
     yield from _objective("objective", result.objective, first, tolerance)
 
@@ -158,6 +160,11 @@ def _attributes(
 
 
 def _bound(result: Result, assessment: Assessment, tolerance: float) -> Iterator[Violation]:
+    """Compare the bound on the first objective, and the fields that qualify it.
+
+    `bound_scope` is the class of plans for which it holds, or `None` for all. `solver_bound` is a
+    tighter, solver-reported bound. `checked_bound` is the certificate's, if `bound` is the solver's.
+    """
     if not matches(result.bound, assessment.bound, tolerance):
         yield mismatch("bound", "bound", result.bound, assessment.bound)
     if result.bound_source != assessment.bound_source:
@@ -165,7 +172,7 @@ def _bound(result: Result, assessment: Assessment, tolerance: float) -> Iterator
     if result.bound_verified != assessment.bound_verified:
         yield mismatch("bound", "bound_verified", result.bound_verified, assessment.bound_verified)
 
-    # Results of earlier versions lack `bound_scope` and `checked_bound`.
+    # Files saved before these two fields existed must still verify, so an absent one is no claim.
     has_scope = "bound_scope" in result.model_fields_set
     has_checked_bound = "checked_bound" in result.model_fields_set
     if has_scope and result.bound_scope != assessment.bound_scope:
@@ -227,7 +234,10 @@ def _same_metric(claimed: Metric, recomputed: Metric, tolerance: float) -> bool:
 def _violations(
     result: Result, evaluation: Evaluation | None, tolerance: float
 ) -> Iterator[Violation]:
-    """Yield the plan's violations unless the status admits them, and errors in the stored list."""
+    """Compare the stored list of violated constraints with those that the evaluation has found.
+
+    These are also yielded themselves, unless the result admits by its status that it has some.
+    """
     violations = evaluation.violations if evaluation else ()
     if result.status != "violates_limits":
         yield from violations
@@ -296,6 +306,7 @@ def _baselines(
         quantity = (objective.name, objective.unit, objective.sense)
         if quantity != (primary.name, primary.unit, primary.sense):
             where = f"the baseline measures {objective.name}, the plan {primary.name}"
+        # Only a feasible baseline (`keeps_limits`) must respect the bound.
         elif baseline.keeps_limits and _beats_proven_bound(objective, assessment):
             where = f"{objective.value!r} is better than the proven bound {assessment.bound!r}"
         else:

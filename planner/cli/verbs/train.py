@@ -17,6 +17,7 @@ from planner.cli.options import FILE, OUTPUT, force_option, verb
 from planner.models.descriptions.job import Framework, Optimizer, Precision
 
 
+# The arguments are the command's name, the examples for its help, and the groups of its options.
 @verb(
     "train",
     "llama-3-70b --gpus H100:64,A100-80G:32 --batch 1024 --sequence 8192",
@@ -158,11 +159,12 @@ def command(
     model = model or ""
     gpu_list = ",".join(gpus)
 
-    # Check the output files before anything is computed.
+    # Check the output files before anything is computed: none may replace one of the `inputs`,
+    # or the result that `--previous` gives as a warm start.
     job_name = source.stem if source else model_name(model)
     default_output = files.result_name(Path(f"{job_name}.yaml"), options["previous"])
     inputs = _possible_inputs(model, cluster, source)
-    # The measurements may come from the default result: the new result keeps their runs.
+    # A result with measured trial runs may be replaced, since the new result keeps those runs.
     measurements = options["measurements"]
     if measurements and measurements.resolve() != default_output.resolve():
         inputs.append(measurements)
@@ -185,6 +187,8 @@ def command(
         "save_instance": save_instance,
     }
 
+    # With `delivers_early`, `solving.run` passes its function the argument `early`, through which
+    # a plan is saved and printed before the search for advice has ended.
     if source is not None:
         options |= {"model": model or None, "define": dict(each.split("=", 1) for each in define)}
         diagnose = partial(_diagnose, source, gpu_list or None)
@@ -212,13 +216,14 @@ def _possible_inputs(model: str, cluster: str | None, source: Path | None) -> li
 def _train(
     model: str, gpus: str | None, early: solving.EarlyPlan, **arguments: Any
 ) -> solving.Solved:
-    """Save and print the plan as soon as it is known; the advice is added to both later."""
+    """Plan one job. The plan is saved and printed at once, and advice such as runners-up later."""
     import planner as pl
     from planner.results.headline import headline
 
     def plan_text(summary: pl.TrainingSummary) -> str:
-        # The text compares the plan with baselines. `headline` runs them first with a time budget,
-        # so that the command ends within 110 % of its time limit plus one second.
+        # The text compares the plan with baselines, which `headline` runs first with a time budget.
+        # The command must end within 110 % of its time limit plus one second, so they get 10 % of
+        # the limit and `FOR_BASELINES`, a part of that second.
         time_limit = arguments["time_limit"]
         if time_limit is not None:
             headline(summary.result, seconds=0.1 * time_limit + solving.FOR_BASELINES)
@@ -227,6 +232,7 @@ def _train(
     def deliver(summary: pl.TrainingSummary) -> None:
         early.deliver(summary.result, partial(plan_text, summary))
 
+    # `noticed` gives a clearer error if the file of `--previous` is not a result.
     with noticed(results=[arguments["previous"]]):
         summary = pl.train(model, gpus, on_plan=deliver, **arguments)
     return solving.Solved(summary.result, partial(early.show_rest, summary))

@@ -1,4 +1,8 @@
-"""What a user writes into a study file."""
+"""The fields of a study file, which describes a parameter sweep over an instance.
+
+An *axis* is a parameter with its values. A *variant* is the instance with one value of each axis,
+and a *case* is a variant with a method and a seed. The docstrings below are the user's reference.
+"""
 
 from typing import Annotated, Any, Literal
 
@@ -11,6 +15,7 @@ from planner.models.base.record import Count, Index, Record, Share, Text
 
 
 def _seconds(value: object) -> float:
+    """Parse a time with an optional unit, and report a failure as an error of the field."""
     try:
         return read_seconds(str(value))
     except InputError as error:
@@ -19,6 +24,7 @@ def _seconds(value: object) -> float:
 
 
 def _listed(value: object) -> object:
+    """Accept a single entry in place of a list."""
     return [value] if isinstance(value, str | dict) else value
 
 
@@ -30,7 +36,8 @@ class Limits(Record):
     """Limits for each case and for the whole study."""
 
     time: Seconds = 600.0
-    """Time limit of each case, in seconds or with a unit. The default adds no effort."""
+    """Time limit of each case, in seconds or with a unit. The default is only a safeguard: `auto`
+    then searches as it does without a limit."""
     gap: Share = 1e-6
     """Relative gap at which a case is finished."""
     threads: Annotated[Count, Field(le=1024)] = 1
@@ -49,7 +56,8 @@ class Show(Record):
     columns: Text | None = None
     """Axis for its columns."""
     value: Text | None = None
-    """Metric to compare, or `baseline` or `gain`; the problem's `figure` if not given."""
+    """Metric to compare, or `baseline` or `gain`. By default `figure`, the problem's main metric,
+    such as bus bandwidth."""
     pareto: tuple[Text, Text] | None = None
     """Two metrics or numeric axes; only the cases on their Pareto front are shown."""
     by: Text | None = None
@@ -70,12 +78,12 @@ class Choose(Record):
     near_best: dict[str, Share] = Field(default={})
     """Limits relative to the best value of any case, such as `{cost: 5 %}`."""
     worst_over: Annotated[tuple[Text, ...], BeforeValidator(_listed)] | None = None
-    """Axes that cannot be chosen: each choice gets its worst values over them. By default the
-    scenarios of failures, losses and delays."""
+    """Axes outside your control: each choice is judged by its worst values over them. By default
+    the scenarios of failures, losses and delays."""
 
     @property
     def goal(self) -> str:
-        """The name with its direction, for `StudyRun.series`."""
+        """What to optimise, as `max:NAME`, `min:NAME` or `objective`; `StudyRun.series` takes it."""
         if self.maximise:
             return f"max:{self.maximise}"
         return f"min:{self.minimise}" if self.minimise else "objective"
@@ -96,8 +104,8 @@ class Fields(Record):
     """Path of an instance or a result, relative to this file, or an inline instance. A list of
     instances of one problem becomes the axis `instance`."""
     axes: dict[str, Any] = Field(default={}, max_length=50)
-    """A path as in `--set` with a list or range of values; or a name with `label: {path: value}`
-    entries; or a name with `{scenario: NAME, ...}`."""
+    """The parameters to vary. Each is a path as in `--set` with a list or range of values; or a
+    name with `label: {path: value}` entries; or a name with `{scenario: NAME, ...}`."""
     methods: Annotated[tuple[Text, ...], BeforeValidator(_listed)] = Field(("auto",), min_length=1)
     """Methods to run on each variant; they form the axis `method`."""
     options: dict[str, Any] = Field(default={})
@@ -121,5 +129,5 @@ class Fields(Record):
     store: Annotated[str, Field(pattern=r"^[^/\\\x00]+\.db$")] | None = None
     """Name of the `.db` file of the results, beside this file; by default `NAME.results.db`."""
     keep: Literal["results", "figures"] = "results"
-    """`figures` stores only metrics, without plans and certificates, except those that other cases
-    start from."""
+    """What is stored of each case. `figures` stores only metrics, and keeps a plan and certificate
+    only if other cases start from them."""

@@ -7,9 +7,12 @@ The sources are tried in this order:
 3. Those of the neighbouring case in the sweep, if they are optimal here too.
 4. A search by the case's method.
 
-Steps 2 and 3 are offers: another case's result is verified on this instance, and used only if a
-search would do no better. If an earlier worker died during step 4, its best answer (`rescued`)
-takes the place of the search.
+Steps 2 and 3 are *offers*: the result of another case, the *donor*, is verified on this instance,
+and used only if a search would do no better. If an earlier worker died during step 4, its best
+answer (`task.rescued`) takes the place of the search.
+
+A `Task` is one case, given as `changes` to one of the base instances of its `Batch`. To *prepare*
+an instance is to fill in the fields that need a search of their own.
 """
 
 import contextlib
@@ -47,8 +50,8 @@ def solve_task(
         if task.rescued is None or task.rescued.answer.plan is None:
             raise
 
-    # A rescued answer has failed verification. The lost worker may have prepared the instance
-    # further, and proved its bound for that one, so the plan is tried again without the bound.
+    # A rescued answer has failed verification. Its bound may be for an instance that the dead
+    # worker had prepared further than this one, so the plan is tried again without the bound.
     note = "The bound of the stopped search failed verification, and was dropped."
     answer = replace(task.rescued.answer, certificate=None, solver_bound=None, solver=None)
     answer = replace(answer, notes=(*answer.notes, note))
@@ -67,12 +70,13 @@ def _find_result(
     if stored is not None and verify(stored):
         return stored, "rechecked"
 
-    # Load the instance. The task's method may be a scheme, which is a method with preset options
-    # or changes. Preparing fills in the fields that need a search of their own.
+    # Load the instance. The task's method may be a *scheme*: a name for a method with preset
+    # options or changes to the instance, which `with_scheme` applies.
     request = Request(
         budget=batch.search_budget, seed=task.seed, options=batch.options, progress=run.listener
     )
     unprepared, method_name, request = with_scheme(base.changed(task.changes), task.method, request)
+    # A problem may allow several kinds of plan, each of which is searched on its own instance.
     first_kind, *other_kinds = _instances_by_plan_kind(unprepared, task)
     instance = prepared(first_kind, batch.budget.time_limit)
     load_seconds = time.perf_counter() - start
@@ -81,7 +85,7 @@ def _find_result(
         if donor is None or task.rescued is not None:
             return None
         # A certificate covers one instance. It is not enough if the search would solve several:
-        # one for each kind of plan, or attempts with ever weaker defaults.
+        # one for each kind of plan, or `_attempts` that relax defaults until there is a plan.
         if other_kinds or len(unprepared._attempts()) > 1:
             return None
         offer = _offer_of(donor, batch, offers)
@@ -91,7 +95,8 @@ def _find_result(
     if (reused := try_offer(task.equal)) is not None:
         return reused, "offered"
 
-    # Step 3, unless the method is quicker than checking an offer that may be rejected.
+    # Step 3, unless the method is quicker than checking an offer that may be rejected. An
+    # `isolated` method calls native code that may not return, and so never counts as quick.
     method, note = choose_method(get(batch.problem), instance, method_name)
     if method.isolated or not method.is_quick(instance):
         if (reused := try_offer(task.neighbour)) is not None:
@@ -104,7 +109,7 @@ def _find_result(
         return _run_under_deadline(method, instance, asked, run, **more)
 
     options = {key: value for key, value in request.options.items() if key in method.options}
-    previous = _try_unpack(task.previous, base)
+    previous = _try_unpack(task.previous, base)  # An unfinished attempt, whose plan is kept.
     # With several kinds of plan, `solve_loaded` prepares each kind and picks its method itself.
     result = solve_loaded(
         unprepared if other_kinds else instance,
@@ -114,7 +119,7 @@ def _find_result(
         load=load_seconds,
         picked=None if other_kinds else (method, note),
         runner=runner,
-        may_continue=task.rescued is None,
+        may_continue=task.rescued is None,  # No further method runs after a rescued answer.
     )
     return result, "solved"
 
@@ -141,6 +146,7 @@ def _instances_by_plan_kind(instance: Instance, task: Task) -> list[Instance]:
         return list(by_kind.values())
 
     plan = task.rescued.answer.plan
+    # This yields the instances for which the plan may have been made, the likeliest first.
     likeliest_instance = next(instance._preparations_for(plan))
     return [by_kind.get(plan.kind, likeliest_instance)]
 

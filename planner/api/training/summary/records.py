@@ -98,7 +98,9 @@ class TrainingSummary(Record):
 
     def __str__(self) -> str:
         instance = cast("HeterogeneousTraining", instance_of(self.result))
+        # This row tells the user how to change the assumptions.
         last_row = ("to change", how_to_change(instance))
+        # `performance` exists only for a feasible plan, whose text is short: it leaves out asides.
         return text(outline(self), last_row, is_short=self.result.performance is not None)
 
     def plan_text(self) -> str:
@@ -115,10 +117,11 @@ class TrainingSummary(Record):
 
 def launch_refusal(result: Result) -> str | None:
     """Return the cause and fix if the export for the job's framework refuses a plan."""
+    # `launch_format` names the export for the framework, which need not exist.
     export = cast("HeterogeneousTraining", instance_of(result)).launch_format
     if export not in get(result.problem).main_exports:
         return None
-    if not result.value or result.violations:
+    if not result.value or result.violations:  # There is no feasible plan to export.
         return None
 
     # The export is tried in a temporary folder. Failing to write there says nothing of the plan.
