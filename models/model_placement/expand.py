@@ -1,11 +1,12 @@
 """Derives the input of model placement from the shared `cluster`, `model` and `job` descriptions.
 
-Every GPU of the cluster becomes a node. An entry of the user's `nodes` that is named after a pool
-of the cluster overrides fields of all that pool's nodes. An entry of `models` that names a `model`
-gets its `size` from that model's parameters.
+A cluster consists of *pools* of identical hosts. Every GPU becomes a *node* of this problem. An
+entry of the user's `nodes` that is named after a pool overrides fields of all that pool's nodes.
+An entry of `models` that names a `model` gets its `size` from that model's parameters.
 
 `given` holds the fields as the user wrote them, not yet validated. The returned `Expansion` has the
-rewritten fields, the descriptions that they come from (`sources`, `uses`), and notes for the user.
+`rewritten` fields, the description to name in an error about each (`sources`), the inputs that had
+an effect (`uses`), and `notes` for the user. `quantity` writes a number with its unit.
 """
 
 from collections.abc import Mapping
@@ -43,6 +44,7 @@ def expand(
         expansion.rewritten["models"] = [_with_size(expansion, entry, job) for entry in entries]
 
     if cluster is not None:
+        # A model without a `load_time` takes its size divided by the node's `load_bandwidth`.
         needs_bandwidth = any(given_at(entry, "load_time") is None for entry in entries)
         _add_nodes(expansion, cluster, job, given.get("nodes"), needs_bandwidth=needs_bandwidth)
     return expansion
@@ -55,7 +57,7 @@ def _with_size(expansion: Expansion, entry: Any, job: Job) -> Any:
 
     fields = {key: value for key, value in entry.items() if key != "model"}
     model = entry["model"]
-    if not isinstance(model, Transformer):
+    if not isinstance(model, Transformer):  # Only a loaded description has a number of parameters.
         return fields
 
     if model.name is not None:
@@ -85,7 +87,7 @@ def _add_nodes(
         return  # Validation then reports the error once, and not for every host of the pool.
 
     nodes = []
-    for pool in working_pools(cluster):
+    for pool in working_pools(cluster):  # Each pool, reduced to the hosts that the job uses.
         overrides = overrides_by_pool.get(pool.name, {})
         defaults = _memory_fields(expansion, pool, job, overrides)
         if needs_bandwidth and "load_bandwidth" not in overrides:
@@ -137,6 +139,7 @@ def _memory_fields(
 
     fields = {"memory": quantity(pool.gpu.memory, SIZE)}
     if "reserved" not in overrides:
+        # `job.memory_share` is the share of a GPU's memory that may be filled.
         fields["reserved"] = quantity(round(pool.gpu.memory * (1 - job.memory_share)), SIZE)
         expansion.uses.add("job.memory_share")
         if "memory_share" not in job.model_fields_set:
@@ -155,6 +158,7 @@ def _node_entries(pool: Pool, overrides: dict[str, Any]) -> list[dict[str, Any]]
         message = f"this problem takes at most {MAX_NODES:,} GPUs, not {pool.gpus:,}"
         raise ExpansionError("cluster", message, "Select fewer `nodes`.", code="out-of-range")
 
-    # An entry with a `count` above 1 appends an index to its name, which gives `host/0`.
+    # An entry stands for `count` nodes. If these are several, each gets an index after the name,
+    # which gives `host/0`, `host/1`, and so on.
     separator = "/" if pool.gpus_per_node > 1 else ""
     return [{"name": host + separator, "count": pool.gpus_per_node} for host in pool.host_names]

@@ -1,4 +1,13 @@
-"""Cross-field validation of wide-area training: the objective's inputs, choices and links."""
+"""Cross-field validation of wide-area training: the objective's inputs, choices and links.
+
+Several sites train copies of one model, and synchronise the parameters once per *period* of
+`inner_steps` steps. A streaming schedule does so for one *fragment* of layers at a time. In the
+schedule `overlap`, training goes on for `overlap_steps` while a fragment is sent. `choices` has a
+list of candidates for each such setting, and a *variant* is one combination of them.
+
+*Utilisation* is the share of time spent computing. The objective `required_bandwidth` looks for the
+least bandwidth that reaches a target utilisation, between `search.lowest` and `search.highest`.
+"""
 
 from collections.abc import Iterator
 
@@ -6,6 +15,7 @@ from planner.models.base.errors import Issue
 from planner.models.wan_training.fields import Fields, Link
 from planner.models.wan_training.plan import count_variants
 
+# By error code: its meaning, an example and the suggested fix.
 INPUT_ERRORS = {
     "link-twice": (
         "`link.between` is combined with a bandwidth or a different number of sites.",
@@ -73,7 +83,7 @@ def find_issues(instance: Fields) -> Iterator[Issue]:
             message="the upper end of the search is not above the lower end",
             fix="Give a `highest` above `lowest`.",
         )
-    if instance.is_normalised:
+    if instance.is_normalised:  # Its quantities are plain numbers without units.
         yield Issue(
             code="units-physical",
             loc=("units",),
@@ -84,7 +94,8 @@ def find_issues(instance: Fields) -> Iterator[Issue]:
 
 def _link_issues(link: Link) -> Iterator[Issue]:
     """Check a link that is given as pairs of sites (`between`)."""
-    # The pairs determine two other fields, which must not contradict them.
+    # Each pair has its own bandwidth, so the link must have none. If the user has given the number
+    # of `participants`, it must be that of the sites.
     sites = len(link.sites)
     for name, implied_value in (("bandwidth", None), ("participants", sites)):
         if name in link.model_fields_set and getattr(link, name) != implied_value:

@@ -8,6 +8,7 @@ from planner.catalog import get, problems
 from planner.loading.words import nearest
 from planner.models.base.errors import refuse
 
+# By error code: its meaning, an example and the suggested fix.
 INPUT_ERRORS = {
     "example-unknown": (
         "No example has this name.",
@@ -19,7 +20,7 @@ INPUT_ERRORS = {
 STUDIES = "studies"
 """The group of the shipped studies."""
 FABRICS = "fabrics"
-"""The group of the shipped fabric dumps; every other group is a problem."""
+"""The group of the shipped outputs of `ibnetdiscover` (dumps); every other group is a problem."""
 LEADING = {
     "flow_splitting": ("ethereal_fabric", "ten_thousand_gpus"),
     "heterogeneous_training": ("holmes_two_clusters", "llama_405b"),
@@ -28,18 +29,20 @@ LEADING = {
     "gossip_rates": ("dadao_star", "mesh_400"),
     "entanglement_scheduling": ("nv_repeaters", "city_ring"),
 }
-"""For each core problem, the examples after its template: a paper's case and one of real size."""
+"""For each core problem, the examples to start from: a paper's case and one of real size. They are
+listed after the problem's *template*, which is an instance for the user to edit."""
 
 _PACKAGE = Path(__file__).parents[1]
 # A wheel has the instances inside the package, a checkout next to it.
 _ROOT = _PACKAGE if (_PACKAGE / "instances").is_dir() else _PACKAGE.parent
 _COMMENT = re.compile(r"^\s*#.*\n?", re.MULTILINE)
+"""A whole line of comment, such as `# See data/loads.csv`."""
 _HEADER = re.compile(r"(?:#.*\n)*")
 """The comment lines at the top of a file."""
 _REFERENCE = re.compile(r"[\w./-]+\.(?:csv|np[yz]|yaml)\b")
 """The path of another file, such as `data/loads.csv`."""
 _SENTENCE_BREAK = re.compile(r"(?<=\w\w\.)(?<! al\.) (?=[A-Z])")
-"""The space between a full stop and a capital, except after an initial or after "et al."."""
+"""The space between sentences, as in "GPUs. The", but not in "J. Smith" or "et al. Table"."""
 
 
 @dataclass(frozen=True)
@@ -71,6 +74,7 @@ class Example:
         The files are meant for one flat folder, so references between them lose their folders.
         """
         if self.group == FABRICS:
+            # The files that belong to a dump differ from it only in their suffix.
             same_stem = sorted(self.path.parent.glob(f"{self.path.stem}.*"))
             return {path.name: path.read_bytes() for path in (self.path, *same_stem)}
 
@@ -92,7 +96,7 @@ def _top_level_field(text: str, key: str) -> str:
     """Return a field of a YAML text, or an empty text; parsing only it keeps a listing fast."""
     import yaml
 
-    # The field is the line with its key, and the indented lines that follow.
+    # The field is the line with its key, such as `description: >`, and the indented lines after it.
     lines = re.search(rf"^{key}:.*\n(?: +.*\n)*", text, re.MULTILINE)
     return "" if lines is None else str(yaml.safe_load(lines.group())[key])
 
@@ -111,6 +115,7 @@ def groups() -> list[str]:
 
 def examples(group: str) -> list[Example]:
     """Return the examples of a group; raises `InputError` (`problem-unknown`)."""
+    # A problem's `instances` is the folder of its examples, or `None` if it has none.
     folder = f"instances/{group}" if group in (STUDIES, FABRICS) else get(group).instances
     pattern = "*.ibnetdiscover" if group == FABRICS else "*.yaml"
     paths = [] if folder is None else sorted((_ROOT / folder).glob(pattern))

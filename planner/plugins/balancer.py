@@ -28,12 +28,13 @@ class _Finished:
     """A search that left nothing to do. Repeating it would only move experts to fit noise."""
 
     placed: IntArray
+    """The placement that the search ended with."""
     mix: FloatArray
     """[1, L, E] each expert's share of all tokens."""
     drift: float
     """Standard deviation of the unforeseen change in an expert's load, relative to its mean."""
     calls_left: int
-    """The result expires, because correlations can change while the mix does not."""
+    """Calls until this expires. Which experts are busy together can change while `mix` does not."""
 
     def covers(self, placed: IntArray, mix: FloatArray, drift: float) -> bool:
         """Count a call, and return whether this result still holds, so that no search is needed."""
@@ -65,18 +66,24 @@ class Balancer:
     """Whether the experts of one routing group may be on several nodes."""
     windows: int = 16
     """The number of windows in the history."""
-    # Both are keyed by the shape (L, E): vLLM may also serve a draft model, and names neither.
+    # The next two are kept by model, since vLLM may also serve a draft model. It does not say which
+    # model a call is for, so the key is the shape (L, E).
     history: dict[tuple[int, ...], list[FloatArray]] = field(default_factory=dict)
     """The recent windows, latest first."""
     finished: dict[tuple[int, ...], _Finished] = field(default_factory=dict)
 
     def place(self, loads: IntArray, old: IntArray, gpus: int, nodes: int, groups: int) -> IntArray:
-        """Return the next map for the window `loads`, or the current map `old` after an error."""
+        """Return the next map for the window `loads`, or the current map `old` after an error.
+
+        `gpus` and `nodes` are totals. `groups` is the number of routing groups: the sets of experts
+        among which the model's router chooses first.
+        """
         try:
             start = time.perf_counter()
             model = loads.shape[1:]
 
-            # Forecast the next window. Older windows keep fewer steps, and have less weight.
+            # Forecast the next window as `steps` [steps, L, E], a weighted sample of the recent
+            # steps. Older windows keep fewer steps, and have less weight.
             earlier = self.history.get(model, [])[: self.windows - 1]
             windows = [sampled(window, age) for age, window in enumerate([loads, *earlier])]
             if not len(windows[0]):  # No step has tokens: a profile run, or an idle server.
@@ -84,12 +91,13 @@ class Balancer:
             steps, drift, windows_used = weighted_steps(windows)
             mix = steps.sum(axis=0, keepdims=True) / steps.sum()
 
-            # Groups stay on nodes only if each node can have equally many. Treating all GPUs as
-            # one node lifts this constraint.
+            # Each group is kept within one node, unless the user allows otherwise or the groups do
+            # not divide evenly among the nodes. Treating all GPUs as one node lifts the constraint.
             if self.spread_groups or groups % nodes:
                 nodes = 1
 
-            new = placed = old.reshape(len(old), gpus, -1)
+            placed = old.reshape(len(old), gpus, -1)
+            new = placed  # The placement stays, unless a search runs.
             moves = 0
             last_search = self.finished.get(model)
             if last_search is None or not last_search.covers(placed, mix, drift):
@@ -116,5 +124,5 @@ class Balancer:
 def _imbalance(steps: FloatArray, placed: IntArray) -> float:
     """Return the ratio of the peak to the mean GPU load, each summed over steps and layers."""
     layers, gpus, _ = placed.shape
-    peaks = peak_sums(steps, np.arange(layers), placed)
+    peaks = peak_sums(steps, np.arange(layers), placed)  # [L]: the sum of each step's peak.
     return float(peaks.sum() * gpus / steps.sum())
