@@ -113,7 +113,7 @@ def _lookup(table: NDArray[Any], index: Any) -> Any:
 
 def extent(instance: Fields) -> tuple[int, int]:
     """Return the lengths of the beginning and of the cycle, which all shifts share."""
-    # A break lasts from `begin` until before `end`, and recurs after `every` periods if that is set.
+    # A break lasts from `begin` until before `end`, and recurs after `every` periods, if given.
     breaks = [break_ for resource in instance.resources for break_ in resource.breaks]
     beginning = max((break_.end for break_ in breaks), default=0)
     cycle = math.lcm(*{break_.every or 1 for break_ in breaks})

@@ -217,7 +217,6 @@ class Source:
 
     def document(self, fix: str) -> Any:
         """Return the text as JSON if it begins as JSON does, else as YAML; raises `InputError`."""
-
         # A command may have been copied with its output.
         self.text = _SHELL_COMMAND.sub(r"\1", self.text)
         if self.text.lstrip().startswith(("{", "[")):

@@ -40,7 +40,7 @@ def layer(sharding: Sharding) -> Picture:
     nodes, selection = _typical_nodes(sharding)
     batch_letter = batch_letters(view)  # By operator, the letter of the batch axis in its einsum.
 
-    # Place the boxes. The y of a box's centre is stored under the tensor that its operator produces.
+    # Place the boxes. The y of a box's centre is stored under the output of its operator.
     moves_by_node = []
     y_of_output: dict[Tensor, float] = {}
     next_y = ROW_MARGIN

@@ -163,7 +163,7 @@ def _bound(result: Result, assessment: Assessment, tolerance: float) -> Iterator
     """Compare the bound on the first objective, and the fields that qualify it.
 
     `bound_scope` is the class of plans for which it holds, or `None` for all. `solver_bound` is a
-    tighter, solver-reported bound. `checked_bound` is the certificate's, if `bound` is the solver's.
+    tighter, solver-reported bound. If `bound` is the solver's, `checked_bound` is the proven one.
     """
     if not matches(result.bound, assessment.bound, tolerance):
         yield mismatch("bound", "bound", result.bound, assessment.bound)

@@ -66,7 +66,7 @@ _GIVE_PLACEMENT = "Give the load balancer's file of the recorded run: `--option 
 
 def signature(sample: Sample) -> Match:
     """Match a safetensors header whose tensors are named `iteration_layer`."""
-    # `head` is the first bytes of the file, or of one in the folder. The pattern finds `"100_3": {"`.
+    # `head` is the start of the file, or of one in the folder. The pattern finds `"100_3": {"`.
     header = sample.inside("*.safetensors").head[_HEADER_START:]
     return Match.of(header.startswith(b"{") and re.search(rb'"\d+_\d+"\s*:\s*\{\s*"', header))
 
@@ -152,7 +152,7 @@ def _through_placement(
         message = f"it lacks layer {missing[0]} of the recording"
         raise options.refuse("placement", message, _GIVE_PLACEMENT)
 
-    # Row i of `counts` [n, slots] is summed by the experts in row `placement_row[i]` of the placement.
+    # Row i of `counts` [n, slots] is summed by the experts in `placement[placement_row[i]]`.
     placement_row = np.searchsorted(placed_layers, layers)
     tokens = by_expert(placement[placement_row], experts, counts)
     note(f"The counts of {slots} slots are mapped to {experts} experts through `{path.name}`.")
