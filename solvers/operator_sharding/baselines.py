@@ -59,8 +59,8 @@ def cannot_run(name: str, instance: OperatorSharding) -> str | None:
     if refusal or name not in frameworks.MEGATRON:
         return refusal
 
-    # An owner's *domain* is the tuple of its allowed layouts, and its *role* is its name without the
-    # layer number. Identical layers share both, so only the first of them is checked.
+    # An owner's *domain* is the tuple of its allowed layouts, and its *role* is its name without
+    # the layer number. Identical layers share both, so only the first of them is checked.
     view = instance.view
     owners: list[Node | Tensor] = [*view.nodes, *view.parameters]
     distinct = {(role_of(owner.name), id(view.domain(owner))): owner for owner in reversed(owners)}
@@ -170,7 +170,7 @@ def _seconds_given_earlier(
     """Return the seconds of each signature of an operator, with the resharding of its operands."""
     seconds = costs.variables[index].seconds.copy()
     for term_index in costs.incident_terms[index]:
-        # A term is the cost of resharding one tensor: `table[produced placement, needed placement]`.
+        # A term is the cost of resharding one tensor: `table[from placement, to placement]`.
         # `rows` and `columns` map the values of the source and reader variables to these indices.
         term = costs.terms[term_index]
         source, rows = term.source

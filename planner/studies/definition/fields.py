@@ -83,7 +83,7 @@ class Choose(Record):
 
     @property
     def goal(self) -> str:
-        """What to optimise, as `max:NAME`, `min:NAME` or `objective`; `StudyRun.series` takes it."""
+        """What to optimise, for `StudyRun.series`: `max:NAME`, `min:NAME` or `objective`."""
         if self.maximise:
             return f"max:{self.maximise}"
         return f"min:{self.minimise}" if self.minimise else "objective"
