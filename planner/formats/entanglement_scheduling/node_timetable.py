@@ -1,6 +1,8 @@
 """Timetables for the controllers of nodes: when to run which operation on which qubits."""
 
-# The CSV form begins like this; a `link` (generation) has a line at both of its nodes:
+# Time is divided into slots, and the schedule repeats after the *hyperperiod*. An *event* is one
+# node's part in an operation, so a `link` (the generation of a pair) has a line at both of its
+# nodes. The CSV form begins like this:
 #
 #     node,start_slot,end_slot,start_s,end_s,operation,partner,qubits,...
 #     a,0,3,0,0.03,link,b,a-C0,...
@@ -73,7 +75,9 @@ def write(
 
 
 def _fields(event: "Event") -> dict[str, object]:
-    """Return the `_FIELDS` of an event; three come from its link setting, if it has one."""
+    """Return the `_FIELDS` of an event; those that do not apply to it are `None` or empty."""
+    # Only a generation has a link setting. Its `bright` is the bright-state population of
+    # single-click generation.
     setting = event.setting
     of_setting: dict[str, object] = {"fidelity": None, "rate_hz": None, "bright": None}
     if setting is not None:
@@ -82,7 +86,8 @@ def _fields(event: "Event") -> dict[str, object]:
 
 
 def _csv_row(event: "Event", view: "View") -> tuple[object, ...]:
-    seconds = (f"{slot * view.slot:.12g}" for slot in (event.start, event.end))
+    slot_seconds = view.slot
+    seconds = (f"{slot * slot_seconds:.12g}" for slot in (event.start, event.end))
     cells = (
         " ".join(cell) if isinstance(cell, tuple) else cell for cell in _fields(event).values()
     )
@@ -93,8 +98,10 @@ def _json_document(schedule: "PlannedSchedule", events: "list[Event]") -> dict[s
     view = schedule.view
     hardware = view.instance.hardware
 
-    # A rigid task need not name its end nodes, which are then null.
+    # A demand that is given only by the qubits it holds may lack end nodes, which are then null.
     name_of: dict[int | None, str] = dict(enumerate(view.network.names))
+
+    # The timetable has a row per admitted demand. Its lanes are parallel copies of its protocol.
     demands = {}
     for row, lanes in enumerate(schedule.timetable.lanes.tolist()):
         demand = schedule.demand_of(row)

@@ -24,6 +24,7 @@ if TYPE_CHECKING:
 _LIST_MARK = "_networkx_list_start"
 """What networkx writes before the values of a list."""
 _FALSE = ("0", "false", "False")
+"""The ways in which a graph file writes the value false."""
 _QUBIT_ATTRIBUTES = {
     "communication_qubits": ("comm_qs", "communication_qubits"),
     "storage_qubits": ("storage_qs", "storage_qubits"),
@@ -61,9 +62,10 @@ def quantum_network(graph: "GraphFile", options: Options) -> InstanceData:
         "source": graph.origin,
         "topology": {"kind": "graph", "nodes": nodes, "links": links},
         "hardware": {"capabilities": [{"fidelity": fidelity, "rate": f"{rate:g} Hz"}], **coherence},
-        "protocols": {"fidelity": "decohered"},
+        "protocols": {"fidelity": "decohered"},  # Fidelities include decoherence and gate noise.
         "workload": random_workload(options, load="100 Hz", min_fidelity=0.98),
     }
+    # The notes list the renamed nodes, and count the self-loops that were left out.
     notes = changed(graph.labels, names, [(a, b) for a, b, _ in graph.edges])
     return InstanceData(values, header=notes, comments=_COMMENTS)
 
@@ -111,7 +113,8 @@ def _length_key(row: "Row") -> str | None:
     """Return the attribute that gives the length of an edge; `weight` is the last resort."""
     from planner.formats.graphs.figures import meaning
 
-    # Of several names for a length, the one with the lowest rank is preferred.
+    # `meaning` tells from an attribute's name what it measures, or is `None`. It ranks the names
+    # for one quantity, and the lowest rank is preferred. Attributes with an empty text are skipped.
     ranks = {}
     for name, values in row.items():
         attribute = meaning(name) if values[0] else None
@@ -129,7 +132,8 @@ def _kilometres(key: str, text: str) -> float | None:
     """Return the length that the attribute `key` gives, or `None` if its text is invalid."""
     from planner.formats.graphs.figures import FigureError, figure
 
-    # `figure` would read a zero as unknown, and a weight as a cost.
+    # `figure` converts a length to km, going by the attribute's name. It would read a zero as
+    # unknown and a `weight` as a cost, so both are handled here.
     with contextlib.suppress(ValueError):
         if float(text) == 0:
             return 0.0

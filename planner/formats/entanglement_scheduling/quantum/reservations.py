@@ -34,8 +34,10 @@ class Window:
     begin: int
     end: int
     route: tuple[int, ...]
+    """The indices of the routers, from one end to the other."""
     demand: DemandSpec
     repetition: int
+    """Which run of the demand's protocol within a cycle this is, from 0."""
     lanes: int
     rate: float
     """Estimated pairs per second."""
@@ -65,11 +67,12 @@ def demand_windows(
 def timetable_windows(
     schedule: PlannedSchedule, network: SimulatedNetwork, hyperperiods: int, reserve: str
 ) -> Iterator[Window]:
-    """Yield the windows of so many cycles (`hyperperiods`) of a timetable.
+    """Yield the windows of a cyclic timetable that is repeated `hyperperiods` times.
 
-    There is one per run of a protocol or, if `reserve` is `links`, one per generated pair.
+    The timetable has a *row* per admitted demand, whose protocol runs once per period. There is one
+    window per such run or, if `reserve` is `links`, one per pair that the run generates on a link.
     """
-    # A fraction keeps the boundaries of slots exact.
+    # `view.slot` is the length of a slot in seconds. A fraction keeps the boundaries exact.
     slot_ps = Fraction(repr(schedule.view.slot)) * PICOSECONDS
     route_of, rate_of = cache(network.route), cache(network.rate)
     lanes_by_row = schedule.timetable.lanes.tolist()
@@ -78,6 +81,7 @@ def timetable_windows(
     if reserve == "links":
         link_spans_by_row = [_link_spans(schedule, row) for row in range(len(schedule.protocols))]
 
+    # Each run takes the slots [start, end), counted from the start of the cycle.
     for row, demand, repetition, start, end in schedule.repetitions():
         lanes = lanes_by_row[row]
         if link_spans_by_row:
@@ -97,7 +101,8 @@ def timetable_windows(
 
 def requests(network: SimulatedNetwork, windows: Sequence[Window]) -> list[dict[str, Any]]:
     """Return the requests in the order of their windows, each decided before the next is issued."""
-    # The gap is longer than a round trip over all links. Windows begin after the last request.
+    # Requests are issued `gap` picoseconds apart. That exceeds a round trip over all links, whose
+    # delays `graph.size` adds up. The windows count from `time_zero`, after the last request.
     gap = math.ceil(3 * network.graph.size(weight="delay") * PICOSECONDS)
     time_zero = gap * (len(windows) + 1)
 
@@ -109,7 +114,8 @@ def requests(network: SimulatedNetwork, windows: Sequence[Window]) -> list[dict[
         key = (window.begin, window.end, window.route)
         copies[key] += 1
 
-        # Pairs below the target are never delivered, so round it down with a margin.
+        # SeQUeNCe delivers no pair below the requested fidelity. The request is therefore the
+        # predicted fidelity less half a millionth, rounded down to six decimals.
         target_fidelity = math.floor(network.fidelity(window.route) * 1e6 - 0.5) / 1e6
         entries.append(
             {
@@ -151,14 +157,16 @@ def _ends(demand: DemandSpec) -> tuple[int, int]:
 
 def _link_spans(schedule: PlannedSchedule, row: int) -> list[_Span]:
     """Return each pair that a row's protocol generates, for as long as both nodes hold it."""
-    if not isinstance(schedule.plan, SchedulePlan):
+    may_pause_protocols = not isinstance(schedule.plan, SchedulePlan)
+    if may_pause_protocols:
         raise CapabilityError("preempted protocols have no link windows; use `reserve=protocols`")
 
     source, target = _ends(schedule.demand_of(row))
     trace = trace_protocol(schedule.view.network, schedule.protocols[row], source, target)
-    assert isinstance(trace, ProtocolTrace)
+    assert isinstance(trace, ProtocolTrace)  # Only an invalid protocol gives defects instead.
 
     # The trace lists the two halves (qubits) of each generated pair one after the other.
+    # A half occupies its qubit in the slots [begin, end).
     spans = []
     for a, b in zip(trace.halves[::2], trace.halves[1::2], strict=True):
         assert a.end is not None

@@ -55,7 +55,9 @@ def estimate_link(
     memories: Mapping[str, Memory],
     delays: Delays,
 ) -> RouterLink:
-    """Return the link that two arms form; `memories` has the parameters of each router.
+    """Return the link that two arms form, each from a router (its `source`) to the station.
+
+    `station` has the parameters of the measurement, and `memories` those of each router by name.
 
     Raises `InputError` for `file` if dark counts or slow detectors invalidate the estimate.
     """
@@ -63,6 +65,7 @@ def estimate_link(
     length = sum(arm.distance for arm in arms)
     is_one_round = station.encoding_type == "single_heralded"
     measurement = station.single_heralded if is_one_round else station.single_atom
+    # A detector that the file does not describe has SeQUeNCe's default parameters.
     detectors = [detector or Detector() for detector in measurement.detectors] or [Detector()]
 
     # For each arm, the probability that its photon is emitted, arrives and is detected.
@@ -74,7 +77,8 @@ def estimate_link(
         file.stop("import-unsupported", message, fix, path="templates")
     success = measurement.success_rate * math.prod(detected)
 
-    # Barrett-Kok has a second round only after exactly one click in the first.
+    # Barrett-Kok has a second round only after exactly one click in the first. Each memory emits
+    # with probability 1/2, so with (p, q) = `detected`, that has probability (p + q - p q) / 2.
     one_click = fmean(detected) - math.prod(detected) / 2
     mean_rounds = 1 if is_one_round else 1 + one_click
 
@@ -82,6 +86,7 @@ def estimate_link(
     one_way = delays.get(frozenset((a, b)), length / LIGHT_SPEED)
     handshake = 2 * one_way
     flight = max(arm.distance for arm in arms) / LIGHT_SPEED
+    # Unless its delay is given, a message from the station takes half as long as one from a router.
     herald = max(delays.get(frozenset((arm.source, arm.destination)), one_way / 2) for arm in arms)
     signalling_time = handshake + mean_rounds * (handshake + flight + herald)
 
@@ -90,11 +95,12 @@ def estimate_link(
     emission_time = mean_rounds * max(recovery, SHORTEST_ROUND)
     attempt_time = max(signalling_time, emission_time)
 
-    # The router whose name sorts last opens the second handshake. If it is the one that is asked,
-    # it does so along with its reply, which saves a message.
+    # The router whose name sorts last opens the handshake on the emission time. If the other router
+    # began the pairing, it does so along with its reply, which saves one message per attempt.
     speedup = attempt_time / max(signalling_time - one_way, emission_time)
 
-    # Detectors that are as fast as SeQUeNCe's default ones are always accepted.
+    # A detector must be ready again by the next attempt. One that is at least as fast as SeQUeNCe's
+    # default is accepted in any case.
     dead_time = max(1 / detector.count_rate for detector in detectors)
     if dead_time > max(attempt_time, 1 / Detector().count_rate):
         message = f"the detectors of `{a}`-`{b}` do not recover between attempts"
@@ -115,7 +121,9 @@ def fit_detectors(length: float, delay: float, rate: float) -> tuple[float, floa
         rate * (handshake + (1 + x - x^2 / 2) * one_round) = x^2 / 2.
     """
     handshake = 2 * delay
-    one_round = handshake + length / 2 / LIGHT_SPEED + delay / 2
+    flight = length / 2 / LIGHT_SPEED
+    herald = delay / 2
+    one_round = handshake + flight + herald
     rate_at_full_efficiency = 0.5 / (handshake + 1.5 * one_round)
     reached = min(rate, rate_at_full_efficiency)
 
@@ -135,5 +143,6 @@ def _transmission(arm: QuantumChannel) -> float:
 
 def _dark_click_probability(detectors: Sequence[Detector]) -> float:
     """Return how likely the worst detector is to click without a photon, within its resolution."""
+    # `dark_count` is per second, and `time_resolution` is in picoseconds.
     worst = max(detector.dark_count * detector.time_resolution for detector in detectors)
     return worst / PICOSECONDS

@@ -22,8 +22,9 @@ from planner.models.entanglement_scheduling.input.hardware import Hardware
 from planner.models.entanglement_scheduling.input.link_settings import FIBRE_SPEED
 
 DELAY_SHARE = 0.02
-"""Classical delay as a share of the mean time between pairs or, if shorter, the coherence time.
-SeQUeNCe simulates every attempt; this makes it about ten per pair, and leaves swaps fast."""
+"""The least classical delay of a link, as a share of its mean time between pairs or, if shorter, of
+the coherence time. SeQUeNCe simulates every attempt, so a shorter delay would mean more attempts to
+simulate. This share gives about ten per pair, and leaves swaps fast."""
 
 
 class _Choice(NamedTuple):
@@ -48,8 +49,10 @@ class SimulatedNetwork:
         self.names = network.names
         self.physics = network.physics
 
-        # SeQUeNCe has one kind of memory, which stands for the longest-lived qubits.
-        storage_time = self.physics.storage_time if network.storage.any() else 0.0
+        # The instance has communication qubits and perhaps storage qubits, each with a coherence
+        # time. SeQUeNCe has one kind of memory, which gets the longer of these times.
+        has_storage_qubits = network.storage.any()
+        storage_time = self.physics.storage_time if has_storage_qubits else 0.0
         self.coherence = max(self.physics.communication_time, storage_time)
 
         # Ties between routes depend on the order of the edges, so `topology` writes the same order.
@@ -57,11 +60,12 @@ class SimulatedNetwork:
         self.graph = nx.empty_graph(len(self.names))
         for (a, b), choice in self.links.items():
             setting = network.settings[choice.link][choice.setting]
-            # SeQUeNCe rounds each half of a link to metres, and routes can loop over zero lengths.
+            # SeQUeNCe rounds each half of a link to whole metres. A half gets at least 1 m, because
+            # routes can loop over links of length zero.
             length = 2 * max(round(network.length[choice.link] / 2), 1)
             delay = max(
                 length / FIBRE_SPEED,
-                network.delays.get(choice.link, 0),
+                network.delays.get(choice.link, 0),  # The delay that the instance states, if any.
                 DELAY_SHARE * min(1 / setting.rate, self.coherence),
             )
             self.graph.add_edge(a, b, setting=setting, weight=length, delay=delay)
@@ -85,16 +89,19 @@ class SimulatedNetwork:
 
     def rate(self, route: Sequence[int]) -> float:
         """Return the estimated pairs per second, with one memory at both ends of each link."""
+        # `predict` models generation and nested swaps along a route. Swaps (`swap` is their
+        # duration) and messages count as instantaneous here, and the fidelity is a placeholder.
         hops = [Hop(self.graph.edges[hop]["rate"], fidelity=1, delay=0) for hop in pairwise(route)]
         hardware = Hardware.model_construct(swap=0, swap_success=self.physics.swap_success)
         return predict(hops, memories=1, hardware=hardware).rate
 
     def fidelity(self, route: Sequence[int]) -> float:
         """Return a fidelity that pairs reach in every version of SeQUeNCe."""
-        links = (min(map(self._memory_fidelity, hop)) for hop in pairwise(route))
-        # Version 0.8 ignores a router's degradation, and always applies `DEGRADATION`.
-        swaps = (min(self._degradation(node), DEGRADATION) for node in route[1:-1])
-        return math.prod(links) * math.prod(swaps)
+        # SeQUeNCe multiplies the fidelities of the links, and a factor (degradation) per swap.
+        # Version 0.8 uses the fixed factor `DEGRADATION` instead of the router's own.
+        link_fidelities = (min(map(self._memory_fidelity, hop)) for hop in pairwise(route))
+        swap_factors = (min(self._degradation(node), DEGRADATION) for node in route[1:-1])
+        return math.prod(link_fidelities) * math.prod(swap_factors)
 
     def topology(self, memories: Sequence[int]) -> dict[str, Any]:
         """Return the configuration of `RouterNetTopo`, with that many memories at each router."""
@@ -150,8 +157,9 @@ class SimulatedNetwork:
     def _degradation(self, node: int) -> float:
         """Return the factor d with which a router's swap has the planned noise.
 
-        From two pairs of fidelity F, SeQUeNCe's swap makes F * F * d. The plan's swap multiplies
-        their Werner parameters, and damps the product by exp(-swap_noise).
+        Two pairs of fidelity F have the Werner parameter w = (4 F - 1) / 3. The plan's swap gives
+        the fidelity F' = (1 + 3 w^2 exp(-swap_noise)) / 4, and SeQUeNCe's gives F^2 d. Hence
+        d = F' / F^2, but at most 1.
         """
         fidelity = self._memory_fidelity(node)
         werner = (4 * fidelity - 1) / 3
@@ -180,7 +188,8 @@ def _chosen_settings(
 ) -> dict[tuple[int, ...], _Choice]:
     """Return one link and setting per pair of routers: that of the highest planned fidelity.
 
-    Unused links are left out, since SeQUeNCe would route over them. If none is named, all stay.
+    Links that are not `used` are left out, since SeQUeNCe would route over them. If `used` is
+    empty, all links and settings are candidates.
     """
     settings, ends = network.settings, network.ends.tolist()
     choices = [_Choice(link, setting) for link, setting in used]
