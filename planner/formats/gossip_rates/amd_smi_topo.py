@@ -72,6 +72,8 @@ def read(source: Path, options: Options) -> InstanceData:
     machine = read_machine(Source(source))
     component = _direct_components(machine)
 
+    # By ordered pair of GPUs, `machine.types` has the type of link. Where the driver reports it,
+    # `machine.rates` has the MB/s of `one_link`, and of `all_links` in parallel.
     rates: dict[tuple[str, str], float] = {}  # Bytes per second, by ordered pair of GPUs.
     unknown, indirect, relayed = set(), set(), set()
     uses_xgmi_rate = False
@@ -84,7 +86,7 @@ def read(source: Path, options: Options) -> InstanceData:
             continue
 
         one, other = pair
-        hops = machine.hops(one, other)
+        hops = machine.hops(one, other)  # XGMI links on the way; 1 for a direct link.
         reported = machine.rates.get(pair)
         if hops > 1 and component[one] == component[other]:
             # Direct links of listed GPUs connect the two, so they need no edge of their own.
@@ -121,9 +123,12 @@ def _note_gaps(machine: "Machine", unknown: _Pairs, indirect: _Pairs, relayed: _
         if pairs:
             note(f"{message}: {_listed(pairs)}.")
 
-    # Only bandwidths show parallel links. Indirect pairs show in either weights or bandwidths.
+    # The output may lack its table of bandwidths (`rates`), which alone shows parallel links.
     if indirect and not machine.rates:
         note("Parallel links count as one; `rocm-smi --showtopo --shownodesbw` shows them.")
+
+    # Hops are inferred from the bandwidths or from the table of `weights`, which grow with the
+    # hops. With only two GPUs, no listed GPU can lie between them.
     has_fabric = len(machine.names) > 2 and "XGMI" in machine.types.values()
     if has_fabric and not machine.weights and not machine.rates:
         note("Without the table of weights, every XGMI pair is assumed to be a direct link.")

@@ -57,6 +57,7 @@ FORMAT = Format(
     options=OPTIONS,
 )
 _FORM = "Write a header such as `a,b,bandwidth,latency` and one edge per line."
+"""The suggested fix for a table without edges."""
 
 
 def signature(sample: Sample) -> Match:
@@ -75,6 +76,7 @@ def read(source: Path, options: Options) -> InstanceData:
     from planner.formats.gossip_rates.gossip.links import network
 
     file = Source(source)
+    # The end columns are renamed to `a` and `b` from any of their accepted headings.
     table = file.table({"a": FIRST_END, "b": SECOND_END}, needed=("a", "b"), is_used=_is_used)
     table = _without_planned_rates(table)
     _normalise_numbers(file, table)
@@ -100,11 +102,14 @@ def read(source: Path, options: Options) -> InstanceData:
     if "directed" in types or has_opposite_arcs:
         note_one_way(workers, arcs)
 
+    # Unless some row is marked undirected, rows in opposite directions merge into one link. The
+    # table has no coordinates (`places`) from which lengths could follow.
     links = links_of(edges, places={}, options=options, is_directed="undirected" not in types)
     return network(source.stem, f"{source.name} (edge list)", workers, links, options)
 
 
 def _is_used(column: str) -> bool:
+    # `meaning` gives the quantity that a column's name stands for, and `None` for other names.
     return column == "Type" or meaning(column) is not None
 
 
@@ -158,6 +163,7 @@ def _edges(file: Source, table: Table) -> "tuple[list[str], list[Edge]]":
         b = number_of.setdefault(cells.pop("b"), len(number_of))
         for name, cell in cells.items():
             try:
+                # Parse only to validate. Strict parsing demands a unit for rates and latencies.
                 figure(name, cell, is_strict=True)
             except FigureError as error:
                 file.add_error("import-syntax", error.message, error.fix, line=line)

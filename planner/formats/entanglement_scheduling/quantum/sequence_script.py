@@ -5,8 +5,9 @@ The script is the source of `sequence_driver.py`, verbatim, followed by the plan
     PLAN = {'seconds': 4.0, 'hardware': {...}, 'demands': [...], 'memories': {...}, 'links': [...],
             'reservations': [{'demand': 'd0', 'route': ['a', 'b'], 'memories': 2, 'hops': [...]}]}
 
-A timetable has `qubits`, `cycle_slots` and `steps` in place of `reservations`. A step is an
-operation on named qubits in one slot, or the delivery of an end-to-end pair.
+That is a plan of standing *reservations*, each of which holds memories along a route. The other
+kind of plan is a cyclic *timetable*, with `qubits`, `cycle_slots` and `steps` in their place. A
+step is an operation on named qubits in one slot, or the delivery of an end-to-end pair.
 """
 
 from collections.abc import Iterator
@@ -38,12 +39,14 @@ MAX_DELAY_SHARE = 0.1
 """Longest message delay, as a share of a link's mean time per pair. An attempt of SeQUeNCe takes
 five delays, so a link with a long delay could not reach its rate."""
 SHORTEST_SLOT = 1e-6
-"""Seconds."""
+"""The shortest slot of a timetable that can be simulated, in seconds."""
 _HARDWARE = "slot", "swap", "swap_success", "swap_error", "distillation_error", "communication_time"
+"""The fields of the instance's hardware that are copied into the script."""
 
 
 def check_runnable(result: Result, instance: EntanglementScheduling) -> None:
     """Raise `CapabilityError` for a plan that SeQUeNCe cannot carry out."""
+    # This metric lists the pairs per second of each admitted demand whose operations are known.
     if not result.metrics.get("delivered_rate"):
         raise CapabilityError(
             "the plan has no admitted demand with known operations to simulate; "
@@ -58,6 +61,7 @@ def check_runnable(result: Result, instance: EntanglementScheduling) -> None:
         raise CapabilityError("the slot is too short for SeQUeNCe; set `hardware.slot` to 1 us")
     for protocol in schedule_of(result, instance).protocols:
         for operation in protocol.operations:
+            # `epl` is distillation by the extreme photon loss protocol.
             if operation.kind == "distil" and operation.scheme == "epl":
                 raise CapabilityError(
                     "SeQUeNCe has no `epl`; take it out of `protocols.distillation`"
@@ -70,12 +74,14 @@ def script(result: Result, instance: EntanglementScheduling, seconds: float | No
     hardware = {key: getattr(instance.hardware, key) for key in _HARDWARE}
     if isinstance(result.plan, ReservationPlan):
         plan, generation_rate = _reservations(instance.view, result.plan)
+        # This is the qubits' coherence time, or in effect infinite if pairs expire without decay.
         hardware["communication_time"] = depolarising_time(instance.hardware)
     else:
         plan, generation_rate = _timetable(schedule_of(result, instance))
     check_stations({tuple(link["ends"]) for link in plan["links"]})
 
-    # A demand below this rate would need more than `MAX_GENERATIONS` to reach its pairs.
+    # Simulate until the slowest demand has `TARGET_PAIRS`. The lower limit on its rate keeps the
+    # total number of generated link pairs within `MAX_GENERATIONS`.
     lowest_affordable_rate = generation_rate * TARGET_PAIRS / MAX_GENERATIONS
     slowest_rate = max(min(metrics["delivered_rate"]), lowest_affordable_rate)
     common = {
@@ -132,7 +138,7 @@ def _reservations(view: View, plan: ReservationPlan) -> tuple[Json, float]:
             }
         )
 
-        # Every link of a route waits for the slowest one.
+        # Each hop (link) generates at most at the rate of the slowest one, for which it waits.
         generation_rate += reservation.memories * len(hops) * min(hop.rate for hop in hops)
 
         # A link has one delay, which must be short enough for every reservation that uses it.
@@ -140,7 +146,7 @@ def _reservations(view: View, plan: ReservationPlan) -> tuple[Json, float]:
             delay = min(hop.delay, MAX_DELAY_SHARE / hop.rate)
             delays[ends] = min(delay, delays.get(ends, delay))
 
-    # A router gets the memories that are reserved at it, but no more than it has.
+    # A router gets the memories that are reserved at it, at most its communication qubits.
     sizes = memories_held(view, plan.reservations).clip(max=network.communication).tolist()
     driver_plan = {
         "memories": {name: size for name, size in zip(network.names, sizes, strict=True) if size},
@@ -161,6 +167,7 @@ def _timetable(schedule: PlannedSchedule) -> tuple[Json, float]:
     links = set()
     for event in events(schedule):
         for qubit in event.qubits:
+            # The name of a storage qubit is like `a-S0`, and that of a communication qubit `a-C0`.
             is_storage = qubit.startswith(f"{event.node}-S")
             lifetime = hardware.storage_time if is_storage else hardware.communication_time
             lifetimes.setdefault(event.node, {})[qubit] = lifetime
@@ -169,6 +176,7 @@ def _timetable(schedule: PlannedSchedule) -> tuple[Json, float]:
 
         shift = _slots_wrapped(event, view.hyperperiod)
         _add_operation(steps, event, slot=event.start + shift)
+        # At an end node, `delivery_qubit` holds the final pair when the run ends, in `delivery`.
         if event.delivery_qubit:
             _add_delivery(steps, event, slot=event.delivery + shift)
 
@@ -187,8 +195,9 @@ def _timetable(schedule: PlannedSchedule) -> tuple[Json, float]:
 def _slots_wrapped(event: Event, cycle_slots: int) -> int:
     """Return the slots by which an event was moved back so that it starts in the first cycle.
 
-    The driver needs each run of a protocol in one piece. In a cycle of 10 slots, an event with the
-    offset 3 in a run from slot 8 has the start 1; the result 10 returns it to slot 11.
+    The driver needs each run of a protocol in one piece, so this shift is added back. An event's
+    `offset` counts from the start of its run. In a cycle of 10 slots, the event at offset 3 of a
+    run from slot 8 has the `start` 1; the result 10 returns it to slot 11.
     """
     start_of_run = event.start - event.offset
     return cycle_slots * -(start_of_run // cycle_slots)
@@ -200,7 +209,8 @@ def _add_operation(steps: dict[tuple[object, ...], Json], event: Event, slot: in
     step = steps.setdefault(key, _new_step(event, event.operation, slot))
     step["slot"] = slot
 
-    # The driver expects the qubit that keeps the pair before the measured one. A swap keeps none.
+    # A generation or distillation leaves its pair in the qubit `kept`, and a distillation also
+    # consumes the qubit `measured`. The driver expects them in that order. A swap has neither.
     if event.kept:
         step["qubits"].append(event.kept)
         if event.measured:

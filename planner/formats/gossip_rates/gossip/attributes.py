@@ -30,7 +30,7 @@ Edge = tuple[int, int, Mapping[str, object]]
 
 
 def positive_number(value: object) -> float | None:
-    """Return a value as a number; `None` if it is none, or outside the valid positive range."""
+    """Return a value as a number, or `None` unless it is one from `LEAST` (above 0) to `MOST`."""
     try:
         number = float(str(value))
     except ValueError:
@@ -54,12 +54,14 @@ def links_of(
     links = []
     has_weight_as_cost = False
     for a, b, attributes in edges:
-        values = figures(attributes)  # By kind, in km, bytes per second and seconds.
+        # The keys are `length` (km), `rate` (bytes per second), `latency` (seconds) and `cost`.
+        values = figures(attributes)
         km = values.get("length")
         if km is None and a in places and b in places:
             km = _great_circle_km(places[a], places[b])
 
-        # A cost comes from an attribute `cost`, or else from one such as `weight`.
+        # A cost comes from an attribute `cost`, or else from one such as `weight`. The latter gets
+        # a note, unless it equals the default cost of 1.
         cost = values.get("cost")
         if cost not in (None, 1) and "cost" not in map(str.lower, attributes):
             has_weight_as_cost = True
@@ -70,6 +72,7 @@ def links_of(
                 b=b,
                 km=km,
                 bandwidth=values.get("rate"),
+                # The bandwidth is shown in bytes (`RATE`) or in bits, as the file has it.
                 dimension=RATE if writes_bytes(attributes) else LINK_RATE,
                 latency=values.get("latency"),
                 cost=cost,
@@ -82,14 +85,15 @@ def links_of(
 
     if is_directed:
         links = _merge_opposite(links)
+    # Only `costs=unit` uses the file's costs. The user may have meant a weight as a strength.
     if has_weight_as_cost and options.text("costs", "unit") == "unit":
-        # The user may have meant the strength of a link instead.
         note("The weight of a link is used as the cost of an exchange.")
     return links
 
 
 def _note_implausible_rates(all_attributes: Sequence[Mapping[str, object]]) -> None:
     """Warn of bandwidths without a unit that are small for bit/s: 10 often means Gbit/s."""
+    # `assumed` maps each attribute that occurs as a bare number to its default unit.
     for name, assumed_unit in assumed(all_attributes).items():
         if assumed_unit != "bit/s":
             continue

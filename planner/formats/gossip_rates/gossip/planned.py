@@ -55,13 +55,14 @@ class PlannedRates:
 
     @property
     def calls(self) -> FloatArray:
-        """How often the first worker of each edge in use calls the second, shape (k,).
+        """The part of each rate that the edge's first worker initiates, shape (k,).
 
-        Half of the rate where the instance gives workers no clocks.
+        An instance may limit how many exchanges a worker initiates (its `clock`). The plan then
+        says how each rate is divided between the two ends; otherwise each end initiates half.
         """
         plan = self.plan
         if self.view.clock is not None and isinstance(plan, RatesPlan):
-            has_call_per_edge = plan.calls.shape == self.all_rates.shape
+            has_call_per_edge = plan.calls.shape == self.all_rates.shape  # `calls` may be empty.
             if has_call_per_edge:
                 return np.clip(plan.calls[self.used], 0.0, self.rate)
         return self.rate / 2
@@ -83,13 +84,15 @@ def planned(
     plan, view = result.plan, instance.view
     if not isinstance(plan, RatesPlan | MatchingPlan):
         raise CapabilityError("the result has no plan, so there is nothing to export")
+    # The objectives in `SYNCHRONOUS` are those of synchronous averaging.
     if needs_rates and view.objective in SYNCHRONOUS:
         raise CapabilityError(
             f"a plan for `{view.objective}` has weights, not rates; export `mixing-matrix`"
         )
     all_rates = matching_rates(view, plan) if isinstance(plan, MatchingPlan) else plan.rate
 
-    # Renumber the workers in the ends of the edges, and in every array with an entry per worker.
+    # The instance numbers its workers as nodes of the topology. Renumber them by rank, in the ends
+    # of the edges and in the three limits, which have an entry per worker or are `None`.
     names = instance.topology.names()
     node_of_rank = rank_order(names)
     rank_of_node = np.argsort(node_of_rank)
