@@ -39,7 +39,9 @@ class _GpuModel(NamedTuple):
     """A family of GPUs with the same NVLinks."""
 
     name_pattern: str
+    """A regular expression for the family's names: `G?B[123]00` matches `B200` and `GB300`."""
     links: int
+    """The NVLinks of one GPU."""
     link_rate: float
     """GB/s of one link in one direction."""
 
@@ -77,7 +79,9 @@ for P100 and 112.5 for RTX A6000 (data sheets).
 USUAL = ("V100", "A100", "H100", "Rubin")
 """If the text names no GPU, the first of these with enough links is assumed."""
 ALIASES = {"soc": "sys"}
+"""The classes that old drivers name differently."""
 DIAGONAL = "x"
+"""The entry between a GPU and itself, in lower case."""
 FORMAT = Format(
     name="nvidia-smi-topo",
     summary="The GPU interconnect of one machine, from the output of `nvidia-smi topo -m`.",
@@ -102,6 +106,7 @@ _FORM = (
 )
 _CLASS_FIX = "The classes are X on the diagonal, NV#, PIX, PXB, PHB, NODE and SYS."
 _NVLINKS = re.compile(r"nv([0-9]{1,3})")
+"""An entry in lower case such as `nv12`, with its number of links."""
 
 
 def signature(sample: Sample) -> Match:
@@ -164,10 +169,11 @@ def _nvlink_rate(text: str, links: int, options: Options) -> float:
 
 def _connections(file: Source) -> tuple[list[str], dict[tuple[str, str], _Connection]]:
     """Return the names of the GPUs, and the connection of each ordered pair."""
+    # The text may hold several tables between GPUs; the one with link classes is needed.
     matrices = find_matrices(file.text)
     matrix = only_matrix(file, matrices, "classes")
     if matrix is None:
-        refuse_other_tool(file, matrices)
+        refuse_other_tool(file, matrices)  # Raises a more specific error for another tool's output.
         file.stop("import-syntax", "no line names the GPUs", _FORM)
 
     connections = {}

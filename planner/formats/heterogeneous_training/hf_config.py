@@ -47,7 +47,7 @@ SEQUENCE = 4096
 GLOBAL_BATCH = 256
 CLUSTER = "dgx_h100"
 STATE_BYTES = 2 + 4 + 12
-"""Bytes of a parameter with its gradient and optimizer state, at the defaults of `training`."""
+"""Bytes of a parameter (2), its gradient (4) and its optimizer state (12) in default training."""
 STATE_SHARE = 0.4
 """The largest share of the GPUs' memory that this state takes on the default number of nodes."""
 
@@ -55,6 +55,7 @@ STATE_SHARE = 0.4
 def signature(sample: Sample) -> Match:
     """Match the keys of a model configuration, in a file or in a folder's `config.json`."""
     config = sample.inside(FILE)
+    # Each argument is a pattern for one JSON key, so `|` separates alternatives.
     has_type = config.has_keys("model_type|architectures")
     has_size = config.has_keys("hidden_size|n_embd|n_embed|d_model|text_config")
     return Match.of(has_type and has_size, possible=config.has_keys("model_type|num_hidden_layers"))
@@ -69,19 +70,21 @@ def read(source: Path, options: Options) -> InstanceData:
     from planner.models.heterogeneous_training.input.fields import Model
     from planner.models.heterogeneous_training.validation.issues import MAX_BATCH
 
+    # `max_sequence` is the model's longest context, if the file states it.
     shape, notes, max_sequence = read_model(source)
     default_sequence = min(SEQUENCE, max_sequence or SEQUENCE)
     sequence = options.whole("sequence", default_sequence, least=1, most=10_000_000)
     global_batch = options.whole("global_batch", GLOBAL_BATCH, least=1, most=MAX_BATCH)
     cluster = _cluster(shape, options)
 
+    # Keep the fields that the file has set and that the instance's section `model` accepts.
     model = shape.model_dump(mode="json", include=set(Model.model_fields), exclude_unset=True)
     model["sequence"] = sequence
     for text in notes:
         note(text)
 
     size = f"{shape.parameters:,} parameters"
-    if shape.moe_layers:
+    if shape.moe_layers:  # In a mixture of experts, a token uses only some of the parameters.
         size += f", {shape.active_parameters:,} of them active"
 
     is_cluster_file = is_document(options.text("cluster", CLUSTER))
@@ -99,6 +102,8 @@ def read(source: Path, options: Options) -> InstanceData:
         "model": model,
         "training": {"global_batch": global_batch},
     }
+    # A few short sequences may leave a GPU underused, so the search may form larger micro-batches,
+    # up to a number of tokens.
     if sequence < SHORT_SEQUENCE:
         values["search"] = {"micro_batch_tokens": MICRO_BATCH_TOKENS}
     return InstanceData(
@@ -121,7 +126,8 @@ def _cluster(model: "Transformer", options: Options) -> dict[str, Any]:
 
     name = options.text("cluster", CLUSTER)
     nodes = options.whole("nodes", 0, least=1, most=1_000_000)  # 0 if it is not given.
-    if is_document(name):
+    is_cluster_file = is_document(name)  # By its suffix: YAML, JSON or TOML.
+    if is_cluster_file:
         document, _ = read_cluster_file(name, Cluster)
         cluster: dict[str, Any] = {"kind": "cluster", **document.data}
         if nodes:
@@ -134,7 +140,8 @@ def _cluster(model: "Transformer", options: Options) -> dict[str, Any]:
         fix = "Write a name such as dgx_h100, or the path of a cluster file."
         raise options.refuse("cluster", error.message(), fix) from None
 
-    # The default number of nodes is a power of two, so that it divides the default batch.
+    # By default, take enough nodes of the cluster's first pool (set of equal nodes) for the model
+    # state. Their number is rounded up to a power of two, so that it divides the default batch.
     pool = Cluster.model_validate(fields).pools[0]
     state_bytes_per_node = STATE_SHARE * pool.gpu.memory * pool.gpus_per_node
     needed_nodes = model.parameters * STATE_BYTES / state_bytes_per_node

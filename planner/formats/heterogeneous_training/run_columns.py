@@ -3,6 +3,8 @@
 Most columns are named after a field of an instance, and may also be headed by the name that
 Megatron-LM or Hugging Face gives it: `layers` or `num_layers`, `tensor` or `tp`. A cell holds a
 positive integer, a positive decimal number, a flag, a word or a list.
+
+The module `fine_tuning` adds the columns of fine-tuning runs, such as LoRA's `adapter_rank`.
 """
 
 import re
@@ -33,9 +35,10 @@ NEEDED_WITH_NAME: Columns = {
     "gpus": ("num_gpus", "world_size"),
     **{name: NEEDED[name] for name in ("sequence", "global_batch", "micro_batch")},
 }
-"""Those of a table that names models of the catalog. Beside `layers`, `model` is only a label."""
+"""The required columns of a table that names models of the catalog instead. In a table that has
+`layers`, the column `model` is only a label."""
 
-# Columns of integers.
+# Columns of integers: the model's shape, the degrees of parallelism, and all of them together.
 SHAPE: Columns = {
     "vocabulary": ("vocab_size",),
     "feed_forward": ("ffn_hidden_size", "intermediate_size"),
@@ -69,6 +72,7 @@ _COUNTS: Columns = {
     "loss_chunks": (),
 }
 _ZERO_MEANS_NONE = set(SHAPE) - {"vocabulary", "feed_forward", "key_value_heads", "head_size"}
+"""The columns for optional parts of a model, such as experts; a 0 there counts as an empty cell."""
 
 # Columns of decimal numbers.
 SECONDS_PER_UNIT = {"iteration_time_s": 1.0, "iteration_time_ms": 1e-3}
@@ -97,6 +101,7 @@ SOFTWARE = ("framework", "precision", "dispatcher", "cuda_graphs")
 _WORDS = (*SOFTWARE, "sharding", "recompute", "memory_kind")
 _LISTS = ("dense_layers", "recompute_modules")
 
+# The columns above by name, with two free texts: `group` labels related runs, and `gpu` their GPU.
 COLUMNS: Columns = {
     **_COUNTS,
     **dict.fromkeys((*_DECIMALS, *_FLAGS, *_WORDS, *_LISTS, "group"), ()),
@@ -117,8 +122,9 @@ EMPTY_MEANS = {
 calibration unnoticed."""
 
 _TRUTH = {"1": True, "true": True, "yes": True, "0": False, "false": False, "no": False}
+# The columns that accept a fixed set of words, with the value of each word.
 _CHOICES: Mapping[str, Mapping[str, object]] = {
-    # `True` is the offloading of activations; the two words that are kept offload other things.
+    # A true flag means that activations are offloaded; `optimizer` and `state` stay words.
     "offload": {
         **_TRUTH,
         "none": False,
@@ -151,9 +157,10 @@ def _parse_cell(name: str, cell: str) -> Any:
     word = cell.lower()
 
     if name in (*_WORDS, *fine_tuning.WORDS):
+        # Some kernels and frameworks are priced as others: `compiled` becomes `fused`.
         value = fine_tuning.SYNONYMS.get(word, word)
     elif name in (*_COUNTS, "adapter_rank"):
-        value = whole_cell(cell) or None
+        value = whole_cell(cell) or None  # An integer such as `64` or `64.0`; zero is invalid.
     elif name in _DECIMALS:
         value = _positive_decimal(cell)
     elif name in _CHOICES:
@@ -163,8 +170,10 @@ def _parse_cell(name: str, cell: str) -> Any:
         value = _TRUTH.get(_without_zero_decimals(word))
         fix = "Write 1 or 0."
     elif name in ("recompute_modules", "adapter_targets"):
+        # `q_proj, v_proj` becomes ["q", "v"].
         value = [module.removesuffix("_proj") for module in re.findall(r"\w+", word)]
     elif name == "dense_layers":
+        # The cell is like `0 1 2` or `[0, 1, 2]`.
         indices = [whole_cell(index) for index in re.split(r"[\s,]+", cell.strip("[] "))]
         value = None if None in indices else indices
         fix = "Write the layer indices, counted from 0 and separated by spaces."
@@ -175,6 +184,7 @@ def _parse_cell(name: str, cell: str) -> Any:
 
 
 def _positive_decimal(cell: str) -> float | None:
+    """Return the value of a cell such as `12`, `.5` or `1.2e-03`; `None` for zero or other text."""
     if not re.fullmatch(r"\d{0,15}\.?\d{1,20}([eE][+-]?0?\d)?", cell):
         return None
     return float(cell) or None

@@ -74,16 +74,16 @@ fi
 hosts=$2; shift 2"""
 
 _TORCHTITAN = Command(
-    "-m torchtitan.train",
-    {"module": "recipe", "config": "plan"},
-    {"PYTORCH_ALLOC_CONF": "expandable_segments:True"},
-    ["Submit it in the folder of recipe.py, the export `torchtitan`."],
+    program="-m torchtitan.train",
+    settings={"module": "recipe", "config": "plan"},
+    environment={"PYTORCH_ALLOC_CONF": "expandable_segments:True"},
+    notes=["Submit it in the folder of recipe.py, the export `torchtitan`."],
 )
 _TRL = Command(
-    "-m trl.scripts.sft",
-    {"config": "sft.yaml"},
-    _TORCHTITAN.environment,
-    ["Submit it in the folder of sft.yaml, the export `trl`."],
+    program="-m trl.scripts.sft",
+    settings={"config": "sft.yaml"},
+    environment=_TORCHTITAN.environment,
+    notes=["Submit it in the folder of sft.yaml, the export `trl`."],
 )
 
 log = logging.getLogger(__name__)
@@ -97,9 +97,10 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
 
 def command_of(launch: Launch, options: Options) -> Command:
     """Return what every rank runs, in the plan's framework."""
+    # `pool_environment` holds further environment variables for the nodes of each pool.
     if launch.layout().framework == "torchtitan":
         return _TORCHTITAN._replace(pool_environment=pool_variables(launch, options))
-    if launch.view.training.uses_trainer:
+    if launch.view.training.uses_trainer:  # Hugging Face's Trainer, which TRL starts.
         job = TrainerJob(launch, options)
         return _TRL._replace(pool_environment=job.pool_variables, uses_torchrun=job.is_distributed)
     return megatron.command_of(launch, options)
@@ -111,7 +112,11 @@ def write_job(launch: Launch, command: Command, path: Path, options: Options) ->
         fix = "give the command that starts it to `sbatch --gpus=1 --wrap`"
         raise launch.refusal("a process without torchrun", fix)
 
+    # The user's `partition` and `constraint`, each as a map from the name of a pool to its value.
     selectors = {name: by_pool(options, name, list(launch.pools)) for name in _SELECTORS}
+
+    # `nodes` lists the ranks of each node; `may_renumber` accepts ranks that are not consecutive.
+    # A node's first rank gives its host and its pool (`cluster`).
     first_ranks = (ranks[0] for ranks in launch.nodes(may_renumber=True))
     hosts_by_component = [
         (launch.pools[pool_name], [rank.host for rank in ranks])
@@ -124,10 +129,11 @@ def write_job(launch: Launch, command: Command, path: Path, options: Options) ->
     node_lists = []
     for number, (pool, hosts) in enumerate(hosts_by_component):
         flags = {name: given[pool.name] for name, given in selectors.items() if pool.name in given}
-        if pool.hosts:
+        if pool.hosts:  # The instance names the pool's hosts; `hostlist` writes `gpu[01-04]`.
             flags["nodelist"] = hostlist(hosts)
         elif is_heterogeneous and not flags:
-            # Slurm refuses this name, where it would otherwise choose nodes of any pool.
+            # Nothing selects this pool's nodes, so Slurm could choose those of any pool. It refuses
+            # this placeholder instead, until the user replaces it.
             flags["partition"] = "_".join(["FILL_IN_FOR", *pool.name.split()])
             notes.append(f"Replace {flags['partition']}, or export with `hosts` or `partition`.")
         headers.append(_header(len(hosts), pool.gpus_per_node, flags))

@@ -21,10 +21,11 @@ from planner.loading.data_files.tables import find_separator, read_rows
 from planner.loading.words import in_lines
 
 _NO_LINK = re.compile(r"|-|x|none|null|nan|n/a|0*\.?0*|0[.0]*e[+-]?[0-9]+", re.IGNORECASE)
-"""A cell that is empty, a placeholder, or zero in any notation."""
+"""A cell that is empty, a placeholder such as `-` or `n/a`, or a zero such as `0.0` or `0e+00`."""
 _HEADER_WITHIN = 8
 """Rows in which recognition looks for the header and two rows; titles may come first."""
 _FORM = "Write the names in the first line, then one line per worker: its name and a number each."
+"""The suggested fix for a table of the wrong shape."""
 
 
 class SquareTable(NamedTuple):
@@ -38,6 +39,7 @@ class SquareTable(NamedTuple):
 
 def first_row_name(lines: Iterable[str]) -> str | None:
     """Return the first word of the first row if the lines begin a square table, else `None`."""
+    # The line `"paris",-,9.4` has the words `paris`, `-` and `9.4`.
     words_by_line = (re.findall(r'[^\s,;"]+', line) for line in lines if not line.startswith("#"))
     rows = [words for words in words_by_line if words][:_HEADER_WITHIN]
 
@@ -81,6 +83,7 @@ def read_square_table(file: Source) -> SquareTable:
         file.stop("import-count", message, _FORM, line=header.line)
 
     entries: list[list[float | None]] = []
+    # Cell 0 of a row is its name, so the first row has its diagonal in cell 1.
     for diagonal, (name, row) in enumerate(zip(names, body, strict=True), start=1):
         if len(row.cells) != len(names) + 1 or row.cells[0] != name:
             message = f"`{row.cells[0]}` and {len(row.cells) - 1} entries; expected `{name}`"
@@ -97,6 +100,7 @@ def read_square_table(file: Source) -> SquareTable:
 
 def _rows(file: Source) -> list[Row]:
     """Return the cells of each line, split at separators if there are any, and else at spaces."""
+    # This matches `paris,-,9.4`, but not `# measured in May, 2024`.
     separator_outside_comment = re.search(r"^[^#\n]*[,;\t]", file.text, re.MULTILINE)
     if separator_outside_comment is None:
         return [Row(line, words) for line, words in file.lines()]
@@ -105,14 +109,17 @@ def _rows(file: Source) -> list[Row]:
         separator = find_separator(file.text)
         rows = trimmed(read_rows(file.text, separator))
         width = max((len(row.cells) for row in rows), default=0)
+        # Pad short rows with empty cells.
         rows = [Row(row.line, row.cells + [""] * (width - len(row.cells))) for row in rows]
 
+        # Change `9,4` to `9.4` in all cells but the header and the names. Where commas separate the
+        # cells, only a quoted cell can have a decimal comma.
         may_have_decimal_commas = separator != "," or '"' in file.text
         if may_have_decimal_commas:
             write_points(rows[1:], range(1, width), separator)
     except TableError as error:
         file.stop("import-syntax", error.message, error.fix, line=error.line)
-    file.note_ambiguous_points(separator)
+    file.note_ambiguous_points(separator)  # Between semicolons, `6.100` may be meant as 6100.
     return rows
 
 
