@@ -9,6 +9,9 @@
 #
 # `bound` is a lower bound on the iteration time. Configurations with a plan come first, by their
 # time, and the others follow by their bound.
+#
+# A configuration fixes the degrees of parallelism, but not the layers and GPUs of each stage. Where
+# stages may differ in TP degree or recomputation, it lists all allowed values, as in `2/4`.
 
 import math
 from itertools import product
@@ -60,9 +63,10 @@ def check(result: "Result", instance: "Instance") -> None:
 def write(result: "Result", instance: "Instance", path: Path, options: Options) -> list[Path]:
     """Write one row per configuration, in seconds and bytes."""
     check(result, instance)
-    plan_time = result.value if not result.violations else None
+    plan_time = result.value if not result.violations else None  # Seconds; `None` without a plan.
 
-    # Cost model 2 (`prices_layouts`) has its own search, over more kinds of parallelism.
+    # An instance selects one of two cost models, each with its own search. The basic one adds up
+    # costs per layer. The layout model also covers context and expert parallelism, and FSDP.
     columns: tuple[str, ...]
     if instance.view.costs.prices_layouts:
         columns = _LAYOUT_COLUMNS
@@ -80,9 +84,11 @@ def _basic_rows(instance: "Instance", plan: Any, plan_time: float | None) -> lis
     from planner.models.heterogeneous_training.proofs.rejections import verdicts
     from planner.solvers.heterogeneous_training.search.profiles.method import runners_up
 
+    # The best time of each configuration for which a new search finds a plan below this cutoff.
     times = runners_up(instance, _ALTERNATIVE_RATIO * plan_time) if plan_time else {}
 
     rows: list[Row] = []
+    # `rejection` says why a configuration cannot run, and `shortfall` how many bytes a GPU lacks.
     for config, rejection, shortfall, bound in verdicts(instance.view):
         time = times.get(config)
         if plan_time and _is_config_of(config, plan):
@@ -144,7 +150,10 @@ def _why_no_plan(bound: float | None, plan_time: float | None) -> str:
 
 
 def _layout_rows(instance: "Instance", plan: Any, plan_time: float | None) -> list[Row]:
-    """Return the rows of an instance under cost model 2; `plan_time` is `None` without a plan."""
+    """Return the rows of an instance under the layout model; `plan_time` is `None` without a plan.
+
+    Here a configuration has the type `Degrees`.
+    """
     from planner.solvers.heterogeneous_training.search.layouts.method import times_below
 
     view = instance.view
@@ -192,7 +201,8 @@ def _layout_rows(instance: "Instance", plan: Any, plan_time: float | None) -> li
             }
         )
 
-    # Last come the pairs of DP degree and micro-batch size that do not divide the batch.
+    # Last come the pairs of DP degree and micro-batch size that do not divide the batch. They are
+    # tested without a pipeline, so that the number of layers cannot be the reason.
     chunks = stages = 1
     for data, micro_batch in product(view.datas, view.micro_batches):
         if reason := view.indivisible(data, micro_batch, chunks, stages):
@@ -211,9 +221,13 @@ def _bounds_and_shortfalls(view: "View") -> "tuple[dict[Degrees, float], dict[De
     from planner.models.heterogeneous_training.proofs.layouts.infeasibility import shortfalls
     from planner.models.heterogeneous_training.proofs.layouts.table import table_of
 
+    # The table bounds the time of each family: the configurations that differ only in their stages
+    # and chunks. The bound is infinite for a family that cannot run.
     table = table_of(view)
     runnable = table.configurations(np.flatnonzero(np.isfinite(table.bounds)))
     best = runnable.take(np.argsort(runnable.bound, kind="stable")[:_MAX_ROWS])
+
+    # `shortfalls` returns the configurations in a new order, which `lacking_bytes` follows.
     reordered, lacking_bytes = shortfalls(table, best, precision=1e-8)
 
     bounds = dict(zip(table.degrees(reordered), reordered.bound.tolist(), strict=True))

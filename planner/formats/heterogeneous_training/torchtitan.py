@@ -46,14 +46,14 @@ FORMAT = Format(
 log = logging.getLogger(__name__)
 
 _FEATURES: tuple[FeatureName, ...] = (
-    "selective",
+    "selective",  # Selective recomputation.
     "interleave",
-    "mixed",
-    "spread",
+    "mixed",  # A stage on several pools of GPUs.
+    "spread",  # Stages that are spread over nodes.
     "context",
     "fsdp",
     "experts",
-    "software",
+    "software",  # Settings such as a precision other than bf16.
 )
 """The features of a plan that TorchTitan can run; a plan with any other is refused."""
 
@@ -61,11 +61,14 @@ _FEATURES: tuple[FeatureName, ...] = (
 def write(result: "Result", instance: "Instance", path: Path, options: Options) -> list[Path]:
     """Write one file; raises `CapabilityError` for a plan that TorchTitan cannot run."""
     is_recipe = path.suffix == ".py"
+    # `VERSION` is the name of the release that recipes are written for.
     launch = Launch(result, instance, VERSION if is_recipe else "TorchTitan 0.3")
     layout = launch.layout()
     notes = launch.framework_notes("torchtitan")
 
-    # ZeRO-1 is kept only in a recipe, and only if the plan was priced for it (`as_exported`).
+    # The layout's own `recipe` is no file, but the training settings with which it was priced.
+    # ZeRO-1 (sharding `optimizer`) is kept only in a Python recipe, and only if these settings
+    # describe the exported file (`as_exported`). Otherwise it becomes ZeRO-2 (`gradients`).
     keeps_zero_1 = is_recipe and layout.recipe.as_exported
     if layout.sharding == "optimizer" and not keeps_zero_1:
         layout = replace(layout, sharding="gradients")
@@ -77,9 +80,11 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
             "storing them."
         )
 
-    job = TorchTitanJob(layout, launch.layers(options) if launch.stages > 1 else ())
+    layers_per_chunk = launch.layers(options) if launch.stages > 1 else ()
+    job = TorchTitanJob(layout, layers_per_chunk)
 
     # Some plans need Python code to renumber ranks or choose networks, which flags cannot hold.
+    # `patch` is that code, and is empty for other plans.
     patch = launch.renumbering() + group_patch(launch, options, notes)
     if is_recipe:
         text, usage = _recipe(launch, job, path, notes)
@@ -99,6 +104,7 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
 
 def _flags(launch: Launch, job: TorchTitanJob, notes: list[str]) -> tuple[str, str]:
     """Return the flags and how to use them, and add to the notes."""
+    # Refuse a plan that breaks TorchTitan's rules, or that needs more than the flags can express.
     obstacles = [*launch.broken_rules("torchtitan", job.layout), *job.flag_obstacles()]
     launch.allow_only(*_FEATURES, obstacles=obstacles)
 
@@ -107,14 +113,15 @@ def _flags(launch: Launch, job: TorchTitanJob, notes: list[str]) -> tuple[str, s
         f"that has the planned model and no quantisation. For {VERSION}, name the output FILE.py."
     )
 
-    if job.layout.follows_torchtitan:
+    is_priced_for_recipe = job.layout.follows_torchtitan
+    if is_priced_for_recipe:
         notes.append(
             f"Time and memory were predicted for {VERSION}. Version 0.3 has its own loss and "
             "recomputation, and without a pipeline reduces in every micro-batch, which can make "
             "ZeRO-1, DDP and HSDP several times slower. To plan for it, solve with `--set "
             "training.as_exported=false --set search.sharding=parameters`."
         )
-    if launch.model:
+    if launch.model:  # An instance that gives only profiled layers has no model.
         notes.append(_base_recipe_note(launch.model))
     if job.dtypes.reduction != "float32":
         notes.append(
@@ -128,7 +135,7 @@ def _base_recipe_note(model: "Transformer") -> str:
     """Return what the recipe that the flags override must build."""
     fields = model.model_dump(mode="json", exclude_defaults=True, exclude={"name", "source"})
     note = f"The flags hold no model. The recipe must build this one: {json.dumps(fields)}."
-    if model.settings:
+    if model.settings:  # RoPE, norms, biases, activation and router, where these are known.
         note += " Settings that are not listed are those of Llama 2."
     if model.moe_layers:
         note += " It must balance its router, since time and memory assume even loads."
@@ -151,6 +158,7 @@ def _recipe(launch: Launch, job: TorchTitanJob, path: Path, notes: list[str]) ->
         ],
     )
 
+    # The file's stem, such as `llama-8b`, must be importable and must not hide a needed package.
     module = path.stem
     if not re.fullmatch(r"\w[\w-]*", module) or module in ("torch", "torchtitan"):
         module = "recipe"

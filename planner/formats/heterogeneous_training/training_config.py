@@ -39,6 +39,7 @@ FORMAT = Format(
     },
 )
 
+# For the reference of errors: the meaning of each code, an example and the fix.
 INPUT_ERRORS = {
     "import-unresolved": (
         "A training configuration lacks a value, or has one that is only known when it runs.",
@@ -58,7 +59,8 @@ def signature(sample: Sample) -> Match:
     names = ("micro.batch.size", "num.layers", "seq.length", "tensor.model.parallel.size")
     text = sample.text or sample.head.decode(errors="replace")  # A log may have torn characters.
 
-    # A script has `--num-layers 32`, and a log has `num_layers ........ 32`.
+    # A script has `--num-layers 32`, and a log has `num_layers ........ 32`. The dots in `names`
+    # are wildcards, which match both spellings.
     present = [name for name in names if re.search(rf"--{name}\b|\b{name}\s+\.{{3}}", text)]
     return max(Match.of(len(present) > 1), trainer_signature.signature(sample))
 
@@ -77,17 +79,24 @@ def read(source: Path, options: Options) -> InstanceData:
         findings = (replace(finding, fix=_as_options(finding.fix)) for finding in error.findings)
         raise InputError(findings) from None
 
-    # Place the file's layout on the GPUs.
+    # The GPUs form a cluster with pools of equal nodes.
     cluster = cluster_of(read_gpus(_gpus(configuration, options)))
     gpus_by_pool = {
         pool["name"]: pool["nodes"] * pool["gpus_per_node"] for pool in cluster["pools"]
     }
+
+    # Some defaults of a trainer depend on the GPU count, so the file may have to be read again.
     configuration = reading.for_gpus(configuration, source, supplied, sum(gpus_by_pool.values()))
+
+    # Placing the file's layout (its degrees of parallelism) on the pools gives the fields of the
+    # section `job`, a plan, and remarks such as the assumptions that were made.
     job, plan, remarks = reading.place(configuration, model, gpus_by_pool)
     for remark in remarks:
         note(_as_options(f"{remark.kind.capitalize()}: {printable(str(remark))}."))
+
+    # Few measurements support the predictions for Megatron-FSDP, so a share is added to its time.
     if job.get("framework", "megatron") == "megatron" and configuration.layout.uses_fsdp:
-        job["megatron_fsdp_margin"] = MEGATRON_FSDP_MARGIN  # As `planner train --from` prices it.
+        job["megatron_fsdp_margin"] = MEGATRON_FSDP_MARGIN
 
     values = {
         "problem": "heterogeneous_training",
@@ -111,17 +120,20 @@ def _supplied(source: Path, options: Options) -> "Supplied":
     from planner.formats.frameworks import reading
     from planner.formats.frameworks.configuration import Supplied
 
-    # The service imports uploads in a working directory that holds nothing else.
+    # Files that the source refers to are read only below `root`. This is the working directory if
+    # the source lies in it, as an upload to the web service does, and else the source's folder.
     root = Path.cwd() if source.resolve().is_relative_to(Path.cwd()) else source.parent
 
-    # `define` is split only where a `NAME=` follows, so that a value may hold spaces and commas.
+    # `define` is split only where a `NAME=` follows, so that a value may hold spaces and commas:
+    # `TP=4 layers=[1, 2]` has two definitions.
     values = {}
     for definition in re.split(r"[\s,]+(?=[\w.-]+=)", options.text("define", "")):
         name, _, value = definition.partition("=")
         if name:
             values[name] = value
 
-    # Any `root` forbids downloads. With that of the file system, the model may be any local file.
+    # Setting a `root` also forbids downloads. The option `model` may name any local file, so it is
+    # looked up with the root of the file system.
     offline = Supplied(root=Path(Path.cwd().anchor))
     model_name = options.text("model", "")
     return Supplied(
@@ -136,6 +148,8 @@ def _gpus(configuration: "Configuration", options: Options) -> str:
     """Return the GPUs as `TYPE:COUNT`, from the option and the file, or else assume H100."""
     from planner.formats.frameworks import reading
 
+    # The file supplies the type or count that the option lacks; `None` means that neither has a
+    # type. Without a count in the file, take the GPUs that its layout needs.
     gpus = reading.completed_gpus(configuration, options.text("gpus", "") or None)
     if gpus is None:
         layout_gpus = configuration.layout.stage_gpus * configuration.layout.pipeline
@@ -146,7 +160,7 @@ def _gpus(configuration: "Configuration", options: Options) -> str:
 
 
 def _as_options(text: str) -> str:
-    """Return advice for `planner train` with the options of `planner import`."""
+    """Reword advice that names flags of `planner train` for the options of `planner import`."""
     text = text.replace("VALUE --define ", "VALUE,").replace("--define ", "--option define=")
     text = text.replace("give `--mean-sequence`", "set `job.mean_sequence`")
     text = text.replace("give `--samples`", "set `job.samples`")

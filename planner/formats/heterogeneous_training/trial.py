@@ -27,6 +27,7 @@ if TYPE_CHECKING:
     from planner.models.heterogeneous_training import Instance
     from planner.results.result import Result
 
+# Source that is appended to a TorchTitan recipe, which defines `plan` and `DATASETS`.
 _TORCHTITAN = f"""
 
 # The trial reads the test data in TorchTitan's checkout.
@@ -38,12 +39,14 @@ def trial():
     config.metrics.log_freq = 1
     return config
 """
+# The arguments that turn a run of Hugging Face's Trainer, which TRL uses, into a trial.
 _TRAINER = {
     "max_steps": TRIAL_STEPS,
     "logging_steps": 1,
     "include_num_input_tokens_seen": "true",  # Trainer then logs the time of each step.
     "save_strategy": "no",
 }
+# Shell lines that leave only the first of the visible GPUs visible.
 _FIRST_GPU = 'visible=${CUDA_VISIBLE_DEVICES:-0}\nexport CUDA_VISIBLE_DEVICES="${visible%%,*}"\n'
 
 
@@ -60,11 +63,13 @@ def write_trial(
 
     `given` holds the user's options, for the framework's export or for the launch script.
     """
+    # Two formats take part, and the options of both are accepted: `export` is that of the plan's
+    # framework, and `launcher` that of the script. `megatron` has the options of a plain script.
     export = format_for(result.problem, instance.launch_format)
     launcher = format_for(result.problem, "sbatch" if slurm else "megatron")
     options = Options(replace(export, options={**export.options, **launcher.options}), given)
     launch = Launch(result, instance, "A trial", options)
-    if launch.model:
+    if launch.model:  # An instance that gives only profiled layers has no model.
         launch.model = _with_default_settings(launch.model)
 
     command = sbatch.command_of(launch, options)
@@ -96,10 +101,12 @@ def _with_default_settings(model: "Transformer") -> "Transformer":
 
     A trial keeps no weights, so defaults may stand in for settings on which no cost depends.
     """
+    # An import that left them out has put the marker `NOT_IMPORTED` into `unsupported`.
     settings = model.settings
     if not settings or NOT_IMPORTED not in settings.unsupported:
         return model
 
+    # Keep the two settings on which the cost depends. If both are defaults, no settings are needed.
     priced = settings.model_dump(include={"qk_norm", "attention_sinks"}, exclude_defaults=True)
     defaults = type(settings)(**priced, activation="silu" if model.gated else "gelu")
     return model.model_copy(update={"settings": defaults if priced else None})
@@ -130,6 +137,7 @@ def _megatron_trial(command: Command) -> Command:
 
 def _random_texts(launch: Launch, folder: Path) -> Path:
     """Write a data set of one batch, in which every text fills a sequence."""
+    # The text has one single-letter word for each token of a sequence.
     letters = random.Random(0).choices(string.ascii_letters, k=launch.sequence or 0)
     folder.mkdir(exist_ok=True)
     save(folder / "train.jsonl", f"{json.dumps({'text': ' '.join(letters)})}\n" * launch.batch)

@@ -5,7 +5,9 @@ For n ranks, the columns of a row satisfy (nccl-tests, doc/PERFORMANCE.md)
     all-gather, reduce-scatter:  size = n count width,   busbw = algbw (n - 1) / n,
     all-reduce:                  size = count width,     busbw = 2 algbw (n - 1) / n,
 
-where algbw = size / time, and width is the bytes of an element.
+where algbw = size / time, and width is the bytes of an element. A row has up to two *timings*, of
+an out-of-place and an in-place call. Each has a time, algbw, busbw and a count of wrong values.
+Rates are held in bytes per second. A test's `operation` is its program, such as `all_reduce_perf`.
 """
 
 import math
@@ -16,8 +18,9 @@ from planner.formats.hierarchical_sharding.collective_tests.table import Test
 from planner.formats.source import Source
 
 _RELATIVE_TOLERANCE = 0.02
+"""The share by which a printed busbw may differ from the computed one."""
 _ABSOLUTE_TOLERANCE = 0.011e9
-"""A printed busbw may be off by that share, plus these bytes per second: just over one digit."""
+"""A further allowance in bytes per second: just over the last printed digit, 0.01 GB/s."""
 _RATE_ROUNDING = 0.005e9
 """Half of the last digit of a printed rate below 1000 GB/s; above, it is ten times as much."""
 
@@ -85,11 +88,11 @@ def check_rows(source: Source, test: Test, ranks: int) -> Iterator[Row]:
         source.add_error("import-unsupported", message, fix, line=line)
 
     operation = test.operation or ""
-    pieces = 1 if operation == "all_reduce_perf" else ranks
+    pieces = 1 if operation == "all_reduce_perf" else ranks  # size = pieces count width
     for row in test.rows:
         timings = row.timings.values()
         if row.size == 0 or any(timing.seconds == 0 for timing in timings):
-            continue
+            continue  # No bandwidth follows from such a row.
 
         if row.count * row.width * pieces != row.size:
             elements = f"{row.count} elements of {row.width} bytes"
@@ -112,6 +115,7 @@ def _wrong_values(test: Test) -> list[tuple[float, int]]:
         if count > 0:
             counts.append((count, row.line))
 
+    # The summary is the line `Out of bounds values : 3` below the table.
     if not counts and test.out_of_bounds is not None:
         return [test.out_of_bounds]
     return counts
@@ -120,6 +124,7 @@ def _wrong_values(test: Test) -> list[tuple[float, int]]:
 def _busbw_agrees(row: Row, timing: Timing, operation: str, ranks: int) -> bool:
     """Return whether the printed busbw follows from size and time, but for rounding."""
     computed = busbw(row, timing, operation, ranks)
+    # `timing.rounding` is the largest rounding error of the printed time, in seconds.
     error_from_time = computed * timing.rounding / timing.seconds
     tolerance = _RELATIVE_TOLERANCE * timing.busbw + _ABSOLUTE_TOLERANCE + error_from_time
     return abs(computed - timing.busbw) <= tolerance
