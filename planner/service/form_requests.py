@@ -3,6 +3,9 @@
 A *case* picks one value for each field of the form. Each case becomes an instance, which is
 validated at once. One case gives a solve. Several give a study whose axes reproduce their
 instances. A *sizing*, which asks how many GPUs a training job needs, is always a study.
+
+A field has a *label*, which the user sees, and a *path*, which it sets in the instance. Some fields
+are visible only with certain values of earlier ones.
 """
 
 import math
@@ -28,7 +31,7 @@ from planner.service.training_bodies import ShortText
 from planner.studies.definition.values import expand_range
 
 MAX_CASES = 100
-"""Every case is loaded while the request waits."""
+"""The most cases of one form; every case is loaded while the request waits."""
 _RAILS = "cluster.fabrics.eth.rails"
 _NICS = "cluster.pools[0].nics[0].count"
 _SUBJECTS = ("Model", "Operation", "Algorithm", "Network")
@@ -109,23 +112,24 @@ def _values_by_path(problem: str, case: Case, files: Files) -> dict[str, Any]:
 
 def _read_field(field: FormField, label: str, text: str, files: Files) -> Any:
     """Return the value that the text in a field stands for."""
-    choices = dict(field.choices)
+    choices = dict(field.choices)  # The value behind each offered text; empty for a free field.
     if field.takes_file:
         choices |= {name: name for name in files}
 
     if choices and text not in choices:
         fix = suggest(text, choices, "choices")
         raise refuse("choice-unsupported", f"{quote(text)} is not offered", fix, label)
-    if not choices and re.search(r"\d,\d", text):
+    if not choices and re.search(r"\d,\d", text):  # Such as `1,024` or `4,8`.
         fix = "Write `1024` or `0.5` for one, and `4, 8` with a space for several."
         raise refuse("number-ambiguous", f"{quote(text)} may be one or more values", fix, label)
-    may_be_empty = bool(field.blank)
+    may_be_empty = bool(field.blank)  # Only an optional field has this placeholder text.
     if not text and not may_be_empty:
         raise refuse("missing-key", "there is no value", f"Try `{field.value}`.", label)
 
     if field.path.endswith("sequence") and re.fullmatch(r"\d{1,6}[kK]", text):
         text = str(1024 * int(text[:-1]))  # As in "a 4k context".
     if re.fullmatch(r"\d+(\.\d+)?", text):
+        # A plain number such as `8` or `0.5` is parsed as on the command line.
         _, number = parse_overrides([f"value={text}"])[0]
         return number
     return choices.get(text, text)  # The loader reads other texts, such as `400 Gbit/s`.
@@ -136,12 +140,13 @@ def _build(problem: str, case: Case, files: Files) -> tuple[Any, tuple[str, ...]
     values = _values_by_path(problem, case, files)
     if values.get("is_sizing"):
         return sizing_request(arguments(values, files)), ()
-    if _RAILS in values:  # The form's only choice is one rail per NIC.
+    if _RAILS in values:  # The form offers either no rails, or as many as a node has NICs.
         values[_RAILS] = {"count": values[_NICS]}
 
     if problem == TRAINING:
         data, notes = training_data(values, files)
     else:
+        # Other forms start from the problem's example instance, and replace values in it.
         data = override(example(problem), values)
         notes = ()
         fields = visible(problem, case)
@@ -150,10 +155,10 @@ def _build(problem: str, case: Case, files: Files) -> tuple[Any, tuple[str, ...]
     # Loading validates the data. A choice may leave fields of the example without effect, which
     # would cause a warning that the user cannot fix in the form, so these fields are removed.
     instance, _ = load(InstanceBody(instance=data))
-    for unused, _ in instance._unused():
+    for unused, _ in instance._unused():  # The path of such a field as a text, and the reason.
         path, _ = parse_path(unused)
         is_from_example = problem != TRAINING and unused not in values
-        if is_from_example and at(data, path):
+        if is_from_example and at(data, path):  # `at` looks up the value at a path.
             # A top-level section is emptied instead.
             data = remove(data, path) if len(path) > 1 else data | {unused: {}}
     return data, notes

@@ -3,6 +3,11 @@
 A sharding plan may use more freedom than DeepSpeed, FSDP2 or Megatron-FSDP offer. Each export
 therefore calls `choose`, which returns the plan itself if the framework can run it. Otherwise it
 refuses, unless the user accepts the *nearest* plan that the framework can run.
+
+A *sharding* gives parameters, gradients and optimizer state a number of shards at each level of the
+machine, innermost first: (8, 2) is 8 GPUs in each of 2 nodes. A plan has one or more *shares*, each
+some layers with one sharding. Its `schedule` is an index into `view.schedules`, and decides the
+number of micro-batches and the recomputation.
 """
 
 import logging
@@ -40,6 +45,8 @@ def choose(
     from planner.solvers.hierarchical_sharding.reporting.verdict import verdict
 
     plan = plan_of(result, instance)
+    # If the framework can run the plan (`expressible`), `nearest` is that plan. Otherwise `refusal`
+    # says why not, and `nearest` is the framework's best plan within the memory limit, or `None`.
     judged = verdict(instance, framework, plan)
     hint = _other_export_hint(instance.view, plan)
     nearest = judged.nearest
@@ -63,7 +70,7 @@ def _other_export_hint(view: "View", plan: "ShardingPlan") -> str:
     from planner.models.hierarchical_sharding.input.training import EXPORTED
 
     shares = shares_of(view, plan)
-    for framework in EXPORTED:
+    for framework in EXPORTED:  # In the order in which they are recommended.
         if refusal(view, framework, shares) is None:
             return f". The export `{framework.replace('_', '-')}` runs the plan unchanged"
     return ""
@@ -76,7 +83,8 @@ def _log_warnings(framework: str, instance: "HierarchicalSharding", nearest: "Ne
         recomputation_notes,
     )
 
-    # The overhead of the buffers is an upper estimate, so it is no reason to refuse the file.
+    # `overhead` is the bytes of these buffers, if known, and `fits` says whether the memory limit
+    # still holds with them. It is an upper estimate, so it is no reason to refuse the file.
     if nearest.overhead is not None and not nearest.fits:
         warning = out_of_memory(instance.view, framework, nearest.memory, nearest.overhead)
         log.warning("warning: %s", warning)
@@ -108,7 +116,7 @@ def plan_of(result: "Result", instance: "HierarchicalSharding") -> "ShardingPlan
     if not isinstance(result.plan, PLANS):
         raise CapabilityError("the result holds no plan, so there is nothing to export")
     evaluation = evaluate(instance, result.plan)
-    if evaluation.objective.value is None:
+    if evaluation.objective.value is None:  # The plan could not be priced on this instance.
         message = f"the plan does not match the cluster: {evaluation.violations[0].where}"
         raise CapabilityError(message)
     return result.plan
@@ -136,12 +144,14 @@ def describe(plan: "ShardingPlan", view: "View") -> str:
 
     sharding = shares[0].sharding
     parts = [f"parameters {_vector(sharding.parameters)}"]
+    # A secondary copy of the parameters serves the backward pass (hpZ); equal shards mean none.
     if sharding.secondary != sharding.parameters:
         parts.append(f"secondary copy {_vector(sharding.secondary)}")
     parts.append(f"gradients {_vector(sharding.gradients)}")
     parts.append(f"optimizer {_vector(sharding.optimizer)}")
     if sharding.keep:
         parts.append("gathered parameters kept")
+    # Name each collective that the sharding needs and that is quantised; 16 bits is the default.
     for collective, bits in sent_bits(view.layers[0].fanout, sharding).items():
         if bits != 16:
             parts.append(f"{collective} {bits} bits")
@@ -190,6 +200,7 @@ def check_quantised(view: "View", sharding: "Sharding") -> None:
     The plan prices b bits as b / 16 of the payload, whereas DeepSpeed sends b bits per value. The
     two agree only for values of 16 bits.
     """
+    # Parameters are gathered twice, for the forward and for the backward pass.
     bits_by_field = {
         "parameter_bytes": min(sharding.bits.forward, sharding.bits.backward),
         "gradient_bytes": sharding.bits.gradients,
@@ -205,7 +216,10 @@ def check_quantised(view: "View", sharding: "Sharding") -> None:
 def python_head(
     name: str, result: "Result", instance: "HierarchicalSharding", nearest: "Nearest", imports: str
 ) -> str:
-    """Return the start of a Python export: summary, recomputation, schedule and number formats."""
+    """Return the start of a Python export: summary, recomputation, schedule and number formats.
+
+    `name` is that of the framework, and `imports` is the source of its import statements.
+    """
     plan = nearest.plan
     view = instance.view
     gathered, reduced = dtypes(view, name)

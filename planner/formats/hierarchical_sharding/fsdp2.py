@@ -11,6 +11,9 @@ ranks in `shard` that hold the secondary copy.
 #     SETTINGS = [
 #         dict(layers=None, mesh=(2, 8), dims=(), reshard=True),
 #     ]
+#
+# A *class* is a named set of equal layers. The machine is a tree of *levels*, such as the GPUs of a
+# node and the nodes of a cluster. A sharding gives its number of shards per level, innermost first.
 
 import math
 from collections.abc import Iterator, Sequence
@@ -114,17 +117,21 @@ def settings(view: "View", plan: "ShardingPlan") -> list[Setting]:
 def _mesh(layer: "Layers", sharding: "Sharding") -> tuple[tuple[int, ...], tuple[int, ...]]:
     """Return the shape of the device mesh, and the `dims` by which its ranks are permuted.
 
-    `dims` splits each level of the machine, outermost first, into replicas, shards and experts.
-    For 2 nodes of 8 GPUs, with shards across the nodes only, it is (1, 2, 1, 8, 1, 1).
+    `dims` has three factors for each level, outermost first: replicas, shards and expert-parallel
+    ranks. Take 2 nodes of 8 GPUs, with shards across the nodes only. The nodes give (1, 2, 1) and
+    the GPUs (8, 1, 1), so `dims` is (1, 2, 1, 8, 1, 1) and the shape is (8, 2).
     """
     from planner.models.hierarchical_sharding.hierarchy.divisors import vectors_of
 
+    # The children of each level are `layer.experts` expert-parallel times `layer.fanout`
+    # data-parallel ones. The latter divide into shards and replicas.
     shards_per_level = sharding.parameters
     shards = math.prod(shards_per_level)
     replicas = math.prod(layer.fanout) // shards
     experts = math.prod(layer.experts)
 
-    # `vectors_of` lists all possible shards per level, and marks those with consecutive ranks.
+    # `vectors_of` lists every possible value of `shards_per_level`. `is_block` marks those whose
+    # shard groups have consecutive ranks, and so need no permutation.
     vectors = vectors_of(layer.fanout)
     index = vectors.index(shards_per_level)
     assert index is not None
@@ -141,8 +148,9 @@ def _mesh(layer: "Layers", sharding: "Sharding") -> tuple[tuple[int, ...], tuple
 
 def _reshard(sharding: "Sharding") -> bool | int:
     """Return `reshard_after_forward`."""
+    # The backward pass gathers the parameters from a secondary copy, which may have fewer shards.
+    # It needs no gather if the plan keeps them from the forward pass, or if that copy is unsharded.
     secondary_shards = math.prod(sharding.secondary)
-    # An unsharded secondary copy is the same as keeping the gathered parameters.
     if sharding.keep or secondary_shards == 1:
         return False
     if sharding.secondary == sharding.parameters:  # There is no secondary copy.

@@ -35,7 +35,7 @@ FORMAT = Format(
 )
 
 STRATEGIES = ("no_shard", "optim", "optim_grads", "optim_grads_params")
-"""Megatron's names of the ZeRO stages."""
+"""Megatron's names of the ZeRO stages 0 to 3."""
 
 
 def write(
@@ -53,13 +53,14 @@ def write(
 
     # The ZeRO stage applies within groups of `shards` ranks. Below stage 2, all ranks form one
     # group. Across the groups, only the optimizer state can be sharded further.
+    # `sharding` has the shards of each state per level of the machine; their product is the total.
     stage = zero_stage(sharding)
     shards = math.prod(sharding.gradients) if stage >= 2 else devices
     outer = "optim" if math.prod(sharding.optimizer) > shards else "no_shard"
 
     # The equivalent flags of Megatron-LM are written as a comment.
     first_flags = "--use-megatron-fsdp --ckpt-format fsdp_dtensor"
-    if view.parameter_bytes == 2:
+    if view.parameter_bytes == 2:  # Bytes per value; the only other width that is exported is 4.
         first_flags += " --bf16"
     flags = [
         first_flags,
@@ -68,9 +69,10 @@ def write(
         f"--outer-dp-sharding-strategy {outer}",
         f"--megatron-fsdp-main-grads-dtype {'bf16' if view.gradient_bytes == 2 else 'fp32'}",
     ]
-    if size := frameworks.micro_batch(instance, plan):
-        batch = size * view.schedules[plan.schedule].microbatches * devices
-        flags.append(f"--micro-batch-size {size} --global-batch-size {batch}")
+    # The sequences of a micro-batch are `None` if the instance does not count sequences.
+    if micro_batch_size := frameworks.micro_batch(instance, plan):
+        global_batch = micro_batch_size * view.schedules[plan.schedule].microbatches * devices
+        flags.append(f"--micro-batch-size {micro_batch_size} --global-batch-size {global_batch}")
     if frameworks.recomputes_layers(instance, plan):
         flags.append("--recompute-granularity full --recompute-method uniform")
         flags.append("--recompute-num-layers 1")
@@ -81,6 +83,7 @@ def write(
         "# The same plan in Megatron-LM:",
         *(f"#   {flag}" for flag in flags),
     ]
+    # The head defines `GATHERED`, `REDUCED` and `checkpoint_layers`, which `_CODE` uses.
     text = frameworks.python_head("megatron-fsdp", result, instance, chosen, _IMPORTS)
     return write_file(path, text + "\n".join(settings) + _CODE)
 

@@ -33,12 +33,19 @@ from planner.formats.hierarchical_sharding.collective_tests.rows import (
 from planner.formats.pasted import Line, split_sources
 
 _STARTS = re.compile(r"nThread\s+[0-9]|Using devices|Collective test starting")
+"""A line before a new table, such as `# nThread 1 nGpus 8 ...` or `# Using devices`."""
 _NAMED = re.compile(r"Collective test (?:starting|concluded)\s*:\s*(\w{1,60}?_perf)")
+"""`Collective test starting: all_reduce_perf`, with the name of the program."""
 _RANK = re.compile(r"Rank\s+([0-9]{1,7})\s+(?:Group\s+([0-9]{1,9})\s+)?(?:Pid\s+[0-9]+\s+)?on\s")
+"""`Rank  1 Group  0 Pid 71 on gpu01`, with the rank and its group."""
 _BOUNDS = re.compile(r"Out of bounds values\s*:\s*([0-9]{1,15})")
+"""`Out of bounds values : 0 OK`, with the number of wrong values."""
 _TITLE = re.compile(r"[#\s]*(?:(?:out-of|in)-place\s*(?:\(\+ per-iteration\)\s*)?)+")
+"""`#   out-of-place   in-place`, the titles above the two groups of timing columns."""
 _ROW = re.compile(rf"\s*{ROW}")
+"""The start of a row: size, count and type, as in `4000000 1000000 float`."""
 _HEADER = re.compile(rf"[#\s]*{HEADER}")
+"""The start of a header, as in `#  size  count  type`."""
 _SIGNS = re.compile(
     "nThread|Using dev|Collective|Rank|Out of b|-place|Avg bus|size|bytes|" + "|".join(WIDTHS)
 )
@@ -47,8 +54,9 @@ _PROGRAM_TEXT = re.compile(
     "|".join(regex.pattern for regex in (_STARTS, _NAMED, _RANK, _BOUNDS))
     + rf"|{HEADER}|(?:out-of|in)-place\s|Avg bus bandwidth|(?<![\w.]){ROW}"
 )
+"""Any text that a test program prints, wherever it begins in a line."""
 _PIECE = re.compile(r"\s*(?:[-./0-9NA]|(?:sum|prod|max|min|avg|mulsum|none)\s)")
-"""How the end of a broken row begins."""
+"""How the rest of a wrapped row begins: with part of a number or of `N/A`, or with a reduction."""
 _MAX_JOININGS = 16
 """The most ways to join the pieces of a broken row that are kept."""
 
@@ -111,12 +119,13 @@ class _Reader:
         self._header = ""
         """The text of the header until the first row; its end may follow on a later line."""
         self._columns = Columns()
+        """The columns of the current header; without names until a header is read."""
         self._broken_row: _BrokenRow | None = None
 
     def read(self, lines: Iterable[Line]) -> list[Test]:
         """Return the tests, also those without a table."""
         for line in lines:
-            if not line.is_known:  # It is no heading and no start of a row.
+            if not line.is_known:  # `_program_text_start` found no heading or row in it.
                 self._continue(line.text)
                 continue
 
@@ -143,6 +152,7 @@ class _Reader:
             self._header = text
             self._columns = read_header(text, self._places)
         elif _TITLE.fullmatch(text):
+            # `PLACES` spells the two titles with underscores.
             titles = re.findall(r"(?:out-of|in)-place", text)
             self._places += tuple(
                 place for title in titles for place in PLACES if title.replace("-", "_") == place
@@ -160,6 +170,8 @@ class _Reader:
     def _begin_row(self, line: Line) -> None:
         self._header = ""
         self._places = ()
+        # `rest` follows the last valid cell. `read_row` gives `None` unless the cells match the
+        # columns, and `is_short` tells whether there are too few of them.
         row_text, rest = split_row(line.text)
         row = read_row(line.number, row_text, self._columns)
 
@@ -208,7 +220,7 @@ class _Reader:
         test.rows.append(row)
 
     def _close_broken_row(self) -> None:
-        """Stop waiting for the end of a broken row, and keep its first timing if that is whole."""
+        """Stop waiting for a broken row's end; keep the row if its first timing group is whole."""
         if self._broken_row is None:
             return
         number, joinings = self._broken_row
