@@ -25,6 +25,7 @@ from planner.service import audit
 from planner.service.settings import Settings
 from planner.service.troubles import MEDIA_TYPE, Refusal, trouble_of
 
+# For the reference of errors: the meaning of each code, an example and the fix.
 INPUT_ERRORS = {
     "host-foreign": (
         "`Host` or `Origin` of a request is not the server's (HTTP 400, 403).",
@@ -49,14 +50,18 @@ INPUT_ERRORS = {
 }
 
 LOOPBACK = ("127.0.0.1", "localhost", "::1")
+# The content security policies of the web page, and of a report, which has inline styles.
 PAGE_POLICY = (
     "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; "
     "connect-src 'self'; base-uri 'none'; frame-ancestors 'none'"
 )
 REPORT_POLICY = "default-src 'none'; style-src 'unsafe-inline'; img-src data:"
 USER_HEADERS = ("X-Forwarded-User", "X-Auth-Request-User", "X-Remote-User", "Remote-User")
+"""The headers in which an authenticating proxy may name the user."""
 LONGEST_USER = 100
+"""The characters of a user name that are kept."""
 SHORTEST_TOKEN = 16
+"""The fewest characters that the server accepts for its token."""
 
 _HEADERS = {
     "Content-Security-Policy": PAGE_POLICY,
@@ -92,6 +97,8 @@ class Guard:
     def __init__(self, app: ASGIApp, settings: Settings) -> None:
         self._app = app
         self._settings = settings
+        # `settings.names` are the names from `--allow-host`, such as that of a reverse proxy, and
+        # `settings.host` is the address on which the server listens.
         self._proxies = {_host(name if "//" in name else f"//{name}") for name in settings.names}
         public_names = [] if settings.host in LOOPBACK else [settings.host, socket.gethostname()]
         self._hosts = {*LOOPBACK, *self._proxies, *(name.lower() for name in public_names)}
@@ -119,7 +126,7 @@ class Guard:
         try:
             is_health_probe = scope["path"] == "/healthz" and request.method in ("GET", "HEAD")
             if not is_health_probe:
-                server_address = scope["server"][0]
+                server_address = scope["server"][0]  # The local address of this connection.
                 self._check_host_and_origin(request.headers, server_address)
                 self._check_token(request.headers)
                 unread.append({"type": "http.request", "body": await self._checked_body(request)})
@@ -194,7 +201,8 @@ def _user(headers: Headers, token: str | None) -> str | None:
     """Return the user name from a proxy or else the browser, unless it may be a token."""
     basic_user, password = _credentials(headers)
     candidates = [headers[key].encode("latin1") for key in USER_HEADERS if headers.get(key)]
-    # Without a password the name may be the token: `curl -u TOKEN:` is a habit from other services.
+    # `curl -u TOKEN:`, a habit from other services, sends the token as the name. So a server with a
+    # token trusts the Basic name only if a password comes with it.
     if password or token is None:
         candidates.append(basic_user)
     if not candidates:

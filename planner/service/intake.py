@@ -1,7 +1,9 @@
 """From the body of a request to an instance, a solve or a study, within the server's limits.
 
 Nothing is read from the server's disk: every file that a request names must come with it. A solve
-runs on the machinery of studies, as a batch of one task.
+runs on the machinery of studies, as a batch of one task. A task is a list of *changes* (paths with
+new values) to a `Base`, which is the instance as it was written, with its data files. `Sent` reads
+these files from the request.
 """
 
 from collections.abc import Mapping
@@ -41,6 +43,7 @@ from planner.studies.definition.fields import Fields
 from planner.studies.running.batch import Batch, Task
 from planner.studies.study import Study
 
+# For the reference of errors: the meaning of each code, an example and the fix.
 INPUT_ERRORS = {
     "server-limit": (
         "A request asks for more time, memory, cases or threads than the server allows.",
@@ -78,8 +81,8 @@ def changes_of(body: InstanceBody, data: Any) -> list[Override]:
         body.changes.items() if isinstance(body.changes, dict) else body.changes
     )
 
-    # `recommend` prefers a simpler layout of a training job. It comes first, so that the user's own
-    # changes override it.
+    # `recommend` adds the change `SIMPLEST`, which prefers a simpler layout of a training job if it
+    # is nearly as fast. That change comes first, so that the user's own changes override it.
     is_training_job = at(data, ("problem",)) == "heterogeneous_training" and "model" in data
     if isinstance(body, SolveBody) and body.recommend and is_training_job:
         # Every worker imports this module, and most need no training modules.
@@ -94,6 +97,7 @@ def load(body: InstanceBody, document: Document | None = None) -> tuple[Instance
     document = document or document_of(body.instance, body.file_name, body.files)
     base = Base(document.data, document.file, Sent(body.files))
     changes = changes_of(body, document.data)
+    # The origin records the file and the changes from which the instance is built.
     origin = Origin(source=base.source, overrides={format_path(key): new for key, new in changes})
     return build_instance(document, changes, base.read, origin, "changes"), base
 
@@ -106,7 +110,7 @@ def batch_of(body: SolveBody, settings: Settings, identity: str) -> Batch:
 
 def time_limit(body: SolveBody, settings: Settings) -> float:
     """Return the seconds that a solve may take; raises `InputError`."""
-    given = settings.time if body.time_limit is None else body.time_limit
+    given = settings.time if body.time_limit is None else body.time_limit  # Seconds, or as `2 min`.
     seconds = read_seconds(given) if isinstance(given, str) else given
     if seconds > settings.max_time:
         message = f"this server limits a solve to {settings.max_time:g} s"
@@ -150,10 +154,12 @@ def batch_of_instance(
         progress=None,
     )
 
-    # The worker chooses the method again; here, a wrong method or option is refused early.
+    # Refuse a wrong method or option early; the worker chooses the method again. `body.method` may
+    # name a scheme, which is a method together with changes to the instance. `prepared` fills in
+    # fields that need a search, for which this check allows no time.
     problem = get(instance.problem)
-    changed, name, _ = with_scheme(instance, body.method, asked)
-    method, _ = choose_method(problem, prepared(changed, time_limit=0.0), name)
+    changed, method_name, _ = with_scheme(instance, body.method, asked)
+    method, _ = choose_method(problem, prepared(changed, time_limit=0.0), method_name)
     check_options(problem, method, body.options)
 
     changes = tuple(changes_of(body, base.data))
@@ -165,11 +171,12 @@ def batch_of_instance(
 
 def study_of_document(document: Document, files: Files, settings: Settings) -> Study:
     """Return a study with its instances inlined and the server's limits; raises `InputError`."""
-    if not isinstance(document.data, dict) or "problem" in document.data:
+    if not isinstance(document.data, dict) or "problem" in document.data:  # A key of instances.
         return Study(document, sidecars=Sent(files))  # This is no study, and `Study` reports why.
     document, fields = validate_record(document, Fields)
     limits = _checked_limits(document, fields, settings)
 
+    # A study file gives one instance or a list; `fields.instance` holds a sequence in both cases.
     inlined = [_instance_data(document, given, files) for given in fields.instance]
     instance = inlined if isinstance(document.data["instance"], list) else inlined[0]
     data = document.data | {"instance": instance, "limits": limits}
@@ -203,12 +210,12 @@ def _instance_data(study: Document, given: Written, files: Files) -> Any:
     try:
         _, base = load(InstanceBody(instance=given, files=files))
     except InputError as error:
-        # An error without a place of its own points at the study's key `instance`.
-        key = study.finding("", ("instance",), "", "")
+        # An error without a place of its own points at the study's key `instance`. The blank
+        # finding serves only to look up where that key is.
+        place = study.finding("", ("instance",), "", "")
         raise InputError(
             finding
             if finding.file
-            else replace(finding, file=key.file, line=key.line, path=key.path)
-            for finding in error.findings
+            else replace(finding, file=place.file, line=place.line, path=place.path)
         ) from None
     return base.data

@@ -3,9 +3,12 @@
 A change of a job and the event that announces it are one transaction. Clients read a job's events
 in order: `state`, `progress`, `cases`, and at last `end`.
 
+A job is a solve or a study. A solve's result is a `Row`, whose `document` is the *packed* result:
+compressed JSON. Its *incumbent* is its best plan so far. A study has a file of its own.
+
 The end of a job must survive a full disk. It is therefore *held* in memory, with its result, and
 served from there until the store takes it. Beyond the limits of the settings, the jobs that ended
-first are deleted.
+first are deleted, unless a user has *pinned* them.
 """
 
 import json
@@ -28,6 +31,7 @@ from planner.service.troubles import Refusal, store_unusable
 from planner.studies.storage.rows import Row
 from planner.studies.storage.store import Store
 
+# For the reference of errors: the meaning of each code, an example and the fix.
 INPUT_ERRORS = {
     "not-found": (
         "The server has no such route, job, plot or case (HTTP 404, 405).",
@@ -62,7 +66,8 @@ INPUT_ERRORS = {
 }
 
 _ADDED_KEYS = {"recommend": False, "sizing": None, "form": None}
-"""The defaults of the keys that requests stored by earlier versions lack."""
+"""The defaults of the keys that requests stored by earlier versions lack. They are filled in before
+two requests are compared, so that a retry after an upgrade still counts as the same request."""
 _AFTER_ALL_IDS = "z"
 """Ids are hexadecimal, so this sorts after all of them."""
 
@@ -92,6 +97,8 @@ class Jobs:
 
         # Every request waits for the lock, so do not wait long for another process.
         self._db.execute("PRAGMA busy_timeout = 1000")
+
+        # Restore any lost jobs from their events, and lost `end` events from their jobs.
         tables.reconcile(self._db, settings.data)
 
     def add(
@@ -114,6 +121,7 @@ class Jobs:
             if row is None:
                 self.check_capacity()
 
+            # The stored bytes of a job count towards the limit at which old jobs are deleted.
             size = len(request) + (len(previous) if previous else _result_bytes(row))
             with self._connection.transaction():
                 query = "INSERT INTO jobs(id, kind, bytes, key) VALUES (?, ?, ?, ?)"
@@ -123,16 +131,17 @@ class Jobs:
                 )
                 self._write(job, "state")
                 if row is not None:
-                    self._store.put(replace(row, id=job.id))  # Last, because it commits.
+                    self._store.put(replace(row, id=job.id))  # Last, because `put` commits.
 
             if row is not None:
                 audit.record("end", job.user, job.id, "opened")
-            with suppress(Refusal):  # The job is stored; the next one prunes again.
+            with suppress(Refusal):  # If pruning fails, the next job tries again.
                 self._prune(job.id)
             return job
 
     def known(self, key: str | None, request: str) -> Job | None:
         """Return the job that the same request with the same key has made."""
+        # The column `record` is the `Job` as JSON. A key of `None` matches no row.
         query = "SELECT record, request FROM jobs JOIN requests USING (id) WHERE key = ?"
         for record, earlier in self._connection.rows(query, key):
             if _ADDED_KEYS | json.loads(earlier) != _ADDED_KEYS | json.loads(request):
@@ -237,6 +246,7 @@ class Jobs:
             job = self.get(identity).model_copy(update=values)
             self._held[identity] = (job, row)
 
+            # For the log: the error, else the solver's status (such as `optimal`), else the state.
             outcome = job.error.code if job.error else (job.status or job.state)
             audit.record("end", job.user, job.id, outcome, stopped_by=job.stopped_by)
             self.lock.notify_all()
@@ -260,7 +270,7 @@ class Jobs:
                         self._write(job, "progress")
                     self._write(job, "state")
                     if row is not None:
-                        self._store.put(row)  # Last, because it commits.
+                        self._store.put(row)  # Last, because `put` commits.
 
                 del self._held[job.id]
                 self._prune(job.id)
@@ -274,7 +284,7 @@ class Jobs:
             fix = "Stop the server, restore its folder from a backup, and start it again."
             return store_unusable("its file is gone", fix).trouble
 
-        with self.lock, suppress(Refusal):  # The connection remembers the error.
+        with self.lock, suppress(Refusal):  # A failure is kept in `_connection.error`.
             if time.monotonic() - self._probed < max_age:
                 return self._connection.error
             self._probed = time.monotonic()
@@ -293,17 +303,20 @@ class Jobs:
                 for table in ("jobs", "requests", "incumbents", "events", "results"):
                     self._db.execute(f"DELETE FROM {table} WHERE id = ?", (identity,))
             self._held.pop(identity, None)
-            self.lock.notify_all()  # Otherwise a running study would still yield to it.
+            self.lock.notify_all()  # A running study must no longer make way for this job.
             audit.record("delete", user, identity, outcome, owner=job.user)
 
-            # After the commit: a job that could not be deleted keeps its cases. The pattern also
-            # matches the journal and lock files of the study.
+            # A study's files go only after the commit, so that a failed deletion keeps its cases.
+            # The pattern also matches their journal and lock files.
             if job.kind == "study":
                 for file in self._settings.data.glob(f"*{self.study_file(identity).name}*"):
                     file.unlink(missing_ok=True)
 
     def events(self, identity: str, after: int) -> list[tuple[int, str, str]] | None:
-        """Return number, kind and JSON of the next events; `None` where none will ever come."""
+        """Return number, kind and JSON of the events after number `after`.
+
+        An empty list means that more may come, and `None` that the job has ended or is gone.
+        """
         query = "SELECT seq, kind, data FROM events WHERE id = ? AND seq > ? ORDER BY seq LIMIT 500"
         with self.lock:
             found = self._connection.rows(query, identity, after)
@@ -329,6 +342,7 @@ class Jobs:
         update = "UPDATE jobs SET state = ?, pinned = ?, record = ? WHERE id = ?"
         self._db.execute(update, (job.state, job.pinned, record, job.id))
 
+        # The events of each job are numbered from 1, in the column `seq`.
         append = "INSERT INTO events SELECT ?, ifnull(max(seq), 0) + 1, ?, ? FROM events WHERE id=?"
         for field in changed_fields:
             if field == "state":

@@ -2,6 +2,9 @@
 
 The solve's listener only notes the latest of each. A thread samples them and writes them to the
 store, so that a method that reports often is not held up by the disk.
+
+Progress is shown with a *scale*: the label and unit of the objective. Only the evaluation of a plan
+tells these, so the first incumbent is evaluated in a second worker process.
 """
 
 import math
@@ -24,7 +27,7 @@ from planner.studies.storage.rows import Row
 PAUSE = 0.25
 """Seconds between two events on progress."""
 INCUMBENT_INTERVAL = 1.0
-"""Seconds between two incumbents that are stored."""
+"""The least seconds between two incumbents that are stored."""
 
 _PHASES = {BEGUN: "start", ENDED: "re-check"}
 """The names that clients see for the phases before and after the method."""
@@ -42,9 +45,10 @@ class Recorder:
         self._batch = batch
         self._budget = budget
         self._earlier = earlier
-        self._id = batch.tasks[0].id
+        self._id = batch.tasks[0].id  # A solve is a batch of one task, which has the job's id.
         self._progress: Progress | None = None
         self._answer: Answer | None = None
+        """The incumbent, with its objective and any certificate."""
         self._scale: bodies.Scale | None = None
         self._is_over = threading.Event()
         self._thread = threading.Thread(target=self._record, daemon=True)
@@ -77,7 +81,8 @@ class Recorder:
                 is_due = is_over or time.monotonic() > next_incumbent_time
                 if answer is not None and answer is not stored_answer and is_due:
                     self._jobs.keep_incumbent(self._id, solves.packed(answer))
-                    if stored_answer is None and not is_over:
+                    is_first_incumbent = stored_answer is None
+                    if is_first_incumbent and not is_over:
                         plan = solves.packed(Answer(plan=answer.plan))
                         threading.Thread(target=self._find_scale, args=(plan,), daemon=True).start()
                     stored_answer = answer
@@ -88,9 +93,10 @@ class Recorder:
                     stored_progress = (progress, scale)
 
     def _find_scale(self, incumbent: bytes) -> None:
-        """Learn name and unit of the objective, which only the evaluation of a plan tells."""
+        """Set the scale from a serialised incumbent; if that fails, progress has no scale."""
         if not self._is_over.wait(PAUSE):  # A solve that ends at once needs no second worker.
             with suppress(PlannerError, MemoryError):
+                # `errand` runs `judged`, the evaluation, in a worker process and waits for it.
                 self._scale = scale_of(errand(self._budget, solves.judged, self._batch, incumbent))
 
 
@@ -124,6 +130,8 @@ def scale_of(row: Row) -> bodies.Scale | None:
     )
     unit = shown.objective_unit(row.problem, objective)
 
+    # A physical quantity gets a unit that suits its size: 0.25 s has the factor 0.001 and `ms`.
+    # Other units stay as they are, and `1` marks a pure number.
     dimension = shown.dimension_of(unit)
     if dimension is not None:
         factor, unit_name = natural_unit(objective.value or 0.0, dimension)

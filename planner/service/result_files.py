@@ -41,7 +41,10 @@ def verified(body: ResultBody) -> Verification:
 
 
 def opened(body: ResultBody) -> Adopted:
-    """Return a result file as a solve; raises `InputError` with each claim that does not hold."""
+    """Return a result file as a finished solve, with a request that would solve it again.
+
+    Raises `InputError` with each claim of the file that does not hold.
+    """
     with _on_disk(body) as path:
         violations = verify(path).violations
         if violations and not _is_only_outdated(path, violations):
@@ -49,6 +52,7 @@ def opened(body: ResultBody) -> Adopted:
 
         stored = read(path)
         result = stored.parse(Result)
+        # A `Row` is a solve as the store holds it. These values are placeholders for `filled`.
         blank = Row(id="", problem=result.problem, method="", seed=0, time_limit=0, outcome="error")
         row = filled(blank, result)
         headline = result.headline
@@ -58,10 +62,13 @@ def opened(body: ResultBody) -> Adopted:
     expanded = result.data()
     values = dict(stored.values)
     for key in ("plan", "certificate"):
-        if b'"npz"' in to_json(stored.values.get(key)):
+        refers_to_npz = b'"npz"' in to_json(stored.values.get(key))
+        if refers_to_npz:
             values[key] = expanded[key]
     document = zlib.compress(to_json(values), level=1)
 
+    # The result has the instance as the user wrote it, except for bulky fields. `unabridged` takes
+    # these from the validated copy, `data`.
     written = unabridged(result.instance.written, result.instance.data)
     request = SolveBody(instance=instance_text(written), files=body.files)
     return Adopted(result.instance.name, request, replace(row, document=document), headline)
@@ -86,7 +93,8 @@ def _is_only_outdated(path: Path, violations: Iterable[Violation]) -> bool:
     except InputError:
         return False
 
-    # Only results of earlier versions lack the key `warnings`.
+    # A plan that an earlier version found may fail today's checks, and is then opened with a
+    # warning that it is outdated. Such a file is recognised by its lack of the key `warnings`.
     return "warnings" not in result.model_fields_set and is_outdated(warnings_of(result))
 
 
@@ -105,7 +113,8 @@ def _on_disk(body: ResultBody) -> Iterator[Path]:
                     target.parent.mkdir(parents=True, exist_ok=True)
                     write_file(target, content)
             except (OSError, ValueError) as error:
-                # A file with an impossible name is reported as missing by `verify`.
+                # A full disk is the server's error. Any other failure, such as an impossible name,
+                # leaves the file out, and `verify` reports it as missing.
                 if getattr(error, "errno", None) in NO_SPACE:
                     raise
         yield path
@@ -115,13 +124,13 @@ def _companion_files(text: str, uploads: Files) -> dict[str, bytes]:
     """Return the side-cars and the `.npz` of the result in `text`, by the names that it expects."""
     data = None
     with contextlib.suppress(ValueError, RecursionError):  # `verify` says what is wrong with it.
-        data = json.loads(text.lstrip("\ufeff"))
+        data = json.loads(text.lstrip("\ufeff"))  # Without any byte order mark.
     files = sidecars_of(data, uploads)
 
     # The result's own arrays are in the first `.npz` that is not a side-car, whatever its name.
     sidecar_names = {*files, *(Path(name).name for name in files)}
     for name in sorted(uploads.keys() - sidecar_names):
         if name.endswith(".npz"):
-            with contextlib.suppress(PydanticCustomError):
+            with contextlib.suppress(PydanticCustomError):  # An unreadable upload is skipped.
                 files.setdefault("result.npz", Sent(uploads).content(name))
     return files

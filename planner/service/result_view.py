@@ -31,35 +31,41 @@ if TYPE_CHECKING:
     from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 
 PLAN_ROWS = 100
+"""The most rows of a plan that the page shows."""
 
 
 def view(solved: Solved) -> View:
-    """Return a result in words."""
+    """Return all that the page shows of a finished solve, given its stored request and result."""
     result = solved.result()
     explanation = explain(result)
     # The plan of an earlier version may no longer verify; it is then not shown.
     plan_holds = not is_outdated(explanation.warnings)
 
-    # `planner train` may narrow an instance to the layout of its plan. The user edits the original.
+    # The instance in a result may be *narrowed*: `planner train` has restricted its search to the
+    # layout that it chose. The user then edits the original, which is in the request.
     body = solved.body
     if is_narrowed(result):
         editable, _ = load(body)
     else:
         editable = instance_of(result)
 
+    # The bound is formatted like the objective, in its unit and to its precision.
     bound = None
     if result.bound is not None:
         bound = shown.judged(result.bound, result.problem, result.objective, result.metrics)
 
+    # The time that is shown covers the search and the evaluation of its plan.
     timing = result.provenance.timing
     seconds = timing.solve
     if seconds:
         seconds += timing.evaluate or 0.0
 
+    # The export that is offered first, with its options and the exports that go with it.
     main = main_export(result)
     return View(
         explanation=explanation,
         verified=result.verified and plan_holds,
+        # A bound or an infeasibility is taken on trust if only the solver reports it.
         on_trust=result.bound_source == "solver" or (result.is_infeasible and not result.verified),
         method=result.method,
         seconds=seconds,
@@ -71,7 +77,7 @@ def view(solved: Solved) -> View:
         figures=list(_objectives_and_metrics(result)),
         plan=_plan_table(result) if plan_holds else None,
         fields=settings_of(editable, _written(result, body)),
-        sidecars=list(result.instance.sidecars),
+        sidecars=list(result.instance.sidecars),  # The data files that the instance refers to.
         answer=answer_of(result),
         export=(main.format, main.file, main.is_example) if main else None,
         export_options=dict(main.options) if main else {},
@@ -80,10 +86,12 @@ def view(solved: Solved) -> View:
 
 
 def _written(result: Result, body: SolveBody) -> dict[str, Any]:
-    """Return what the user wrote, with the changes; an older or narrowed result lacks it."""
+    """Return the instance as the user wrote it, with the request's changes applied."""
+    # A result holds this too, except for bulky fields, which `unabridged` restores from `data`.
     if result.instance.written is not None and not is_narrowed(result):
         return unabridged(result.instance.written, result.instance.data)
 
+    # Results of earlier versions lack it, and a narrowed one differs from it, so use the request.
     return override(document_of(body.instance, body.file_name, body.files).data, body.changes)
 
 
@@ -100,6 +108,7 @@ def _assumptions(result: Result) -> tuple[str, ...]:
 
 def _objectives_and_metrics(result: Result) -> Iterator[ShownFigure]:
     """Yield the objectives, then the other metrics, that have a value."""
+    # A measure describes a metric: its meaning, its unit, and whether it is a main one.
     measures = shown.measures_of(result.problem)
     instance = instance_of(result)
     objectives = {objective.name: objective for objective in result.objectives}
@@ -117,7 +126,7 @@ def _objectives_and_metrics(result: Result) -> Iterator[ShownFigure]:
             is_first = objective == result.objectives[0]
             text = shown.predicted(objective, result.problem, result.metrics if is_first else {})
 
-        # Flags, and numbers that stand for names, are not quantities to compare.
+        # Flags are not quantities to compare, and nor are numbers that stand for `measure.names`.
         is_quantity = not isinstance(value, bool) and measure.names is None
         yield ShownFigure(
             name=name,
@@ -143,6 +152,6 @@ def _plan_table(result: Result) -> Table | None:
         notes.append(
             f"The first {PLAN_ROWS} of {len(table):,} rows; the export `table` has them all."
         )
-    if table.unlisted:
+    if table.unlisted:  # A sentence on what the table leaves out.
         notes.append(table.unlisted)
     return Table(head=head, rows=rows, note=" ".join(notes))

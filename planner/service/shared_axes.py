@@ -9,13 +9,15 @@ from matplotlib.figure import Figure
 from matplotlib.ticker import LogLocator, MaxNLocator
 
 _UNIT = re.compile(r"\s*\([^()]*\)$")
+"""The unit at the end of a label, as in `Time (ms)`."""
 
 
 def share_axes(figure: Figure, other: Figure) -> None:
     """Widen every scale of `figure` to hold the matching one of `other`.
 
-    Called both ways round, it gives both the same ranges, ticks and units. `other` hands over its
-    ticks, so it cannot be rendered afterwards. Axes of names or of another quantity are kept.
+    Panels and colour bars are matched by position. Widening each of two plots by a copy of the
+    other gives both the same ranges, ticks and units. `other` hands over its ticks, so it cannot be
+    rendered afterwards. An axis of categories, or one whose match shows another quantity, is kept.
     """
     bar_pairs = list(zip(_colour_bars(figure), _colour_bars(other), strict=False))
     for bar, other_bar in bar_pairs:
@@ -24,7 +26,7 @@ def share_axes(figure: Figure, other: Figure) -> None:
 
     for panel, other_panel in zip(figure.axes, other.axes, strict=False):
         is_colour_bar = any(panel is bar.ax for bar, _ in bar_pairs)
-        if not panel.axison or is_colour_bar:
+        if not panel.axison or is_colour_bar:  # `axison` is false if a panel's axes are hidden.
             continue
         if not (_is_excerpt(panel) or _is_excerpt(other_panel)):
             _share(panel.xaxis, other_panel.xaxis)
@@ -36,6 +38,7 @@ def _is_excerpt(panel: Axes) -> bool:
 
     Only its own window is drawn, so a wider range would look like idle time.
     """
+    # Such windows are panels with the same x label that start at different values.
     label = panel.get_xlabel()
     starts = {each.get_xlim()[0] for each in panel.figure.axes if each.get_xlabel() == label}
     return len(starts) > 1
@@ -43,6 +46,7 @@ def _is_excerpt(panel: Axes) -> bool:
 
 def _share(axis: Axis, other: Axis) -> None:
     """Widen `axis` to both ranges, with the scale and ticks of the one that reaches further."""
+    # An axis counts as numeric if matplotlib places its ticks; categories have fixed ticks.
     is_numeric = all(
         isinstance(each.get_major_locator(), MaxNLocator | LogLocator) for each in (axis, other)
     )
@@ -106,6 +110,6 @@ def _quantity(axis: Axis) -> str:
 
 
 def _extent(axis: Axis) -> tuple[float, str, str]:
-    """Return what decides whose ticks are used; the texts only break ties."""
+    """Return a sort key: the largest magnitude on an axis, then scale and label to break ties."""
     largest = max(abs(end) for end in axis.get_view_interval())
     return largest, axis.get_scale(), axis.get_label_text()

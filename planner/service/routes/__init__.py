@@ -18,6 +18,7 @@ from planner.service.settings import Settings
 from planner.service.troubles import Refusal
 from planner.solvers.contract import Budget
 
+# For the reference of errors: the meaning of each code, an example and the fix.
 INPUT_ERRORS = {
     "server-stopping": (
         "The server is shutting down and takes no new job (HTTP 503).",
@@ -27,6 +28,7 @@ INPUT_ERRORS = {
 }
 
 PATHS = {"solve": "/v1/solves", "study": "/v1/studies"}
+"""The address of the collection of each kind of job."""
 
 _MAX_ERRANDS = 4
 """Errands of each queue that run at once; a tuning value."""
@@ -45,7 +47,9 @@ class Service:
         self.jobs = jobs
         self.settings = settings
         self.runner = Runner(jobs, settings)
+        """Runs the queued solves and studies."""
         self.budget = Budget(time_limit=settings.errand_time, workers=1)
+        """The limits of each errand."""
         self.streams = 0
         """The number of open event streams."""
         self.problems: list[Problem] = []
@@ -83,6 +87,8 @@ async def _user(request: Request) -> Any:
     return request.state.user
 
 
+# Types for the parameters of routes, from which FastAPI fills in the service, the name of the user
+# (`None` if unknown), and the header by which a repeated request is recognised.
 Served = Annotated[Service, Depends(_service)]
 User = Annotated[str | None, Depends(_user)]
 Key = Annotated[
@@ -97,7 +103,7 @@ def located(job: Job, response: Response) -> Job:
 
 
 def download(job: Job, ending: str, content: bytes, media_type: str) -> Response:
-    """Return a file whose name is made of plain letters, whatever the job is called."""
+    """Return a file to download, named after its job and with an `ending` such as `.svg`."""
     return Response(
         content, headers=_content_disposition("attachment", job, ending), media_type=media_type
     )
@@ -128,6 +134,8 @@ def gives(*media_types: str) -> dict[int | str, dict[str, Any]]:
 
 def _content_disposition(disposition: str, job: Job, ending: str) -> dict[str, str]:
     """Return the header that names a file after its job, in ASCII letters and digits."""
+    # NFKD splits accents from their letters, and the range removes them. A job `Réseau (v2)` gets
+    # the stem `Reseau_v2`.
     unaccented = re.sub(r"[\u0300-\u036f]", "", unicodedata.normalize("NFKD", job.name))
     stem = "_".join(re.findall("[A-Za-z0-9]+", unaccented))[:_MAX_STEM] or job.kind
     return {"Content-Disposition": f'{disposition}; filename="{stem}{ending}"'}

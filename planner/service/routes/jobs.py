@@ -13,6 +13,7 @@ from planner.service.intake import StudyBody
 from planner.service.routes import PATHS, Served, Service, User, gives
 from planner.service.troubles import Refusal
 
+# For the reference of errors: the meaning of each code, an example and the fix.
 INPUT_ERRORS = {
     "streams-full": (
         "As many event streams are open as the server allows (HTTP 429).",
@@ -24,11 +25,13 @@ INPUT_ERRORS = {
 POLL_SECONDS = 0.5
 """Time between two checks whether the client of a quiet stream is still there."""
 POLLS_PER_PING = 30
-"""Quiet polls between two comments, which keep a proxy from closing such a stream."""
+"""Polls without an event between two pings, which keep a proxy from closing a quiet stream."""
 
 
 def router_of(kind: Kind) -> APIRouter:
     """Return the routes of one kind of job."""
+    # FastAPI fills in the parameters of the types `Served` (the server's state) and `User`.
+    # Each route first calls `jobs.get(id, kind)`, which answers 404 unless such a job exists.
     router = APIRouter(prefix=PATHS[kind], tags=[kind])
 
     @router.get("")
@@ -62,9 +65,12 @@ def router_of(kind: Kind) -> APIRouter:
         last: Annotated[int, Header(alias="Last-Event-ID", ge=0, le=2**53)] = 0,
     ) -> Response:
         """Stream `state` (a Job), `progress` (Progress), `cases` (Cases), at last `end` (a Job)."""
-        if service.jobs.events(service.jobs.get(id, kind).id, last) is None:
-            return Response(status_code=204)  # Else a browser would ask for ever.
+        # A client that reconnects sends the number of the last event that it received.
+        has_sent_all = service.jobs.events(service.jobs.get(id, kind).id, last) is None
+        if has_sent_all:
+            return Response(status_code=204)  # Else a browser would reconnect for ever.
         stream = _stream(service, request, id, last)
+        # The header tells nginx to pass on each event at once.
         return EventSourceResponse(stream, headers={"X-Accel-Buffering": "no"})
 
     @router.post("/{id}/stop", status_code=202)
@@ -108,6 +114,7 @@ async def _stream(
     while not service.runner.is_closing and not await request.is_disconnected():
         # Watch before reading, so that an event between the read and the wait is not missed.
         has_news.clear()
+        # `watched` calls the function, from any thread, when the job gets a new event.
         with service.jobs.watched(identity, lambda: loop.call_soon_threadsafe(has_news.set)):
             events = service.jobs.events(identity, last_sent)
             if events is None:  # The job has ended, and all its events were sent.

@@ -1,4 +1,9 @@
-"""Routes that start a solve and hand out what it found."""
+"""Routes that start a solve and hand out what it found.
+
+`service.quick` and `service.slow` run a function in a worker process, from separate queues.
+`service.jobs.document` returns the *packed* result of a solve, which is compressed JSON; it refuses
+a solve that has none. `located` adds a job's address to the response.
+"""
 
 import json
 import time
@@ -41,7 +46,9 @@ _SVG = "image/svg+xml"
 _NOTES_BYTES = 3000
 """Space for an export's notes in a header; proxies refuse headers above 4 kB."""
 _LISTED_CHANGES = 10
+"""The most changes to the instance that a job lists."""
 _CHANGE_CHARACTERS = 120
+"""The length to which each of them is shortened."""
 
 
 @router.post("/solves", status_code=202)
@@ -50,6 +57,7 @@ async def start(
 ) -> Job:
     """Check a solve and queue it."""
     request = body.model_dump_json()
+    # A request that is repeated with the same idempotency key gets the job that it already made.
     stored_key = f"solve {key}" if key else None  # Solves and studies have separate keys.
     if known := service.jobs.known(stored_key, request):
         return located(known, response)
@@ -64,6 +72,7 @@ async def start(
         changes=_changes(body, checked.problem or ""),
         time_limit=intake.time_limit(body, service.settings),
     )
+    # `body.previous` is the id of an earlier solve, whose plan is the warm start of this one.
     previous = None if body.previous is None else _previous(service, body.previous, job.problem)
     return located(service.jobs.add(job, request, stored_key, previous=previous), response)
 
@@ -81,6 +90,7 @@ async def result(service: Served, id: str) -> Response:
     content = await run_in_threadpool(zlib.decompress, service.jobs.document(id))
     # The loader refuses a JSON file with more than `VALUES` values; commas estimate their number.
     if content.count(b",") >= VALUES:
+        # Save it again, as a zip file in which the long arrays are a separate `.npz`.
         suffix, content = await service.slow(downloads.saved, _solved(service, id))
     return download(service.jobs.get(id), f".result{suffix}", content, f"application/{suffix[1:]}")
 
@@ -175,12 +185,15 @@ def adopt(service: Service, user: str | None, found: solves.Adopted, key: str | 
 
 
 def _solved(service: Service, identity: str) -> solves.Solved:
+    """Return the stored request and packed result of a solve, for a worker."""
     document = service.jobs.document(identity)
     return solves.Solved(service.jobs.request(identity), document)
 
 
 def _changes(body: SolveBody, problem: str) -> list[str]:
     """Return the first changes in short, to tell jobs of one name apart."""
+    # A request from a form lists the fields that differ from their defaults. Any other lists its
+    # changes to the instance, given as a mapping or as texts `path=value`.
     given = forms.edits(problem, body.form) if body.form else body.changes
     if isinstance(given, dict):
         given = [f"{path}={label_of(value)}" for path, value in given.items()]
