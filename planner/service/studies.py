@@ -58,9 +58,10 @@ class Studied:
     settings: Settings
     has_ended: bool = False
     sizes: Sequence[str] = ()
-    """Of a sizing: the GPUs of its cases, by default counts that double across its range."""
+    """For a sizing, the GPUs of each case, such as `H100:64`. If it is empty, the counts double
+    across the range that was asked for."""
     spent: float = 0.0
-    """Seconds of its `total_time` that were used before it was last preempted."""
+    """Seconds of the study's total time limit that it used before it last made way for another."""
 
     @property
     def body(self) -> StudyBody:
@@ -77,7 +78,9 @@ class Studied:
     def results(self) -> StudyRun:
         """Return what is stored so far."""
         study = study_of(self.body, self.settings)
-        study._baseline_workers = 0  # Baselines run in this process, the request's only worker.
+        # The baselines, with which plans are compared, are computed in this process: it is the
+        # request's only worker.
+        study._baseline_workers = 0
         try:
             return study.results(self.store)
         except InputError as error:
@@ -91,7 +94,10 @@ class Studied:
 
 @dataclass(frozen=True, slots=True)
 class Asked:
-    """A table: a pivot where `rows` or `columns` is given, else the one that `view` names."""
+    """The table that a client asks for: a pivot if `rows` or `columns` is given, else `view`.
+
+    `rows` and `columns` name axes of the study, and `value` names the metric in the cells.
+    """
 
     view: Which
     rows: str | None
@@ -100,7 +106,7 @@ class Asked:
 
     def sheet(self, study_run: StudyRun) -> Sheet:
         """Return this table of a study; raises `InputError` and `CapabilityError`."""
-        table = study_run.table
+        table = study_run.table  # All cases with their metrics; a sheet is one presentation of it.
         if self.rows or self.columns:
             return views.pivot(table, self.rows, self.columns, self.value)
         if self.view == "failed":
@@ -116,7 +122,7 @@ class Asked:
 def work(studied: Studied, run: Run) -> Iterator[Cases | dict[str, Any]]:
     """Run a study; yield its counts as they change, then the final fields of its job."""
     reported = latest = Cases(total=0)
-    resources.memory_limit = studied.settings.max_memory
+    resources.memory_limit = studied.settings.max_memory  # For each worker that this one starts.
 
     # With this signal the server makes way for another study: running cases finish, and no others
     # begin.
@@ -142,7 +148,7 @@ def work(studied: Studied, run: Run) -> Iterator[Cases | dict[str, Any]]:
                 spent=studied.spent,
             )
         except SchedulerLost:
-            # Any other `BackendError` reaches clients only as a reference to the log.
+            # As an input error, the cause reaches the client instead of only the server's log.
             message = f"the connection to the scheduler at `{studied.settings.cluster}` was lost"
             raise refuse("cluster-unusable", message, CLUSTER_FIX) from None
 
@@ -153,6 +159,8 @@ def work(studied: Studied, run: Run) -> Iterator[Cases | dict[str, Any]]:
             from planner.service.training import purchase_of
             from planner.studies.sizing import search_sizes
 
+            # The search calls `solve` with ever more sizes, and returns those worth showing. Their
+            # cases are stored, so the call below does not solve them again.
             sizes, _, stopped_by = search_sizes(purchase_of(sizing), solve)
 
         study_run = solve(sizes)
@@ -237,14 +245,17 @@ def case(studied: Studied, number: int) -> Adopted | None:
     result = solved_case.result()
     assert row is not None
 
-    # The request that repeats the case has its instance as the user wrote it, and the changes that
-    # the axes and the study's limits on metrics make to it.
+    # Build a request that repeats the case. A study may have several instances; `variant.base` is
+    # the index of this case's one, which is taken as the user wrote it.
     _, fields = validate_record(study_document(body), Fields)
     written = fields.instance[definition.variant.base]
     if isinstance(written, str) and is_file_name(written):
         written = decode(Sent(body.files).content(written))
+
+    # The changes are those of the axes, then those that enforce the study's limits on metrics.
     _, changes = solved_case._base.limited(definition.variant.changes)
 
+    # Uploads are passed on if the instance reads data files (side-cars), or comes from a form.
     needs_files = solved_case._base.sidecars or body.form
     # The cases of a sizing are not combinations of its form's values.
     form = form_of_case(body.form, number) if body.form and not body.sizing else None

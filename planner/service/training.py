@@ -1,7 +1,10 @@
 """`planner train` for requests: an instance, a sizing, or the diagnosis of a file.
 
-A *sizing* asks how many GPUs a job needs; it is a `Purchase`, and runs as a study with one case per
-size. A *diagnosis* evaluates the layout in a user's training script or configuration.
+A `Question` is a model, a job and given GPUs, from which an instance is built. A *sizing* asks how
+many GPUs a job needs; it is a `Purchase`, and runs as a study with one case per size. A *diagnosis*
+evaluates the layout in a user's training script or configuration.
+
+Within `laid_out`, the working directory holds the request's uploaded files and nothing else.
 """
 
 import re
@@ -32,6 +35,7 @@ from planner.service.uploads import check_sent, laid_out
 from planner.service.workspace import logged
 
 _ARGUMENTS = {"batch", "sequence", "precision", "framework", "tokens", "lora", "qlora", "optimizer"}
+"""The fields of a request that `job_fields` and `purchase` take as arguments of the same name."""
 
 
 def choices() -> TrainingChoices:
@@ -50,8 +54,10 @@ def choices() -> TrainingChoices:
 def posed(body: TrainingBody) -> Imported:
     """Return the instance for a model, GPUs and a batch; raises `InputError`."""
     job = job_fields(**body.model_dump(include=_ARGUMENTS))
+    # Messages that are logged while the instance is built become notes for the client.
     with laid_out(body.files), logged() as records:
-        asked = question(_model(body), body.gpus, None, job, _overrides(body), body.price)
+        cluster_file = None  # A request gives only GPU counts.
+        asked = question(_model(body), body.gpus, cluster_file, job, _overrides(body), body.price)
         view = asked.instance().view
 
     # A note warns if the chosen framework cannot build this model.
@@ -62,8 +68,9 @@ def posed(body: TrainingBody) -> Imported:
 def instance_file(asked: Question, notes: Iterable[str | None] = ()) -> Imported:
     """Return a question as the body of a solve; raises `InputError`."""
     instance = asked.instance()
-    stem = re.sub(r"[^\w.-]+", "_", instance.name)
+    stem = re.sub(r"[^\w.-]+", "_", instance.name)  # `llama 8b (test)` gives `llama_8b_test_`.
     return Imported(
+        # From GPU counts alone, nodes and NICs are assumed, and the text says so in a comment.
         instance=text_of(instance, is_assumed=bool(asked.gpus)),
         file_name=f"{stem}.yaml",
         notes=tuple(dict.fromkeys(filter(None, notes))),
@@ -86,9 +93,11 @@ def sizing_request(
     `stored` is the request with which a running or finished sizing was started.
     """
     asked = purchase_of(body)
+    # `read_gpus` returns one entry per type of GPU, and a size has only one type.
     fields = asked.study([read_gpus(size)[0] for size in sizes] or asked.sizes)
 
-    # Stored cases are found by their instance, which the defaults of this version might change.
+    # Stored cases are looked up by their instance. Keep the one that the study began with, since
+    # the server may have been upgraded to a version with other defaults.
     if stored is not None:
         fields["instance"] = study_document(stored).data["instance"]
     return StudyBody(study=study_text(fields), sizing=body)
@@ -117,7 +126,8 @@ def _model(body: TrainingBody) -> Path | str:
 def _overrides(body: TrainingBody) -> dict[str, Any]:
     """Return the given fields that are set by path, not as arguments of `job_fields`."""
     fields = {f"job.{name}": getattr(body, name) for name in ("loss", "kernels", "offload")}
-    if body.model in body.files:  # Else an export takes the upload's folder for the checkpoint.
+    if body.model in body.files:
+        # Exports name the model's source as its checkpoint, which an upload's folder is not.
         fields["model.source"] = "uploaded"
     fields["name"] = body.name
     return {path: value for path, value in fields.items() if value}

@@ -1,4 +1,8 @@
-"""What goes wrong, as `application/problem+json`: cause and fix, never a traceback."""
+"""Turns exceptions into error responses, which give cause and fix but never a traceback.
+
+A `Trouble` is the body of such a response (RFC 9457), and a `Refusal` is an exception that carries
+one. An `InputError` holds one or more *findings*, each with a code, a message and a fix.
+"""
 
 import logging
 import secrets
@@ -16,6 +20,7 @@ from planner.models.base.errors import (
 from planner.service.bodies import Trouble
 from planner.solvers.resources import limit_message
 
+# For the reference of errors: the meaning of each code, an example and the fix.
 INPUT_ERRORS = {
     "not-possible": (
         "A method, format or table does not support what a request asks for (HTTP 422).",
@@ -39,7 +44,7 @@ CLUSTER_FIX = (
 
 
 class Refusal(PicklableError):
-    """Ends a request with a status of 400 or more."""
+    """Ends a request with a status of 400 or more; it can be pickled, so workers may raise it."""
 
     def __init__(
         self, status: int, code: str, detail: str, fix: str, findings: Iterable[Finding] = ()
@@ -82,10 +87,14 @@ def trouble_of(error: Exception) -> Trouble:
         if is_cluster_error(error):  # The request itself is valid.
             return Refusal(503, first.code, first.message, CLUSTER_FIX).trouble
         return Refusal(422, first.code, first.message, first.fix, error.findings).trouble
+
+    # The request asks for something unsupported, or a result fails verification. These errors have
+    # cause and fix in one text.
     if isinstance(error, CapabilityError | AuditError):
         detail, fix = _cause_and_fix(str(error))
         return Refusal(422, "not-possible", detail, fix).trouble
 
+    # Only its message tells a worker that exceeded `--max-memory` from a real lack of memory.
     is_over_memory_limit = isinstance(error, MemoryError) and str(error) == limit_message()
     if is_over_memory_limit:
         fix = "Send a smaller instance, use the command line, or have the limit raised."
