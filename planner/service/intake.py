@@ -217,5 +217,6 @@ def _instance_data(study: Document, given: Written, files: Files) -> Any:
             finding
             if finding.file
             else replace(finding, file=place.file, line=place.line, path=place.path)
+            for finding in error.findings
         ) from None
     return base.data
