@@ -11,6 +11,10 @@ period), `edges`, `end_node` (true), `storage`, `length_km` (5), `id`, `f_min` a
 pair per period) may be left out.
 """
 
+# A task is *rigid* in that it gives no operations: once in every period, it holds the same qubits
+# in the same slots after its start. `comm` lists a node's communication qubits, and `f_min` is the
+# least fidelity of a task's pairs.
+
 import math
 from collections.abc import Mapping
 from pathlib import Path
@@ -35,6 +39,7 @@ FORMAT = Format(
 )
 _FORM = "Write the file as `docs/reference/problems/entanglement_scheduling.md#rigid-tasks` shows."
 _DEFAULTS = {"end_node": "true", "length_km": "5", "rate_hz": "one pair per period"}
+"""The defaults that the user is told of when a file relies on them, as the note words them."""
 
 
 class _Part(BaseModel):
@@ -129,7 +134,8 @@ def _task_fields(task: _Task) -> dict[str, Any]:
 
 def _parse(file: Source) -> _Set:
     """Return the task set of a file, and note the defaults that it relies on."""
-    # Any other key is reported as unused, apart from the names of qubits and nodes.
+    # Keys that are no field of a class above are reported as unused. `named` exempts the one level
+    # below `busy` and `nodes`, whose keys are the names of qubits and nodes.
     known_keys = [name for part in _Part.__subclasses__() for name in part.model_fields]
     values = file.json(_FORM, ("instance", *known_keys), named={"busy": 1, "nodes": 1})
     if isinstance(values, dict) and isinstance(values.get("instance"), dict):

@@ -18,6 +18,12 @@ algebraic connectivity in lockstep, and `largest_error` the rounding error of an
 #     0,w0,w1
 #     0,w2,w3
 #     1,w1,w2
+#
+# The plan gives each edge either a rate of pairwise exchanges or, if it `is_synchronous`, a weight
+# in one averaging matrix that all workers apply at once. `solution.used` has the indices of the
+# edges in use, and `solution.rate` their rates or weights. `instance.view` and `solution.view` are
+# the network as arrays, with the same edges; the latter numbers the workers by rank, as `names`
+# does. The algebraic connectivity (lambda_2) is that of the Laplacian of the rates.
 
 from dataclasses import replace
 from pathlib import Path
@@ -91,17 +97,20 @@ def write(result: "Result", instance: "GossipRates", path: Path, options: Option
     else:
         slots = periodic(solution, length)
         if is_greedy:
-            # Greedy slots differ in length, so exchanges are not extended to a whole round.
+            # A plan in rounds gives every exchange the duration of a whole round. Greedy slots
+            # differ in length, so they need each edge's own duration.
             view = replace(view, duration=exchange_times(instance))
             slots = _greedy_if_better(view, solution, slots, length)
         elif "pairs" not in options:
             _suggest_greedy_pairs(result, view)
         weights = [[0.5] * len(slot) for slot in slots]  # Two workers average their models.
 
-    ranks_of_edge = solution.view.ends  # `names` is in the order of ranks, unlike `view`.
+    ranks_of_edge = solution.view.ends  # Shape (edges, 2).
     pairs = [[[names[a], names[b]] for a, b in ranks_of_edge[slot].tolist()] for slot in slots]
     exchanges = np.bincount([edge for slot in slots for edge in slot], minlength=view.edges)
-    # In lockstep, every slot lasts until its busiest worker has finished.
+
+    # In lockstep, every slot lasts until its busiest worker has finished. `node_sums` adds up the
+    # durations of each worker's exchanges in the slot.
     period = sum(
         float(node_sums(view.nodes, view.ends[slot], view.duration[slot]).max()) for slot in slots
     )
@@ -109,6 +118,7 @@ def write(result: "Result", instance: "GossipRates", path: Path, options: Option
         "nodes": names,
         "slots": pairs,
         "weights": weights,
+        # How often each edge is used in one period.
         "times": exchanges.tolist(),
         "lockstep_period": period,
     }
@@ -150,7 +160,7 @@ def _suggest_greedy_pairs(result: "Result", view: "NetworkView") -> None:
     """Name the option `pairs=greedy` if greedy pairs would respect all limits of the plan."""
     from planner.solvers.gossip_rates.search.rounds import greedy_pairs
 
-    # The user has changed the model of an extended result, which greedy pairs know nothing of.
+    # A result `is_extended` if the user changed its model; greedy pairs would ignore the changes.
     if not result.is_extended and not greedy_pairs.refuses(view):
         note("Plain SGD usually trains faster with `--option pairs=greedy`.", is_warning=False)
 
@@ -160,7 +170,7 @@ def _lockstep_quality(
 ) -> tuple[float, float]:
     """Return the largest error in an edge's share of all exchanges, and the algebraic connectivity.
 
-    `exchanges` counts those of each edge of the network in one period.
+    `exchanges` has, for every edge of the network, its number of exchanges in one period.
     """
     from planner.models.gossip_rates.laplacian.eigenvalues import fiedler
 
@@ -174,6 +184,7 @@ def _warn_of_slow_mixing(result: "Result", view: "NetworkView", connectivity: fl
     """Warn if the schedule has a much lower algebraic connectivity than the plan."""
     promised = result.metrics.get("lambda_2")
     if isinstance(promised, float) and connectivity < LOCKSTEP_SHARE * promised:
+        # With `is_matching`, the plan itself runs in rounds, so only rounding can slow it down.
         cause = _ROUNDED if view.is_matching else _WAITING
         note(
             f"In lockstep the algebraic connectivity is {connectivity:.3g} instead of the plan's "

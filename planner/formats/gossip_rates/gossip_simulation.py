@@ -10,6 +10,11 @@ lost or waits.
 #     {"unit": "1/s", "seed": 0, "replicas": 1000, "guaranteed_rate": 0.25,
 #      "mean_square_rate": 0.31, "drawn_rate": 0.3, "drawn_band_95": [0.28, 0.33], ...,
 #      "blocking": [{"events": "are lost at busy workers", "achieved_share": 0.8, ...}, ...], ...}
+#
+# `guaranteed_rate` is a lower bound, `mean_square_rate` is exact, and `drawn_rate` is estimated
+# from `replicas` simulated runs. The plan (`solution`) has arrays over the edges in use: `ends`,
+# their two workers; `rate`, their exchanges per unit of time; and `used`, their indices among all
+# edges of the network `solution.view`.
 
 from contextlib import suppress
 from pathlib import Path
@@ -90,7 +95,7 @@ def _decay_rates(solution: "PlannedRates", replicas: int, seed: int) -> dict[str
     from planner.models.gossip_rates.evaluation.simulation import simulate_poisson
 
     nodes, ends, rate = solution.view.nodes, solution.ends, solution.rate
-    a2cid2 = constants(nodes, ends, rate)
+    a2cid2 = constants(nodes, ends, rate)  # The parameters and guarantees of accelerated gossip.
     exact = plain_decay(nodes, ends, rate)
     drawn = simulate_poisson(ends, rate, exact, replicas=replicas, seed=seed)
 
@@ -101,7 +106,8 @@ def _decay_rates(solution: "PlannedRates", replicas: int, seed: int) -> dict[str
             accelerated_rate = accelerated_decay(nodes, ends, rate, a2cid2).rate
 
     return {
-        "guaranteed_rate": 1 / (2 * a2cid2.chi1),  # Half of the algebraic connectivity.
+        # chi1 is 1 / lambda_2, the second-smallest eigenvalue of the Laplacian of the rates.
+        "guaranteed_rate": 1 / (2 * a2cid2.chi1),
         "mean_square_rate": exact.rate,
         "drawn_rate": drawn.rate,
         "drawn_band_95": [drawn.low, drawn.high],
@@ -127,7 +133,11 @@ def _blocking(solution: "PlannedRates", waits: bool, events: int, seed: int) -> 
 
 
 def _worker_load(solution: "PlannedRates") -> dict[str, Any]:
-    """Return how busy the busiest worker is, and the effective number of neighbours."""
+    """Return how busy the busiest worker is, and the effective number of neighbours.
+
+    The latter is the factor by which gossip reduces the variance of the workers' noise: 1 without
+    communication, and the number of workers for exact averaging.
+    """
     import numpy as np
 
     from planner.models.gossip_rates.evaluation.convergence_metrics import (
@@ -137,7 +147,7 @@ def _worker_load(solution: "PlannedRates") -> dict[str, Any]:
 
     view = solution.view
     edge_busy_share = solution.rate * view.duration[solution.used]
-    # Each edge keeps both of its workers busy.
+    # Add each edge's share to both of its workers; `ends` has the shape (edges in use, 2).
     busy_share = np.bincount(solution.ends.ravel(), np.repeat(edge_busy_share, 2), view.nodes)
     busiest = int(busy_share.argmax())
     name, load = solution.names[busiest], float(busy_share[busiest])

@@ -2,10 +2,12 @@
 
 A demand's protocol is a list of operations on entangled pairs: `link` generates a pair, `swap`
 joins two pairs at their common node, and `distil` sacrifices one pair to improve another. The
-protocol runs once per period (a *repetition*), in one or more parallel copies (*lanes*). Each pair
-has two *halves*, one in a qubit at either of its nodes; an event names these qubits.
+protocol runs once per period (a *repetition*), in one or more parallel copies (*lanes*). One lane
+of one repetition is an *attempt*. Each pair has two *halves*, one in a qubit at either of its
+nodes; an event names these qubits. Times are in slots, and the schedule repeats every hyperperiod.
 
-Where the operations are unknown or may pause, events only say when each qubit is held.
+Events only say when each qubit is held if the protocols may pause, or if the demands are *rigid
+tasks*, which give fixed intervals on named qubits instead of operations.
 """
 
 from collections.abc import Iterator
@@ -21,7 +23,8 @@ if TYPE_CHECKING:
     from planner.models.entanglement_scheduling.protocols.validity import Half, ProtocolTrace, Step
 
 HalfQubits = dict[int, list[str]]
-"""By the `id` of a half: its communication qubit, then its storage qubit if it moves to one."""
+"""By the Python `id` of a half: the communication qubit in which it is generated, then the storage
+qubit to which it moves, if any."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -39,7 +42,7 @@ class Event:
     qubits: tuple[str, ...] = ()
     demand: str
     repetition: int
-    """Lane l of repetition k is number k m + l of a demand with m lanes."""
+    """Number of the attempt: k m + l for lane l of repetition k, if the demand has m lanes."""
     offset: int
     """Slots from the start of the repetition."""
     delivery: int
@@ -50,8 +53,9 @@ class Event:
     link: int | None = None
     """Index of a generation's link in the topology."""
     setting: LinkSetting | None = None
-    """How a generation drives its link."""
+    """The rate and fidelity at which a generation runs its link."""
     scheme: str | None = None
+    """The protocol of a distillation, such as `bbpssw`."""
     kept: str | None = None
     """The qubit that holds the pair after a generation or distillation."""
     measured: str | None = None
@@ -61,7 +65,7 @@ class Event:
 def events(schedule: PlannedSchedule) -> list[Event]:
     """Return all events in order of start and node; both nodes list joint operations in one order.
 
-    Raises `CapabilityError` where the qubits of a circular schedule could not be assigned.
+    Raises `CapabilityError` if no assignment of qubits is free of conflicts over the whole cycle.
     """
     from planner.models.entanglement_scheduling.reporting.timeline import qubit_names
 
@@ -77,9 +81,10 @@ def events(schedule: PlannedSchedule) -> list[Event]:
 
 
 def _has_unpaused_operations(schedule: PlannedSchedule) -> bool:
-    """Return whether the plan has protocols (rigid tasks have none), and is not preemptive."""
+    """Return whether the plan has operations, and runs each protocol without a pause."""
     from planner.models.entanglement_scheduling.plan import SchedulePlan
 
+    # Rigid tasks have no protocols, and preemptive plans are of another class.
     return bool(schedule.protocols) and isinstance(schedule.plan, SchedulePlan)
 
 
@@ -96,9 +101,11 @@ def _hold_events(schedule: PlannedSchedule, qubit_names: list[str]) -> Iterator[
     from planner.models.entanglement_scheduling.reporting.timeline import attempt_numbers
 
     view, timetable = schedule.view, schedule.timetable
+    # Parallel arrays with an entry per interval: its slots, its row (demand), its repetition within
+    # that row, and its pool (a set of interchangeable qubits at one node).
     intervals = timetable.held
 
-    # The timetable lists the repetitions of all its rows (demands), one row after another.
+    # `start` and `end` list the repetitions of all rows, one row after another; `count` is by row.
     first_repetition_of_row = timetable.count.cumsum() - timetable.count
     repetition = first_repetition_of_row[intervals.row] + intervals.repetition
     offset = intervals.begin - timetable.start[repetition]
@@ -135,10 +142,14 @@ def _operation_events(schedule: PlannedSchedule, qubit_names: list[str]) -> Iter
     for row, (protocol, shape) in enumerate(zip(schedule.protocols, timetable.shapes, strict=True)):
         demand = schedule.demand_of(row)
         source, target, _ = demand.ends_and_fidelity
+
+        # The trace has a step per operation, with its output `pair` (two halves), and lists all
+        # halves. It is another type only for an invalid protocol.
         trace = trace_protocol(network, protocol, source, target)
         assert isinstance(trace, ProtocolTrace)
         segments_of_half = half_segments(trace)
-        segments_per_lane = len(shape.pool) // shape.lanes  # `pool` has an entry per segment.
+        segment_count = len(shape.pool)  # Of all lanes of one repetition.
+        segments_per_lane = segment_count // shape.lanes
 
         lane_starts = timetable.starts(row).repeat(shape.lanes).tolist()
         for attempt, start in enumerate(lane_starts):
@@ -158,7 +169,7 @@ def _lane_events(
     attempt: int,
     start: int,
 ) -> Iterator[Event]:
-    """Yield the events of one run of a protocol, which begins in the slot `start`."""
+    """Yield the events of one attempt, which begins in the slot `start`."""
     end_to_end_pair = trace.steps[-1].pair
     delivery_qubits = {half.node: _final_qubit(qubits, half) for half in end_to_end_pair}
 

@@ -9,6 +9,9 @@ requests for reservations that SeQUeNCe serves with its default protocols:
 
 The option `reserve` selects what gets a request: each admitted demand (`demands`), each run of a
 protocol in the timetable (`protocols`), or each generated pair (`links`).
+
+A plan is a timetable, a set of standing reservations (`ReservationPlan`: routes that keep their
+memories all the time), or only a number of memories per router (`AllocationPlan`).
 """
 
 import json
@@ -35,7 +38,8 @@ from planner.results.result import Result
 
 log = logging.getLogger(__name__)
 LOW_TARGET = 0.01
-"""`RequestApp` does not release pairs below its target fidelity, and refuses a target of zero."""
+"""A target fidelity that every pair meets. SeQUeNCe's `RequestApp` does not release pairs below
+its target, and refuses a target of zero."""
 SCOPE = (
     "These requests are for SeQUeNCe's default protocols, without timetable, distillation or "
     "decoherence: compare with `estimated_rate_hz`. To carry out the plan, export to `run.py`."
@@ -60,6 +64,7 @@ def write(
     """Write the form that the suffix selects; raises `CapabilityError` if it cannot be run."""
     view, plan = instance.view, result.plan
     reserve = options.choice("reserve", ("demands", "links", "protocols"), "demands")
+    # Rigid tasks only say when they hold each qubit.
     if reserve == "links" and view.is_rigid:
         fix = "Write `reserve=protocols`."
         raise options.refuse("reserve", "rigid tasks do not specify their link operations", fix)
@@ -67,21 +72,22 @@ def write(
         message = "it is for `reserve=demands` without `hyperperiods`"
         raise options.refuse("duration", message, "Give `hyperperiods` instead.")
 
-    # Seconds to simulate; without either option, they are chosen later from the rates.
+    # `duration` is the seconds to simulate; with `None`, they are chosen later from the rates.
     hyperperiods = options.whole("hyperperiods", 1, least=1, most=1_000)
     duration = None
     if "duration" in options:
         duration = options.quantity("duration", DURATION, "")
     elif "hyperperiods" in options:
-        duration = hyperperiods * schedule_of(result, instance).view.hyperperiod * view.slot
+        cycle_slots = schedule_of(result, instance).view.hyperperiod
+        duration = hyperperiods * cycle_slots * view.slot
 
     if path.suffix == ".py":
         if "reserve" in options:
             raise options.refuse("reserve", "a script runs the plan itself", "Write a .json file.")
         check_runnable(result, instance)
 
-        # A long cycle takes seconds to write out. An export that only tests whether the plan can
-        # be written does not call this function.
+        # A long cycle takes seconds to write out, so the script is made inside a callback. That is
+        # not called when an export only tests whether the plan can be written.
         make_script = partial(script, result, instance, duration)
         return write_file(path, lambda file: file.write(make_script().encode()))
 
@@ -108,9 +114,11 @@ def _document_with_requests(
     else:
         # The other values of `reserve` need a timetable; this raises an error if there is none.
         schedule = schedule_of(result, instance)
-        view = schedule.view
+        view = schedule.view  # The same instance, with the qubits that the plan allocates.
         traffic = _traffic_of_schedule(schedule)
 
+    # A window is an interval in which one route is reserved for a demand. Each router gets as many
+    # memories as the windows hold there at once.
     network = SimulatedNetwork(view.network, traffic.link_settings)
     if reserve == "demands":
         windows = list(reservations.demand_windows(traffic.demands, network, duration))
@@ -118,8 +126,8 @@ def _document_with_requests(
         windows = list(reservations.timetable_windows(schedule, network, hyperperiods, reserve))
     topology = network.topology(reservations.peak_memories(len(network.names), windows))
 
-    qubits = (view.network.communication + view.network.storage).tolist()
-    notes = [SCOPE, *deviations(network, windows, qubits, traffic.routes)]
+    qubits_per_node = (view.network.communication + view.network.storage).tolist()
+    notes = [SCOPE, *deviations(network, windows, qubits_per_node, traffic.routes)]
     for note in notes:
         log.warning("%s", note)
 

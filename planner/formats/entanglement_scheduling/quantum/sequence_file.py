@@ -23,7 +23,8 @@ Memories = Annotated[int, Field(ge=0, le=10_000)]
 
 PICOSECONDS = 10**12
 DEGRADATION = 0.95
-"""Default factor on the product of the two fidelities in a swap; fixed in SeQUeNCe 0.8."""
+"""The default d in a swap's fidelity d F1 F2, for input fidelities F1 and F2. SeQUeNCe 0.8 has no
+setting for it."""
 
 _FIX = "Correct it as in a topology file that SeQUeNCe's `RouterNetTopo` loads."
 
@@ -49,17 +50,22 @@ class Memory(_Part):
     coherence_time: float = -1.0
     """Unlimited unless positive."""
     cutoff_ratio: float = Field(default=1.0, gt=0)
+    """The age at which a pair is discarded, as a multiple of `coherence_time`."""
     cutoff_flag: bool = True
+    """Whether pairs are discarded at that age."""
     decoherence_errors: tuple[float, ...] = ()
+    """The shares of the Pauli errors X, Y and Z."""
 
     def lifetime(self, is_bell_diagonal: bool) -> float:
-        """Return the depolarising time, or the cutoff if that is shorter."""
+        """Return the seconds that a stored pair lasts: the depolarising time, or an earlier cutoff.
+
+        SeQUeNCe lets pairs decay only if it represents them as Bell-diagonal states.
+        """
         if self.coherence_time <= 0:
             return math.inf
 
-        # Both are multiples of the coherence time. Only Bell-diagonal states decay: by Pauli
-        # errors, which are 3/4 of the depolarisations.
-        decay = 0.75 if is_bell_diagonal else math.inf
+        # `decay` and `cutoff` are multiples of the coherence time T. Pauli errors occur at the rate
+        # 1 / T and are 3/4 of all depolarisations, so the depolarising time is 0.75 T.
         cutoff = self.cutoff_ratio if self.cutoff_flag else math.inf
         return self.coherence_time * min(decay, cutoff)
 
@@ -130,7 +136,7 @@ class QuantumChannel(_Part):
 
 
 class Classical(_Part):
-    """A classical fibre; without a positive delay, light takes its distance."""
+    """A classical fibre. Unless `delay` is positive, it follows from `distance` and light speed."""
 
     delay: float = -1.0
     distance: Distance = 1000.0
@@ -170,10 +176,11 @@ class TopologyFile(_Part):
     cchannels_table: RoundTrips = RoundTrips()
     cconnections_table: RoundTrips = RoundTrips()
     formalism: Literal["ket_vector", "density_matrix", "bell_diagonal"] | None = None
+    """How SeQUeNCe represents quantum states."""
 
     @property
     def is_bell_diagonal(self) -> bool:
-        """Whether the file names that formalism, or names none and has stations that need it."""
+        """Whether states are Bell-diagonal: by `formalism`, else as single-heralded links need."""
         if self.formalism:
             return self.formalism == "bell_diagonal"
         templates = self.templates.values()
@@ -186,7 +193,8 @@ class TopologyFile(_Part):
 
 def parse(file: Source) -> TopologyFile:
     """Return a topology file, or the topology inside our own export; raises `InputError`."""
-    # Any other key is reported as unused, apart from the names of templates, which users choose.
+    # Keys that are no field of a class above are reported as unused. `named` exempts the one level
+    # below `templates`, whose keys are names that users choose.
     known_keys = ["topology"]
     for part in _Part.__subclasses__():
         known_keys += [field.alias or name for name, field in part.model_fields.items()]

@@ -2,6 +2,8 @@
 
 SeQUeNCe has no slots, and each of its routers may swap differently. An instance has one slot length
 and one kind of swap, so the former is chosen for a typical link, and the latter is the worst.
+
+A *generation* is the time that a schedule sets aside for a link to produce one pair.
 """
 
 import math
@@ -15,7 +17,8 @@ from planner.models.entanglement_scheduling.input.link_settings import FIBRE_SPE
 from planner.models.entanglement_scheduling.input.slot import RESOLUTION, ROUND_SLOTS
 
 LONGEST_GENERATION = 0.05
-"""Share of the coherence time that a generation may last; a pair decoheres until it ends."""
+"""Largest share of the coherence time that a generation may last; a pair decoheres until its
+end."""
 SHORTEST_SLOT = 1e-6
 """Seconds."""
 
@@ -23,13 +26,14 @@ SHORTEST_SLOT = 1e-6
 def slot_seconds(links: Sequence[RouterLink], pair_time: float, coherence: float) -> float:
     """Return a slot that is short beside a generation, yet lets a signal cross a typical link.
 
-    `pair_time` is a typical link's mean time per pair; it and `coherence` are in seconds.
+    `pair_time` is a typical link's mean seconds per pair, and `coherence` a memory's lifetime.
     """
     longest_generation = LONGEST_GENERATION * coherence
     signal_time = median_low(link.length for link in links) / FIBRE_SPEED
 
-    # A generation should span about `RESOLUTION` slots. Aim at half of that slot length, since
-    # rounding up to 1, 2 or 5 times a power of ten may double it.
+    # The slot is at least half of the time per pair over `RESOLUTION`, the number of slots that a
+    # generation should span. The half allows for rounding up to one of `ROUND_SLOTS` (1, 2 or 5
+    # times a power of ten). On slow links, `longest_generation / RESOLUTION` takes its place.
     fine_slot = min(pair_time, 2 * longest_generation) / (2 * RESOLUTION)
     shortest = max(fine_slot, signal_time, SHORTEST_SLOT)
     return next((slot for slot in ROUND_SLOTS if slot >= shortest), shortest)
@@ -52,10 +56,11 @@ def hardware_fields(
         "swap": gate_time,
         "distillation": gate_time,
         **_worst_swap(topology, routers, links),
-        "communication_time": f"{coherence:.12g} s",
+        "communication_time": f"{coherence:.12g} s",  # Coherence time of communication qubits.
     }
 
-    # Only Bell-diagonal states decay. Others keep their fidelity until they expire.
+    # SeQUeNCe lets only Bell-diagonal states decay. Others keep their fidelity until they are lost
+    # at the end of the coherence time, which the instance calls `expiry`.
     if not topology.is_bell_diagonal:
         fields["expiry"] = True
     fields["link_success"] = _link_success(pair_time, coherence)
@@ -63,12 +68,14 @@ def hardware_fields(
 
 
 def _link_success(pair_time: float, coherence: float) -> float | str:
-    """Return the probability that a generation succeeds in its time, or `auto` if that is ample."""
-    # Pairs arrive as a Poisson process.
+    """Return the success probability of a generation, or `auto` to let the planner choose it."""
+    # Pairs arrive as a Poisson process, so a generation of t seconds succeeds with probability
+    # 1 - exp(-t / pair_time). An instance accepts no probability below 1e-6.
     longest_generation = LONGEST_GENERATION * coherence
     success = max(round(-math.expm1(-longest_generation / pair_time), 6), 1e-6)
 
-    # An instance with `auto` is validated at this probability, so it must be within reach.
+    # Validation tries an instance with `auto` at one fixed probability, so `auto` is only written
+    # if the longest generation reaches that.
     validated_success = LINK_SUCCESSES[0]
     return "auto" if success >= validated_success else success
 
@@ -78,20 +85,22 @@ def _worst_swap(
 ) -> dict[str, float]:
     """Return the success probability and the error of the worst swap of any repeater.
 
-    A swap with the error e multiplies the product of its pairs' Werner parameters by 1 - e.
+    A swap with the error e turns pairs with the Werner parameters w1 and w2 into one with
+    (1 - e) w1 w2. Below, `werner_factor` is 1 - e.
     """
     # Only a router with several links can swap. If there is none, all routers count.
     repeaters = [router for router in routers if _degree(router, links) > 1] or routers
     swaps = [topology.template(router.template).swapping for router in repeaters]
 
     if topology.is_bell_diagonal:
-        # The noise comes from one gate and two measurements.
+        # One gate of fidelity g and two measurements of fidelity m give g (4 m^2 - 1) / 3.
         werner_factor = min(
             router.gate_fidelity * (4 * router.measurement_fidelity**2 - 1) / 3
             for router in repeaters
         )
     else:
-        # Two pairs of fidelity F give F * F * degradation. Match this for the worst link.
+        # SeQUeNCe swaps two pairs of fidelity F into one of fidelity F^2 * degradation. Choose the
+        # factor that gives the same for the worst link.
         fidelity = min(link.fidelity for link in links)
         swapped = fidelity**2 * min(swap.swapping_degradation for swap in swaps)
         werner_before, werner_after = _werner(fidelity), _werner(swapped)

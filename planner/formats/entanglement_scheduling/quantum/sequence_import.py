@@ -49,10 +49,11 @@ ROUTERS = ("QuantumRouter", "DQCNode")
 LINK_SUCCESS = 0.99
 """Probability with which a link must generate a pair within the longest supported period."""
 SLOWEST_LINK = 1e-4
-"""Pairs per second below which a link is left out."""
+"""Pairs per second below which a link is left out at once, before the slot length is chosen."""
 DEFAULT_LOAD = 0.05
 """Share of the median link's rate that the random demands request together."""
 DEFAULT_FIDELITY = 0.6
+"""The end-to-end fidelity that the random demands require."""
 
 _COMMENTS = {
     "mode": "`auto` takes the better of a timetable and reservations, which often serve more.",
@@ -70,6 +71,7 @@ def read(source: Path, options: Options) -> InstanceData:
     memories = {router.name: topology.template(router.template).memory for router in routers}
     all_links = [_overridden(link, options) for link in router_links(file, topology, memories)]
 
+    # `memo_size` is a router's number of memories; it is `None` where the file does not give it.
     without_memories = {router.name for router in routers if router.memo_size == 0}
     working_links = [
         link
@@ -91,14 +93,16 @@ def read(source: Path, options: Options) -> InstanceData:
         if router.name not in without_memories
     ]
 
-    # The time scales, in seconds, follow the worst memory and the median link.
+    # The time scales, in seconds, follow the worst memory and the median link. `NO_DECOHERENCE` is
+    # a finite time that stands for an unlimited one.
     lifetimes = (memory.lifetime(topology.is_bell_diagonal) for memory in memories.values())
     coherence = min(NO_DECOHERENCE, *lifetimes)
     pair_time = median_low(1 / link.rate for link in working_links)
     slot = slot_seconds(working_links, pair_time, coherence)
-    load = f"{DEFAULT_LOAD / max(pair_time, slot):.2g} Hz"
+    total_demand_rate = f"{DEFAULT_LOAD / max(pair_time, slot):.2g} Hz"
 
-    # A link that is slower than the longest period would make the whole instance invalid.
+    # Every link must deliver a pair within the longest period that a demand may have (`MAX_PERIOD`
+    # slots); a slower one would make the whole instance invalid.
     links = [link for link in working_links if _succeeds_within_longest_period(link, slot)]
 
     values = {
@@ -117,7 +121,8 @@ def read(source: Path, options: Options) -> InstanceData:
             topology, routers, links, slot=slot, pair_time=pair_time, coherence=coherence
         ),
         "protocols": {"fidelity": "decohered", "reservation_routes": "auto"},
-        "workload": random_workload(options, load, DEFAULT_FIDELITY) | {"served_by": "swaps"},
+        "workload": random_workload(options, total_demand_rate, DEFAULT_FIDELITY)
+        | {"served_by": "swaps"},
     }
 
     notes = [
@@ -167,8 +172,8 @@ def _succeeds_within_longest_period(link: RouterLink, slot: float) -> bool:
 
 
 def _link_fields(link: RouterLink, name_of: dict[str, str]) -> dict[str, Any]:
-    # The instance takes a speedup for requests from `a`, then one for those from `b`. In SeQUeNCe,
-    # only requests from the router whose name sorts first have one.
+    # In SeQUeNCe, a link is faster by the factor `speedup` if the request comes from the router
+    # whose name sorts first. The instance takes a factor for requests from `a`, then one for `b`.
     speedup = round(link.speedup, 4)
     return {
         "a": name_of[link.a],
@@ -180,10 +185,12 @@ def _link_fields(link: RouterLink, name_of: dict[str, str]) -> dict[str, Any]:
     }
 
 
-def _assumptions(topology: TopologyFile, routers: Sequence[Node], memories: int) -> Iterator[str]:
+def _assumptions(
+    topology: TopologyFile, routers: Sequence[Node], default_size: int
+) -> Iterator[str]:
     """Yield a sentence for each kind of value that does not come from the file."""
     if unsized := sum(router.memo_size is None for router in routers):
-        yield f"{unsized} routers give no `memo_size`: {memories} assumed (option `memories`)."
+        yield f"{unsized} routers give no `memo_size`: {default_size} assumed (option `memories`)."
 
     named = {node.template for node in topology.nodes if node.template}
     named |= {link.template for link in topology.qconnections if link.template}

@@ -29,7 +29,7 @@ from planner.formats.entanglement_scheduling.quantum.sequence_generation import 
 from planner.formats.source import Source
 
 STATION = "BSMNode"
-"""The type of a node that is a station."""
+"""The `type` of a node that is a station, where Bell-state measurements (BSM) take place."""
 
 
 class _ListedLink(NamedTuple):
@@ -39,14 +39,16 @@ class _ListedLink(NamedTuple):
     """Its place in the file, for error messages."""
     arms: list[QuantumChannel]
     station_template: str | None
+    """The name of the file's template with the station's hardware; `None` for the defaults."""
 
 
 def router_links(
     file: Source, topology: TopologyFile, memories: Mapping[str, Memory]
 ) -> list[RouterLink]:
-    """Return the links of `qconnections` and `qchannels`; `memories` has an entry per router.
+    """Return the links of `qconnections` and `qchannels`, with their estimated rate and fidelity.
 
-    Raises `InputError` (`import-reference`) for a link that does not join two routers.
+    `memories` has the memory parameters of every router, by its name. Raises `InputError`
+    (`import-reference`) for a link that does not join two routers.
     """
     listed = _listed_links(file, topology)
     for link in listed:
@@ -103,7 +105,10 @@ def _arms_by_station(file: Source, topology: TopologyFile) -> dict[str, list[Qua
 
 
 def _delays(file: Source, topology: TopologyFile) -> Delays:
-    """Return the classical delays, averaged over both directions."""
+    """Return the one-way classical delay in seconds, by unordered pair of node names.
+
+    A pair that the file gives several times, such as once per direction, gets the mean.
+    """
     given = defaultdict(list)
     for channel in topology.cchannels:
         given[frozenset((channel.source, channel.destination))].append(_seconds(channel))
@@ -126,4 +131,5 @@ def _delays(file: Source, topology: TopologyFile) -> Delays:
 
 
 def _seconds(fibre: Classical) -> float:
+    """Return a fibre's one-way delay: that of the file if positive, else that of its length."""
     return fibre.delay / PICOSECONDS if fibre.delay > 0 else fibre.distance / LIGHT_SPEED

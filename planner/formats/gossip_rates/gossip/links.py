@@ -38,7 +38,8 @@ OBJECTIVES = (
     "fmmc",
 )
 WITHOUT_COSTS = ("fdla", "fmmc")
-"""Objectives that depend only on which workers are linked."""
+"""Objectives that depend only on which workers are linked: the fastest distributed linear averaging
+and the fastest mixing Markov chain."""
 MS_PER_KM, FIXED_MS = 0.0085, 4.0
 """The latency of a link by its length (Marfoq, Xu, Neglia, Vidal 2020, arXiv 2010.12229)."""
 DIGITS = 12
@@ -80,6 +81,8 @@ def network(
     """
     costs = options.choice("costs", COSTS, "unit")
     objective = options.choice("objective", OBJECTIVES, "fewest_messages")
+
+    # The last argument of `quantity` is a default, which is never used for an option that is given.
     message_bytes = None
     if "message_size" in options:
         message_bytes = options.quantity("message_size", SIZE, "1 B")
@@ -89,7 +92,7 @@ def network(
     if costs == "time" and message_bytes is None:
         raise options.refuse("costs", "`time` needs the size of a message", "Give `message_size`.")
 
-    # Self-loops are dropped, and the header of the instance mentions them.
+    # Self-loops are dropped. `given_ends` still has them, so that the header can count them.
     names = usable_names(labels)
     given_ends = [(link.a, link.b) for link in links]
     links = [link for link in links if link.a != link.b]
@@ -97,7 +100,7 @@ def network(
         raise _missing("there is no link between two nodes", "Check that this is the whole file.")
 
     if costs == "time" and all(_latency(link) is None for link in links):
-        # Bandwidths alone are enough to tell quick links from slow ones.
+        # No link has a latency or a length, so the cost is the transfer time alone.
         links = [replace(link, latency=0.0) for link in links]
     edges = [
         _edge_fields(link, names, options, costs, message_bytes, default_bandwidth)
@@ -120,7 +123,7 @@ def network(
         _note_ignored_properties(links, default_bandwidth, objective)
     if costs != "unit" and any(link.cost is not None for link in links):
         note("The costs in the file are ignored; `costs=unit` uses them.", is_warning=False)
-    header = changed(labels, names, given_ends)
+    header = changed(labels, names, given_ends)  # Sentences on renamed nodes and on self-loops.
     return InstanceData(values, header=header, comments={"topology": _COMMENTS[costs]})
 
 
@@ -186,7 +189,8 @@ def _edge_fields(
     elif default_bandwidth is not None:
         fields["bandwidth"] = options.text("bandwidth", "")
 
-    # An estimated latency is written only if a message size makes durations count.
+    # A latency from the file is always written. One estimated from the length is written only with
+    # a message size, without which the instance does not time its exchanges.
     is_measured = link.latency is not None
     if latency and (is_measured or message_bytes is not None):
         fields["latency"] = f"{latency * 1e3:.{DIGITS}g} ms"
