@@ -55,11 +55,13 @@ FORMAT = Format(
 
 def signature(sample: Sample) -> Match:
     """Match a table of numbers whose rows have the names of its columns, in the same order."""
+    # The first worker's name, or `None` if the text does not begin like such a table.
     name = first_row_name(sample.first_lines)
     if name is None:
         return Match.NO
 
-    # JSON, XML and the matrices that GPU tools print belong to other formats.
+    # JSON and XML (which begin with `[`, `{` or `<`) and the matrices that GPU tools print belong
+    # to other formats.
     if sample.has(r"\A\s*[\[{<]") or format_of_output(sample) is not None:
         return Match.NO
 
@@ -79,6 +81,7 @@ def read(source: Path, options: Options) -> InstanceData:
     file = Source(source)
     table = _table(file)
 
+    # The corner is the top left cell. `unit` is the bytes per second of an entry of 1.
     unit_in_corner = unit_in(table.corner, RATE)
     unit_text = options.text("unit", f"1 {unit_in_corner or 'Gbit/s'}")
     unit = options.quantity("unit", RATE, unit_text)
@@ -98,6 +101,7 @@ def read(source: Path, options: Options) -> InstanceData:
     for (a, b), bandwidth in bandwidths.items():
         latency = None
         if latencies_ms is not None:
+            # The slower direction counts, in seconds; a missing entry (`None`) counts as 0.
             latency = max(latencies_ms[a][b] or 0.0, latencies_ms[b][a] or 0.0) / 1e3
         links.append(Link(a=a, b=b, bandwidth=bandwidth, latency=latency, dimension=dimension))
     return network(source.stem, f"{source.name} (link matrix)", table.names, links, options)
@@ -151,6 +155,7 @@ def _wan_training(
         if option in options:
             raise options.refuse(option, "it is for gossip_rates only", "Leave it out.")
 
+    # `New York, NY` becomes `New_York_NY`.
     sites = [re.sub(r"[\s,;]+", "_", name) for name in names]
     links = [
         {"a": sites[a], "b": sites[b], "bandwidth": f"{bandwidth * 8 / 1e9:.12g} Gbit/s"}

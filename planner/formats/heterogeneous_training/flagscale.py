@@ -9,6 +9,10 @@
 #         hetero_device_types: [a100, h100]
 #
 # Each mesh is five numbers: its tensor, context, expert, data and pipeline degrees.
+#
+# `Launch` is the plan as ranks on hosts; `launch.members` has the indices of the clusters that it
+# uses. A stage's `tensor` is its tensor-parallel (TP) degree. A stage in several clusters is
+# refused, so `stage.hosts[0].cluster` is the cluster of the whole stage.
 
 import math
 from collections.abc import Iterable
@@ -59,9 +63,10 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
     """Write both files; raises `CapabilityError` for a plan that FlagScale cannot run."""
     launch = Launch(result, instance, "The export for FlagScale", options)
     stages = launch.plan.stages
-    layers = launch.layers(options)
+    layers = launch.layers(options)  # The number of layers of each stage.
 
-    # What is divisible by the least common multiple is divisible by the TP degree of every stage.
+    # The model's sizes must be divisible by the TP degree of every stage, and so by their least
+    # common multiple. An obstacle is something in the model or plan that FlagScale cannot express.
     common_tensor = math.lcm(*(stage.tensor for stage in stages))
     architecture, model_obstacles = FLAGSCALE.model_arguments(
         launch.model, launch.sequence, common_tensor
@@ -69,9 +74,13 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
     _check_plan(launch, common_tensor, model_obstacles)
 
     system = launch.megatron_settings(sum(layers))
-    if stages[0].tensor != stages[-1].tensor:  # Tied embeddings need equal shards.
+    # The first and last stages can share the embedding's weights only if they shard them alike.
+    if stages[0].tensor != stages[-1].tensor:
         system["untie_embeddings_and_output_weights"] = True
     model = {name: system.pop(name) for name in _MODEL_SETTINGS if name in system} | architecture
+
+    # NCCL cannot join GPUs of different vendors, and would choose RDMA even between clusters that
+    # only TCP connects. The meshes then communicate through gloo.
     uses_gloo = launch.costs.transports.mixes_vendors or lacks_common_rdma(launch, launch.members)
     system["hetero"] = _hetero_settings(launch, layers, uses_gloo=uses_gloo)
     config = {"system": system, "model": model}
@@ -95,17 +104,24 @@ def _check_plan(launch: Launch, common_tensor: int, model_obstacles: Iterable[Ob
     view = launch.view
     stages = launch.plan.stages
 
+    # A limit is something that FlagScale lacks: whether the plan uses it, its description, and the
+    # setting that avoids it. The first is that TP must divide the number of key-value heads.
     limits = list(head_limit(launch, common_tensor))
-    # Meshes exchange slices of the sequence, and tied embeddings need equal shards.
+
+    # Meshes of different TP degrees exchange slices of the sequence, which needs sequence
+    # parallelism. They also cannot share the weights of the embedding and the output layer (`tied`).
     if not view.training.sequence_parallel or (view.model and view.model.tied):
         has_several_degrees = len({stage.tensor for stage in stages}) > 1
         what = "several TP degrees with tied embeddings or without sequence parallelism"
         limits.append(limit(has_several_degrees, what, "search.per_stage=[]"))
+
+    # Of the optional features of a plan, FlagScale has a TP degree per stage (`tensor`) and
+    # selective recomputation. Any other is refused, as are bytes other than of mixed precision.
     obstacles = [*launch.byte_obstacles(), *model_obstacles]
     launch.allow_only("tensor", "selective", obstacles=obstacles, own=limits)
 
     launch.check_cluster_names()
-    # Only conflicts between fabrics matter, because gloo can join GPUs of different vendors.
+    # Refuse networks that cannot connect the process groups, such as clusters with no common fabric.
     for what, fix in launch.costs.transports.fabric_conflicts():
         raise launch.refusal(what, fix)
 

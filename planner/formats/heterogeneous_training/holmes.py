@@ -6,6 +6,10 @@
 #     [{"CLUSTER_NAME": "a100", "NCCL_NET": "IB"},
 #      {"CLUSTER_NAME": "h100", "NCCL_NET": "IB"},
 #      {"CLUSTER_NAME": "heter", "NCCL_NET": "Socket"}]
+#
+# `Launch` is the plan as ranks on hosts; `launch.members` has the indices of the clusters that it
+# uses. A *limit* is something that Holmes lacks, with whether the plan uses it and the setting that
+# avoids it. An *obstacle* is something in this model or plan that Holmes cannot express.
 
 from itertools import groupby
 from pathlib import Path
@@ -61,7 +65,7 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
 
     # Gradients have 4 bytes, because Holmes' Megatron-LM predates `--grad-reduce-in-bf16`.
     layout = launch.layout().with_recipe(gradient_bytes=4)
-    layers = launch.layers(options)
+    layers = launch.layers(options)  # The number of layers of each stage.
     model_arguments, model_obstacles = HOLMES.model_arguments(
         launch.model, launch.sequence, layout.tensor
     )
@@ -73,6 +77,7 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
         fix = f"search.tensor={query_groups}"
         limits.append(features.limit(layout.tensor != query_groups, what, fix))
     obstacles = [*launch.byte_obstacles(gradient_bytes=(4,)), *model_obstacles]
+    # Selective recomputation is the only optional feature of a plan that Holmes has.
     launch.allow_only("selective", obstacles=obstacles, own=limits)
 
     layer_split = _layer_split(launch, layers)
@@ -105,7 +110,9 @@ def _network_entries(launch: Launch, options: Options) -> list[dict[str, str]]:
 
     entries = []
     for name, clusters in clusters_of_entry.items():
-        nic = launch.nic(clusters[0], clusters)  # The first cluster's NICs on the joining fabric.
+        # The first cluster's NICs on the fabric that joins `clusters`, or `None` if no fabric does.
+        # `nccl_network` is the value of NCCL_NET for their protocol, if there is one.
+        nic = launch.nic(clusters[0], clusters)
         if nic and not nic.nccl_network:
             raise launch.refusal(f"NICs with `protocol: {nic.protocol}`", "export `megatron`")
         network = nic.nccl_network if nic else "Socket"
@@ -129,15 +136,21 @@ def _pipeline_limits(
     launch: Launch, layout: "Layout", layer_count: int, network_between: str
 ) -> list[features.Feature]:
     """Return what Holmes' pipeline lacks, each with whether the plan uses it and the fix."""
-    # A pipeline uses a single network, so clusters joined by TCP should have one stage each. The
-    # fix then suggests at most two stages.
+    # The number of stages must divide the layers, and the fix lists such divisors. A pipeline uses
+    # a single network, so RDMA clusters that only TCP joins should have one stage each; the fix
+    # then lists at most two stages. It considers all clusters that have nodes (`alive`).
     max_stages = 2 if features.lacks_common_rdma(launch, launch.view.alive) else None
     stage_limit = features.dividing("pipeline", launch.stages, layer_count, "layers", max_stages)
+
+    # A boundary joins two consecutive stages; its fabric is `INSIDE` within an NVLink domain.
     fabrics_between_nodes = {boundary.fabric for boundary in launch.costs.boundaries} - {INSIDE}
     mixes_networks = len(fabrics_between_nodes) > 1 and network_between == "Socket"
 
-    # Only Megatron's legacy model reads the layer split, and it cannot overlap the all-gather.
+    # Holmes needs Megatron's legacy model class, which cannot overlap the all-gather of parameters
+    # with computation. Such a gather exists if the optimizer is sharded over several replicas.
     overlaps = layout.recipe.overlap_gradients and layout.zero_stage > 0 and layout.replicas > 1
+
+    # A `slowdown` is a limit with which Holmes still runs, but not in the predicted time.
     return [
         stage_limit,
         features.slowdown(

@@ -3,6 +3,9 @@
 # For example:
 #
 #     --tensor-model-parallel-size 4 --pipeline-model-parallel-size 2 --micro-batch-size 1 ...
+#
+# `Launch` is the plan as ranks on hosts. Its `model` describes the transformer, and is `None` if
+# the instance only has measured profiles of layers. A *pool* is one cluster of like nodes.
 
 import logging
 from pathlib import Path
@@ -53,15 +56,15 @@ FORMAT = Format(
 log = logging.getLogger(__name__)
 
 _FEATURES: tuple[FeatureName, ...] = (
-    "selective",
+    "selective",  # Selective recomputation.
     "interleave",
-    "mixed",
+    "mixed",  # A stage in several clusters.
     "context",
     "fsdp",
     "experts",
-    "software",
+    "software",  # Settings of the framework's kernels and communication.
     "muon",
-    "spread",
+    "spread",  # Stages spread over nodes.
 )
 """The features of a plan that Megatron-LM can run; a plan with any other is refused."""
 
@@ -86,6 +89,8 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
 
     for note in (usage, *command.notes):
         log.warning("%s", note)
+
+    # Without `model.settings`, the export does not know the loss that balances the experts.
     if launch.model and launch.model.moe_layers and launch.model.settings is None:
         log.warning(
             "Time and memory assume evenly loaded experts: add --moe-aux-loss-coeff %g, or give "
@@ -99,15 +104,20 @@ def command_of(launch: Launch, options: Options) -> Command:
     """Return what every rank runs; raises `CapabilityError` as `write` does."""
     from planner.models.heterogeneous_training.evaluation.conditions import trains_in_fp16
 
-    # Only plans of cost model 2 (`prices_layouts`) are checked for fp16.
+    # Training falls back to fp16 if a GPU of the plan lacks bf16. Only the cost model that prices a
+    # framework's kernels (`prices_layouts`) takes this into account.
     in_fp16 = launch.view.costs.prices_layouts and trains_in_fp16(launch.view, launch.costs)
     job = MegatronJob(
         launch.layout(), launch.layers(options), launch.model, launch.sequence, in_fp16
     )
+
+    # Refuse the plan if its layout or its model has anything that Megatron-LM cannot express.
     obstacles = [*launch.broken_rules("megatron", job.layout), *job.obstacles()]
     launch.allow_only(*_FEATURES, obstacles=obstacles)
 
     # Each patch is Python source that runs before Megatron-LM, and is empty if it is not needed.
+    # Where pools use different networks, `group_patch` chooses one for each process group, and
+    # `send_patch` keeps sends inside a pool on RDMA. `renumbering` gives processes their ranks.
     notes = [*_notes(job), *launch.framework_notes("megatron")]
     group_patch = transports.group_patch(launch, options, notes)  # It may add to the notes.
     send_patch = transports.send_patch(launch)
@@ -136,6 +146,8 @@ def _notes(job: MegatronJob) -> list[str]:
             "of tokens; adjust --moe-expert-rank-capacity-factor."
         )
 
+    # Sparse attention has an indexer that selects tokens (`index_heads`). With attention sinks,
+    # context-parallel ranks exchange heads instead of keys, so the note does not apply.
     gathers_keys = model.index_heads or has_window(model, job.sequence)
     if job.layout.context > 1 and gathers_keys and not has_sinks(model):
         notes.append(

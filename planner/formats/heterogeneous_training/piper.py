@@ -43,7 +43,8 @@ def read(source: Path, options: Options) -> InstanceData:
     """Return the graph, each layer after its inputs; raises `InputError` for another form."""
     file = Source(source)
     fix = "Give Piper's JSON: `nodes` with `TMPCs`, `edges`, and the devices."
-    # The keys one level below these three are TP degrees or node IDs, so any key is accepted there.
+    # Keys outside `_KEYS` are reported as unused. `named` exempts the one level below these three,
+    # whose keys are TP degrees or node IDs.
     given = file.json(fix, _KEYS, named={"TMPCs": 1, "syncTimeFw": 1, "syncTimeBw": 1})
 
     try:
@@ -57,6 +58,7 @@ def read(source: Path, options: Options) -> InstanceData:
     except KeyError as error:
         file.stop("import-syntax", f"the key or node {error} is missing", fix)
     except CycleError as error:
+        # `graphlib` gives the layers on the cycle as the second argument.
         cycle = error.args[1]
         file.stop("import-syntax", f"{cycle[0]} is on a cycle", "Give forward edges only.")
     except (AttributeError, TypeError, ValueError):
@@ -106,9 +108,10 @@ def _variant(tmpc: Any, tensor: str, name_of_id: dict[str, str]) -> dict[str, An
         "tensor": int(tensor),
         "time": f"{tmpc['timePerSample']} s",
         "weights": f"{tmpc['parameterSize']} B",
-        "activations": f"{tmpc['memoryUsageA']} B",
-        "memory": f"{tmpc['memoryUsageB']} B",
-        # In spite of their names, `syncTimeFw` and `syncTimeBw` hold bytes.
+        "activations": f"{tmpc['memoryUsageA']} B",  # Held for each micro-batch in flight.
+        "memory": f"{tmpc['memoryUsageB']} B",  # Fixed, and including the weights.
+        # By neighbouring layer, the extra bytes that the TP group exchanges if that layer is in
+        # another stage. In spite of their names, `syncTimeFw` and `syncTimeBw` hold bytes.
         "sync": {
             name_of_id[neighbour]: f"{size} B"
             for neighbour, size in (tmpc["syncTimeFw"] | tmpc["syncTimeBw"]).items()

@@ -68,12 +68,15 @@ def measurement_of(row: Mapping[str, Any]) -> "Measurement":
     if evaluation.objective.value is None:
         raise RowError(evaluation.violations[0].where, "Correct the row, or the options.")
 
+    # `offload` is `True` for activations, and a word for other offloaded state. The memory of a run
+    # that offloads its activations is not used.
     offloads_activations = row.get("offload") is True
     has_memory = "memory_gib" in row and not offloads_activations
     return Measurement(
         instance,
         plan,
         _step_seconds(row, gpus),
+        # Cross-validation holds out the runs of one group together; by default, those of one model.
         group=row.get("group") or str(instance.model),
         memory=row["memory_gib"] * 2**30 if has_memory else None,
         is_reserved=row.get("memory_kind") == "reserved",
@@ -120,6 +123,7 @@ def _instance(row: Mapping[str, Any], gpus: int) -> "Instance":
         "search": {
             "sharding": sharding,
             "interleave": 1,
+            # `DEGREES` has the optional degrees, such as `context`, `expert` and `interleave`.
             **_given(row, "tensor", "pipeline", "data", "micro_batch", "recompute", *DEGREES),
         },
     }
@@ -154,11 +158,14 @@ def _cluster_fields(row: Mapping[str, Any], gpus: int) -> dict[str, Any]:
 
 def _training_fields(row: Mapping[str, Any]) -> dict[str, Any]:
     fields = _given(row, *_TRAINING_FIELDS) | fine_tuning.recipe(row)
+
+    # Our launch files turn these settings on, but a measured run has them only if its row says so.
     for name in EXPORT_FLAGS:
         fields[name] = row.get(name, False)
 
-    # `as_exported` prices the framework as our export sets it up. The published runs of TorchTitan
-    # are older than its chunked loss and its present selective recomputation.
+    # One of them, `as_exported`, prices the framework as our launch files set it up. It is assumed
+    # except for TorchTitan, whose published runs predate the chunked loss and the selective
+    # recomputation that those files use.
     fields["as_exported"] = row.get("as_exported", row.get("framework") != "torchtitan")
     return fields
 
@@ -167,7 +174,8 @@ def _plan(row: Mapping[str, Any], instance: "Instance") -> "PipelinePlan":
     from planner.models.heterogeneous_training.input.pipeline_plan import Host, PipelinePlan, Stage
 
     stages = row["pipeline"]
-    chunks = row.get("interleave", 1)
+    chunks = row.get("interleave", 1)  # Model chunks (virtual stages) per pipeline stage.
+    # The global batch must divide into micro-batches that this schedule can run.
     if reason := instance.view.indivisible(row["data"], row["micro_batch"], chunks, stages):
         raise RowError(reason, "Correct the row.")
     if stages > _MAX_STAGES:
@@ -193,7 +201,8 @@ def _plan(row: Mapping[str, Any], instance: "Instance") -> "PipelinePlan":
 
 def _even_split(layers: int, stages: int, chunks: int) -> list[int]:
     """Return the layers of each stage, which has `chunks` chunks; early stages get any extra."""
-    # With two chunks more than layers, the embedding and the loss are chunks of their own.
+    # If there are two more chunks than layers in all, the embedding and the loss are chunks of
+    # their own, so the first and the last stage have one layer fewer.
     if layers == stages * chunks - 2:
         middle_stages = [chunks] * (stages - 2)
         return [chunks - 1, *middle_stages, chunks - 1]
@@ -203,9 +212,10 @@ def _even_split(layers: int, stages: int, chunks: int) -> list[int]:
 def _nanotron_split(model: "Transformer", stages: int) -> list[int]:
     """Return the layers of each stage as nanotron's `build_model` divides them.
 
-    A stage takes layers until the cost of all layers so far exceeds the share of all stages so far.
-    The total cost includes the output layer, which comes last.
+    Stage s (from 0) takes layers until the cost of all layers placed so far exceeds
+    (s + 1) / stages of the total cost. The total includes the output layer, which comes last.
     """
+    # Costs are weights divided by the hidden size: four matrices of attention, three of the MLP.
     layer_cost = 4 * model.hidden + 3 * model.effective_feed_forward
     total_cost = model.layers * layer_cost + model.vocabulary
 

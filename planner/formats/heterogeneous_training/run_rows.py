@@ -42,8 +42,8 @@ if TYPE_CHECKING:
 _COLUMN_OF_OPTION = {"bandwidth": "nic_gbps", "sharded_optimizer": "sharding"}
 """The columns that replace an option of another name."""
 _IMPLIED_BY = {"vocabulary": "model", "gated": "model", "gradient_bytes": "master_weights"}
-"""Options with a column from which their value follows. If that column is among those that are
-read, the option has no default."""
+"""By option, a column that implies its value: a named model has its own vocabulary, for example.
+The option's default is dropped if the file is read with that column, so as not to override it."""
 _SIGNS_OF_RECENT_SOFTWARE = {"framework", "sharding", "precision", "context", "expert"}
 """Runs in a table with one of these columns use FlashAttention and sequence parallelism, unless
 stated otherwise."""
@@ -66,6 +66,7 @@ def read_runs(source: Path, options: Options, *, keep_untimed: bool = False) -> 
     With `keep_untimed`, runs that failed or have no throughput are returned too, with NaN seconds.
     """
     file = Source(source)
+    # Both map the name of a column to its other accepted headings; `needed` are the required ones.
     known, needed = _columns_of(file)
     table = _read_table(file, options, known, needed)
 
@@ -87,6 +88,7 @@ def read_runs(source: Path, options: Options, *, keep_untimed: bool = False) -> 
             row = defaults | parse_cells({name: cells[name] for name in cells if name in known})
             # Constants are fitted by GPU name, so all rows must spell the same GPU alike.
             row["gpu"] = first_spellings.setdefault(_catalog_name(row["gpu"]), row["gpu"])
+            # The cost model lacks runs that offload weights, or update them in the backward pass.
             if (_is_timed(row) or keep_untimed) and fine_tuning.is_modelled(row):
                 runs.append(measurement_of(row))
                 cells_of_runs.append(cells)
@@ -108,7 +110,7 @@ def read_runs(source: Path, options: Options, *, keep_untimed: bool = False) -> 
 
 
 def _is_timed(row: Mapping[str, Any]) -> bool:
-    has_finished = row.get("outcome", True)
+    has_finished = row.get("outcome", True)  # The cell `ran` is parsed as true, `failed` as false.
     return has_finished and any(name in row for name in (*SECONDS_PER_UNIT, THROUGHPUT))
 
 
@@ -119,9 +121,13 @@ def _nic_unit(table: Table) -> str:
 
 
 def _columns_of(file: Source) -> tuple[Columns, Columns]:
-    """Return the columns that are read from a file, and those of them that it must have."""
-    # The table is not parsed yet, so any of its cells may be a heading. `fold` drops their case
-    # and punctuation.
+    """Return the columns that are read from a file, and those of them that it must have.
+
+    A table gives its models by name (`NEEDED_WITH_NAME`) or by shape (`NEEDED`). The columns of
+    fine-tuning are read in the first case, and in the second only if the table describes that.
+    """
+    # The table is not parsed yet, so the text is split at every possible separator, and any cell
+    # may be a heading. `fold` drops case and punctuation.
     headings = {fold(cell) for cell in re.split(r"[,;|\t\n]", file.text)}
 
     plain = dict(COLUMNS)
@@ -129,7 +135,8 @@ def _columns_of(file: Source) -> tuple[Columns, Columns]:
         del plain[THROUGHPUT]
     with_fine_tuning = {**plain, **fine_tuning.COLUMNS}
 
-    has_layers = not headings.isdisjoint(map(fold, ("layers", *NEEDED["layers"])))
+    layer_headings = ("layers", *NEEDED["layers"])
+    has_layers = not headings.isdisjoint(map(fold, layer_headings))
     if "model" in headings and not has_layers:  # The models are named, and not given by shape.
         return {**with_fine_tuning, **NEEDED_WITH_NAME}, NEEDED_WITH_NAME
 
@@ -142,11 +149,13 @@ def _columns_of(file: Source) -> tuple[Columns, Columns]:
 
 def _read_table(file: Source, options: Options, known: Columns, needed: Columns) -> Table:
     """Return the table, and tell the user of options and columns that others override."""
+    # The keys of `_defaults` are the names of all options.
     given_options = {
         name: quote(options.text(name, "")) for name in _defaults(options, ()) if name in options
     }
 
-    # A cell may be empty if that has a meaning, or if an option gives its value.
+    # A cell may be empty if that has a meaning, or if an option gives its value. `empty` has these
+    # columns, each with a text that tells the user what its empty cells are read as.
     meanings = EMPTY_MEANS | given_options
     meanings |= {_COLUMN_OF_OPTION.get(name, name): text for name, text in given_options.items()}
     empty = {name: text for name, text in meanings.items() if name in known and name not in needed}
@@ -191,7 +200,7 @@ def _defaults(options: Options, columns: tuple[str, ...]) -> dict[str, Any]:
     }
 
     is_recent = not _SIGNS_OF_RECENT_SOFTWARE.isdisjoint(columns)
-    for name in KERNEL_FLAGS:
+    for name in KERNEL_FLAGS:  # FlashAttention and sequence parallelism.
         defaults[name] = options.flag(name) if name in options else is_recent
     for name in ("sharded_optimizer", "overlap_gradients", "gated"):
         defaults[name] = options.flag(name)

@@ -51,6 +51,7 @@ _SIZE_KEYS = ("params_floats", "act_mem_floats", "act_output_floats")
 
 def signature(sample: Sample) -> Match:
     """Match three times per layer, nested by GPU, micro-batch size and TP degree."""
+    # For example: {"A100-40": {"1": {"2": {"0": [0.01, 0.02, 0.001]
     level = r'\s*\{\s*"\d+"\s*:'
     times = r"\s*\[[^\[\],]+,[^\[\],]+,[^\[\],]+\]"
     return Match.of(sample.has(rf'\A\s*\{{\s*"[^"]+"\s*:(?:{level}){{3}}{times}'))
@@ -83,16 +84,17 @@ def read(source: Path, options: Options) -> InstanceData:
         "clusters": clusters,
         "training": {
             "global_batch": options.whole("global_batch", 1024, least=1, most=65_536),
-            "pad": True,
+            "pad": True,  # The global batch may be rounded up so that it divides evenly.
             "parameter_bytes": 4,
             "optimizer_bytes": 16,
         },
+        # Each stage may have its own TP degree, and replicas in several clusters.
         "search": {"per_stage": ["tensor"], "mixed_stages": True},
     }
     try:
         values["profiles"] = _profiles(times, sizes, max_tensor)
         if network is not None:
-            values["limits"] = {"memory_share": 1}
+            values["limits"] = {"memory_share": 1}  # A plan may use all of a GPU's memory.
             cluster_names = [cluster["name"] for cluster in clusters]
             values["sailor_network"] = _bandwidth_fits(network, cluster_names)
     except (AttributeError, KeyError, TypeError, ValueError) as error:
@@ -105,6 +107,8 @@ def read(source: Path, options: Options) -> InstanceData:
             "Give the files of one model; if there is no network fit, give the option `bandwidth`.",
         )
 
+    # Tell the user of the sizes and GPU types that were not read. The first two levels of `sizes`
+    # are TP degrees and layers, so their keys are not reported.
     used_keys = (*_SIZE_KEYS, *max_tensor)
     unused_gpus = [gpu for gpu in times if gpu not in used_keys]
     note_unused_keys([*unknown_keys(sizes, used_keys, levels=2), *unused_gpus], is_warning=False)
@@ -200,7 +204,8 @@ def _layers(layer_times: Any, layer_sizes: Any, micro_batch: int) -> list[dict[s
 def _bandwidth_fits(network: Any, cluster_names: list[str]) -> list[dict[str, Any]]:
     """Return the curves of bandwidth against message size, between nodes of each two clusters.
 
-    There is one curve for each number of GPUs that send and that receive.
+    There is one curve for each number of GPUs that send and that receive. Its `coefficients` are
+    copied as Sailor fitted them. A cluster's name is `GPU`, or `GPU@ZONE` if `network` has zones.
     """
     fits = []
     for sender, receiver in product(cluster_names, cluster_names):

@@ -7,7 +7,7 @@ For each ordered pair of GPUs, the output has up to three values:
 
 - The link type, XGMI or PCIE. Any two GPUs of one fabric have the type XGMI, even without a direct
   link.
-- The weight, which alone counts the physical links between them
+- The weight, a distance of 15 per XGMI link on the path. No other value counts these hops
   (`kfd_fill_gpu_xgmi_link_to_gpu` in Linux's amdkfd/kfd_crat.c).
 - The bandwidth in MB/s and one direction: that of a single XGMI link, and that of all parallel
   ones. It is `0-0` if there is no direct link, or if the driver does not know.
@@ -29,15 +29,21 @@ from planner.loading.documents.json_reader import unique_keys
 
 _AMD_TOOL, _ROCM_TOOL = "amd-smi topology", "rocm-smi --showtopo"
 _FIX = f"Give the whole output of `{_AMD_TOOL}` or `{_ROCM_TOOL}`."
+# 50000-100000
 _RATES = re.compile(r"([0-9]{1,9})-([0-9]{1,9})")
+# "(Topology) Link type between DRM devices 0 and 1": "XGMI"
 _ROCM_TYPE = re.compile(rf'"{ROCM_LINK}"\s*:\s*"(\w+)"')
+# "(Topology) Weight between DRM devices 0 and 1": "15"
 _ROCM_WEIGHT = re.compile(r'Weight between DRM devices (\d{1,6}) and (\d{1,6})"\s*:\s*"?(\d+)')
+# The CSV headings bdf, link_type_gpu_1, numa_bandwidth_gpu_1 and weight_gpu_1.
 _USED_COLUMN = re.compile(r"bdf$|link_type_|numa_bandwidth_|weight_")
 _KEYS = ("gpu", "bdf", "links", "bandwidth")
 _BY_GPU = dict.fromkeys(("link_type", "numa_bandwidth", "weight"), 1)
-"""Keys of the JSON before ROCm 6.2, each with one level of keys such as `gpu_1` below it."""
+"""Before ROCm 6.2, `amd-smi` wrote `{"gpu": 0, "weight": {"gpu_1": 15, ...}, ...}` instead of
+`links`. These are the keys of that form; the 1 is their number of levels with keys like `gpu_1`."""
 _LINK_WEIGHT = 15
-"""Per XGMI link. Partitions of an MI300 have 13 within a socket and 41 across one link."""
+"""The weight of one XGMI hop. An MI300 can be split into *partitions*, which appear as GPUs; these
+have the weight 13 within a socket, and 41 across one link."""
 
 
 class Bandwidth(NamedTuple):
@@ -67,7 +73,7 @@ class Machine:
         pairs = {(one, other), (other, one)}
         weight = max(self.weights.get(pair, 0) for pair in pairs)
         if weight:
-            # A weight that is no multiple belongs to partitions, which count as directly linked.
+            # Only partitions leave a remainder, and they count as directly linked.
             hops, remainder = divmod(weight, _LINK_WEIGHT)
             return 1 if remainder else hops
 
@@ -106,6 +112,7 @@ def read_machine(source: Source) -> Machine:
         return _from_records(source, [_unflatten(cells) for _, cells in rows])
 
     if '"link_type"' in source.text:  # A key of the JSON of `amd-smi`.
+        # "link_status": "DISABLED"
         if re.search(r'"link_status"\s*:\s*"DISABLED"', source.text):
             note("`link_status` is not used: links that are `DISABLED` count like the others.")
         return _from_records(source, _json(source))
@@ -166,6 +173,7 @@ def _from_matrices(source: Source) -> Machine:
 
 def _json(source: Source) -> Any:
     """Return the JSON in a text, which may begin with a command or a warning."""
+    # The first line that begins with `[` or `{`.
     opening_bracket = re.search(r"^\s*[\[{]", source.text, re.MULTILINE)
     start = opening_bracket.end() - 1 if opening_bracket else 0
     try:

@@ -19,18 +19,23 @@ from planner.formats.pasted import Line, split_sources
 from planner.formats.source import Source
 
 _NAME_PATTERN = r"GPU[0-9]{1,6}|[0-9A-Fa-f]{4,8}:[0-9A-Fa-f]{2}:[0-9A-Fa-f]{2}\.[0-7]"
-"""A GPU is named by its number, or by its address on the PCI bus."""
+"""A GPU is named by its number (`GPU0`), or by its address on the PCI bus (`0000:0c:00.0`)."""
 KINDS = {
-    "classes": re.compile(r"NV[0-9]{1,3}|PIX|PXB|PHB|NODE|SYS|SOC"),  # nvidia-smi topo -m
-    "peers": re.compile(r"OK|CNS|GNS|TNS|NS|U"),  # nvidia-smi topo -p2p
-    "links": re.compile(r"XGMI|PCIE|XXXX|UNKNOWN"),  # This and the rest: AMD's tools.
+    # `nvidia-smi topo -m`: the path between two GPUs, such as `NV18` (18 NVLinks) or `SYS`.
+    "classes": re.compile(r"NV[0-9]{1,3}|PIX|PXB|PHB|NODE|SYS|SOC"),
+    # `nvidia-smi topo -p2p`: whether peer-to-peer access works (`OK`), or why it does not.
+    "peers": re.compile(r"OK|CNS|GNS|TNS|NS|U"),
+    # AMD's tools: the type of link, its range of bandwidths (`50000-100000`) and its weight (`15`).
+    "links": re.compile(r"XGMI|PCIE|XXXX|UNKNOWN"),
     "rates": re.compile(r"[0-9]{1,9}-[0-9]{1,9}"),
     "weights": re.compile(r"[1-9][0-9]{1,2}"),  # One digit would be a count of hops.
 }
 """The entries of each kind of table."""
 
 _NAME = re.compile(_NAME_PATTERN)
+# A name as a whole word, as `GPU0` in `[host1] GPU0  X  NV18`.
 _NAME_IN_LINE = re.compile(rf"(?<![\w.-])(?:{_NAME_PATTERN})(?![\w.:])")
+# What the tools print for a GPU's link to itself.
 _DIAGONAL = re.compile(r"X|SELF|N/A|0")
 _MARKDOWN_TO_SPACES = str.maketrans("|*`", "   ")
 
@@ -135,7 +140,8 @@ def _entries_by_gpu(matrix: Matrix) -> dict[str, list[str]]:
 
 
 def _find_all(text: str) -> list[Matrix]:
-    # A log may interleave the lines of several hosts, so each host's lines are parsed apart.
+    # A log may interleave the lines of several hosts, so each host's lines are parsed apart. What
+    # precedes the first GPU name in a line is the prefix that identifies its host, and is removed.
     lines_by_host = split_sources(text, _start_of_first_name)
     candidates = [matrix for lines in lines_by_host for matrix in _parse(lines)]
     matrices = [matrix for matrix in candidates if matrix.rows and matrix.kind is not None]
@@ -172,7 +178,8 @@ def _unwrap(text: str) -> str:
 def _parse(lines: Iterable[Line]) -> list[Matrix]:
     """Return the tables in one host's lines. A line `is_known` if it begins with a GPU's name."""
     matrices: list[Matrix] = []
-    last_entries: list[str] = []  # The list that the latest row holds, extended in place.
+    # The very list that the latest row holds, so `+=` appends a wrapped line to that row.
+    last_entries: list[str] = []
     for line in lines:
         words = line.text.translate(_MARKDOWN_TO_SPACES).split()
         current = matrices[-1] if matrices else None
@@ -181,7 +188,7 @@ def _parse(lines: Iterable[Line]) -> list[Matrix]:
             last_entries += _wrapped_entries(words, last_entries, width)
             continue
 
-        # The line is a row, the rest of a wrapped header, or a new header.
+        # A line that begins with a GPU's name is a row, the rest of a wrapped header, or a header.
         gpu = words[0]
         names = [word for word in words if _NAME.fullmatch(word)]
         is_expected = current is not None and current.expects_row(gpu)
@@ -192,6 +199,7 @@ def _parse(lines: Iterable[Line]) -> list[Matrix]:
             elif current:
                 current.surplus.append((line.number, gpu))
         elif current and not current.rows and set(names).isdisjoint(current.names):
+            # Further names before the first row continue the header.
             current.names += names
         elif len(names) > 1:
             matrices.append(Matrix(line.number, names))
