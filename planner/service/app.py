@@ -1,4 +1,4 @@
-"""The application: routes, page, errors, and its OpenAPI document."""
+"""The FastAPI application of `planner serve`: routes, web page, errors and OpenAPI document."""
 
 from pathlib import Path
 from typing import Any
@@ -17,6 +17,7 @@ from planner.service.guard import Guard, answer
 from planner.service.routes import Service, general, imports, jobs, solves, studies
 from planner.service.troubles import MEDIA_TYPE, Refusal
 
+# For the reference of error codes: the meaning of each code, an example, and the fix.
 INPUT_ERRORS = {
     "request-invalid": (
         "A key or parameter of a request is missing, unknown or of the wrong type (HTTP 422).",
@@ -50,6 +51,7 @@ _STATUS_MEANINGS = {
 
 def application(service: Service) -> FastAPI:
     """Return the ASGI application of a service."""
+    # Every error response has the same body, a `Trouble` (problem details, RFC 9457).
     content = {MEDIA_TYPE: {"schema": {"$ref": "#/components/schemas/Trouble"}}}
     error_responses: dict[int | str, dict[str, Any]] = {
         status: {"description": meaning, "content": content}
@@ -72,6 +74,7 @@ def application(service: Service) -> FastAPI:
         },
     )
     app.state.service = service
+    # `Guard` checks the host, origin, token and body of requests, and answers the routes' errors.
     app.add_middleware(Guard, settings=service.settings)
 
     routers = (general.router, imports.router, solves.router, studies.router)
@@ -96,6 +99,7 @@ class _Application(FastAPI):
 
 
 def _healthz(request: Request) -> Response:
+    """Answer 503 if the server is shutting down or cannot write its store of jobs, else 200."""
     service: Service = request.app.state.service
     is_down = service.runner.is_closing or service.jobs.store_error(_PROBE_INTERVAL)
     return Response(status_code=503 if is_down else 200)

@@ -1,6 +1,8 @@
 """The JSON bodies of requests and responses, where the command line has no type for them.
 
 The docstrings of the classes and their fields are published in the OpenAPI document.
+A *job* is a solve of one instance, or a *study*, which solves many variants of it (*cases*).
+*Base units* are those without a prefix, such as seconds and bytes.
 """
 
 from typing import Annotated, Any, Literal
@@ -33,12 +35,14 @@ class Binary(Record):
 
 
 Files = dict[str, str | Binary]
+"""The content of each file, by its name."""
 
 
 class Body(Record):
     """A request; it names no file of the server's machine."""
 
-    # FastAPI silences a spurious warning of pydantic only while it builds its routes.
+    # The validators are built at once. If that were deferred to the first request, pydantic would
+    # emit a spurious warning, which FastAPI silences only while it builds its routes.
     model_config = ConfigDict(strict=True, defer_build=False)
 
     files: Files = Field(default={}, max_length=100)
@@ -187,6 +191,7 @@ class Job(Record):
     time_limit: float | None = None
     progress: Progress | None = None
     cases: Cases | None = None
+    # A sizing is a study that searches for the number of GPUs that a workload needs.
     sizes: tuple[str, ...] = ()
     """Of a finished sizing: the GPUs of each case."""
     status: Status | None = None
@@ -214,6 +219,7 @@ class Table(Record):
     """In a table of a study: those of its cases."""
     facts: list[tuple[str, str]] = Field(default=[])
     """In a table of a study: what its rows share, as labels and texts."""
+    # A study's tables are called views; `show` is the one that `planner show` prints.
     question: list[tuple[str, str]] = Field(default=[])
     """In the view `show` of a study: its system and workload, as labels and texts."""
     question_title: str = ""
@@ -274,6 +280,7 @@ class View(Record):
     figures: list[ShownFigure]
     plan: Table | None
     fields: list[Setting]
+    # The names of the data files that the instance refers to.
     sidecars: list[str]
     assumptions: tuple[str, ...] = ()
     """What a predicted training step assumes about the hardware and the software."""
@@ -292,6 +299,7 @@ class Offered(Record):
 
     name: str
     summary: str
+    # What a method can prove about its plan; `None` for a format or a scenario.
     proves: Proves | None = None
     options: dict[str, str] = Field(default={})
     required: tuple[str, ...] = ()

@@ -15,12 +15,13 @@ from planner.service.solves import Solved
 from planner.service.uploads import importers
 from planner.service.workspace import empty_folder
 
+# For example, a line that begins with `#   planner solve FILE`.
 _COMMAND_COMMENTS = re.compile(
     r"^#\s+(planner (check|solve) FILE|`planner schema).*\n", re.MULTILINE
 )
 """The comments of a template that quote commands, which a user of the page does not need."""
 _FILE_NAME = re.compile(r"[\w./-]+\.(?:csv|np[yz]|yaml)\b")
-"""A file name in the text of an instance or a study."""
+"""A file name in the text of an instance or a study, such as `../rcpsp/small.yaml`."""
 
 
 def offered() -> list[Problem]:
@@ -35,7 +36,7 @@ def offered() -> list[Problem]:
                 options=method.options,
             )
             for method in problem.choices()
-            if method.instead is None
+            if method.instead is None  # Leaves out aliases, which run another method instead.
         ]
         export_formats = [
             _offered_format(kind)
@@ -66,13 +67,14 @@ def imports() -> list[Offered]:
 
 def exports(solved: Solved) -> list[Offered]:
     """Return the formats that can hold a result, those of its own problem first."""
-    with empty_folder():
+    with empty_folder():  # A temporary working folder, so that no path of the server is exposed.
         applicable = applicable_exports(solved.result())
     return [_offered_format(kind) for kind in _specific_first(applicable)]
 
 
 def _specific_first(kinds: Iterable[Format]) -> list[Format]:
     """Sort the formats of particular problems before those that serve every problem."""
+    # `problems` is empty for a format that serves all.
     return sorted(kinds, key=lambda kind: not kind.problems)
 
 
@@ -114,6 +116,7 @@ def _named_files(path: Path, *, is_study: bool = False) -> Files:
         if not target.is_file():
             continue
 
+        # A YAML file that a study names is an instance, which may name data files in turn.
         if target.suffix != ".yaml":
             files[name] = Binary(base64=base64.b64encode(target.read_bytes()).decode())
         elif is_study:

@@ -7,6 +7,11 @@
 #
 # The import fits the constants of the cost model to all rows, starting from the shipped constants.
 # It returns the largest run as an instance, with these constants and with `measurements`.
+#
+# Each run is a `Measurement`: an instance with one cluster, the plan that ran, and its seconds. A
+# `Fit` has each run's error, predicted / measured - 1, with the shipped constants (`before`), with
+# the fitted ones (`errors`), and with constants fitted without the run's group (`unseen`; `None`
+# for a single run). A group is the runs of one model, unless a column `group` says otherwise.
 
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -94,10 +99,13 @@ def read(source: Path, options: Options) -> InstanceData:
         sentences.append("The constants of the other GPUs are in clusters without `nodes`.")
     values: dict[str, Any] = largest.instance.data() | {"clusters": clusters}
 
-    # Drop the settings that describe the measured runs, and should not restrict new plans.
+    # Drop the settings that describe the measured runs, and should not restrict new plans. Without
+    # the `EXPORT_FLAGS`, new plans are priced as our launch files run them.
     del values["limits"]
     for name in EXPORT_FLAGS:
         del values["training"][name]
+
+    # Of the largest run's layout, the search keeps only the sharding.
     sharding = largest.plan.effective_sharding
     if sharding in ("none", "optimizer"):
         values["search"] = {"sharded_optimizer": sharding == "optimizer"}
@@ -121,6 +129,7 @@ def _fitted_clusters(by_size: list["Measurement"], fit: "Fit") -> list[dict[str,
         if gpu in clusters:
             continue
 
+        # The GPU's shipped constants times the fitted factors; it iterates as (name, value) pairs.
         calibration = fit.applied(gpu, cluster.constants(framework))
         fields = run.instance.data()["clusters"][0] | {"gpu": gpu}
         fields["calibration"] = {
@@ -144,6 +153,7 @@ def _as_measurements(runs: list["Measurement"], constants: dict[str, Any]) -> li
     entries = []
     for run in runs[:KEPT_RUNS]:
         cluster = run.instance.clusters[0].model_copy(update={"calibration": calibration})
+        # A record of the conditions of the run, with the prediction for it.
         setting = measured_on(run.instance.view.with_fields(clusters=(cluster,)), run.plan)
         entry = {
             "plan": run.plan.model_dump(mode="json", exclude_defaults=True),
@@ -199,6 +209,7 @@ def _written(name: str, value: str | float) -> str | float:
 
     if isinstance(value, str):
         return value
-    if name.endswith(("time", "launch")) and name not in SHARES:  # Shares have no unit.
+    # The end of a name shows its unit, except in `SHARES`, the constants that are fractions.
+    if name.endswith(("time", "launch")) and name not in SHARES:
         return f"{value:.3e} s"
     return f"{value:.3e} B" if name.endswith("size") else float(f"{value:.4g}")

@@ -7,6 +7,10 @@
 #     nnodes: 1
 #     nproc_per_node: 8
 #     fsdp: true
+#
+# `Launch` is the plan as ranks on hosts, and `TrainerJob` translates it into the settings of
+# Hugging Face's Trainer. `job.recipe` has the plan's training settings (its `adapter` is LoRA's, or
+# `None`), and `job.nodes` lists the ranks of each node.
 
 import shlex
 from pathlib import Path
@@ -53,10 +57,14 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
     """Write one file; raises `CapabilityError` for a plan that TRL cannot run."""
     launch = Launch(result, instance, "TRL 1.20", options)
     job = TrainerJob(launch, options)
+
+    # TRL's loss is the one that the cost model calls `fused`, so a plan must be priced with it.
     if job.recipe.effective_loss != "fused":
         fix = "solve with `--set training.loss=fused`, or export `accelerate` for your own script"
         raise launch.refusal(f"`loss: {job.recipe.loss}`", fix)
 
+    # `model` and `dataset` are empty if unknown. The planned checkpoint may be stored in a quantised
+    # format that TRL cannot train, or cannot convert to QLoRA's 4-bit NF4 (`is_quantised`).
     model = options.text("model", job.checkpoint)
     dataset = options.text("dataset", "")
     if "model" not in options and not is_trainable(model, in_nf4=job.is_quantised):
@@ -111,6 +119,7 @@ def _distribution(job: TrainerJob) -> dict[str, Any]:
     if job.uses_fsdp:
         config |= {"fsdp": True, "fsdp_config": job.fsdp()}
         variables["ACCELERATE_USE_FSDP"] = "true"  # Trainer sets it only after loading the model.
+    # Only hybrid sharding (HSDP) has a mesh: the numbers of replicas and of shards.
     if mesh := job.mesh():
         variables["ACCELERATE_USE_PARALLELISM_CONFIG"] = "true"
         variables |= {key.upper(): str(size) for key, size in mesh.items()}
@@ -119,6 +128,7 @@ def _distribution(job: TrainerJob) -> dict[str, Any]:
 
 def _packages(job: TrainerJob, config: dict[str, Any]) -> list[str]:
     """Return the packages that pip must install for this job."""
+    # Gated DeltaNet is the linear attention of models such as Qwen3.5.
     has_deltanet = "linear_attention" in job.model.features
     needed = {
         "peft": "use_peft" in config,
@@ -126,7 +136,8 @@ def _packages(job: TrainerJob, config: dict[str, Any]) -> list[str]:
         "torchao": config["optim"] == "adamw_torch_8bit",
         "liger_kernel": config["use_liger_kernel"],
         "deepspeed": "deepspeed" in config,
-        # TRL loads the image processor even for text; Qwen3.5 has one too.
+        # TRL loads a model's image processor even for text. Qwen3.5, known here by its DeltaNet
+        # layers, has one too.
         "torchvision": has_vision_encoder(job.model, job.label) or has_deltanet,
         "flash_linear_attention": has_deltanet,  # Otherwise these layers run as Python loops.
     }

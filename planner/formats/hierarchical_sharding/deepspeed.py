@@ -10,6 +10,10 @@ to release 0.19.6 (build the model under `deepspeed.zero.MiCS_Init`). Quantised 
 #
 #     {"gradient_accumulation_steps": 4, "train_micro_batch_size_per_gpu": 1,
 #      "zero_optimization": {"stage": 3, "zero_hpz_partition_size": 8, ...}, ...}
+#
+# MiCS shards all states within groups of devices, and replicates them between the groups. A
+# machine is a hierarchy of levels, innermost first, and `fanout` has the children per level: [8, 4]
+# is 4 nodes of 8 devices. A `Sharding` has, for each state, its number of shards at each level.
 
 import json
 import logging
@@ -101,6 +105,7 @@ def write(
     release = _release(options)
     has_mics = release is not None and release < MICS_ENDS
     framework = "deepspeed_mics" if has_mics else "deepspeed"
+    # This raises an error if DeepSpeed cannot run the plan.
     plan = frameworks.choose(framework, result, instance, options).plan
     sharding = shares_of(view, plan)[0].sharding  # DeepSpeed shards all layers alike.
     parameter_dtype, gradient_dtype = frameworks.dtypes(view, "deepspeed")
@@ -117,6 +122,7 @@ def write(
     layout = Layout(
         data=devices,
         micro_batch=options.whole("micro_batch", sequences, least=1, most=1_000_000),
+        # A plan names its schedule of gradient accumulation by an index.
         micro_batches=view.schedules[plan.schedule].microbatches,
         sharding=ZERO_STAGES[zero_stage(sharding)],
     ).with_recipe(
@@ -131,6 +137,7 @@ def write(
             "deepspeed does not support 4-byte gradients with 2-byte parameters at stage 0. Set "
             "model.gradient_bytes: 2, shard the optimizer (`zero1`), or export `megatron-fsdp`"
         )
+    # With wider gradients at stage 1, DeepSpeed all-reduces them, and so sends more than planned.
     if uses_bf16_optimizer(view, sharding):
         log.warning("%s", *as_written(result, [SENDS_MORE]))
 
@@ -154,7 +161,7 @@ def _write_for_trainer(launch: Launch, path: Path, options: Options) -> list[Pat
 
 
 def zero_settings(view: "View", sharding: "Sharding", node_size: int) -> dict[str, Any]:
-    """Return `zero_optimization`, but for the stage, of a sharding that DeepSpeed can run."""
+    """Return the section `zero_optimization`, without `stage`, for a supported sharding."""
     from planner.models.hierarchical_sharding.frameworks.peak_memory import zero_stage
 
     stage = zero_stage(sharding)
@@ -162,7 +169,8 @@ def zero_settings(view: "View", sharding: "Sharding", node_size: int) -> dict[st
     if stage < 3:
         return settings
 
-    # A sharding gives the shards of each state per level, so their product is the size of a group.
+    # hpZ keeps a `secondary` copy of the parameters for the backward pass; without one, the two
+    # fields are equal. The product of the shards over all levels is the size of a group.
     if sharding.secondary != sharding.parameters:
         settings["zero_hpz_partition_size"] = math.prod(sharding.secondary)
 
@@ -173,6 +181,7 @@ def zero_settings(view: "View", sharding: "Sharding", node_size: int) -> dict[st
         settings["mics_shard_size"] = parameter_shards
         settings["mics_hierarchical_params_gather"] = parameter_shards > node_size
 
+    # `bits` has the bits per element in the forward all-gather and in the reduction of gradients.
     if sharding.bits.forward == 8:
         settings["zero_quantized_weights"] = True
     if sharding.bits.gradients == 4:
@@ -191,7 +200,7 @@ def _release(options: Options) -> Release | None:
 
 
 def _check_release(zero: dict[str, Any], release: Release | None) -> None:
-    """Refuse what the release gets wrong; say which one is needed where none was named."""
+    """Refuse quantisation that `release` gets wrong; with `None`, warn of the release it needs."""
     for setting, (first, defect) in QUANTISED.items():
         if setting not in zero or (release is not None and release >= first):
             continue

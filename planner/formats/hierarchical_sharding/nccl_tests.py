@@ -15,6 +15,9 @@ Out-of-place results are used if present, unless `place=in_place`.
 #
 #     #    size   count  type redop root   time algbw busbw #wrong
 #       4000000 1000000 float   sum   -1  100.0 40.00 60.00      0
+#
+# A `Measured` is one collective on one number of ranks; its `rates` map a size in bytes to the bus
+# bandwidth in B/s. A *level* is one tier of the machine's network, such as the GPUs of a node.
 
 import copy
 import logging
@@ -75,6 +78,8 @@ def tool_of(sample: Sample) -> str | None:
     """Return `nccl-tests` or `rccl-tests` for their output, or for a folder of it."""
     from planner.formats.hierarchical_sharding.collective_tests.rows import HEADER, ROW
 
+    # A folder is judged by the logs inside it. The output is a JSON report, or has a header
+    # (`size count type`) or a row (`4000000 1000000 float`) like those in the example above.
     output = sample.inside(*(f"*{suffix}" for suffix in FORMAT.suffixes))
     is_report = output.has_keys("alg_bw", "bus_bw")
     if not (is_report or output.has(HEADER) or output.has(rf"(?<![\w.]){ROW}")):
@@ -145,15 +150,16 @@ def _attach(measured: Sequence[Measured], note: str, options: Options) -> Instan
         raise options.refuse("instance", f"it is an instance of {instance.problem}", fix)
     sharding_instance = cast("HierarchicalSharding", instance)
 
-    # Keep the file as the user wrote it, unless it uses descriptions that all problems share, such
-    # as a `cluster`. Curves belong to a level, which these have only once they are expanded.
+    # Keep the file as the user wrote it, if possible. A file that uses a description which all
+    # problems share, such as a top-level `cluster`, has no levels to hold the curves. It is
+    # replaced by the validated instance, in which the description is expanded into levels.
     is_shared = bool(shared_paths(document.data, get(instance.problem)))
     written = instance.data() if is_shared else document.data
     data = _with_levels(sharding_instance, written, options)
 
     machine = sharding_instance.view.machine
     index = _level_index(machine.names, options)
-    rate = float(machine.rate[index])
+    rate = float(machine.rate[index])  # A device's peak bandwidth at that level, in B/s.
     if "rate" in options:
         rate = options.quantity("rate", RATE, "1 GB/s")
 
@@ -182,6 +188,8 @@ def _with_levels(
 
     values: dict[str, Any] = copy.deepcopy(data)
     machine = instance.topology
+    # Replace a machine that is only named, such as `dgx_a100`, by its description in the catalog.
+    # `normalised: False` writes its quantities with their units.
     if isinstance(machine, NamedCluster):
         memory = machine.memory()
         machine = machine.machine()

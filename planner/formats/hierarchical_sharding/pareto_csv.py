@@ -7,6 +7,8 @@
 #     14e9,1.2,8x1,8x1,8x1,true,true
 #
 # A plan is uniform if it shards all layers alike. The front holds only such plans.
+# The `STATES` are what a plan shards: parameters, their secondary copy (hpZ), gradients and
+# optimizer. The column `keep` says whether gathered parameters stay until the backward pass.
 
 from dataclasses import dataclass
 from pathlib import Path
@@ -21,6 +23,9 @@ if TYPE_CHECKING:
     from planner.models.hierarchical_sharding.instance import HierarchicalSharding
     from planner.results.result import Result
     from planner.solvers.hierarchical_sharding.reporting.runners_up import Candidate
+
+SAME = 1e-9
+"""Relative tolerance within which two memories, or two times, are equal."""
 
 FORMAT = Format(
     name="pareto-csv",
@@ -47,12 +52,13 @@ def write(
     view = instance.view
     front = front_of(instance)
     chosen = chosen_of(result, instance)
-    limit = float("inf") if view.memory is None else view.memory * (1 + SAME)
+    memory_limit = float("inf") if view.memory is None else view.memory * (1 + SAME)
     bit_columns = [f"{name}_bits" for name in COLLECTIVES]
     plan_columns = (*STATES, "keep", "schedule", "microbatches", *bit_columns)
 
     rows = []
     for point in front:
+        # Dynamic programming may give only a point's memory and time; its other cells stay empty.
         plan_cells: list[object] = [None] * len(plan_columns)
         if point.plan is not None:
             values = plan_values(point.plan, view)
@@ -60,12 +66,10 @@ def write(
             plan_cells += [values[name] for name in ("keep", "schedule", "microbatches")]
             plan_cells += [values["bits"][name] for name in COLLECTIVES]
         is_chosen = chosen is not None and chosen.is_at(point.memory, point.time)
-        rows.append((point.memory, point.time, *plan_cells, point.memory <= limit, is_chosen))
+        rows.append(
+            (point.memory, point.time, *plan_cells, point.memory <= memory_limit, is_chosen)
+        )
     return write_csv(path, ("memory_bytes", "time_s", *plan_columns, "fits", "chosen"), rows)
-
-
-SAME = 1e-9
-"""Values within this relative distance are equal."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,14 +94,17 @@ def front_of(instance: "HierarchicalSharding") -> "tuple[Candidate, ...]":
     from planner.solvers.hierarchical_sharding.reporting.runners_up import landscape
 
     _check_enumerable(instance)
-    seen = landscape(instance.view)
-    if seen is None or not seen.front:
+    uniform_plans = landscape(instance.view)
+    if uniform_plans is None or not uniform_plans.front:
         raise CapabilityError("the policy allows no plan, so there is no Pareto front")
-    return seen.front
+    return uniform_plans.front
 
 
 def check_front(result: "Result", instance: "HierarchicalSharding") -> None:
-    """Raise what `front_of` would; a feasible plan shows without it that the front is not empty."""
+    """Raise `CapabilityError` if the table cannot be written.
+
+    A feasible plan shows that the front is not empty, so it is computed only if there is none.
+    """
     _check_enumerable(instance)
     if result.plan is None or result.violations:
         front_of(instance)
@@ -111,7 +118,7 @@ def _check_enumerable(instance: "HierarchicalSharding") -> None:
 
 
 def chosen_of(result: "Result", instance: "HierarchicalSharding") -> Chosen | None:
-    """Return what the plan of a result costs, or `None` without one that fits the machine."""
+    """Return the memory and time of a result's plan; `None` if it has none that can be priced."""
     from planner.models.hierarchical_sharding.evaluate import evaluate
     from planner.models.hierarchical_sharding.plan import PLANS
 

@@ -3,6 +3,10 @@
 The tables of all files are merged, and repeated measurements are averaged. Bus bandwidth (`busbw`)
 is the rate of the busiest direction of a rank: for n ranks, size / time * (n - 1) / n for
 all-gather and reduce-scatter, and twice that for all-reduce (nccl-tests, doc/PERFORMANCE.md).
+
+A `Test` is the table of one run of a program. Its `operation` is the program's name, such as
+`all_gather_perf`, or `None` if the text does not say. `OPERATIONS` maps the three programs above
+to their collectives, such as `all_gather`, which is the `operation` of a `Measured`.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -24,7 +28,7 @@ from planner.formats.source import Source
 from planner.models.hierarchical_sharding.hierarchy.machine import STAND_INS
 
 _MIN_PRINTED_RATE = 1e9
-"""Below this rate two printed decimals are too few, and busbw is taken from size and time."""
+"""Bytes per second below which busbw's two printed decimals are too few, so it is recomputed."""
 _ROW_KEYS = ("size", "count", "type", "redop", "root", "alg_bw", "bus_bw", "nwrong")
 _MAX_LINES_NAMED = 8
 
@@ -50,6 +54,7 @@ def measure(sources: Sequence[Source], options: Options) -> tuple[list[Measured]
     Raises `InputError` with the errors of a file: `import-syntax`, `import-count`,
     `import-unsupported`.
     """
+    # A row may time an out-of-place and an in-place call. `None` takes whichever comes first.
     chosen_place = options.choice("place", ("out_of_place", "in_place"), "out_of_place")
     place = chosen_place if "place" in options else None
 
@@ -61,7 +66,8 @@ def measure(sources: Sequence[Source], options: Options) -> tuple[list[Measured]
     # By program and number of ranks, and then by size: every rate with its location.
     samples: dict[tuple[str, int], dict[int, list[tuple[float, Location]]]] = {}
     for source, test in used:
-        if not test.rows and not test.malformed:  # It has only truncated rows.
+        # Skip a table whose rows were all cut off. Malformed rows are reported by `check_rows`.
+        if not test.rows and not test.malformed:
             continue
         program = test.operation
         if program is None:
@@ -99,7 +105,7 @@ def _mean_rates(
 
 def _read(source: Source) -> list[Test]:
     """Return the tests of a file, which is a JSON report or printed output."""
-    tests = read_report(source.text)
+    tests = read_report(source.text)  # `None` if the text is no JSON report.
     if tests is None:
         tests = read_tests(source.text)
     elif tests:
@@ -143,7 +149,8 @@ def _unmeasured(measured: Sequence[Measured]) -> Iterator[str]:
     known = {collective.operation for collective in measured}
     missing = [operation for operation in OPERATIONS.values() if operation not in known]
     if missing:
-        # Where two are missing, the third stands in for both.
+        # `STAND_INS` lists a collective's substitutes, the best first. If two collectives are
+        # missing, the only measured one serves both, so it is enough to look up the first.
         other = next(operation for operation in STAND_INS[missing[0]] if operation in known)
         which = ", ".join(missing)
         yield f"The bus bandwidth of {other} is used for what was not measured: {which}."
@@ -195,7 +202,8 @@ def _ranks(source: Source, test: Test, options: Options) -> int:
 
 def _ranks_in_text(test: Test) -> int:
     """Return the ranks of a table as far as the text shows them; 0 if it does not."""
-    # The table is that of the group of rank 0. A list of devices without gaps gives its size.
+    # The output lists the ranks above the table, each with its group (communicator). The table is
+    # that of the group of rank 0, whose size is known if no rank is missing from the list.
     group_of_rank = test.groups
     first_group = [rank for rank, group in group_of_rank.items() if group == group_of_rank.get(0)]
     has_no_gaps = group_of_rank.keys() == set(range(len(group_of_rank)))

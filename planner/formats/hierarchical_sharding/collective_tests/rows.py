@@ -23,16 +23,19 @@ WIDTHS = {
 }
 """Bytes of an element by its type."""
 ROW = rf"[0-9]{{1,15}}\s+[0-9]{{1,15}}\s+(?:{'|'.join(WIDTHS)})(?=\s|$)"
-"""How a row begins."""
+"""How a row begins: `4000000 1000000 float`."""
 HEADER = r"(?:size\s+count|bytes\s+N)\s+type\s"
-"""How a header begins; `bytes` and `N` are of 2018, when times were in milliseconds."""
+"""How a header begins: `size count type`. Versions of 2018 print `bytes N type`, and their times
+are in milliseconds instead of microseconds."""
 Place = Literal["out_of_place", "in_place"]
 PLACES: tuple[Place, ...] = ("out_of_place", "in_place")
 """The order of a row's timings, unless titles above the header give another."""
 
+# The start of a row, with its reduction if it has one: `4000000 1000000 float sum`.
 _BEGIN = re.compile(
     r"\s*(?P<size>[0-9]+)\s+(?P<count>[0-9]+)\s+(?P<type>\w+)(?:\s+(?P<redop>[a-z]+)(?=\s|$))?"
 )
+# Any one of the cells that follow, with the spaces before it.
 _CELL = re.compile(
     r"\s+(N/A"
     r"|[0-9]{4}-[0-9]{2}-[0-9]{2}"  # a date
@@ -40,14 +43,16 @@ _CELL = re.compile(
     r"|[A-Z][A-Z0-9_]*(?![\w:./-])"  # an algorithm or protocol, such as RING or LL128
     r"|-?[0-9]+(?:\.[0-9]*)?(?:[eE][+-]?[0-9]+)?(?![0-9.:/-]))"  # a number
 )
-_NUMBER = re.compile(r"[0-9]{1,15}(\.[0-9]{0,15})?([eE][+-]?[0-9]{1,2})?")
-_INTEGER = re.compile(r"-?[0-9]{1,9}")
+_NUMBER = re.compile(r"[0-9]{1,15}(\.[0-9]{0,15})?([eE][+-]?[0-9]{1,2})?")  # 40.00, 1e-07
+_INTEGER = re.compile(r"-?[0-9]{1,9}")  # -1
 _TIMING_STARTS = ("time", "cputime")
+"""The names that the first column of a timing may have."""
 _ERROR_COLUMNS = ("#wrong", "error", "res")
 """Every timing has one of these, depending on the version."""
-_PLAIN = ("time", "algbw", "busbw", "#wrong")
+_DEFAULT_COLUMNS = ("time", "algbw", "busbw", "#wrong")
 """Columns of one timing in a table without a header."""
-_KNOWN = {
+# Every heading that may follow `type`, in any version.
+_LATER_HEADINGS = {
     *(
         *_TIMING_STARTS,
         "algbw",
@@ -89,17 +94,19 @@ class Row:
     """Bytes of an element."""
     timings: dict[Place, Timing]
     reduces: bool = False
-    """Whether a reduction is named."""
+    """Whether the column `redop` names a reduction, such as `sum`."""
     root: int = -1
     """Rank of the root, -1 if there is none."""
 
 
 @dataclass(frozen=True, slots=True)
 class Columns:
-    """The columns that follow reduction and root; none where the header is not known."""
+    """The layout of a table's timings."""
 
     names: tuple[str, ...] = ()
+    """The headings from the first `time` on; empty if the header is missing or incomplete."""
     places: tuple[Place, ...] = PLACES
+    """The kind of call that each timing measures, from left to right."""
     unit: float = 1e-6
     """The unit of the printed times, in seconds."""
 
@@ -128,14 +135,14 @@ def read_header(text: str, places: tuple[Place, ...]) -> Columns:
         names.append("")
 
     has_all_titles = bool(places) and len(places) == len(starts)
-    unit = 1e-3 if words[0] == "bytes" else 1e-6
+    unit = 1e-3 if words[0] == "bytes" else 1e-6  # `bytes` marks the header of 2018.
     return Columns(tuple(names), places if has_all_titles else PLACES, unit)
 
 
 def is_header_end(text: str) -> bool:
     """Return whether a line can be the end of a header that was wrapped."""
     words = text.split()
-    return bool(words) and set(words) <= _KNOWN
+    return bool(words) and set(words) <= _LATER_HEADINGS
 
 
 def split_row(text: str) -> tuple[str, str]:
@@ -153,7 +160,7 @@ def is_short(text: str, columns: Columns) -> bool:
     cells = [] if begin is None else text[begin.end() :].split()
     if cells and cells[0].startswith("-"):  # The root, -1, is not among `columns.names`.
         del cells[0]
-    expected_cells = len(columns.names) or len(PLACES) * len(_PLAIN)
+    expected_cells = len(columns.names) or len(PLACES) * len(_DEFAULT_COLUMNS)
     return len(cells) < expected_cells
 
 
@@ -162,7 +169,7 @@ def read_row(line: int, text: str, columns: Columns) -> Row | None:
     begin = _BEGIN.match(text)
     assert begin is not None
     cells = text[begin.end() :].split()
-    names = columns.names or _PLAIN * (len(cells) // len(_PLAIN))
+    names = columns.names or _DEFAULT_COLUMNS * (len(cells) // len(_DEFAULT_COLUMNS))
 
     # One cell too many is the root, which not every version prints.
     root = -1
@@ -195,13 +202,14 @@ def _timing(cells: dict[str, str], size: int, time_unit: float) -> Timing | None
     time, algbw, busbw = (float(text) for text in texts)  # The rates are in GB/s.
 
     if "cputime" in cells:
-        # That is only the time to issue the call, whereas `algbw` is size over the whole time.
+        # `cputime` is only the time to issue the call. The whole time is size / algbw.
         seconds = size / (algbw * 1e9) if algbw else 0.0
     else:
         seconds = time * time_unit
     decimals = len(time_text.partition(".")[2])
     rounding = time_unit / 2 / 10**decimals
 
+    # `#wrong` is a count, so a cell such as `N/A` or a value below 1 is read as no wrong value.
     wrong_text = cells.get("#wrong", "")
     wrong = float(wrong_text) if _NUMBER.fullmatch(wrong_text) else 0.0
     return Timing(seconds, algbw * 1e9, busbw * 1e9, wrong if wrong >= 1 else 0.0, rounding)
