@@ -2,6 +2,7 @@
 
 Two trees are walked together, breadth first: `written`, the data of the user's file, and `full`,
 the validated data with every default filled in. A field that only `full` has is shown as a default.
+A `Path` is a tuple of keys and list indices, such as `("clusters", 0, "nodes")`.
 """
 
 import itertools
@@ -36,11 +37,14 @@ _METADATA = {key: {"schema_version", "source", "file", "base"} for key in ("clus
 
 def settings_of(instance: Instance, written: Any) -> list[Setting]:
     """Return the fields that `written`, the data of the file, gives; then those left out."""
-    # `cluster`, `model` and `job` are descriptions that all problems share, with their own schema.
+    # `cluster`, `model` and `job` are descriptions that all problems share. They have their own
+    # schema, `Descriptions`, so they are walked apart. The list `models` is the problem's own.
     shared = descriptions_in(written, get(instance.problem))
     given_keys = shared.model_fields_set - {"models"}
     shared_keys = [key for key in type(shared).model_fields if key in given_keys]
 
+    # A normalised instance writes sizes and rates as bare numbers. The fields of the base class
+    # `Instance`, such as `name` and `source`, are not listed.
     context = {"normalised": instance.is_normalised}
     full = instance.model_dump(mode="json", by_alias=True, context=context)
     problem_keys = [
@@ -87,10 +91,12 @@ def _walk(
         elif is_given and isinstance(value, list) and not _is_short_flat_list(value):
             queue += [(*path, index) for index in range(min(len(value), MAX_FIELDS))]
 
+        # Then list this field itself, unless it is only edited through its parts, or is a name.
         if not _is_one_field(value) or path[-1] == "name":
             continue
         meaning, choices = _meaning_and_choices(model, path, full)
-        if choices == [value]:  # A `kind` cannot change without the fields beside it.
+        # A field with one possible value, such as a record's `kind`, cannot be edited on its own.
+        if choices == [value]:
             continue
         yield Setting(
             path=format_path(path),
@@ -104,6 +110,8 @@ def _walk(
 
 def _is_deprecated(model: type[BaseModel], path: Path, data: Any) -> bool:
     """Return whether the field at `path` only restores the behaviour of an earlier release."""
+    # `parents` are the types that the enclosing record may have. `offered_names` are their
+    # `field_names` without the deprecated ones.
     parents = kinds_at(model, path[:-1], data)
     return path[-1] in field_names(parents) and path[-1] not in offered_names(parents)
 
@@ -142,7 +150,7 @@ def _meaning_and_choices(model: type[BaseModel], path: Path, data: Any) -> tuple
     """Return the description of a field on one line, and the literal values that it may have."""
     meaning = description_at(model, path, data)
     choices: list[str] = []
-    for kind in kinds_at(model, path, data):
+    for kind in kinds_at(model, path, data):  # Each type that the field may have.
         if typing.get_origin(kind.type) is Literal:
             choices += map(text_of, typing.get_args(kind.type))
     return " ".join(meaning.split()), list(dict.fromkeys(choices))

@@ -45,6 +45,7 @@ class FormField(Record):
     """The placeholder of a field that may stay empty."""
     unless: dict[str, list[str]] = Field(default={})
     """It is hidden if one of these earlier fields is hidden, or has one of these values."""
+    # Whether the page shows the field only once the user unfolds the further settings.
     is_folded: bool = False
     takes_file: bool = False
     """Whether an uploaded `config.json` is a further choice."""
@@ -74,17 +75,20 @@ def forms() -> dict[str, dict[str, FormField]]:
 def _catalogs() -> dict[str, list[str]]:
     """Return the names that a field offers, for each value of `catalog` in `forms.yaml`."""
     models = model_catalog()
+    # The keys that each model's entry gives, or inherits from the entry that it names as its `base`.
     model_keys = {}
     for name, entry in models.items():
         inherited_keys = models.get(entry.get("base", ""), ())
         model_keys[name] = {*entry, *inherited_keys}
 
     return {
+        # Only an entry with `layers` describes the shape of a transformer.
         "models": sorted(name for name, keys in model_keys.items() if "layers" in keys),
         "moe_models": sorted(
             name for name, keys in model_keys.items() if keys >= {"experts", "gated"}
         ),
         "gpus": list(catalog("gpus")),
+        # Only an entry with a `pool` of nodes can be named as an instance's top-level `cluster`.
         "clusters": [name for name, entry in table("clusters").items() if "pool" in entry],
     }
 
@@ -125,6 +129,7 @@ def visible(problem: str, case: Mapping[str, str]) -> Case:
     """Return the values of the fields that apply to a case, with defaults for those it lacks."""
     shown: Case = {}
     for label, field in forms()[problem].items():
+        # `unless` maps the label of an earlier field to those of its values that hide this one.
         is_hidden = any(
             earlier not in shown or shown[earlier] in hiding_values
             for earlier, hiding_values in field.unless.items()

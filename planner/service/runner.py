@@ -1,12 +1,14 @@
 """Takes jobs from the queue to their end, and back into it when the server shuts down.
 
-A job is a solve or a study. A dispatcher thread gives jobs the slots of a multilevel feedback queue
-(`scheduler`): short, medium or regular. The first two limit the running time to a *quantum*. A job
-in a slot has a thread of its own, which follows the worker process for one *turn*: until the job
-ends, is preempted, or the server shuts down.
+A job is a solve or a study. A dispatcher thread gives jobs the slots of a multilevel feedback
+queue, whose levels are SHORT (0), MEDIUM (1) and REGULAR (2). The first two limit the running time
+to a *quantum*. A job in a slot has a thread of its own, which follows the worker process for one
+*turn*: until the job ends, is preempted, or the server shuts down.
 
-Each unfinished job has a `Job`, which is stored, and a `Ticket` with its scheduling state, which is
-in memory only. The lock of `Jobs` guards both, and wakes the dispatcher when a state changes.
+Each unfinished job has a stored `Job`, and a `Ticket` in memory. A ticket's `slot` is the level of
+the slot that it runs in (`None` while it waits), and its `level` counts the quanta that it has
+outlasted. The lock of `Jobs` guards both, and wakes the dispatcher when a state changes. `Jobs`
+raises `Refusal` if its store cannot be written.
 """
 
 import logging
@@ -28,6 +30,7 @@ from planner.service.study_turn import StudyTurn
 from planner.service.troubles import Refusal
 from planner.solvers.child import Child
 
+# For the reference of error codes: the meaning of each code, an example, and the fix.
 INPUT_ERRORS = {
     "server-died": (
         "The server was killed twice while this job ran; it is not started a third time.",
@@ -56,7 +59,7 @@ class Runner:
         self.study_errors: dict[str, Trouble] = {}
         """The errors of the running studies that cannot store their cases, by job id."""
         self.needs_spare = threading.Event()
-        """Set when a job may have taken the last warm worker."""
+        """Set when a job may have taken the last idle worker, so that the server starts another."""
         self._jobs = jobs
         self._settings = settings
         self._tickets: dict[str, Ticket] = {}
@@ -67,7 +70,7 @@ class Runner:
 
     @contextmanager
     def running(self) -> Iterator[None]:
-        """Work on the queue; what runs at the end of the block goes on after the next start."""
+        """Run jobs during the block; those unfinished at its end resume on the next server."""
         self._recover()
         threading.Thread(target=self._dispatch_until_closed, daemon=True).start()
         try:
@@ -95,6 +98,7 @@ class Runner:
             return self._jobs.end(identity, **stopped_fields(job))
 
     def _has_partial_answer(self, job: Job) -> bool:
+        """Return whether a job may have stored finished cases, or a best plan (its incumbent)."""
         if job.kind == "study" and job.started:
             return True
         _, incumbent = self._jobs.starts(job.id)
@@ -145,7 +149,7 @@ class Runner:
 
     def _dispatch(self) -> None:
         """Give each unfinished job a ticket, and each free slot a job."""
-        self._jobs.store_held()  # Retries any end of a job that could not be stored.
+        self._jobs.store_held()  # Stores the ended jobs that a failed write has left in memory.
         jobs = {job.id: job for job in self._jobs.unfinished()}
         self._tickets = {
             job.id: self._tickets.get(job.id) or Ticket(job.id, job.kind) for job in jobs.values()
@@ -158,7 +162,7 @@ class Runner:
         for kind, regular_slots in (("solve", self._settings.workers), ("study", 1)):
             tickets = [ticket for ticket in self._tickets.values() if ticket.kind == kind]
             for ticket, slot in assignments(tickets, regular_slots):
-                if ticket.slot is None:  # Otherwise it is running, and only moves up.
+                if ticket.slot is None:  # A running job only moves to a slot of a higher level.
                     self._start(jobs[ticket.id], ticket)
                 ticket.slot = slot
 
@@ -174,6 +178,7 @@ class Runner:
 
     def _run_turn(self, job: Job, ticket: Ticket) -> None:
         """Run a job in its slot; then free the slot, and end or requeue the job."""
+        # `ending` has the final fields of the job, such as `stopped_by` or `error`.
         supervise = partial(self._supervise, ticket)
         try:
             if job.kind == "solve":
@@ -195,7 +200,8 @@ class Runner:
             ticket.slot = None
             self._jobs.lock.notify_all()
 
-            # A system that shuts down ends the workers too, which looks like their crash.
+            # A machine that shuts down kills the workers too, which looks like their crash. So
+            # while the server closes, a job that was interrupted or failed is requeued.
             is_cut_short = ending.get("stopped_by") in ("interrupt", "crash") or "error" in ending
             if not ending or (self.is_closing and is_cut_short):
                 self._requeue(job.id)
@@ -212,7 +218,7 @@ class Runner:
             if ticket.stop.is_set() or ticket.slot is None:
                 return False
 
-            # Levels count outlasted quanta: none is SHORT, one is MEDIUM, and two are REGULAR.
+            # `QUANTA` has the two quanta in seconds, so this counts those outlasted in this turn.
             turn_level = bisect(QUANTA[ticket.kind], time.monotonic() - ticket.began)
             ticket.level = max(ticket.level, turn_level)
 
@@ -223,11 +229,13 @@ class Runner:
             if is_preempted(ticket, waiting):
                 raise Requeue
 
-        # A job that has had the server to itself keeps its priority, and its worker stays warm.
+        # Lower the priority only of a job that competes with others. Otherwise it is left alone,
+        # so that its worker process can be reused.
         has_shared_server = len(tickets) > 1 or self._last_start > ticket.began
         if ticket.level and has_shared_server:
             child.renice(NICENESS * ticket.level)
-        return turn_level == ticket.slot == REGULAR and bool(waiting)
+        is_long_turn_in_regular_slot = turn_level == ticket.slot == REGULAR
+        return is_long_turn_in_regular_slot and bool(waiting)
 
     def _requeue(self, identity: str) -> None:
         """Make a job wait for another turn; this one does not count towards `MAX_ATTEMPTS`."""

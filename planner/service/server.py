@@ -1,4 +1,9 @@
-"""Opens port and store, and serves until a signal comes."""
+"""The process of `planner serve`: opens its port and its store of jobs, and serves until a signal.
+
+All computation runs in worker processes. A *warm* worker has already imported the libraries, and
+waits idle. Idle workers are pooled by their number of threads, which a `Budget` gives: those with
+one thread answer short requests, and the others solve.
+"""
 
 import os
 import socket
@@ -25,6 +30,7 @@ from planner.solvers.contract import Budget
 from planner.studies.running.cluster import require_dask
 from planner.studies.storage.store import Store
 
+# For the reference of error codes: the meaning of each code, an example, and the fix.
 INPUT_ERRORS = {
     "token-needed": (
         "A server for other machines has no token, or one of fewer than 16 characters.",
@@ -39,7 +45,7 @@ INPUT_ERRORS = {
 }
 
 LEAST_MEMORY = 500e6
-"""Bytes; a worker with all its libraries takes less than half of this."""
+"""The smallest `--max-memory`, in bytes. A worker with all its libraries takes less than half."""
 _WORKER_MODULES = (
     "planner.service.studies",
     "planner.service.summaries",
@@ -52,7 +58,7 @@ _WORKER_MODULES = (
 
 
 class Server(uvicorn.Server):
-    """A service on a socket that listens already."""
+    """A uvicorn server for a service, on a socket that is already listening."""
 
     def __init__(self, service: Service, listener: socket.socket) -> None:
         config = uvicorn.Config(
@@ -81,27 +87,27 @@ class Server(uvicorn.Server):
         warm.IDLE = threading.TIMEOUT_MAX / 2  # The idle timeout of workers, in effect infinite.
         threading.Thread(target=self._keep_spare_solver, daemon=True).start()
 
-        # Two for requests: one person's check comes while their plots are drawn.
+        # Warm two workers for requests, since a user may check an instance while plots are drawn.
         arguments = (self.service.budget, "planner.pictures.picture")
         for _ in range(2):
             threading.Thread(target=_warm_worker, args=arguments, daemon=True).start()
 
     def _keep_spare_solver(self) -> None:
-        """Make sure of an idle worker for solves again whenever a job has taken one."""
+        """Keep an idle worker for solves ready, by replacing it whenever a job has taken it."""
         runner = self.service.runner
         while not runner.is_closing:
             _warm_worker(Budget())
-            runner.needs_spare.wait()
+            runner.needs_spare.wait()  # The runner sets this event whenever it starts a job.
             time.sleep(0.5)  # A small solve has returned its worker by then.
             runner.needs_spare.clear()
 
     def answer(self) -> None:
-        """Serve until `should_exit` is set, or a signal comes; that is raised again at the end."""
+        """Serve until `should_exit` is set or a signal comes, which uvicorn then raises again."""
         with self.service.runner.running():
             self.run([self._listener])
 
     def handle_exit(self, sig: int, frame: FrameType | None) -> None:
-        """End the event streams too, which uvicorn would wait for."""
+        """Handle a signal; `is_closing` ends the event streams, for which uvicorn would wait."""
         self.service.runner.is_closing = True
         super().handle_exit(sig, frame)
 
@@ -109,6 +115,7 @@ class Server(uvicorn.Server):
 def _warm_worker(budget: Budget, *modules: str) -> None:
     """Leave an idle worker with `budget.workers` threads, which has also imported `modules`."""
     with suppress(PlannerError, MemoryError):
+        # `errand` calls a function in a worker, which it starts if none is idle.
         errand(budget, warm_up, *_WORKER_MODULES, *modules)
 
 
@@ -118,7 +125,7 @@ def opened(settings: Settings) -> Iterator[Server]:
     _check_settings(settings)
     settings = replace(settings, data=settings.data.absolute())
     with _store(settings) as store, _listen(settings) as listener:
-        resources.memory_limit = settings.max_memory
+        resources.memory_limit = settings.max_memory  # A global that limits the workers.
         try:
             yield Server(Service(Jobs(store, settings), settings), listener)
         finally:
@@ -172,6 +179,7 @@ def _listen(settings: Settings) -> socket.socket:
         message = f"port {settings.port} of `{settings.host}` cannot be used: {why}"
         raise refuse("port-unusable", message, "Choose another --port or --host.") from None
 
-    # asyncio leaves this out for a socket that it did not make; each answer would wait 40 ms.
+    # Turn off Nagle's algorithm, which would delay each answer by 40 ms. asyncio does so only for
+    # the sockets that it makes itself.
     listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     return listener

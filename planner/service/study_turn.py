@@ -3,6 +3,9 @@
 The worker stores each finished case in the study's own file, so any later attempt goes on from
 there. It sends `Cases` whenever its counts change, and at last the final fields of the job. A study
 whose file cannot be written, or whose Dask scheduler is lost, waits and tries again.
+
+The job's `Ticket` keeps its state between turns: the event `stop`, the seconds `spent` of the
+study's time limit, and `cluster_lost`, the time at which the scheduler was lost (else `None`).
 """
 
 import logging
@@ -60,6 +63,7 @@ class StudyTurn:
                     return self._attempt()
                 except (PlannerError, OSError) as error:
                     if is_storage_error(error):
+                        # Keep the first error for `/health`, and try again below.
                         known = self.storage_errors.get(self.job.id)
                         self.storage_errors[self.job.id] = known or trouble_of(error)
                     elif not self._waits_for_scheduler(error):
@@ -72,7 +76,8 @@ class StudyTurn:
 
     def _waits_for_scheduler(self, error: Exception) -> bool:
         """Return whether an error is the loss of a cluster that may still come back."""
-        # A study makes its store once it has connected. Before that, the address may be wrong.
+        # A study creates its file once it has connected. An earlier error may mean a wrong address,
+        # for which it does not wait.
         has_connected = self.jobs.study_file(self.job.id).exists()
         if not (is_cluster_error(error) and has_connected):
             return False
@@ -104,9 +109,11 @@ class StudyTurn:
         with worker(fresh=True) as child:
             ask(child, "planner.service.studies:work", studied, Run())
             while time.monotonic() < stop_deadline:
+                # A message is a `Part` with a value that the worker has yielded, `None` after
+                # `PAUSE` seconds of silence, or else the news of a failure or an exit.
                 message = child.next_message(PAUSE)
                 if isinstance(message, Part) and isinstance(message.value, Cases):
-                    # The study's `total_time` runs from the first counts, not the worker's start.
+                    # The study's time limit runs from the first counts, not the worker's start.
                     first_counts_time = min(first_counts_time, time.monotonic())
                     ticket.spent = studied.spent + time.monotonic() - first_counts_time
                     self._record_counts(message.value, previous=ending.get("cases"))
@@ -117,8 +124,8 @@ class StudyTurn:
                 elif message is not None:
                     _raise_worker_error(child, message)
 
-                # On SIGUSR1 the worker finishes its running cases, and begins no others. Once it
-                # has sent counts, it handles that signal and has begun a case.
+                # To give way, send SIGUSR1: the worker finishes its running cases, and begins no
+                # others. Wait for its first counts, by when it has a handler and has begun a case.
                 should_give_way = self.supervise(child)
                 if should_give_way and "cases" in ending and not is_giving_way:
                     child.send_signal(signal.SIGUSR1)
@@ -126,7 +133,8 @@ class StudyTurn:
 
                 if ticket.stop.is_set() and stop_deadline == math.inf:
                     child.ask_to_stop()
-                    # A worker that is trying to reconnect has no plans to hand in.
+                    # The worker gets `TO_KEEP` seconds to verify and return its plans. One that is
+                    # trying to reconnect has none to return.
                     grace_seconds = TO_KEEP if ticket.cluster_lost is None else 0.0
                     stop_deadline = time.monotonic() + grace_seconds
 
@@ -137,7 +145,9 @@ class StudyTurn:
         return ending
 
     def _record_counts(self, counts: Cases, previous: Cases | None) -> None:
-        """Store new counts, which show that the cluster works; a new case shows the store does."""
+        """Store new counts of cases, and clear the errors that they show to be over."""
+        # A newly finished case shows that the study's file can be written, and any counts show
+        # that the cluster is connected.
         if previous is not None and counts.done > previous.done:
             self.storage_errors.pop(self.job.id, None)
         self.ticket.cluster_lost = None
@@ -150,7 +160,8 @@ def _raise_worker_error(child: Child, message: object) -> NoReturn:
     """End a worker that has reported a failure or has exited, and raise the cause."""
     child.end()
 
-    # Both calls raise the error, unless it is a lack of memory.
+    # `failed` raises the error that the worker sent, and `crashed` one for its exit. Both return
+    # instead if the worker ran out of memory.
     if isinstance(message, Failure):
         failed(message, Run())
     else:

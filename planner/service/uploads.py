@@ -25,6 +25,7 @@ from planner.service.sent_files import Sent
 from planner.service.settings import Settings
 from planner.service.workspace import check_option, empty_folder, logged
 
+# For the reference of error codes: the meaning of each code, an example, and the fix.
 INPUT_ERRORS = {
     "upload-refused": (
         "An uploaded file has a path for its name, or is a pickle (HTTP 422).",
@@ -34,11 +35,13 @@ INPUT_ERRORS = {
 }
 
 _PLAIN_NAME = re.compile(r"[^/\\\x00-\x1f]+")
+"""A name without slashes or control characters, such as `graph.gml`."""
 _LONGEST_NAME = 200
 """Bytes."""
 _PICKLES = (".pt", ".pth", ".pkl", ".pickle")
 _FOLDER = "model"
-"""A `config.json` is named after its folder, so that name must not be a temporary one."""
+"""The folder of the uploads. A model imported from a `config.json` takes the name of its folder,
+so this is fixed, and not that of a random temporary folder."""
 
 
 def importers() -> list[Format]:
@@ -46,6 +49,7 @@ def importers() -> list[Format]:
 
     Those of other packages are left out: nothing is known about what their readers open or run.
     """
+    # `read` names a format's reader as `module:function`, and is `None` if it only exports.
     return [kind for kind in formats() if (kind.read or "").startswith("planner.formats.")]
 
 
@@ -68,17 +72,20 @@ def imported(body: ImportBody, settings: Settings) -> Imported:
         raise refuse("file-format-import", message, fix, "format")
 
     check_sent(body.file, body.files)
+    # Any option may be read as a path, so refuse values that would leave the working folder.
     for name, value in body.options.items():
         check_option(name, value, "Upload that file too, and give its name without a folder.")
 
+    # The warnings that the importer logs become the notes of the response.
     with laid_out(body.files), logged() as records:
         data = import_file(body.format, body.file, body.options)
     notes = [record.getMessage() for record in records]
 
     # The client sends the instance back to solve it, so it must fit into a request.
     instance = _as_files(data, f"{Path(body.file).stem}.yaml", notes)
-    if len(instance.model_dump_json()) > settings.body:
-        message = f"the imported instance has more than {settings.body / 1e6:g} MB"
+    max_request_bytes = settings.body
+    if len(instance.model_dump_json()) > max_request_bytes:
+        message = f"the imported instance has more than {max_request_bytes / 1e6:g} MB"
         raise refuse("server-limit", message, "Use `planner import` and `planner solve`.")
     return instance
 
@@ -125,7 +132,8 @@ def _check_name(name: str) -> None:
 
 
 def _refuse_pickle(name: str, content: bytes) -> None:
-    # Importers take the ZIP archive that `torch.save` writes under any name.
+    """Refuse a pickle, since loading one can run arbitrary code."""
+    # `torch.save` writes a ZIP archive with a `data.pkl`, which importers accept under any name.
     is_torch_archive = content.startswith(b"PK") and b"data.pkl" in content.lower()
     if is_torch_archive or Path(name).suffix.lower() in _PICKLES:
         message = f"{quote(name)} is a pickle, which the server does not load"
@@ -136,7 +144,7 @@ def _refuse_pickle(name: str, content: bytes) -> None:
 def _as_files(data: Mapping[str, Any], file_name: str, notes: Sequence[str]) -> Imported:
     """Return an instance as text with the notes on top, and its long arrays as a data file."""
     arrays_name = arrays_file(Path(file_name)).name
-    plain, arrays = split_arrays(data, arrays_name)
+    plain, arrays = split_arrays(data, arrays_name)  # `plain` refers to that file for its arrays.
     header = dict.fromkeys((*plain.header, *notes))
     text = instance_text(InstanceData(plain, header=header, comments=plain.comments))
 
