@@ -75,7 +75,7 @@ def forms() -> dict[str, dict[str, FormField]]:
 def _catalogs() -> dict[str, list[str]]:
     """Return the names that a field offers, for each value of `catalog` in `forms.yaml`."""
     models = model_catalog()
-    # The keys that each model's entry gives, or inherits from the entry that it names as its `base`.
+    # The keys that each model's entry gives, or inherits from the entry named as its `base`.
     model_keys = {}
     for name, entry in models.items():
         inherited_keys = models.get(entry.get("base", ""), ())

@@ -109,7 +109,7 @@ def _check_plan(launch: Launch, common_tensor: int, model_obstacles: Iterable[Ob
     limits = list(head_limit(launch, common_tensor))
 
     # Meshes of different TP degrees exchange slices of the sequence, which needs sequence
-    # parallelism. They also cannot share the weights of the embedding and the output layer (`tied`).
+    # parallelism. They also cannot tie the weights of the embedding and the output layer.
     if not view.training.sequence_parallel or (view.model and view.model.tied):
         has_several_degrees = len({stage.tensor for stage in stages}) > 1
         what = "several TP degrees with tied embeddings or without sequence parallelism"
@@ -121,7 +121,8 @@ def _check_plan(launch: Launch, common_tensor: int, model_obstacles: Iterable[Ob
     launch.allow_only("tensor", "selective", obstacles=obstacles, own=limits)
 
     launch.check_cluster_names()
-    # Refuse networks that cannot connect the process groups, such as clusters with no common fabric.
+    # Refuse networks that cannot connect the process groups. GPUs of different vendors are no
+    # obstacle, because gloo can join them.
     for what, fix in launch.costs.transports.fabric_conflicts():
         raise launch.refusal(what, fix)
 

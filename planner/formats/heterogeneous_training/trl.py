@@ -63,8 +63,8 @@ def write(result: "Result", instance: "Instance", path: Path, options: Options) 
         fix = "solve with `--set training.loss=fused`, or export `accelerate` for your own script"
         raise launch.refusal(f"`loss: {job.recipe.loss}`", fix)
 
-    # `model` and `dataset` are empty if unknown. The planned checkpoint may be stored in a quantised
-    # format that TRL cannot train, or cannot convert to QLoRA's 4-bit NF4 (`is_quantised`).
+    # `model` and `dataset` are empty if unknown. The planned checkpoint may be stored in a
+    # quantised format that TRL cannot train, or cannot convert to QLoRA's NF4 (`is_quantised`).
     model = options.text("model", job.checkpoint)
     dataset = options.text("dataset", "")
     if "model" not in options and not is_trainable(model, in_nf4=job.is_quantised):

@@ -23,8 +23,8 @@ Memories = Annotated[int, Field(ge=0, le=10_000)]
 
 PICOSECONDS = 10**12
 DEGRADATION = 0.95
-"""The default d in a swap's fidelity d F1 F2, for input fidelities F1 and F2. SeQUeNCe 0.8 has no
-setting for it."""
+"""The default d in a swap's fidelity d F1 F2, for input fidelities F1 and F2. It is fixed in
+SeQUeNCe 0.8."""
 
 _FIX = "Correct it as in a topology file that SeQUeNCe's `RouterNetTopo` loads."
 
@@ -66,6 +66,7 @@ class Memory(_Part):
 
         # `decay` and `cutoff` are multiples of the coherence time T. Pauli errors occur at the rate
         # 1 / T and are 3/4 of all depolarisations, so the depolarising time is 0.75 T.
+        decay = 0.75 if is_bell_diagonal else math.inf
         cutoff = self.cutoff_ratio if self.cutoff_flag else math.inf
         return self.coherence_time * min(decay, cutoff)
 
