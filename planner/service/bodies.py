@@ -219,7 +219,7 @@ class Table(Record):
     """In a table of a study: those of its cases."""
     facts: list[tuple[str, str]] = Field(default=[])
     """In a table of a study: what its rows share, as labels and texts."""
-    # A study's tables are called views; `show` is the one that `planner show` prints.
+    # A study's tables are called views; `show` is the one that `planner study show` prints.
     question: list[tuple[str, str]] = Field(default=[])
     """In the view `show` of a study: its system and workload, as labels and texts."""
     question_title: str = ""

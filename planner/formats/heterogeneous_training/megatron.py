@@ -62,7 +62,7 @@ _FEATURES: tuple[FeatureName, ...] = (
     "context",
     "fsdp",
     "experts",
-    "software",  # Settings of the framework's kernels and communication.
+    "software",  # Settings such as FP8, CUDA graphs and overlapped TP communication.
     "muon",
     "spread",  # Stages spread over nodes.
 )

@@ -175,7 +175,7 @@ def _plan(row: Mapping[str, Any], instance: "Instance") -> "PipelinePlan":
 
     stages = row["pipeline"]
     chunks = row.get("interleave", 1)  # Model chunks (virtual stages) per pipeline stage.
-    # The global batch must divide into micro-batches that this schedule can run.
+    # The degrees must divide the global batch, and leave enough layers for the chunks.
     if reason := instance.view.indivisible(row["data"], row["micro_batch"], chunks, stages):
         raise RowError(reason, "Correct the row.")
     if stages > _MAX_STAGES:

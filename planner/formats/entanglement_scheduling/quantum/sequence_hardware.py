@@ -31,9 +31,9 @@ def slot_seconds(links: Sequence[RouterLink], pair_time: float, coherence: float
     longest_generation = LONGEST_GENERATION * coherence
     signal_time = median_low(link.length for link in links) / FIBRE_SPEED
 
-    # The slot is at least half of the time per pair over `RESOLUTION`, the number of slots that a
-    # generation should span. The half allows for rounding up to one of `ROUND_SLOTS` (1, 2 or 5
-    # times a power of ten). On slow links, `longest_generation / RESOLUTION` takes its place.
+    # A generation lasts about `pair_time`, and should span about `RESOLUTION` slots. Aim at half of
+    # that slot length, since it is then rounded up to 1, 2 or 5 times a power of ten. On slow
+    # links, a generation lasts only `longest_generation`, and its slot length is not halved.
     fine_slot = min(pair_time, 2 * longest_generation) / (2 * RESOLUTION)
     shortest = max(fine_slot, signal_time, SHORTEST_SLOT)
     return next((slot for slot in ROUND_SLOTS if slot >= shortest), shortest)
