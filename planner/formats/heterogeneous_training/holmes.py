@@ -146,8 +146,8 @@ def _pipeline_limits(
     fabrics_between_nodes = {boundary.fabric for boundary in launch.costs.boundaries} - {INSIDE}
     mixes_networks = len(fabrics_between_nodes) > 1 and network_between == "Socket"
 
-    # Holmes needs Megatron's legacy model class, which cannot overlap the all-gather of parameters
-    # with computation. Such a gather exists if the optimizer is sharded over several replicas.
+    # Only Megatron's legacy model reads the layer split, and it cannot overlap the all-gather of
+    # parameters. Such a gather exists if the optimizer is sharded over several replicas.
     overlaps = layout.recipe.overlap_gradients and layout.zero_stage > 0 and layout.replicas > 1
 
     # A `slowdown` is a limit with which Holmes still runs, but not in the predicted time.

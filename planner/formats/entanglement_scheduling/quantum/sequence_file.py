@@ -137,7 +137,7 @@ class QuantumChannel(_Part):
 
 
 class Classical(_Part):
-    """A classical fibre. Unless `delay` is positive, it follows from `distance` and light speed."""
+    """A classical fibre. A `delay` that is not positive stands for `distance` over light speed."""
 
     delay: float = -1.0
     distance: Distance = 1000.0
