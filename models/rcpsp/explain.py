@@ -183,11 +183,16 @@ def _overrun_reason(project: Project, proof: OverrunProof) -> Reason | None:
     """Name the resources whose capacities a time-indexed Lagrangian bound rests on.
 
     These have a positive multiplier. A budget has a single one, and a renewable resource has one
-    in each period.
+    in each period. So has each `rounded` copy, whose entry c stands for renewable resource c mod r.
     """
-    by_period = proof.periods.reshape(proof.horizon, int(project.renewable.sum()))
+    renewable = np.flatnonzero(project.renewable)
+    resource_of_column = renewable
+    if proof.rounded is not None and len(proof.rounded):
+        resource_of_column = np.r_[renewable, renewable[proof.rounded % len(renewable)]]
+    by_period = proof.periods.reshape(proof.horizon, len(resource_of_column))
+
     is_priced = np.zeros(len(project.capacity), bool)
-    is_priced[project.renewable] = by_period.any(axis=0)
+    is_priced[resource_of_column[by_period.any(axis=0)]] = True
     is_priced[~project.renewable] = proof.budgets > 0
     if not is_priced.any():
         return None

@@ -13,6 +13,7 @@ from benchmarks.support.projects import building_site
 from planner.models.rcpsp import check_certificate, evaluate, tardiness
 from planner.models.rcpsp.certificate import BoundsCertificate, OverrunProof, TardinessProof
 from planner.models.rcpsp.enumeration import optimum
+from planner.models.rcpsp.explain import _overrun_reason
 from planner.models.rcpsp.samples import draw_modes, with_dates
 from planner.solvers.contract import Run
 from planner.solvers.rcpsp.modes import genetic, steps
@@ -60,6 +61,16 @@ def test_rounded_demands_show_that_large_activities_run_one_by_one():
     (value, proof), _ = lagrangian(instance.project, np.array([2, 4, 6, 8]), 400, never)
     checked = check_certificate(instance, BoundsCertificate(value=value, proof=proof))
     assert checked.bounds == {"weighted_tardiness": 0 + 2 + 4 + 6}
+
+
+def test_a_multiplier_on_a_rounded_copy_names_its_resource():
+    resources = [{"name": "crew", "capacity": 10}, {"name": "crane", "capacity": 10}]
+    activities = [{"name": "a", "duration": 2, "demand": {"crew": 6, "crane": 6}}]
+    instance = pl.load({"problem": "rcpsp", "resources": resources, "activities": activities})
+
+    # The columns are the crew, the crane, and copy 3, which is of the crane.
+    proof = OverrunProof(horizon=1, periods=[0, 0, 4096], rounded=[3], budgets=[], arcs=[], kept=[])
+    assert _overrun_reason(instance.project, proof).where == "crane"
 
 
 @repeated("seed", range(100), quick=8)
