@@ -153,5 +153,5 @@ def _plan_table(result: Result) -> Table | None:
             f"The first {PLAN_ROWS} of {len(table):,} rows; the export `table` has them all."
         )
     if table.unlisted:  # A sentence on what the table leaves out.
-        notes.append(table.unlisted)
+        notes.append(f"{table.unlisted}.")
     return Table(head=head, rows=rows, note=" ".join(notes))
