@@ -160,8 +160,9 @@ def _state_balances(view: View, plan: Placement, launch: Launch) -> None:
     gpus_per_node = np.bincount(view.node)  # `view.node` has the node of each GPU.
     if gpus_per_node.min() != gpus_per_node.max():
         log.warning(
-            "SGLang assumes equal nodes, so its balance is unknown. In `topology.failed_gpus` "
-            "list whole nodes, or as many GPUs of each."
+            "SGLang assumes equal nodes. It starts only if `--nnodes` divides `--tp-size`, and "
+            "even then its balance is unknown. In `topology.failed_gpus` list whole nodes, or as "
+            "many GPUs of each."
         )
     elif not view.has_replicas:
         state_balance(view, plan, "In SGLang", "even")

@@ -13,6 +13,7 @@ a warning compares the convergence factor with that of Metropolis weights.
 from pathlib import Path
 from typing import IO, TYPE_CHECKING
 
+from planner.formats.accounting import note
 from planner.formats.format import Format
 from planner.formats.options import Options
 from planner.loading.output import write_file
@@ -59,4 +60,6 @@ def write(result: "Result", instance: "GossipRates", path: Path, options: Option
             csr_arrays = {"data": matrix.data, "indices": matrix.indices, "indptr": matrix.indptr}
             np.savez_compressed(file, nodes=names, step=step, shape=matrix.shape, **csr_arrays)
 
+    if path.suffix != ".npz":
+        note(f"{path.name} is in numpy's .npz format, whatever its name suggests.")
     return write_file(path, fill)

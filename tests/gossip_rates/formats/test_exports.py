@@ -307,3 +307,10 @@ def test_a_schedule_warns_when_lockstep_slows_it_down(tmp_path, caplog):
     rounds = pl.solve(data | {"objective": "fastest_mixing", "budget": {"matching": True}})
     pl.export(rounds, "gossip-schedule", tmp_path / "out.csv")
     assert not caplog.text
+
+
+@pytest.mark.parametrize(("name", "warns"), [("W.npz", False), ("W.csv", True)])
+def test_a_mixing_matrix_under_another_suffix_says_its_format(name, warns, tmp_path, caplog):
+    result = pl.solve({"problem": "gossip_rates", "topology": nx.cycle_graph(4)})
+    pl.export(result, "mixing-matrix", tmp_path / name)
+    assert ("numpy's .npz format" in caplog.text) == warns
