@@ -88,7 +88,7 @@ def _map(view: View, plan: Plan) -> Picture:
 
     # Nodes with more memories are labelled first, and end nodes win ties.
     priority = np.where(view.network.is_end, 0.5, 0.0) + used.memories
-    network.nodes(axes, positions, names, priority, used.memories)
+    network.nodes(axes, positions, names, priority.astype(float), used.memories)
 
     busiest = np.argsort(-link_rate, kind="stable")[:MOST_ROWS]
     table = [{"link": link_name(view, link), rate_label: text(link_rate[link])} for link in busiest]

@@ -113,9 +113,11 @@ def _network_entries(launch: Launch, options: Options) -> list[dict[str, str]]:
         # The first cluster's NICs on the fabric that joins `clusters`, or `None` if no fabric does.
         # `nccl_network` is the value of NCCL_NET for their protocol, if there is one.
         nic = launch.nic(clusters[0], clusters)
-        if nic and not nic.nccl_network:
-            raise launch.refusal(f"NICs with `protocol: {nic.protocol}`", "export `megatron`")
-        network = nic.nccl_network if nic else "Socket"
+        network = "Socket"
+        if nic:
+            if not nic.nccl_network:
+                raise launch.refusal(f"NICs with `protocol: {nic.protocol}`", "export `megatron`")
+            network = nic.nccl_network
         entries.append({"CLUSTER_NAME": name, "NCCL_NET": network, **nccl_variables(nic, options)})
     *within, between = entries
 

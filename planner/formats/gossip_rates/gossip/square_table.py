@@ -16,8 +16,7 @@ from planner.formats.accounting import note
 from planner.formats.gossip_rates.gossip.attributes import positive_number
 from planner.formats.source import Source
 from planner.loading.data_files.decimal_signs import Row, TableError, write_points
-from planner.loading.data_files.rows import trimmed
-from planner.loading.data_files.tables import find_separator, read_rows
+from planner.loading.data_files.rows import find_separator, read_rows, trimmed
 from planner.loading.words import in_lines
 
 _NO_LINK = re.compile(r"|-|x|none|null|nan|n/a|0*\.?0*|0[.0]*e[+-]?[0-9]+", re.IGNORECASE)
