@@ -22,6 +22,7 @@ from planner.results.wording import bound_source, plans_with, reported_by, statu
 if TYPE_CHECKING:
     from planner.api.compare import Comparison, Row
     from planner.models.base.evaluation import Objective
+    from planner.models.base.measures import Measure
     from planner.results.result import Result
 
 STATISTICS = ("p5", "p95", "stderr", "draws", "seed")
@@ -58,7 +59,8 @@ def _best_bound_text(compared: "Comparison", objective: "Objective | None") -> s
     solver = next((name for name in solvers if name is not None), None)
     source = bound_source(compared.bound_source, solver, scope=compared.bound_scope)
 
-    # The metrics hold the expected error of a predicted time, to which the bound is rounded.
+    # A bound on a predicted time gets only as many digits as the prediction's accuracy justifies.
+    # `judged` reads that accuracy from the metrics of a plan.
     metrics = next((row.metrics for row in compared.rows if row.objective), None)
     return f"{shown.judged(compared.bound, compared.problem, objective, metrics)} ({source})"
 
@@ -131,13 +133,14 @@ def _show_differences(compared: "Comparison") -> None:
     all_values = values_by_method.values()
     labels = dict.fromkeys(label for values in all_values for label in values)
 
-    # A total is the objective plus overheads. The first table lacks it, so it is listed even if it
-    # is the same for all methods.
-    totals = {label for result in compared.results.values() for label in _totals(result)}
+    # Values that are the same for all methods are left out, except for these.
+    always_shown = {
+        label for result in compared.results.values() for label in _headline_values(result)
+    }
     columns = []
     for label in labels:
         distinct_texts = {values.get(label) for values in all_values}
-        if label in totals or len(distinct_texts) > 1:
+        if label in always_shown or len(distinct_texts) > 1:
             columns.append(label)
     if not columns:
         return
@@ -152,10 +155,10 @@ def _show_differences(compared: "Comparison") -> None:
 
 
 def _values(row: "Row", compared: "Comparison") -> dict[str, str]:
-    """Return a method's totals, secondary objectives and main metrics, as texts by label."""
+    """Return a method's headline values, secondary objectives and main metrics, by label."""
     measures = shown.measures_of(compared.problem)
     result = compared.results[_method_name(row)]
-    values = _totals(result)
+    values = _headline_values(result)
 
     for objective in result.objectives[1:]:
         unit = shown.objective_unit(compared.problem, objective)
@@ -172,40 +175,50 @@ def _values(row: "Row", compared: "Comparison") -> dict[str, str]:
         if name in left_out or isinstance(value, list) or not is_main:
             continue
 
-        text, p5, p95 = (
-            shown.metric(row.metrics.get(key), measure, known_instance(result))
-            for key in (name, f"{name}_p5", f"{name}_p95")
-        )
-        if f"{name}_draws" in row.metrics:
-            text += f" [{p5} to {p95}]"
-        values[shown.label(name, measure)] = text
+        values[shown.label(name, measure)] = _metric_text(name, row, measure, result)
     return values
 
 
-def _totals(result: "Result") -> dict[str, str]:
-    """Return a result's headline values by label, if one of them adds overheads to the objective.
+def _metric_text(name: str, row: "Row", measure: "Measure | None", result: "Result") -> str:
+    """Return the value of a metric; for a randomised method, `mean [p5 to p95]`."""
+    instance = known_instance(result)
+    text = shown.metric(row.metrics[name], measure, instance)
+    if f"{name}_draws" not in row.metrics:
+        return text
 
-    For example, routing minimises the transfer time, but users see a total time that includes it.
-    A metric declares this by naming the objective in `extends`. Otherwise the mapping is empty.
+    p5 = shown.metric(row.metrics.get(f"{name}_p5"), measure, instance)
+    p95 = shown.metric(row.metrics.get(f"{name}_p95"), measure, instance)
+    return f"{text} [{p5} to {p95}]"
+
+
+def _headline_values(result: "Result") -> dict[str, str]:
+    """Return the values that head a result's summary, by label, unless the objective suffices.
+
+    The objective does not suffice if one of these values adds overheads to it. For example, routing
+    minimises the transfer time, but users see a total time that includes it.
     """
-    # The headline values are the main `figure` and the `others`.
     performance = figures_of(result)
     if performance is None or result.objective is None:
         return {}
 
     objective = result.objective.name
-    measures = shown.measures_of(result.problem)
-    all_figures = (performance.figure, *performance.others)
-    figures = [figure for figure in all_figures if figure.name != objective]
-    extends_objective = any(
-        figure.name in measures and measures[figure.name].extends == objective for figure in figures
-    )
-    if not extends_objective:
+    headlines = [
+        headline
+        for headline in (performance.figure, *performance.others)
+        if headline.name != objective  # The first table has the objective.
+    ]
+    if not any(_adds_overheads(headline.name, objective, result.problem) for headline in headlines):
         return {}
-
     return {
-        figure.label: shown.figure_text(result.problem, figure, figure.value) for figure in figures
+        headline.label: shown.figure_text(result.problem, headline, headline.value)
+        for headline in headlines
     }
+
+
+def _adds_overheads(metric: str, objective: str, problem: str) -> bool:
+    """Return whether the problem declares a metric to be the objective plus overheads."""
+    measures = shown.measures_of(problem)
+    return metric in measures and measures[metric].extends == objective
 
 
 def _remarks(compared: "Comparison") -> Iterator[str]:
@@ -240,28 +253,34 @@ def _remarks(compared: "Comparison") -> Iterator[str]:
 
 
 def _other_bounds(compared: "Comparison") -> Iterator[str]:
-    """Yield a remark for each bound that some rows use instead of the comparison's best bound."""
+    """Yield a remark for each bound that some rows use instead of the one in the heading.
+
+    The heading has the best bound of the whole comparison. A row has the best bound that is valid
+    for its own plan, which may be another.
+    """
+    heading_bound, heading_scope = compared.bound, compared.bound_scope
     methods_by_bound: dict[str, list[str]] = {}
     for row in compared.rows:
-        if row.objective is None or row.best_bound == compared.bound:
+        row_bound = row.best_bound
+        if row.objective is None or row_bound == heading_bound:
             continue
-        bound = shown.judged(row.best_bound, compared.problem, row.objective)
-        common_bound = shown.judged(compared.bound, compared.problem, row.objective)
+        row_text = shown.judged(row_bound, compared.problem, row.objective)
+        heading_text = shown.judged(heading_bound, compared.problem, row.objective)
         # A difference that rounding hides needs no remark, unless the plan is outside the scope.
-        if compared.bound_scope or bound != common_bound:
-            methods_by_bound.setdefault(bound, []).append(row.method)
+        if heading_scope or row_text != heading_text:
+            methods_by_bound.setdefault(row_text, []).append(row.method)
 
     for bound, names in methods_by_bound.items():
-        methods = ", ".join(names)
-        if compared.bound_scope is None:
-            yield f"{methods}: status and ratio use the bound for such plans, {bound}"
-            continue
+        yield _other_bound_remark(names, bound, heading_scope)
 
-        scope = plans_with(compared.bound_scope)
-        if len(names) == 1:
-            yield f"{methods}: its plan is not among the {scope}; the best bound on it is {bound}"
-        else:
-            yield (
-                f"{methods}: their plans are not among the {scope}; "
-                f"the best bound on them is {bound}"
-            )
+
+def _other_bound_remark(names: list[str], bound: str, heading_scope: str | None) -> str:
+    """Return the remark that the plans of the named methods are compared with `bound`."""
+    methods = ", ".join(names)
+    if heading_scope is None:  # "Such plans" are plans like those of these methods.
+        return f"{methods}: status and ratio use the bound for such plans, {bound}"
+
+    scope = plans_with(heading_scope)
+    if len(names) == 1:
+        return f"{methods}: its plan is not among the {scope}; the best bound on it is {bound}"
+    return f"{methods}: their plans are not among the {scope}; the best bound on them is {bound}"

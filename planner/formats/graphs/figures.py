@@ -98,18 +98,24 @@ def _unit(word: str, dimension: Dimension) -> str | None:
     # Programs capitalise names, as in `Latency Ms`. In a rate, however, case tells bits from bytes.
     spellings = (word, word.lower()) if dimension is LINK_RATE else (word.lower(),)
     for unit in spellings:
-        # This is a `Fraction` for a known unit, `None` for an unknown one, and a pair of readings
-        # for an ambiguous one.
-        factor = dimension.meaning(unit)
-        if isinstance(factor, Fraction):
+        if _is_known_unit(unit, dimension):
             return unit
 
         # An ambiguous unit, such as `GBPS`, is accepted here so that `figure` can refuse its
         # values with an explanation. An ambiguous single letter is not taken for a unit.
-        is_ambiguous = factor is not None
-        if is_ambiguous and len(unit) > 1:
+        if _is_ambiguous_unit(unit, dimension) and len(unit) > 1:
             return unit
     return None
+
+
+def _is_known_unit(unit: str, dimension: Dimension) -> bool:
+    """Return whether a unit has exactly one conversion factor."""
+    return isinstance(dimension.meaning(unit), Fraction)
+
+
+def _is_ambiguous_unit(unit: str, dimension: Dimension) -> bool:
+    """Return whether a unit has a pair of readings, such as bits and bytes."""
+    return isinstance(dimension.meaning(unit), tuple)
 
 
 def figure(name: str, value: object, *, is_strict: bool = False) -> float | None:
@@ -126,32 +132,53 @@ def figure(name: str, value: object, *, is_strict: bool = False) -> float | None
     number = _number(text)
     if attribute is None or number == 0 or text.lower() in UNKNOWN:
         return None
-    # `fast` is a word, and `10 Gbit/s` is not.
-    is_word = number is None and re.match(r"[-+.]*[0-9]", text) is None
-    if is_word and not is_strict:
-        return None
 
-    if number is not None and not LEAST <= number <= MOST:
+    if number is None:
+        return _figure_from_text(name, text, attribute, is_strict=is_strict)
+    if not LEAST <= number <= MOST:
         raise FigureError(f"`{name}` is `{text[:40]}`, which is not a valid length, rate or cost")
     if attribute.kind == "cost":
-        if number is None:
-            raise FigureError(f"`{name}` is `{text[:40]}`, which is not a plain number")
         return number
+    return _figure_from_bare_number(name, text, attribute, is_strict=is_strict)
 
-    # A bare number gets the unit in the attribute's name, or else the default unit if that is
-    # allowed. Otherwise it stays bare, and `parse` refuses it.
-    allows_default_unit = attribute.kind == "length" or not is_strict
-    if number is not None and (attribute.unit or allows_default_unit):
-        text = f"{text} {attribute.unit or _DEFAULT_UNIT[attribute.kind]}"
+
+def _figure_from_text(name: str, text: str, attribute: Meaning, *, is_strict: bool) -> float | None:
+    """Read a value that is not a bare number, such as `10 Gbit/s` or `fast`."""
+    begins_with_number = re.match(r"[-+.]*[0-9]", text) is not None
+    if not begins_with_number and not is_strict:
+        return None
+    if attribute.kind == "cost":
+        raise FigureError(f"`{name}` is `{text[:40]}`, which is not a plain number")
+    return _parse_quantity(name, text, attribute.kind)
+
+
+def _figure_from_bare_number(
+    name: str, text: str, attribute: Meaning, *, is_strict: bool
+) -> float | None:
+    """Read a length, rate or latency in the unit of its name, or else in the default unit."""
+    if attribute.unit:
+        return _parse_quantity(name, f"{text} {attribute.unit}", attribute.kind)
+    if attribute.kind == "length" or not is_strict:
+        return _parse_quantity(name, f"{text} {_DEFAULT_UNIT[attribute.kind]}", attribute.kind)
+
+    # No unit may be assumed, so this raises the parser's error for a missing unit.
+    return _parse_quantity(name, text, attribute.kind)
+
+
+def _parse_quantity(name: str, text: str, kind: Kind) -> float | None:
+    """Convert a number with a unit to the units of `figure`; `None` for zero.
+
+    Raises `FigureError` for a negative quantity and for any other text.
+    """
     try:
-        quantity = parse(text, _DIMENSION[attribute.kind])
+        quantity = parse(text, _DIMENSION[kind])
     except PydanticCustomError as error:
         fix = fix_of(error, FIX)
         raise FigureError(f"`{name}`: {error.message()}", fix) from None
     if quantity < 0:
         raise FigureError(f"`{name}` is `{text[:40]}`, which no length, rate or cost can be")
 
-    if attribute.kind == "length":
+    if kind == "length":
         quantity /= 1e3  # From metres to kilometres.
     return quantity or None
 
@@ -266,13 +293,16 @@ def bare_rate(row: Mapping[str, object]) -> float | None:
     rates = _rate_attributes(row)
     for name in sorted(rates, key=lambda name: rates[name].rank):
         number = _number(str(row[name]))
-        is_unknown = number != 0 and figure(name, row[name]) is None
-        if is_unknown:
+        is_known = number == 0 or figure(name, row[name]) is not None
+        if not is_known:
             continue
-        if number is None or rates[name].unit is not None:
-            fix = "Write it as a plain number, in the unit of the demands."
-            raise FigureError(f"`{name}` has a unit, and the demands have none", fix)
-        return number
+
+        # A known rate is either a bare number or a text with a unit, such as `10 Gbit/s`.
+        name_has_unit = rates[name].unit is not None
+        if number is not None and not name_has_unit:
+            return number
+        fix = "Write it as a plain number, in the unit of the demands."
+        raise FigureError(f"`{name}` has a unit, and the demands have none", fix)
     return None
 
 

@@ -1,13 +1,13 @@
 """Conversion of the usual ways to write a topology into the fields that a problem has for it.
 
 Links may be called `links` or `edges` (the names in `LINKS`), or `arcs` if they are directed. They
-may be mappings, pairs, a table, an adjacency matrix, or a networkx graph, called `network` here.
+may be mappings, pairs, a table, an adjacency matrix, or a networkx graph in node-link layout.
 A *table* is a DataFrame as a mapping with the keys `index`, `columns` and `data`.
 
 A `Form` tells what a field's type allows: `form.fields` are its keys, `form.at(key)` is the form of
 one of them, and `form.entry` that of a list's entries. `form.ends` are the two fields that name the
-ends of a link, and `form.field_for(key)` is the field that a key means, or `None`. The keys of
-`reading.unused` tell the user what is left out. Readers raise `ShapeError`.
+ends of a link, and `form.field_for(key)` is the field that a key means, or `None`. Readers raise
+`ShapeError`.
 """
 
 from typing import Any
@@ -25,10 +25,6 @@ from planner.loading.validation.node_link import ENDS, edges_of, precedence_node
 from planner.loading.validation.tables import is_table, read_table
 from planner.loading.words import LINKS, quote, same_word
 from planner.models.base.record import node_name
-
-_NEIGHBOUR_FIELDS = ("successors", "after", "inputs")
-"""Fields in which a node of a precedence graph lists its successors, lists its predecessors, or
-maps each predecessor to the size of the data that it sends."""
 
 
 def is_node_link(data: Any) -> bool:
@@ -54,24 +50,34 @@ def _all_have(rows: Any, keys: tuple[str, ...]) -> bool:
     )
 
 
-def read_list(network: dict[str, Any], entry: Form, reading: Reading) -> list[dict[str, Any]]:
+def read_list(nx_graph: dict[str, Any], entry: Form, reading: Reading) -> list[dict[str, Any]]:
     """Return a networkx graph as the list whose entries have the form `entry`.
 
     Entries with two ends are the graph's edges. Otherwise the graph is a precedence graph, and the
     entries are its nodes, each with a field that names its neighbours.
     """
     if entry.ends:
-        return read_links(network, entry, reading)
+        return read_links(nx_graph, entry, reading)
 
-    field = next((name for name in _NEIGHBOUR_FIELDS if name in entry.fields), None)
-    # `inputs` holds neighbours only if it is a mapping, whose keys are then their names.
-    if field is None or (field == "inputs" and not entry.at(field).takes_any_key):
+    field = _neighbour_field(entry)
+    if field is None:
         raise ShapeError(
             "this field does not accept a graph", "Give a list of mappings or a DataFrame."
         )
-    if not network["directed"]:
+    if not nx_graph["directed"]:
         raise ShapeError("precedences need a direction", "Give a `networkx.DiGraph`.")
-    return precedence_nodes(network, field, entry, reading)
+    return precedence_nodes(nx_graph, field, entry, reading)
+
+
+def _neighbour_field(node: Form) -> str | None:
+    """Return the field in which a node of a precedence graph names its neighbours, if any."""
+    if "successors" in node.fields:
+        return "successors"
+    if "after" in node.fields:  # A list of predecessors.
+        return "after"
+    if "inputs" in node.fields and node.at("inputs").takes_any_key:
+        return "inputs"  # A mapping from each predecessor to the size of the data that it sends.
+    return None
 
 
 def read_pair(pair: list[Any], form: Form) -> Any:
@@ -126,19 +132,26 @@ def read_adjacency(data: Any, reading: Reading) -> Any:
         raise ShapeError("the adjacency matrix is not symmetric", "Give each edge in both halves.")
     has_weights = (matrix[is_edge] != 1).any()
     if has_weights:
-        reading.unused["the values of the adjacency matrix (any but 0 is an edge)"] = None
+        _report_unused("the values of the adjacency matrix (any but 0 is an edge)", reading)
 
     # Each edge appears once above the diagonal.
     edges = [[names[a], names[b]] for a, b in np.argwhere(np.triu(is_edge, 1))]
     return {"nodes": names, "edges": edges}
 
 
+def _report_unused(what: str, reading: Reading) -> None:
+    """Add to the note that tells the user which parts of the input were left out."""
+    reading.unused[what] = None  # The dictionary serves as an ordered set.
+
+
 def read_topology(data: dict[str, Any], form: Form, reading: Reading) -> dict[str, Any]:
     """Return a topology that is a graph with the `kind`, `nodes` and links that `form` has.
 
-    Topologies of another kind, such as a leaf-spine fabric, are returned unchanged.
+    Topologies of another kind, such as a leaf-spine fabric, are returned unchanged. The names of
+    the nodes are also stored in `reading.nodes`, to label the rows and columns of a demand matrix.
     """
     if is_node_link(data):
+        # `topology: G` is short for `topology: {links: G}`, so both take the same path below.
         data = _as_topology(data, form, reading)
 
     # `same_word` returns the matching word regardless of case and punctuation, or `None`.
@@ -150,58 +163,62 @@ def read_topology(data: dict[str, Any], form: Form, reading: Reading) -> dict[st
     if not is_graph:
         return data
 
-    graph = _with_link_lists({"kind": "graph", **data}, link_keys, form, reading)
+    topology = _with_link_lists({"kind": "graph", **data}, link_keys, form, reading)
 
-    if "nodes" not in graph:
-        ends_of_links = implied_nodes(graph)
+    if "nodes" not in topology:
+        ends_of_links = implied_nodes(topology)
         if ends_of_links:
-            graph["nodes"] = ends_of_links
-    if "nodes" in graph:
-        graph |= node_fields(graph, form, reading)
-    if isinstance(graph.get("nodes"), list):
-        graph = with_node_values(graph, form)
-        # The reader of a demand matrix matches its rows and columns to these names.
-        reading.nodes = [str(node) for node in graph["nodes"] if isinstance(node, str | int)]
+            topology["nodes"] = ends_of_links
+    if "nodes" in topology:
+        topology |= node_fields(topology, form, reading)
+    if isinstance(topology.get("nodes"), list):
+        topology = with_node_values(topology, form)
+        reading.nodes = _plain_names(topology["nodes"])
 
     # The caller tests by identity whether anything has changed.
-    return data if graph == data else graph
+    return data if topology == data else topology
 
 
-def _as_topology(network: dict[str, Any], form: Form, reading: Reading) -> dict[str, Any]:
-    """Return a topology with a networkx graph as its links, and that graph's own attributes."""
+def _plain_names(nodes: list[Any]) -> list[str]:
+    """Return the nodes that are written as a name or a number, without those that are records."""
+    return [str(node) for node in nodes if isinstance(node, str | int)]
+
+
+def _as_topology(nx_graph: dict[str, Any], form: Form, reading: Reading) -> dict[str, Any]:
+    """Return the topology `{links: nx_graph}`, with the graph's attributes as further fields."""
     links_field = next(name for name in LINKS if name in form.fields)
-    attributes = {key: value for key, value in network.get("graph", {}).items() if key != "name"}
+    attributes = {key: value for key, value in nx_graph.get("graph", {}).items() if key != "name"}
     used = reading.used_keys(attributes, form, "graph attribute")
-    return {**{key: attributes[key] for key in used}, links_field: network}
+    return {**{key: attributes[key] for key in used}, links_field: nx_graph}
 
 
 def _with_link_lists(
-    graph: dict[str, Any], link_keys: list[str], form: Form, reading: Reading
+    topology: dict[str, Any], link_keys: list[str], form: Form, reading: Reading
 ) -> dict[str, Any]:
     """Return the topology with each networkx graph or table under `link_keys` as a list."""
-    graph = dict(graph)
+    topology = dict(topology)
     for key in link_keys:
         field = form.field_for(key)
         if field is None or not form.at(field.name).entry.ends:
             continue  # The problem has no list of links under this key.
 
-        if is_node_link(graph[key]):
-            network = graph.pop(key)
-            graph = _with_network(graph, network, field.name, form, reading)
-        elif is_table(graph[key]):
-            graph[key] = read_table(graph[key], form.at(field.name), reading)
-    return graph
+        if is_node_link(topology[key]):
+            nx_graph = topology.pop(key)
+            topology = _with_nx_graph(topology, nx_graph, field.name, form, reading)
+        elif is_table(topology[key]):
+            topology[key] = read_table(topology[key], form.at(field.name), reading)
+    return topology
 
 
-def _with_network(
-    graph: dict[str, Any], network: dict[str, Any], field: str, form: Form, reading: Reading
+def _with_nx_graph(
+    topology: dict[str, Any], nx_graph: dict[str, Any], field: str, form: Form, reading: Reading
 ) -> dict[str, Any]:
     """Return a topology with the links of a networkx graph, and its nodes if none are given."""
-    target = "arcs" if network["directed"] and "arcs" in form.fields else field
-    if target in graph:
+    target = "arcs" if nx_graph["directed"] and "arcs" in form.fields else field
+    if target in topology:
         raise ShapeError(f"`{target}` is given twice", "Keep the graph or the list.")
 
-    graph = {**graph, target: read_links(network, form.at(target).entry, reading)}
-    if network["nodes"]:  # If the user passed only `graph.edges`, there are no nodes.
-        graph.setdefault("nodes", network_nodes(network, form, reading))
-    return graph
+    topology = {**topology, target: read_links(nx_graph, form.at(target).entry, reading)}
+    if nx_graph["nodes"]:  # If the user passed only `G.edges`, there are no nodes.
+        topology.setdefault("nodes", network_nodes(nx_graph, form, reading))
+    return topology

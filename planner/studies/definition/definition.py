@@ -5,6 +5,9 @@ axis applied, and a case is a variant with one method and one seed. The construc
 forms all cases, applies `skip` and `only`, and validates `show` and `choose`. It collects errors,
 and raises them together.
 
+The cases of a variant may share bounds. The exception is a *scheme*, a method with presets, if it
+changes the instance before solving it: its bound is then one for another instance.
+
 Loading every variant can be slow, so it is put off until the identities of the cases are needed.
 An identity is the digest under which a store keeps the result of a case. Other modules of the
 package call some of the private methods, which are hidden only from users.
@@ -82,21 +85,23 @@ class Definition:
         self.problem = get(self.instance.problem)
         self.name = self.fields.name or (path.stem if path else self.instance.name)
 
-        # These are filled as variants are loaded.
+        # These are caches, which are filled as variants are loaded.
         self._identified: Identified | None = None
         self._instances: dict[Variant, Instance] = {}
         self._changing_schemes: dict[Variant, set[str]] = {}
+        """For each loaded variant, those of `_schemes_to_test` that change it."""
 
         # Form the cases. `without_notes` silences the remarks that loading an instance logs.
         with without_notes():
             axes = self._read_axes(errors)
             self._methods = read_methods(self.fields, self.problem, self.instance, errors)
-            if not self._methods.seeds:  # It has an entry for each valid method.
+            seeds_by_valid_method = self._methods.seeds
+            if not seeds_by_valid_method:  # Without a valid method, there are no cases to form.
                 errors.raise_if_any()
             unfiltered = all_cases(
-                self._document, self._bases, axes, self._methods.seeds, self.fields.limits.cases
+                self._document, self._bases, axes, seeds_by_valid_method, self.fields.limits.cases
             )
-        self._conditional_schemes = self._find_conditional_schemes()
+        self._schemes_to_test = self._find_schemes_to_test()
         self.cases = select_cases(unfiltered, self.fields, where, errors)
         self.axes = labels_by_axis(self.cases, unfiltered)
         """The labels of each axis, `method` and `seed` included."""
@@ -147,11 +152,14 @@ class Definition:
         return axes
 
     def _identify(self) -> list[tuple[str, str | None]]:
-        """Return each case's identity, and any key that instances equal up to names share."""
+        """Return the identity of each case, and the canonical key of its instance, if it has one.
+
+        Two instances have the same canonical key if they differ only in names.
+        """
         return self._loaded().identities
 
     def _loaded(self) -> Identified:
-        """Load every variant once, and return the identities and the invalid variants."""
+        """Return the identities and invalid variants of the whole study, computing them once."""
         if self._identified is None:
             bases = list(self._bases.values())
             with without_notes():
@@ -167,7 +175,7 @@ class Definition:
         return [case.method, options, case.seed or 0, limits.gap, limits.threads]
 
     def _load(self, variant: Variant) -> Instance:
-        """Return the instance of a variant; raises `InputError`."""
+        """Return the instance of one variant, and update the caches; raises `InputError`."""
         if variant in self._instances:
             return self._instances[variant]
         with without_notes():
@@ -176,10 +184,9 @@ class Definition:
         # Instances can be large, so only the first and the last are kept: every table reads them.
         if variant in (self.cases[0].variant, self.cases[-1].variant):
             self._instances[variant] = instance
-        # Record which schemes change this variant, so that `_changing_scheme` need not reload it.
-        if self._conditional_schemes:
+        if self._schemes_to_test:  # Testing them now saves loading the variant again.
             self._changing_schemes[variant] = {
-                name for name in self._conditional_schemes if _is_changed_by(instance, name)
+                name for name in self._schemes_to_test if _is_changed_by(instance, name)
             }
         return instance
 
@@ -201,28 +208,28 @@ class Definition:
         return len(changes_with_limits) > len(variant.changes)
 
     def _changing_scheme(self, case: Case) -> str | None:
-        """Return the method of a case if it may change the variant before solving it, else `None`.
-
-        Only a scheme can do so: a method with preset options or changes to the instance. Its bound
-        is then one for another instance, and must not be shared with the variant's other cases.
-        """
+        """Return the method of a case if it is a scheme that may change the variant, or `None`."""
         name = case.method
         if name not in self.problem.schemes():
             return None
-        if name not in self._conditional_schemes:
-            return name
+        if name not in self._schemes_to_test:
+            return name  # Without a test, it is safe to assume a change.
+        return name if name in self._schemes_that_change(case.variant) else None
 
-        if case.variant not in self._changing_schemes:
-            instance = self._instance_of(case.variant)  # Loading fills `_changing_schemes`.
-            if instance is None:
-                return name
-        return name if name in self._changing_schemes[case.variant] else None
+    def _schemes_that_change(self, variant: Variant) -> set[str]:
+        """Return those of `_schemes_to_test` that change a variant; all, if it is invalid."""
+        if variant in self._changing_schemes:
+            return self._changing_schemes[variant]
+        try:
+            self._load(variant)  # This runs the tests, and caches their outcome.
+        except InputError:
+            return set(self._schemes_to_test)
+        return self._changing_schemes[variant]
 
-    def _find_conditional_schemes(self) -> list[str]:
-        """Return the schemes for which each variant is tested to see whether they change it.
+    def _find_schemes_to_test(self) -> list[str]:
+        """Return the study's schemes that have the name of the method that they run, as `ecmp` has.
 
-        A scheme has a name, and a `method` that it runs. It is tested only if the two are equal,
-        as for `ecmp`. Any other scheme counts as changing every variant.
+        Such a scheme takes the place of the plain method, and may leave a variant as it is.
         """
         # A single method needs no test, since it has none to share a bound with.
         if len(self.fields.methods) == 1:
@@ -232,7 +239,7 @@ class Definition:
 
 
 def _is_changed_by(instance: Instance, scheme: str) -> bool:
-    """Return whether a scheme, once adapted to an instance, has changes to apply to it."""
+    """Return whether a scheme changes an instance; `contender_of` adapts it to that instance."""
     try:
         return bool(contender_of(instance, scheme, {}).changes)
     except (CapabilityError, InputError):

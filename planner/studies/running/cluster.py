@@ -1,8 +1,7 @@
 """The client side of running batches on an existing `dask.distributed` cluster.
 
-A *case* is one solve of a study, and a `Row` is its outcome. A `Batch` lists cases in its field
-`tasks`, but in the comments here a *task* is always Dask's. Each batch becomes one task, which
-works for a few seconds and returns the rows that it has; the rest of its batch is then resubmitted.
+A *case* is one solve of a study, and a `Row` is its outcome. Each `Batch` of cases becomes one Dask
+*task*, which works for a few seconds and returns the rows that it has; the rest is resubmitted.
 Only the client writes rows to the study's store, so no disk is shared.
 
 The client keeps a bounded number of tasks in flight. If some workers have other package versions,
@@ -24,7 +23,7 @@ from dataclasses import dataclass, replace
 from typing import Any, Self
 
 from planner.models.base.errors import BackendError, refuse
-from planner.studies.running.batch import Batch
+from planner.studies.running.batch import Batch, Task
 from planner.studies.running.cluster_tasks import close_run, end_run, portable_task
 from planner.studies.running.cluster_workers import Workers
 from planner.studies.running.local import TICK, TO_KEEP
@@ -64,6 +63,11 @@ class _Submitted:
     """The workers that may run it, unless all may."""
 
 
+def _cases_of(batch: Batch) -> tuple[Task, ...]:
+    """Return the cases of a batch, whose field `tasks` has nothing to do with Dask's tasks."""
+    return batch.tasks
+
+
 def require_dask() -> None:
     """Raise `InputError` unless `dask.distributed` is installed."""
     if importlib.util.find_spec("distributed") is None:
@@ -88,7 +92,8 @@ class Cluster:
         self._submissions = 0
         self._checked_at = 0.0
         self._in_flight: dict[Any, _Submitted] = {}
-        self._to_resubmit: deque[Batch] = deque()
+        self._waiting: deque[Batch] = deque()
+        """Batches that are due for submission: those that came back, or did not fit the window."""
         self._ended: queue.SimpleQueue[Any] = queue.SimpleQueue()
         """The futures of tasks that have ended."""
         self._losses = Counter[str]()
@@ -139,7 +144,8 @@ class Cluster:
                 self._check_workers()  # Workers that a job scheduler starts come and go.
                 yield from self._take_back_stranded()
             self._fill_window(batches)
-            if not self._in_flight and not self._to_resubmit:
+            is_all_done = not self._in_flight and not self._waiting
+            if is_all_done:
                 return
             self._pool.warn_if_waiting()
             yield from self._next_rows()
@@ -151,18 +157,24 @@ class Cluster:
             if stop.is_set():  # Interrupted tasks get `TO_KEEP` seconds to return their plans.
                 deadline = min(deadline, time.monotonic() + TO_KEEP)
 
-            # Each worker stops beginning tasks, and replies with the keys of those it has begun.
             # This is repeated, because the task of a worker that dies returns to Dask's queue.
-            replies = self._client.run(
-                close_run, self._run_id, interrupts=stop.is_set(), on_error="ignore"
-            )
-            begun = {key for keys in replies.values() for key in keys}
-            unfinished = (future for future in self._in_flight if not future.done())
-            self._cancel([future for future in unfinished if future.key not in begun])
+            self._cancel_tasks_not_begun(interrupts_others=stop.is_set())
+            yield from self._rows_of_ended_tasks()
 
+    def _cancel_tasks_not_begun(self, *, interrupts_others: bool) -> None:
+        # Each worker stops beginning tasks, and replies with the keys of those it has begun.
+        replies = self._client.run(
+            close_run, self._run_id, interrupts=interrupts_others, on_error="ignore"
+        )
+        begun = {key for keys in replies.values() for key in keys}
+        unfinished = (future for future in self._in_flight if not future.done())
+        self._cancel([future for future in unfinished if future.key not in begun])
+
+    def _rows_of_ended_tasks(self) -> Iterator[Row | None]:
+        """Wait up to a `TICK` for a task to end, and yield the rows of all that have ended."""
+        yield from self._next_rows()
+        while not self._ended.empty():
             yield from self._next_rows()
-            while not self._ended.empty():
-                yield from self._next_rows()
 
     def _check_workers(self) -> None:
         self._pool.check()
@@ -170,17 +182,22 @@ class Cluster:
         self.workers = max(MIN_THREADS, self._pool.threads)
 
     def _fill_window(self, batches: Iterator[Batch]) -> None:
-        """Submit batches until enough are in flight; the next one waits in `_to_resubmit`."""
-        window = TASKS_PER_THREAD * self.workers
+        """Submit batches until the window is full or none is left.
+
+        The first batch that does not fit is kept in `_waiting`. An empty `_waiting` therefore means
+        that `batches` is exhausted too.
+        """
+        threads = self.workers
+        window = TASKS_PER_THREAD * threads
         if self._pool.restriction is not None:
             window = RESTRICTED_TASKS_PER_THREAD * self._pool.threads
 
         while True:
-            batch = self._to_resubmit.popleft() if self._to_resubmit else next(batches, None)
+            batch = self._waiting.popleft() if self._waiting else next(batches, None)
             if batch is None:
                 return
             if len(self._in_flight) >= window:
-                self._to_resubmit.appendleft(batch)
+                self._waiting.appendleft(batch)
                 return
             self._submit(batch)
 
@@ -219,12 +236,12 @@ class Cluster:
                 continue
 
             self._cancel([future])
-            first_case = submitted.batch.tasks[0]
+            first_case = _cases_of(submitted.batch)[0]
             self._losses[first_case.id] += 1
             if self._losses[first_case.id] > MAX_LOSSES:
                 yield from self._split_or_fail(submitted.batch)
             else:
-                self._to_resubmit.append(submitted.batch)
+                self._waiting.append(submitted.batch)
 
     def _next_rows(self) -> Iterator[Row | None]:
         """Yield the rows of the next task that ends within a `TICK`, and then `None`."""
@@ -242,12 +259,17 @@ class Cluster:
         """Yield the rows of a task that has ended, and resubmit what is left of its batch."""
         from distributed import KilledWorker
 
+        # Fetching the rows may take as long as an interrupted task gets to return them.
+        seconds_to_fetch = TO_KEEP
+        if future.status == "lost":
+            # Dask would recompute the result, but may first have to wait long for a new worker.
+            seconds_to_fetch = TICK
+
         try:
-            # Dask would recompute a lost result, but may first have to wait long for a new worker.
-            content = future.result(timeout=TICK if future.status == "lost" else TO_KEEP)
+            content = future.result(timeout=seconds_to_fetch)
         except TimeoutError:  # Its worker has left with the finished rows.
             future.cancel()
-            self._to_resubmit.append(batch)
+            self._waiting.append(batch)
             return
         except KilledWorker:
             yield from self._split_or_fail(batch)
@@ -259,15 +281,16 @@ class Cluster:
             for row in pickle.loads(content):
                 yield row
                 batch = batch.after(row)  # What remains to be done.
-        if batch.tasks:
-            self._to_resubmit.append(batch)
+        if _cases_of(batch):
+            self._waiting.append(batch)
 
     def _split_or_fail(self, batch: Batch) -> Iterator[Row]:
         """Fail a case that its workers do not survive; a batch is split to find that case."""
-        if len(batch.tasks) == 1:
+        cases = _cases_of(batch)
+        if len(cases) == 1:
             yield batch.blank("crashed", "every Dask worker that ran this case died")
         else:
-            self._to_resubmit.extend(replace(batch, tasks=(case,)) for case in batch.tasks)
+            self._waiting.extend(replace(batch, tasks=(case,)) for case in cases)
 
     @contextlib.contextmanager
     def _connected(self) -> Iterator[None]:

@@ -2,14 +2,15 @@
 
 FRR knows a session by its *neighbour*, which is a local interface or the peer's address. The names
 come from `topology.interfaces`, and from the CSV file of the option `neighbours`, which overrides
-it. A row lists the neighbours of parallel links (lanes) in order, and may match several switches:
+it. A row lists the neighbours of parallel links in order, and may match several switches:
 
     switch,peer,neighbour
     leaf*,spine0,swp1 swp2
     spine0,leaf0,10.1.0.1 10.1.0.3
 
 `Routes` numbers the directed links tier by tier. `routes.first[tier]` is the number of a tier's
-first link, and `routes.rate[link]` is 0 for a link that is down.
+first link, and `routes.rate[link]` is 0 for a link that is down. A link's *lane* is its number
+among the parallel links or, in a fabric with planes (parallel copies), the number of its plane.
 """
 
 import fnmatch
@@ -56,36 +57,48 @@ def is_downlink(routes: Routes, link: int) -> bool:
 
 def find_sessions(instance: FlowSplitting, routes: Routes, options: Options) -> Sessions:
     """Return the sessions of all leaves, and of the spines that have a choice of downlinks."""
-    fabric = routes.fabric
     link_ends = leaf_spine_links(instance, routes)
     neighbours = _neighbours(instance, link_ends, options)
-
-    # A spine has a choice if a link beyond the first lane works. It has none under `keeps_lane`:
-    # the lanes are then planes (copies of the fabric) that never meet, so a path stays in its own.
-    with_choice: set[str] = set()
-    if not fabric.keeps_lane:
-        for link, (switch, _, lane) in link_ends.items():
-            if lane > 0 and routes.rate[link] > 0:
-                with_choice.add(switch)
+    with_choice = _switches_with_choice_of_lane(routes, link_ends)
 
     sessions = Sessions(links={}, missing_rows={})
     for link, (switch, peer, lane) in link_ends.items():
         if is_downlink(routes, link) and switch not in with_choice:
             continue
 
-        # Find the link's position among the neighbours of its row. The fabrics here have no core
-        # switches, so `is_tiered` means that there are planes. Each lane then has its own leaves,
-        # and no links are parallel.
-        position = 0 if fabric.is_tiered else lane
+        position = _position_in_row(routes, lane)
         names = neighbours[switch][peer]
         name = names[position] if position < len(names) else ""
 
-        if NEIGHBOUR.fullmatch(name) and (switch, name) not in sessions.links:
+        # A name identifies one session of a switch. If it is repeated, the first link keeps it,
+        # and the user is asked to name the others.
+        is_repeated = (switch, name) in sessions.links
+        if NEIGHBOUR.fullmatch(name) and not is_repeated:
             sessions.links[switch, name] = link
         elif routes.rate[link] > 0:
             placeholders = " ".join(["NAME"] * (position + 1))
             sessions.missing_rows[switch, peer] = f"{switch},{peer},{placeholders}"
     return sessions
+
+
+def _switches_with_choice_of_lane(routes: Routes, link_ends: dict[int, LinkLabel]) -> set[str]:
+    """Return the leaves and spines that may send on a working link beyond the first lane."""
+    if routes.fabric.keeps_lane:  # No switch joins the planes, so none can choose between them.
+        return set()
+    return {
+        switch
+        for link, (switch, _, lane) in link_ends.items()
+        if lane > 0 and routes.rate[link] > 0
+    }
+
+
+def _position_in_row(routes: Routes, lane: int) -> int:
+    """Return the position of a link among the neighbours in the row of its switch and peer."""
+    # `is_tiered` stands for core switches or planes, joined or not. No fabric here has cores.
+    has_planes = routes.fabric.is_tiered
+    if has_planes:
+        return 0  # Each plane has its own leaves, so only one link leads to a peer.
+    return lane
 
 
 def _neighbours(

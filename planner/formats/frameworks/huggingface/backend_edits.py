@@ -4,8 +4,9 @@ The *back end* is DDP, FSDP or DeepSpeed. `file_layout` is the layout that the f
 `layout` is the wanted one. Of its `data` data-parallel GPUs, each group of `shards` divides the
 state; with several such groups, this is HSDP.
 
-A *role*, such as `offload`, stands for a setting whose name differs between programs.
-`settings.name(role)` is the name in this file, and `settings.table` has the program's own edits.
+`Edits` maps the names of settings to their new values, and `None` removes a setting. A *role*, such
+as `offload`, stands for a setting whose name differs between programs. `settings.name(role)` is its
+name in this file, and `settings.text(role)` is its value.
 """
 
 import json
@@ -46,18 +47,25 @@ def _edited_deepspeed(settings: Settings, file_layout: Layout, layout: Layout) -
     after = _deepspeed(layout)
     if before == after:
         return {}
-    if not settings.names("deepspeed"):
+    has_deepspeed_config = bool(settings.names("deepspeed"))
+    if not has_deepspeed_config:
         # DeepSpeed is set up by Accelerate's own keys, which cannot express all its settings.
         return _new_backend(settings, layout)
 
-    # Switch offloading off, unless the new settings switch it on again.
-    edits = (
-        set_all(settings, "offload", "none") | set_all(settings, "offload_weights", "none") | after
-    )
-    if layout.sharding != file_layout.sharding:
-        return edits
+    # Offloading is switched off first, so that it stays on only if the new settings ask for it.
+    edits = set_all(settings, "offload", "none")
+    edits |= set_all(settings, "offload_weights", "none")
+    edits |= after
 
-    # Within a ZeRO stage, the file keeps its own values for all that the plan does not change.
+    keeps_zero_stage = layout.sharding == file_layout.sharding
+    if keeps_zero_stage:
+        # The file keeps its own values for all that the plan does not change.
+        return _differing_from(before, edits)
+    return edits
+
+
+def _differing_from(before: Edits, edits: Edits) -> Edits:
+    """Return the edits without those that repeat a value in `before`."""
     return {name: value for name, value in edits.items() if (name, value) not in before.items()}
 
 
@@ -67,9 +75,14 @@ def _edited_fsdp(settings: Settings, file_layout: Layout, layout: Layout) -> Edi
         return _new_backend(settings, layout)
     if layout.sharding == file_layout.sharding:
         return {}
-    if settings.matching(".*reshard_after_forward=(true|false)"):
+    if _uses_fsdp2(settings):
         return {settings.name("resharding"): layout.sharding == "parameters"}
     return _new_backend(settings, layout)
+
+
+def _uses_fsdp2(settings: Settings) -> bool:
+    """Recognise FSDP2 by its setting `reshard_after_forward`, which is true or false."""
+    return bool(settings.matching(".*reshard_after_forward=(true|false)"))
 
 
 def _new_backend(settings: Settings, layout: Layout) -> Edits:
@@ -84,21 +97,36 @@ def _new_backend(settings: Settings, layout: Layout) -> Edits:
 
 
 def _without_backend(settings: Settings) -> Edits:
-    fsdp_switches = settings.table("edits")["fsdp"]
-    hsdp_sizes = settings.table("mesh")
-    removed = [*settings.active("fsdp deepspeed"), "fsdp_config", *fsdp_switches, *hsdp_sizes]
-    edits: Edits = dict.fromkeys(removed)
+    """Return the edits that leave the file with plain DDP."""
+    enabled_backends = settings.active("fsdp deepspeed")  # Those of the two that are switched on.
+    removed = [*enabled_backends, "fsdp_config", *_fsdp_switches(settings), *_hsdp_sizes(settings)]
+    edits: Edits = dict.fromkeys(removed, None)
 
-    # Accelerate's file may select a back end too. A stock file, which comes with the program,
-    # has no lines to edit, so another is named instead.
+    # Accelerate's file may select a back end too.
     if settings.text("backend") in ("FSDP", "DEEPSPEED"):
-        is_stock_file = settings.written[settings.name("backend")].line is None
-        if is_stock_file:
-            edits[settings.name("launcher")] = "multi_gpu"
-        else:
-            edits[settings.name("backend")] = "MULTI_GPU"
-            edits |= set_all(settings, "launcher_sharding", None)
+        edits |= _accelerate_to_ddp(settings)
     return edits
+
+
+def _accelerate_to_ddp(settings: Settings) -> Edits:
+    """Return the edits that make Accelerate launch DDP, which it calls `MULTI_GPU`."""
+    backend_setting = settings.name("backend")
+    # A stock file, which comes with the program, has no lines to edit, so another is named instead.
+    is_stock_file = settings.written[backend_setting].line is None
+    if is_stock_file:
+        return {settings.name("launcher"): "multi_gpu"}
+    return {backend_setting: "MULTI_GPU", **set_all(settings, "launcher_sharding", None)}
+
+
+def _fsdp_switches(settings: Settings) -> Edits:
+    """Return the settings that turn FSDP on, such as Trainer's `fsdp: full_shard auto_wrap`."""
+    switches: Edits = settings.table("edits")["fsdp"]
+    return switches
+
+
+def _hsdp_sizes(settings: Settings) -> dict[str, str]:
+    """Return the settings that size HSDP's groups, as templates with `{shards}` or `{copies}`."""
+    return settings.table("mesh")
 
 
 def _new_fsdp(settings: Settings, layout: Layout) -> Edits:
@@ -108,12 +136,12 @@ def _new_fsdp(settings: Settings, layout: Layout) -> Edits:
     if layout.recipe.offload_weights:
         key = "offload_params" if settings.program == "Axolotl" else "cpu_offload"
         config[key] = True
-    edits: Edits = {**settings.table("edits")["fsdp"], "fsdp_config": json.dumps(config)}
+    edits: Edits = {**_fsdp_switches(settings), "fsdp_config": json.dumps(config)}
 
     # HSDP also needs the size and the number of its shard groups.
     if layout.shards < layout.data:
         copies = layout.data // layout.shards
-        for name, template in settings.table("mesh").items():
+        for name, template in _hsdp_sizes(settings).items():
             edits[name] = template.format(shards=layout.shards, copies=copies)
     return edits
 

@@ -4,9 +4,6 @@
 
 Values are text. A part that cannot be known without running the script is a *mark* (`MARK`), which
 `unknown()` creates. `variables.forget` makes the given variables unknown, or by default all.
-
-Two properties of a variable are stored as variables themselves, under the keys `EXPORTED + name`
-and `ARRAY + name`. Each is "yes" if it holds, and empty if it does not.
 """
 
 import re
@@ -18,6 +15,12 @@ from planner.formats.frameworks.shell.words import ShellError, Word, words_of
 
 ASSIGNMENT = re.compile(r"([A-Za-z_]\w*)(\[.*?\])?(\+?)=(.*)", re.DOTALL)
 """`name[index]+=value`, where the index and the plus are optional."""
+_REFERENCE = re.compile(r"\$\{?(\w+)")
+"""`$name` or `${name`; the group is the name."""
+_VALUE_OR_OPTION = re.compile(r"=\S*|(?<!\S)-\w+")
+"""The `=1` and the `-x` in `-x A=1`."""
+_ATTRIBUTE_OPTIONS = frozenset("rilu")
+"""The options that declare a variable read-only, integer, lower case or upper case."""
 
 
 class Assignments:
@@ -49,36 +52,59 @@ class Assignments:
         is_in_function = len(self._shadowed) > 1
         is_global = keyword in ("export", "readonly") or "g" in options
 
+        # Options, such as `-x`, are not filtered out: no script can read a variable of that name.
         earlier_names: set[str] = set()
         for word in words:
             name = word.text.partition("=")[0]
-            if is_in_function and not is_global and name not in self._shadowed[-1]:
-                self._shadowed[-1][name] = self.variables[name]
-                if name == word.text:  # `local NAME` without a value starts empty.
-                    self.variables[name] = ""
-
-            if earlier_names.intersection(re.findall(r"\$\{?(\w+)", word.text)):
-                # In `export A=1 B=$A`, Bash gives B the old value of A, which is already lost here.
-                self.variables.forget([name])
-            elif ASSIGNMENT.fullmatch(word.text):
-                self.assign(word)
-            elif not name.isidentifier():  # As in `export $(cat job.env)`.
-                self.forget_assigned([self.expand(word)])
+            if is_in_function and not is_global:
+                self._make_local(name, has_value=name != word.text)
+            self._assign_declared(name, word, earlier_names)
+            self._apply_options(name, keyword, options, word.line)
             earlier_names.add(name)
 
-            # `-x` exports, and `export -n` undoes that. Elsewhere, `-n` declares a reference.
-            if keyword == "export" or "x" in options:
-                self.variables[EXPORTED + name] = "" if "n" in options else "yes"
-            if "n" in options and keyword != "export":
-                raise ShellError("a variable refers to another", word.line)
+    def _make_local(self, name: str, *, has_value: bool) -> None:
+        """Save the value that a new local hides. A local without a value starts empty."""
+        hidden_values = self._shadowed[-1]
+        if name in hidden_values:  # It is local already.
+            return
+        hidden_values[name] = self.variables[name]
+        if not has_value:
+            self.variables[name] = ""
 
-            # The options stand for read-only, integer, lower case and upper case.
-            if keyword == "readonly" or set(options) & set("rilu"):
-                self._with_attributes.add(name)
+    def _assign_declared(self, name: str, word: Word, earlier_names: set[str]) -> None:
+        """Follow one argument of a declaration, given the names of the arguments before it."""
+        if earlier_names.intersection(_REFERENCE.findall(word.text)):
+            # In `export A=1 B=$A`, Bash gives B the old value of A, which is already lost here.
+            self.variables.forget([name])
+        elif ASSIGNMENT.fullmatch(word.text):
+            self.assign(word)
+        elif not name.isidentifier():  # As in `export $(cat job.env)`.
+            self.forget_assigned([self.expand(word)])
+
+    def _apply_options(self, name: str, keyword: str, options: str, line: int) -> None:
+        """Record whether a declared variable is exported, and whether it has attributes."""
+        # `-x` exports, and `export -n` undoes that. Elsewhere, `-n` declares a reference.
+        if keyword == "export" or "x" in options:
+            self._set_flag(EXPORTED, name, holds="n" not in options)
+        if "n" in options and keyword != "export":
+            raise ShellError("a variable refers to another", line)
+
+        if keyword == "readonly" or _ATTRIBUTE_OPTIONS.intersection(options):
+            self._with_attributes.add(name)
+
+    def _set_flag(self, flag: str, name: str, *, holds: bool) -> None:
+        """Record whether a variable is `EXPORTED` or an `ARRAY`.
+
+        Flags are stored among the variables, so that branches copy and merge them with the values.
+        """
+        self.variables[flag + name] = "yes" if holds else ""
+
+    def _has_recorded_flag(self, flag: str, name: str) -> bool:
+        return flag + name in self.variables.values
 
     def forget_assigned(self, arguments: list[str]) -> None:
         """Make unknown the variables that arguments name; all, if a name is itself unknown."""
-        without_values_and_options = re.sub(r"=\S*|(?<!\S)-\w+", "", " ".join(arguments))
+        without_values_and_options = _VALUE_OR_OPTION.sub("", " ".join(arguments))
         if MARK.search(without_values_and_options):
             self.variables.forget()
         else:
@@ -104,14 +130,16 @@ class Assignments:
         if index or name in self._with_attributes:
             self.variables[name] = unknown()
         elif appends:
-            self.variables[name] = self.variables.values.get(name, "") + value
+            # An unset variable counts as empty here, whereas `variables[name]` would give a mark.
+            old_value = self.variables.values.get(name, "")
+            self.variables[name] = old_value + value
         else:
             self.variables[name] = value
 
         if is_array:
-            self.variables[ARRAY + name] = "yes"
-        elif ARRAY + name in self.variables.values and not appends:
-            self.variables[ARRAY + name] = ""
+            self._set_flag(ARRAY, name, holds=True)
+        elif self._has_recorded_flag(ARRAY, name) and not appends:
+            self._set_flag(ARRAY, name, holds=False)
         self.places[name] = Written(value, word.line, self.file)
 
     def expand(self, word: Word) -> str:
@@ -126,12 +154,17 @@ class Assignments:
 
 
 def initial_variables(definitions: Mapping[str, str], environment: Mapping[str, str]) -> Variables:
-    """Return the variables at the start of a script, given the user's definitions."""
+    """Return the variables at the start of a script, given the user's definitions.
+
+    A definition named by a number is an argument of the script, such as `$1`. Any other is *fixed*:
+    it is exported, and keeps its value whatever the script assigns.
+    """
     arguments = {name: definitions[name] for name in sorted(definitions) if name.isdecimal()}
     fixed = {name: value for name, value in definitions.items() if name not in arguments}
 
-    values = dict.fromkeys("@*", " ".join(arguments.values()))
-    values["#"] = str(len(arguments))
+    # `$@` and `$*` are all the arguments, and `$#` is their number.
+    all_arguments = " ".join(arguments.values())
+    values = {"@": all_arguments, "*": all_arguments, "#": str(len(arguments))}
     values |= dict.fromkeys(("HOME", "PWD", "USER", "HOSTNAME", "RANDOM"), unknown())
     values |= {EXPORTED + name: "yes" for name in fixed}
     return Variables({**values, **arguments, **environment}, fixed)
