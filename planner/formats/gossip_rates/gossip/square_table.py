@@ -48,7 +48,7 @@ def first_row_name(lines: Iterable[str]) -> str | None:
         if index > 0 and _is_entry(header[-1]):
             continue
         if _begins_table(header, first, second):
-            return first[0]
+            return str(first[0])
     return None
 
 
