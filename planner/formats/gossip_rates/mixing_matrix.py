@@ -60,6 +60,6 @@ def write(result: "Result", instance: "GossipRates", path: Path, options: Option
             csr_arrays = {"data": matrix.data, "indices": matrix.indices, "indptr": matrix.indptr}
             np.savez_compressed(file, nodes=names, step=step, shape=matrix.shape, **csr_arrays)
 
-    if path.suffix != ".npz":
+    if path.suffix not in ("", ".npz"):
         note(f"{path.name} is in numpy's .npz format, whatever its name suggests.")
     return write_file(path, fill)
