@@ -5,12 +5,12 @@ reservations, as is a campus with one far site. Every attempt is simulated, and 
 Plain reservations take SeQUeNCe's routes in the file's order, each with the fewest memories that
 deliver its rate in a pilot run; all of these count as served. A run has about 100 pairs per demand,
 so a rate is known to about 10 %. Plain reservations can therefore pass with slightly too few
-memories, whereas a plan promises only 95 % of its predicted rate. Seeds 1000 to 1011 were used to
-find errors in the importer; `FIRST_SEED` selects others.
+memories, whereas a plan promises only 95 % of its predicted rate. Seeds 2000 to 2011 are held out:
+errors in the importer were found with seeds 1000 to 1011, which `FIRST_SEED=1000` selects.
 
 **Adapted simulator**, as in the export `sequence`. Each seed draws a meshed network of 5 to 8
 routers with 6 demands, gate noise and failing swaps, and 2 to 10 memories per router. Plans use the
-defaults, with `objective: demands`. No constant was fitted to seeds 1000 to 1019.
+defaults, with `objective: demands`. No constant was fitted to seeds 2000 to 2019.
 
 There, plain reservations take the shortest routes in the file's order on even memories, each
 with the fewest memories that our model predicts to be enough, without its 5 % margin.
@@ -154,7 +154,7 @@ def in_stock(
 
 def report(*, quick: bool, repeats: int) -> str:
     """Return a table and a summary for each simulator; `repeats` is ignored."""
-    first = int(os.environ.get("FIRST_SEED", 1000))
+    first = int(os.environ.get("FIRST_SEED", 2000))
     # The exported scripts change SeQUeNCe's protocols, so they run last.
     unchanged = _unchanged(range(first, first + (3 if quick else 12)))
     adapted = _adapted(range(first, first + (5 if quick else 20)))
