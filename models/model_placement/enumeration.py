@@ -55,7 +55,7 @@ def optimum(instance: ModelPlacement) -> float | None:
     for is_on_node in (waiting_a <= waiting_b, waiting_a > waiting_b):
         work = np.take_along_axis(np.where(is_on_node, view.work, 0.0), cheapest_first, axis=1)
 
-        # A model's work moves as far as it and the dearer work after it exceed the node's time.
+        # A model's work moves as far as it and the costlier work after it exceed the node's time.
         work_from_here_on = work[:, ::-1].cumsum(axis=1)[:, ::-1]
         moved = (work_from_here_on - node_time).clip(0, work)
         total += (moved * np.where(moved > 0, sorted_price, 0)).sum(axis=1)

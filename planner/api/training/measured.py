@@ -66,7 +66,7 @@ def measured(source: ResultSource, *runs: str | float | Path, **arguments: Any) 
         runs_by_plan |= _runs_by_plan(latest)
 
     # Replace the runs of each plan for which the user gives values, or which has new logs.
-    # A result's provenance has a note for each log that it has seen, by which new logs are told.
+    # A log is new if the result's provenance has no note on it.
     notes = []
     for number, trial in trials.items():
         # For trial 1, this matches `trial-1.log` and `trial-1-node0.log`, but not `trial-12.log`.

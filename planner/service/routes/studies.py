@@ -87,7 +87,7 @@ async def open_case(
             404, "not-found", f"there is no case {number}", "Use a case number from the table."
         )
 
-    # With this key, opening a case again gives the same job, unless it was solved anew.
+    # With this key, opening a case again gives the same job, unless it was solved again.
     key = f"case {id} {number} {found.row.finished_at}"
     return located(adopt(service, user, found, key), response)
 

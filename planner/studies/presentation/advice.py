@@ -33,7 +33,7 @@ def advice(decision: Decision, chosen: int) -> Iterator[str]:
     if row is None or performance is None:
         return
 
-    # Each adverse case was planned anew, which the user must know. This does not matter for a
+    # Each adverse case was planned again, which the user must know. This does not matter for a
     # baseline, which needs no planning, or with a limit on the series `running`, which keeps the
     # intact system's plan after a failure.
     adverse_axes = decision.choices.adverse_axes

@@ -81,7 +81,7 @@ def _in_uniform_timing(fitted: EntanglementScheduling) -> list[TimedPlan]:
     """
     # Undo the choices of fitting: a slot that the user left open returns to its default, the
     # protocols do not distil, and the generation length and the periods are open again. They are
-    # chosen anew when `uniform.view` is first read. `_with_chosen` copies with other field values.
+    # chosen again when `uniform.view` is first read. `_with_chosen` copies with other field values.
     slot = derived_slot(fitted) if has_free_slot(fitted) else fitted.hardware.slot
     uniform = fitted._with_chosen("protocols", distillation=())
     uniform = uniform._with_chosen("hardware", link_success="uniform", slot=slot)

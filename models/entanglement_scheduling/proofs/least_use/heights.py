@@ -107,11 +107,11 @@ def _close_under_distillation(
         height[slots] = max(height[slots], height[slots - 1])
 
         # Try every division of the slots between two inputs. For 9 slots and inputs of at least 3,
-        # `cheaper` has the heights at 3 and 4 slots, and `dearer` those at 6 and 5.
+        # `cheaper` has the heights at 3 and 4 slots, and `costlier` those at 6 and 5.
         half = slots // 2
         cheaper = height[min_input_slots : half + 1]
-        dearer = height[slots - min_input_slots : slots - half - 1 : -1]
-        distilled = float(distil(cheaper, dearer).max())
+        costlier = height[slots - min_input_slots : slots - half - 1 : -1]
+        distilled = float(distil(cheaper, costlier).max())
         if distilled > height[slots] + ROUNDING:
             height[slots] = distilled
             last_rise = slots

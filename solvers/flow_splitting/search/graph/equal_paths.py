@@ -95,9 +95,9 @@ def split_over_lp_paths(state: GraphState) -> None:
 
 
 def bisect_by_insertion(state: GraphState) -> None:
-    """Bisect on the utilisation, inserting all flows anew under each trial value.
+    """Bisect on the utilisation, inserting all flows again under each trial value.
 
-    Before and after that, `relieve` splits the flows of the busiest arc anew while this helps.
+    Before and after that, `relieve` splits the flows of the busiest arc again while this helps.
     """
     routing = state.equal_splits
     assert routing is not None

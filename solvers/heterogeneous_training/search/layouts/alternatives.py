@@ -253,7 +253,7 @@ class Alternatives:
         if start:
             search.improve_and_submit(start)
 
-        # The search may reuse the shortlisted configurations of this kind, instead of listing anew.
+        # The search may reuse the shortlisted configurations of this kind, and not list them again.
         is_of_kind = np.array([other == kind for other in self._kinds.values()], bool)
         search_within(search, self._search, is_of_kind)
 

@@ -1,7 +1,7 @@
 """Lowers the peak GPU loads by trying other assignments of expert groups to nodes.
 
 A *group* is a range of consecutive experts that must stay on one node, so swaps within nodes never
-change the assignment. Here the assignments with the lowest bounds are packed anew, and kept if they
+change the assignment. Here the assignments with the lowest bounds are repacked, and kept if they
 lower a layer's *peak*, the highest load of a GPU divided by its speed.
 
 A placement [L, G, c] holds the expert in each of c slots of G GPUs in L layers. *Pins*
