@@ -43,8 +43,8 @@ _BY_IMPORTANCE = (
     "batch.size",
     "accumulation_steps|overlap-grad|plugins",
 )
-"""Patterns of the settings whose changes are listed first, such as `lora_r` for the first line."""
-_RESULT_FIELDS = (
+"""Patterns of setting names, in the order in which their changes are listed."""
+_TRAINING_FIELDS = (
     "adapter",
     "frozen_precision",
     "quantised_experts",
@@ -53,7 +53,7 @@ _RESULT_FIELDS = (
     "precision",
 )
 """The fields of a job that change the trained model, and not only time or memory."""
-_RESULT_SETTINGS = re.compile("_len|dtype|adapter|^optim|[48]bit|accumulation_steps")
+_TRAINING_SETTINGS = re.compile("_len|dtype|adapter|^optim|[48]bit|accumulation_steps")
 """Matches those `Configuration.required` settings that change the trained model, such as
 `max_length` or `load_in_4bit`."""
 
@@ -273,22 +273,15 @@ class Configuration:
         """Return the edits that turn the file, which runs `current`, into one for `wanted`."""
         before = self.spell(current)
         after = self.spell(wanted)
+
+        # A setting may need an edit for four reasons: it differs between the two setups, it is in
+        # a group with one that differs, the prediction requires it, or it is harmful.
         differing = [name for name in {**after, **before} if before.get(name) != after.get(name)]
         related = [name for group in self.groups if set(group) & set(differing) for name in group]
         required = [name for name in self.required if name in after]
         candidates = dict.fromkeys([*differing, *related, *required, *self.harmful])
 
-        # `neutral` has the wanted layout, but trains the same model as the file. Where it differs
-        # from `after`, the edit is therefore one that changes the trained model.
-        neutral = self.spell(_with_same_training(wanted, current))
-        changing_training = {name for name in differing if neutral.get(name) != after.get(name)}
-        if wanted.layout.recipe.master_weights and not current.layout.recipe.master_weights:
-            changing_training.add("fsdp")  # With mixed precision, FSDP brings master weights.
-
-        # A required setting that both setups share may still differ from the file.
-        for name in required:
-            if name not in differing and _RESULT_SETTINGS.search(name):
-                changing_training.add(name)
+        changing_training = self._changing_training(current, wanted, after, differing, required)
 
         # Several settings may share one argument of a script, so keep one change per text.
         changes_by_text = {}
@@ -299,11 +292,41 @@ class Configuration:
                 changes_by_text[str(restyled)] = restyled
         return tuple(changes_by_text.values())
 
+    def _changing_training(
+        self,
+        current: Setup,
+        wanted: Setup,
+        wanted_settings: Mapping[str, str],
+        differing: Sequence[str],
+        required: Sequence[str],
+    ) -> set[str]:
+        """Return those settings whose edit changes the trained model, not only time or memory."""
+        # A differing setting does so if the new layout alone would not give it its wanted value.
+        layout_only = self.spell(_with_same_training(wanted, current))
+        names = {name for name in differing if layout_only.get(name) != wanted_settings.get(name)}
+
+        # With mixed precision, switching on FSDP also adds master weights.
+        if wanted.layout.recipe.master_weights and not current.layout.recipe.master_weights:
+            names.add("fsdp")
+
+        # A required setting may differ from the file although both setups agree on it. Comparing
+        # the setups then reveals nothing, so the setting is judged by its name.
+        for name in required:
+            if name not in differing and _TRAINING_SETTINGS.search(name):
+                names.add(name)
+        return names
+
     def _change(self, name: str, new: str | None, *, changes_training: bool) -> Change:
         """Return the change of a setting to `new`, at the place where it stands or belongs."""
-        prefix = name.split(".")[0]
-        # A missing setting has no value or line, and belongs in the file of its prefix, if any.
-        old, line, file = self.written.get(name, (None, None, self.files.get(prefix)))
+        old: str | None = None
+        line: int | None = None
+        if name in self.written:
+            old, line, file = self.written[name]
+        else:
+            prefix = name.split(".")[0]
+            file = self.files.get(prefix)
+
+        # Within its own file, the setting `deepspeed.bf16.enabled` is called `bf16.enabled`.
         name_without_prefix = name.split(".", 1)[-1]
         return Change(
             name=name_without_prefix if file else name,
@@ -317,8 +340,8 @@ class Configuration:
 
 
 def _with_same_training(wanted: Setup, current: Setup) -> Setup:
-    """Return `wanted` with the sequence length and the `_RESULT_FIELDS` of `current`."""
-    fields = {name: getattr(current.layout.recipe, name) for name in _RESULT_FIELDS}
+    """Return `wanted` with the sequence length and the `_TRAINING_FIELDS` of `current`."""
+    fields = {name: getattr(current.layout.recipe, name) for name in _TRAINING_FIELDS}
     return wanted._replace(sequence=current.sequence, layout=wanted.layout.with_recipe(**fields))
 
 

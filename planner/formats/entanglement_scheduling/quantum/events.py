@@ -3,11 +3,10 @@
 A demand's protocol is a list of operations on entangled pairs: `link` generates a pair, `swap`
 joins two pairs at their common node, and `distil` sacrifices one pair to improve another. The
 protocol runs once per period (a *repetition*), in one or more parallel copies (*lanes*). One lane
-of one repetition is an *attempt*. Each pair has two *halves*, one in a qubit at either of its
-nodes; an event names these qubits. Times are in slots, and the schedule repeats every hyperperiod.
+of one repetition is an *attempt*. Times are in slots, and the schedule repeats every hyperperiod.
 
-Events only say when each qubit is held if the protocols may pause, or if the demands are *rigid
-tasks*, which give fixed intervals on named qubits instead of operations.
+Some plans do not fix the times of operations. They get `hold` events instead, which only say when
+each qubit is in use.
 """
 
 from collections.abc import Iterator
@@ -16,6 +15,7 @@ from itertools import islice
 from typing import TYPE_CHECKING, Any
 
 from planner.formats.entanglement_scheduling.quantum.planned import PlannedSchedule
+from planner.models.base.arrays import IntArray
 from planner.models.entanglement_scheduling.input.link_settings import LinkSetting
 
 if TYPE_CHECKING:
@@ -23,8 +23,11 @@ if TYPE_CHECKING:
     from planner.models.entanglement_scheduling.protocols.validity import Half, ProtocolTrace, Step
 
 HalfQubits = dict[int, list[str]]
-"""By the Python `id` of a half: the communication qubit in which it is generated, then the storage
-qubit to which it moves, if any."""
+"""The qubits of each *half* of a pair, which is the pair's end at one of its two nodes.
+
+The key is the Python `id` of the half. The list has the communication qubit in which the half is
+generated, then the storage qubit to which it moves, if any.
+"""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -84,8 +87,10 @@ def _has_unpaused_operations(schedule: PlannedSchedule) -> bool:
     """Return whether the plan has operations, and runs each protocol without a pause."""
     from planner.models.entanglement_scheduling.plan import SchedulePlan
 
-    # Rigid tasks have no protocols, and preemptive plans are of another class.
-    return bool(schedule.protocols) and isinstance(schedule.plan, SchedulePlan)
+    # There are no protocols if the demands are rigid tasks, which give only intervals on qubits.
+    if not schedule.protocols:
+        return False
+    return isinstance(schedule.plan, SchedulePlan)  # A plan with pauses is of another class.
 
 
 def _into_first_cycle(event: Event, hyperperiod: int) -> Event:
@@ -101,15 +106,11 @@ def _hold_events(schedule: PlannedSchedule, qubit_names: list[str]) -> Iterator[
     from planner.models.entanglement_scheduling.reporting.timeline import attempt_numbers
 
     view, timetable = schedule.view, schedule.timetable
-    # Parallel arrays with an entry per interval: its slots, its row (demand), its repetition within
-    # that row, and its pool (a set of interchangeable qubits at one node).
+    # Each array of `intervals` has an entry per interval. A *row* is a demand of the timetable, and
+    # a *pool* is a set of interchangeable qubits at one node.
     intervals = timetable.held
-
-    # `start` and `end` list the repetitions of all rows, one row after another; `count` is by row.
-    first_repetition_of_row = timetable.count.cumsum() - timetable.count
-    repetition = first_repetition_of_row[intervals.row] + intervals.repetition
-    offset = intervals.begin - timetable.start[repetition]
-    delivery = timetable.end[repetition]
+    repetition_start, repetition_end = _enclosing_repetitions(schedule)
+    offset = intervals.begin - repetition_start
 
     for index, attempt in enumerate(attempt_numbers(timetable).tolist()):
         yield Event(
@@ -121,8 +122,21 @@ def _hold_events(schedule: PlannedSchedule, qubit_names: list[str]) -> Iterator[
             demand=schedule.demand_of(intervals.row[index]).name,
             repetition=attempt,
             offset=int(offset[index]),
-            delivery=int(delivery[index]),
+            delivery=int(repetition_end[index]),
         )
+
+
+def _enclosing_repetitions(schedule: PlannedSchedule) -> tuple[IntArray, IntArray]:
+    """Return, for each interval in which a qubit is held, the start and end of its repetition.
+
+    The timetable lists all repetitions row by row. If two rows have 3 and 2 repetitions, their
+    first ones are at the positions 0 and 3, so repetition 1 of the second row is at position 4.
+    """
+    timetable = schedule.timetable
+    repetitions_per_row = timetable.count
+    first_position_of_row = repetitions_per_row.cumsum() - repetitions_per_row
+    position = first_position_of_row[timetable.held.row] + timetable.held.repetition
+    return timetable.start[position], timetable.end[position]
 
 
 def _operation_events(schedule: PlannedSchedule, qubit_names: list[str]) -> Iterator[Event]:
@@ -143,25 +157,24 @@ def _operation_events(schedule: PlannedSchedule, qubit_names: list[str]) -> Iter
         demand = schedule.demand_of(row)
         source, target, _ = demand.ends_and_fidelity
 
-        # The trace has a step per operation, with its output `pair` (two halves), and lists all
-        # halves. It is another type only for an invalid protocol.
+        # The trace lists the halves of all pairs, and has a step per operation with its output.
         trace = trace_protocol(network, protocol, source, target)
-        assert isinstance(trace, ProtocolTrace)
+        assert isinstance(trace, ProtocolTrace)  # Only an invalid protocol has no trace.
         segments_of_half = half_segments(trace)
-        segment_count = len(shape.pool)  # Of all lanes of one repetition.
-        segments_per_lane = segment_count // shape.lanes
+        segments_per_repetition = len(shape.pool)  # `pool` has an entry for each segment.
+        segments_per_lane = segments_per_repetition // shape.lanes
 
-        lane_starts = timetable.starts(row).repeat(shape.lanes).tolist()
-        for attempt, start in enumerate(lane_starts):
+        attempt_starts = timetable.starts(row).repeat(shape.lanes).tolist()
+        for attempt, start in enumerate(attempt_starts):
             qubit_of_segment = list(islice(remaining_names, segments_per_lane))
             qubits = {
                 id(half): [qubit_of_segment[segment] for segment in segments]
                 for half, segments in zip(trace.halves, segments_of_half, strict=True)
             }
-            yield from _lane_events(network, trace, qubits, demand.name, attempt, start)
+            yield from _attempt_events(network, trace, qubits, demand.name, attempt, start)
 
 
-def _lane_events(
+def _attempt_events(
     network: "Network",
     trace: "ProtocolTrace",
     qubits: HalfQubits,

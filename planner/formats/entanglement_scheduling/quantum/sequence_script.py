@@ -31,6 +31,9 @@ from planner.models.entanglement_scheduling.view import View
 from planner.results.result import Result
 
 Json = dict[str, Any]
+_Steps = dict[tuple[object, ...], Json]
+"""The steps of a timetable, each under a key that all nodes which take part in it share."""
+
 TARGET_PAIRS = 400
 """By default, the simulation runs until the slowest demand is expected to have this many pairs."""
 MAX_GENERATIONS = 20_000
@@ -73,30 +76,38 @@ def script(result: Result, instance: EntanglementScheduling, seconds: float | No
     metrics: Json = dict(result.metrics)
     hardware = {key: getattr(instance.hardware, key) for key in _HARDWARE}
     if isinstance(result.plan, ReservationPlan):
-        plan, generation_rate = _reservations(instance.view, result.plan)
+        driver_plan, generation_rate = _reservations(instance.view, result.plan)
         # This is the qubits' coherence time, or in effect infinite if pairs expire without decay.
         hardware["communication_time"] = depolarising_time(instance.hardware)
     else:
-        plan, generation_rate = _timetable(schedule_of(result, instance))
-    check_stations({tuple(link["ends"]) for link in plan["links"]})
+        driver_plan, generation_rate = _timetable(schedule_of(result, instance))
+    check_stations({tuple(link["ends"]) for link in driver_plan["links"]})
 
-    # Simulate until the slowest demand has `TARGET_PAIRS`. The lower limit on its rate keeps the
-    # total number of generated link pairs within `MAX_GENERATIONS`.
-    lowest_affordable_rate = generation_rate * TARGET_PAIRS / MAX_GENERATIONS
-    slowest_rate = max(min(metrics["delivered_rate"]), lowest_affordable_rate)
+    default_seconds = _default_seconds(min(metrics["delivered_rate"]), generation_rate)
     common = {
-        "seconds": seconds or TARGET_PAIRS / slowest_rate,
+        "seconds": seconds or default_seconds,
         "hardware": hardware,
         "demands": list(_demands(instance.view, metrics)),
     }
-    return _source_code(common | plan)
+    return _source_code(common | driver_plan)
 
 
-def _source_code(plan: Json) -> str:
+def _default_seconds(slowest_demand_rate: float, generation_rate: float) -> float:
+    """Return the time to simulate, given two rates in pairs per second.
+
+    It is the shorter of two times: until the slowest demand has `TARGET_PAIRS`, and until the links
+    have generated `MAX_GENERATIONS` pairs.
+    """
+    # A demand with this rate would reach its target just as the links reach their limit.
+    break_even_rate = generation_rate * TARGET_PAIRS / MAX_GENERATIONS
+    return TARGET_PAIRS / max(slowest_demand_rate, break_even_rate)
+
+
+def _source_code(driver_plan: Json) -> str:
     """Return the driver, the plan with one line per item of a list, and the call that runs it."""
     driver = (resources.files(__package__) / "sequence_driver.py").read_text(encoding="utf-8")
     lines = [driver, "", "PLAN = {"]
-    for key, value in plan.items():
+    for key, value in driver_plan.items():
         if isinstance(value, list):
             lines += [f"    {key!r}: [", *(f"        {row!r}," for row in value), "    ],"]
         else:
@@ -161,23 +172,21 @@ def _timetable(schedule: PlannedSchedule) -> tuple[Json, float]:
     view = schedule.view
     hardware = view.instance.hardware
 
-    # An event is one node's part in an operation; only a generation has a link setting.
     lifetimes: dict[str, dict[str, float]] = {}  # Seconds, by node and qubit.
-    steps: dict[tuple[object, ...], Json] = {}
+    steps: _Steps = {}
     links = set()
-    for event in events(schedule):
+    for event in events(schedule):  # An event is one node's part in an operation.
         for qubit in event.qubits:
             # The name of a storage qubit is like `a-S0`, and that of a communication qubit `a-C0`.
             is_storage = qubit.startswith(f"{event.node}-S")
             lifetime = hardware.storage_time if is_storage else hardware.communication_time
             lifetimes.setdefault(event.node, {})[qubit] = lifetime
-        if event.setting:
+        if event.setting:  # Only a generation has a link setting.
             links.add(tuple(sorted((event.node, str(event.partner)))))
 
-        shift = _slots_wrapped(event, view.hyperperiod)
+        shift = _unwrapping_shift(event, view.hyperperiod)
         _add_operation(steps, event, slot=event.start + shift)
-        # At an end node, `delivery_qubit` holds the final pair when the run ends, in `delivery`.
-        if event.delivery_qubit:
+        if event.delivery_qubit:  # Only an end node of the demand has one.
             _add_delivery(steps, event, slot=event.delivery + shift)
 
     driver_plan = {
@@ -192,18 +201,22 @@ def _timetable(schedule: PlannedSchedule) -> tuple[Json, float]:
     return driver_plan, generations / (view.hyperperiod * view.slot)
 
 
-def _slots_wrapped(event: Event, cycle_slots: int) -> int:
-    """Return the slots by which an event was moved back so that it starts in the first cycle.
+def _unwrapping_shift(event: Event, cycle_slots: int) -> int:
+    """Return the slots to add to an event's times, so that its run of a protocol is in one piece.
 
-    The driver needs each run of a protocol in one piece, so this shift is added back. An event's
-    `offset` counts from the start of its run. In a cycle of 10 slots, the event at offset 3 of a
-    run from slot 8 has the `start` 1; the result 10 returns it to slot 11.
+    A run may cross the end of the cycle, and its later events are then wrapped to the beginning.
+    For example, take a cycle of 10 slots and a run from slot 8:
+
+    1. The event at `offset` 3 belongs in slot 11, but is wrapped to the `start` 1.
+    2. Its run thus seems to start in slot 1 - 3 = -2, which lies in cycle -1.
+    3. A shift by one cycle, or 10 slots, returns the event to slot 11.
     """
-    start_of_run = event.start - event.offset
-    return cycle_slots * -(start_of_run // cycle_slots)
+    apparent_run_start = event.start - event.offset
+    apparent_cycle = apparent_run_start // cycle_slots
+    return cycle_slots * -apparent_cycle
 
 
-def _add_operation(steps: dict[tuple[object, ...], Json], event: Event, slot: int) -> None:
+def _add_operation(steps: _Steps, event: Event, slot: int) -> None:
     """Add one node's part to the step of its operation, which the first such part creates."""
     key = (event.start, *sorted(event.qubits + event.partner_qubits))  # The same at both nodes.
     step = steps.setdefault(key, _new_step(event, event.operation, slot))
@@ -224,9 +237,10 @@ def _add_operation(steps: dict[tuple[object, ...], Json], event: Event, slot: in
         step.update(slots=event.end - event.start, rate=setting.rate, fidelity=setting.fidelity)
 
 
-def _add_delivery(steps: dict[tuple[object, ...], Json], event: Event, slot: int) -> None:
+def _add_delivery(steps: _Steps, event: Event, slot: int) -> None:
     """Add an end node's qubit to the step that delivers the pair of this run of the protocol."""
-    step = steps.setdefault((event.demand, event.repetition), _new_step(event, "deliver", slot))
+    key = (event.demand, event.repetition)  # The same at both end nodes.
+    step = steps.setdefault(key, _new_step(event, "deliver", slot))
     step["qubits"] = sorted({*step["qubits"], event.delivery_qubit})
 
 
