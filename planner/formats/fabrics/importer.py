@@ -9,14 +9,15 @@
 
 import logging
 import shlex
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from fractions import Fraction
 from pathlib import Path
 
 from planner.formats.accounting import note
 from planner.formats.fabrics import outputs
 from planner.formats.fabrics.checks import check_fabric
-from planner.formats.fabrics.default_workload import CHOICES, OPTIONS, default_workload
+from planner.formats.fabrics.default_workload import CHOICES as COLLECTIVES
+from planner.formats.fabrics.default_workload import OPTIONS, default_workload
 from planner.formats.fabrics.general import shape_of
 from planner.formats.fabrics.gpu_nodes import gpu_node_groups, pool_fields, report_guess
 from planner.formats.fabrics.inventory import Inventory
@@ -84,10 +85,8 @@ def fabric_data(
         `ib` or `roce`. In a cluster description, it is also the name of the fabric.
     """
     workload = _workload(options)
-    # `fabric.wiring` is the graph of switches and hosts. `fabric.selected` lists the servers that
-    # the user's options choose for the job, and is empty if they choose none.
     fabric = take_inventory(cables, rate_of, options)
-    if not fabric.wiring.hosts:
+    if not fabric.wiring.hosts:  # The wiring is the graph of switches and hosts.
         fix = "Check that the file is complete, and the options; for Ethernet, set `switches`."
         file.stop(
             "import-unsupported", "no server is cabled to a switch", fix, line=last_line(file)
@@ -143,21 +142,25 @@ def fabric_data(
 
 
 def _workload(options: Options) -> str | None:
-    """Return the workload, `None` for a cluster description; refuse options that do not apply."""
+    """Return `training`, the name of a collective, or `None` for a cluster description."""
     workload = None
     if "workload" in options or "problem" in options:
-        workload = options.choice("workload", (*CHOICES, "training"), "training")
+        workload = options.choice("workload", (*COLLECTIVES, "training"), "training")
+    _refuse_inapplicable_options(options, workload)
+    return workload
 
+
+def _refuse_inapplicable_options(options: Options, workload: str | None) -> None:
+    """Raise `InputError` if the user gave an option that belongs to another kind of output."""
     if workload != "training":
         training_only = list(outputs.JOB_OPTIONS)
-        if options.text("problem", "") == "rank_placement":
+        if options.text("problem", "") == "rank_placement":  # This problem needs a training job.
             training_only.insert(0, "problem")
         outputs.refuse_unused(options, training_only, "with `workload=training`")
-    if workload not in CHOICES:  # `CHOICES` are the collectives.
+    if workload not in COLLECTIVES:
         outputs.refuse_unused(options, ["size"], "with a collective as `workload`")
     if workload is not None:
         outputs.refuse_unused(options, outputs.CLUSTER_OPTIONS, "without `workload` and `problem`")
-    return workload
 
 
 def _report(fabric: Inventory, shape: Shape, findings: Sequence[Finding]) -> list[str]:
@@ -182,24 +185,21 @@ def _report(fabric: Inventory, shape: Shape, findings: Sequence[Finding]) -> lis
 def _rail_fields(fabric: Inventory, workload: str | None) -> dict[str, object]:
     """Return the topology's fields `servers` and `rails` if the fabric is rail-optimised.
 
-    A server is *complete* if it has the usual number of ports. The fabric counts as rail-optimised
-    if most complete servers have ports on several leaves. With `rails`, traffic moves to its
-    target's rail within the sending server, as NCCL's PXN does.
+    With `rails`, traffic moves to its target's rail within the sending server, as NCCL's PXN does.
     """
     if workload == "training":  # A training job's traffic never changes rails.
         return {}
 
     ports_per_server = usual_ports(fabric.wiring.servers)
     leaves_of = fabric.server_switches()  # For each server, the leaf of each of its ports.
-    complete = [leaves for leaves in leaves_of.values() if len(leaves) == ports_per_server]
-    on_several_leaves = [leaves for leaves in complete if len(set(leaves)) > 1]
-    if len(on_several_leaves) <= len(complete) / 2:
+    if not _is_rail_optimised(leaves_of, ports_per_server):
         return {}
 
-    # On rails, a step in which all pairs of ranks communicate needs an explicit list of its flows,
-    # which may have at most `LISTABLE` entries.
-    ranks = sum(len(leaves_of[name]) for name in fabric.selected or leaves_of)
-    if workload in ("all_to_all", "direct") and ranks * (ranks - 1) > LISTABLE:
+    # With `rails`, the flows of a step must be listed one by one, and `LISTABLE` is their limit.
+    job_servers = fabric.selected or list(leaves_of)  # The user's selection, or else all servers.
+    ranks = sum(len(leaves_of[server]) for server in job_servers)
+    has_flow_per_pair = workload in ("all_to_all", "direct")
+    if has_flow_per_pair and ranks * (ranks - 1) > LISTABLE:
         note("NCCL's PXN is not modelled for so many ranks; select up to 2,000 with `hosts`.")
         return {}
 
@@ -207,6 +207,13 @@ def _rail_fields(fabric: Inventory, workload: str | None) -> dict[str, object]:
     by_first_leaf = sorted(port_names, key=lambda server: min(leaves_of[server]))
     servers = {server: port_names[server] for server in by_first_leaf}
     return {"servers": servers, "rails": {"count": ports_per_server}}
+
+
+def _is_rail_optimised(leaves_of: Mapping[str, Sequence[int]], ports_per_server: int) -> bool:
+    """Return whether most servers with this number of ports are attached to several leaves."""
+    complete = [leaves for leaves in leaves_of.values() if len(leaves) == ports_per_server]
+    on_several_leaves = [leaves for leaves in complete if len(set(leaves)) > 1]
+    return len(on_several_leaves) > len(complete) / 2
 
 
 def _training(fabric: Inventory, options: Options) -> tuple[dict[str, object], str]:
@@ -221,44 +228,45 @@ def _training(fabric: Inventory, options: Options) -> tuple[dict[str, object], s
 def _collective(fabric: Inventory, shape: Shape, options: Options) -> tuple[dict[str, object], str]:
     """Return a collective with one rank per port of the GPU nodes, and its comment."""
     wiring = fabric.wiring
-    servers = list(fabric.selected)  # If it stays empty, all hosts take part and none is listed.
-    guess_comment = ""
-    if not servers:
-        servers = _guessed_members(fabric, options)
-        if servers:
-            guess_comment = f" {report_guess(fabric, servers)}"
-
-    # `server_field` lists only the servers with several ports.
-    has_multi_nic_servers = bool(wiring.server_field())
-
-    # The partners in halving-doubling depend on the order of the ranks. The default order is the
-    # topology's, leaf by leaf, so list the ranks explicitly to keep each server's ports together.
-    is_halving_doubling = options.text("workload", "") == "halving_doubling"
-    if not servers and has_multi_nic_servers and is_halving_doubling:
-        servers = list(wiring.servers)
-
+    servers, guess_comment = _collective_servers(fabric, options)
     if not _share_a_component(fabric, servers or list(wiring.servers)):
         log.warning(
             "warning: the ranks are in parts that are not connected, so the collective is "
             "infeasible. Keep one part: servers with `hosts`, or one plane's ports with `exclude`."
         )
 
+    has_multi_nic_servers = any(len(ports) > 1 for ports in wiring.servers.values())
+
+    # Without a list of ranks, all hosts take part, leaf by leaf. The partners in halving-doubling
+    # depend on this order, so it gets a list that keeps each server's ports together.
+    is_halving_doubling = options.text("workload", "") == "halving_doubling"
+    if not servers and has_multi_nic_servers and is_halving_doubling:
+        servers = list(wiring.servers)
+
     ranks = [wiring.names[host] for server in servers for host in wiring.servers[server]]
     workload, comment = default_workload(shape, options, ranks, prefers_ring=has_multi_nic_servers)
     return workload, comment + guess_comment
 
 
-def _guessed_members(fabric: Inventory, options: Options) -> list[str]:
-    """Return the likely GPU nodes, or nothing if a collective should run on all servers."""
+def _collective_servers(fabric: Inventory, options: Options) -> tuple[list[str], str]:
+    """Return the servers to which a collective is restricted, and a comment if they are guessed.
+
+    These are the user's selection, or else the likely GPU nodes. An empty list means that there is
+    no restriction.
+    """
+    if fabric.selected:
+        return list(fabric.selected), ""
+
     servers = fabric.wiring.servers
     if len(fabric.unnamed) >= len(servers) / 2:  # The guess needs the servers' names.
-        return []
+        return [], ""
 
     gpu_nodes = {name for group in gpu_node_groups(fabric, options) for name in group.servers}
-    # A collective needs two nodes, and a guess of all servers needs no list.
+    # A collective needs two nodes, and a guess of all servers is no restriction.
     if not 1 < len(gpu_nodes) < len(servers):
-        return []
-    return [name for name in servers if name in gpu_nodes]
+        return [], ""
+    guessed = [name for name in servers if name in gpu_nodes]
+    return guessed, f" {report_guess(fabric, guessed)}"
 
 
 def _share_a_component(fabric: Inventory, servers: Sequence[str]) -> bool:

@@ -1,8 +1,8 @@
 """Turns InfiniBand forwarding tables into a next-hop matrix, and checks them against the fabric.
 
-A switch's table gives the output port for each *LID*, the address of a destination port. The dump
-of the fabric gives the LID of each host (a port of a server), and the peer of each switch port.
-Together they give two matrices [switch, host]:
+There are two inputs. The *tables* give each switch's output port for each *LID*, the address of a
+destination port. The *fabric dump* gives the LID of each host (a port of a server), and the peer of
+each switch port. Together they give two matrices [switch, host]:
 
 - `next_hop`: the next switch; the switch itself if the host is attached to it; or `NO_ENTRY`.
 - `lane`: which of the parallel cables to the next switch is used, counted from 0.
@@ -30,6 +30,8 @@ from planner.models.base.arrays import BoolArray, IntArray
 NO_PORT = 255
 """The port of an unused entry."""
 NO_ENTRY = -1
+_NO_CABLE = (NO_ENTRY, 0)
+"""The peer and lane that stand in for those of a port without a cable."""
 
 
 class Tables(NamedTuple):
@@ -47,8 +49,7 @@ def read_tables(path: Path, fabric: Inventory) -> Tables:
 
     Raises `InputError` with the first line that is malformed or contradicts the fabric.
     """
-    owners: dict[int, LidOwner] = {}  # By LID.
-    next_hop, lane = _read_matrices(PackedSource(path), fabric, owners)
+    next_hop, lane, owners = _read_matrices(PackedSource(path), fabric)
 
     names = fabric.wiring.names
     switch_count = len(next_hop)
@@ -62,10 +63,12 @@ def read_tables(path: Path, fabric: Inventory) -> Tables:
 
     leaf_of_host = np.array([port.switch for port in fabric.host_ports().values()])
 
-    # A route without a loop has fewer hops than there are switches. From leaf to leaf, a route
-    # without a detour has at most two. Both masks are [switch, host].
+    # The masks are [switch, host]. A route without a loop has fewer hops than there are switches.
     arrives = _switch_after(next_hop, hops=switch_count) == leaf_of_host
-    is_detour = arrives & (_switch_after(next_hop, hops=2) != leaf_of_host)
+
+    # A route from a leaf is a detour if it is longer than leaf, spine, leaf.
+    arrives_in_two_hops = _switch_after(next_hop, hops=2) == leaf_of_host
+    is_detour = arrives & ~arrives_in_two_hops
     leaves = np.unique(leaf_of_host)
 
     findings = [_unreachable(names, leaf_of_host, arrives), *_address_findings(fabric, owners)]
@@ -73,9 +76,9 @@ def read_tables(path: Path, fabric: Inventory) -> Tables:
 
 
 def _read_matrices(
-    file: Source, fabric: Inventory, owners: dict[int, LidOwner]
-) -> tuple[NDArray[np.int32], NDArray[np.int16]]:
-    """Return `next_hop` and `lane`, and fill `owners` with the port that has each LID."""
+    file: Source, fabric: Inventory
+) -> tuple[NDArray[np.int32], NDArray[np.int16], dict[int, LidOwner]]:
+    """Return `next_hop`, `lane`, and the *owner* of each LID: the port that the tables name."""
     wiring = fabric.wiring
     adapters = [port.adapter for port in fabric.host_ports().values()]
     for adapter in adapters:
@@ -88,6 +91,7 @@ def _read_matrices(
     next_hop = np.full((switch_count, len(adapters)), NO_ENTRY, dtype=np.int32)
     lane = np.zeros(next_hop.shape, dtype=np.int16)
     header_lines: dict[int, int] = {}  # Of the tables read so far, by switch.
+    owners: dict[int, LidOwner] = {}  # The parser adds to it as it reads.
     for table in parse_tables(file, owners):
         # `table.switch` is a GUID. `table.ports` and `table.lines` are keyed by LID.
         if table.switch not in switch_by_guid:
@@ -101,14 +105,17 @@ def _read_matrices(
 
         for column, adapter in enumerate(adapters):
             port = table.ports.get(adapter.lid, NO_PORT)
-            peer, cable_index = cable_at_port.get((switch, port), (NO_ENTRY, 0))
-            lane[switch, column] = cable_index
-            if peer == wiring.hosts[column]:  # The port leads to the target itself.
+            peer, lane_to_peer = cable_at_port.get((switch, port), _NO_CABLE)
+            lane[switch, column] = lane_to_peer
+
+            peer_is_target = peer == wiring.hosts[column]
+            peer_is_switch = 0 <= peer < switch_count
+            if peer_is_target:
                 next_hop[switch, column] = switch
-            elif port == NO_PORT or 0 <= peer < switch_count:  # No entry, or another switch.
-                next_hop[switch, column] = peer
+            elif peer_is_switch or port == NO_PORT:
+                next_hop[switch, column] = peer  # For an unused entry, this is `NO_ENTRY`.
             else:
-                # If the two dumps assign different LIDs, that is the more useful error.
+                # If the tables and the fabric dump disagree on LIDs, that is the more useful error.
                 _check_lids(file, owners, adapters)
                 message = (
                     f"`{wiring.names[switch]}` sends traffic for {quote(adapter.description)} to "
@@ -124,7 +131,7 @@ def _read_matrices(
             f"such as `{missing[0]}`"
         )
         file.stop("import-count", message, AGAIN, line=last_line(file))
-    return next_hop, lane
+    return next_hop, lane, owners
 
 
 def _index_switches(
@@ -158,20 +165,26 @@ def _check_lids(file: Source, owners: Mapping[int, LidOwner], adapters: list[End
         if adapter.device.startswith("lid"):
             continue
 
-        # Find the adapter in the tables by its LID, or else by its GUID.
-        lid = adapter.lid if adapter.lid in owners else lowest_lid_by_guid.get(adapter.device)
-        if lid is None:
+        lid_in_tables: int | None = adapter.lid
+        if adapter.lid not in owners:  # The tables may have the adapter's GUID under another LID.
+            lid_in_tables = lowest_lid_by_guid.get(adapter.device)
+        if lid_in_tables is None:  # The tables do not name this adapter.
             continue
 
-        # The simulator ibsim may add the port number to an adapter's GUID.
-        owner = owners[lid]
-        guid_offset = int(owner.guid, 16) - int(adapter.device, 16)
-        if lid != adapter.lid or guid_offset not in (0, int(adapter.port)):
+        owner = owners[lid_in_tables]
+        has_same_guid = _has_guid(adapter, owner.guid)
+        if lid_in_tables != adapter.lid or not has_same_guid:
             message = (
-                f"LID {lid} belongs to the port 0x{owner.guid} here, but in the fabric dump "
-                f"{quote(adapter.description)} (0x{adapter.device}) has LID {adapter.lid}"
+                f"LID {lid_in_tables} belongs to the port 0x{owner.guid} here, but in the fabric "
+                f"dump {quote(adapter.description)} (0x{adapter.device}) has LID {adapter.lid}"
             )
             file.stop("import-reference", message, SAME_TIME, line=owner.line)
+
+
+def _has_guid(adapter: End, port_guid: str) -> bool:
+    """Return whether a GUID is the adapter's; the simulator ibsim may add the port number to it."""
+    offset = int(port_guid, 16) - int(adapter.device, 16)
+    return offset in (0, int(adapter.port))
 
 
 def _address_findings(fabric: Inventory, owners: Mapping[int, LidOwner]) -> list[Finding]:

@@ -14,7 +14,7 @@
 
 import re
 from collections import defaultdict
-from collections.abc import Collection
+from collections.abc import Callable, Iterable
 from fractions import Fraction
 from pathlib import Path
 
@@ -71,6 +71,10 @@ MOST_PER_ROW = 1024
 """Most cables that one row may stand for."""
 MOST_ADDED = 100_000
 """Most cables that counts and ranges may add to the rows of a sheet."""
+_BITS_PER_BYTE = 8
+
+_PortSplitter = Callable[[str], list[str]]
+"""A function that returns the ports which one cell names."""
 
 
 def signature(sample: Sample) -> Match:
@@ -102,12 +106,8 @@ def _read_links(
     rows = {line: defaultdict(str, cells) for line, cells in table.records()}
     skip_reason = skip_reasons(file, rows, options)  # By line; empty for a working cable.
 
-    # `Ethernet1-2` could be a range. If the sheet also has `Ethernet1-1`, which cannot be one, then
-    # `Ethernet` is a dashed prefix: the dash is part of its ports' names.
-    dashed = None
-    if not options.flag("single_ports"):
-        port_cells = {cells[column] for cells in rows.values() for column in PORT_COLUMNS}
-        dashed = dashed_prefixes(port_cells)
+    reads_ranges = not options.flag("single_ports")
+    split_ports = _range_splitter(rows.values()) if reads_ranges else _as_single_port
 
     links: list[Link] = []
     rate_of_speed: dict[str, Fraction] = {}
@@ -124,10 +124,10 @@ def _read_links(
         speed = rate_text(rate)
         rate_of_speed[speed] = rate
 
-        port_pairs = _port_pairs(file, line, cells, dashed)
+        port_pairs = _port_pairs(file, line, cells, split_ports)
         if len(port_pairs) > 1:
             lines_by_note[f"Read as {len(port_pairs)} cables of {speed} each"].append(line)
-        elif dashed is not None and any(map(may_be_range, port_pairs[0])):
+        elif reads_ranges and any(map(may_be_range, port_pairs[0])):
             lines_by_note["Read as one cable, not as a port range such as `swp[1-8]`"].append(line)
 
         links += _links_of_row(file, line, cells, port_pairs, speed)
@@ -140,39 +140,64 @@ def _read_links(
     return links, rate_of_speed
 
 
-def _port_pairs(
-    file: Source, line: int, cells: Cells, dashed: Collection[str] | None
-) -> list[tuple[str, str]]:
-    """Return the two ports of each cable of a row; a port without a name is empty.
+def _range_splitter(rows: Iterable[Cells]) -> _PortSplitter:
+    """Return a function that expands the lists and ranges in the port cells of this sheet.
 
-    `dashed` holds the prefixes that start no range. If it is `None`, every cell is a single port.
+    `Ethernet1-2` is normally a range of two ports. But if the sheet also has `Ethernet1-1`, which
+    cannot be a range, then the dash is part of all names with the prefix `Ethernet`.
     """
-    # The port cells and the count each give a number of cables, which must all agree. The keys are
-    # the cells as an error message quotes them.
-    counts = {}
+    port_cells = {cells[column] for cells in rows for column in PORT_COLUMNS}
+    prefixes_without_ranges = dashed_prefixes(port_cells)
+    return lambda cell: ports_in(cell, prefixes_without_ranges)
+
+
+def _as_single_port(cell: str) -> list[str]:
+    return [cell]
+
+
+def _port_pairs(
+    file: Source, line: int, cells: Cells, split_ports: _PortSplitter
+) -> list[tuple[str, str]]:
+    """Return the two ports of each cable of a row; a port without a name is empty."""
+    # Each filled port cell, and the count cell, states a number of cables.
+    count_by_quoted_cell = {}
     ports_by_end = []
     for column in PORT_COLUMNS:
         # `NO_PORT` matches fillers such as `n/a` and `TBD`.
         cell = "" if NO_PORT.fullmatch(cells[column]) else cells[column]
-        ports = [cell] if dashed is None else ports_in(cell, dashed)
+        ports = split_ports(cell)
         ports_by_end.append(ports)
         if cell:
-            counts[quote(cell)] = len(ports)
+            count_by_quoted_cell[quote(cell)] = len(ports)
     if count_cell := cells["count_column"]:
-        counts[f"count {quote(count_cell)}"] = whole_cell(count_cell) or 0
+        count_by_quoted_cell[f"count {quote(count_cell)}"] = whole_cell(count_cell) or 0
+    count = _agreed_count(file, line, count_by_quoted_cell)
 
-    count, *other_counts = set(counts.values()) or {1}
-    if other_counts or not 0 < count <= MOST_PER_ROW:
-        problem = "different numbers of cables" if other_counts else "no valid number of cables"
-        fix = (
-            f"Give equally many ports at both ends, at most {MOST_PER_ROW}, and a row to each leg "
-            "of a breakout. Or use `single_ports=true` (`1-2` is a name) or `count_column=none`."
-        )
-        file.stop("import-count", f"the row gives {problem}: {', '.join(counts)}", fix, line=line)
-
-    # An end without port names has one empty entry, which is repeated for every cable.
+    # An end has either `count` ports or one empty name, which is then repeated for every cable.
     near_ports, far_ports = (ports * (count // len(ports)) for ports in ports_by_end)
     return list(zip(near_ports, far_ports, strict=True))
+
+
+def _agreed_count(file: Source, line: int, count_by_quoted_cell: dict[str, int]) -> int:
+    """Return the number of cables of a row; raises `InputError` unless its cells agree on it."""
+    if not count_by_quoted_cell:
+        return 1
+
+    distinct_counts = set(count_by_quoted_cell.values())
+    count = min(distinct_counts)
+    if len(distinct_counts) > 1:
+        problem = "different numbers of cables"
+    elif not 0 < count <= MOST_PER_ROW:
+        problem = "no valid number of cables"
+    else:
+        return count
+
+    message = f"the row gives {problem}: {', '.join(count_by_quoted_cell)}"
+    fix = (
+        f"Give equally many ports at both ends, at most {MOST_PER_ROW}, and a row to each leg "
+        "of a breakout. Or use `single_ports=true` (`1-2` is a name) or `count_column=none`."
+    )
+    file.stop("import-count", message, fix, line=line)
 
 
 def _links_of_row(
@@ -205,7 +230,7 @@ def _end(file: Source, line: int, device: str, port: str) -> End:
 def _bits_per_second(file: Source, line: int, cell: str, unit: str, options: Options) -> Fraction:
     """Return the rate of a cable; `unit` is that of a bare number, and empty if it is unknown."""
     if not cell and "rate" in options:
-        return 8 * Fraction(options.quantity("rate", LINK_RATE, ""))
+        return _BITS_PER_BYTE * Fraction(options.quantity("rate", LINK_RATE, ""))
 
     is_bare_number = re.fullmatch(r"[\d.]+([eE]\+?\d+)?", cell)  # Such as `400` or `4E+05`.
     if is_bare_number:
@@ -221,4 +246,4 @@ def _bits_per_second(file: Source, line: int, cell: str, unit: str, options: Opt
     if bytes_per_second <= 0:
         fix = "Fill it in, name its column with `rate_column`, or give the option `rate`."
         file.stop("import-syntax", "the cable has no rate above zero", fix, line=line)
-    return 8 * Fraction(bytes_per_second)
+    return _BITS_PER_BYTE * Fraction(bytes_per_second)
