@@ -16,6 +16,9 @@ from planner.cli.kinds import noticed
 from planner.cli.options import FILE, OUTPUT, force_option, verb
 from planner.models.descriptions.job import Framework, Optimizer, Precision
 
+_BASELINE_SHARE = 0.1
+"""The share of a time limit that the baselines get on top of it."""
+
 
 # The arguments are the command's name, the examples for its help, and the groups of its options.
 @verb(
@@ -159,20 +162,20 @@ def command(
     model = model or ""
     gpu_list = ",".join(gpus)
 
-    # Check the output files before anything is computed: none may replace one of the `inputs`,
-    # or the result that `--previous` gives as a warm start.
+    # The default name of the result avoids that of `--previous`, which is read as a warm start.
     job_name = source.stem if source else model_name(model)
     default_output = files.result_name(Path(f"{job_name}.yaml"), options["previous"])
+
+    # No output may replace one of the `inputs`. The exception is a file of measurements that has
+    # the result's default name: the new result keeps its measured runs, so nothing is lost.
     inputs = _possible_inputs(model, cluster, source)
-    # A result with measured trial runs may be replaced, since the new result keeps those runs.
     measurements = options["measurements"]
     if measurements and measurements.resolve() != default_output.resolve():
         inputs.append(measurements)
+
     if save_instance is not None:
-        _check_instance_file(save_instance, options["output"] or default_output)
-        files.check_output(save_instance, inputs)
-        if not force:
-            files.check_new(save_instance)
+        result_file = options["output"] or default_output
+        _check_instance_file(save_instance, result_file, inputs, force=force)
 
     # The options on the data set are short for `--set job.NAME=VALUE`.
     job_overrides = []
@@ -187,8 +190,6 @@ def command(
         "save_instance": save_instance,
     }
 
-    # With `delivers_early`, `solving.run` passes its function the argument `early`, through which
-    # a plan is saved and printed before the search for advice has ended.
     if source is not None:
         options |= {"model": model or None, "define": dict(each.split("=", 1) for each in define)}
         diagnose = partial(_diagnose, source, gpu_list or None)
@@ -216,17 +217,22 @@ def _possible_inputs(model: str, cluster: str | None, source: Path | None) -> li
 def _train(
     model: str, gpus: str | None, early: solving.EarlyPlan, **arguments: Any
 ) -> solving.Solved:
-    """Plan one job. The plan is saved and printed at once, and advice such as runners-up later."""
+    """Plan one job.
+
+    The plan is known before the advice, such as runners-up. `early.deliver` saves and prints it at
+    once, and `early.show_rest` prints the advice later. `solving.run` supplies `early` if it is
+    called with `delivers_early`.
+    """
     import planner as pl
     from planner.results.headline import headline
 
     def plan_text(summary: pl.TrainingSummary) -> str:
-        # The text compares the plan with baselines, which `headline` runs first with a time budget.
-        # The command must end within 110 % of its time limit plus one second, so they get 10 % of
-        # the limit and `FOR_BASELINES`, a part of that second.
+        # The text compares the plan with baselines. Under a time limit, run these first through
+        # `headline`, which can limit their time. `FOR_BASELINES` is a fixed allowance in seconds.
         time_limit = arguments["time_limit"]
         if time_limit is not None:
-            headline(summary.result, seconds=0.1 * time_limit + solving.FOR_BASELINES)
+            baseline_seconds = _BASELINE_SHARE * time_limit + solving.FOR_BASELINES
+            headline(summary.result, seconds=baseline_seconds)
         return summary.plan_text()
 
     def deliver(summary: pl.TrainingSummary) -> None:
@@ -282,10 +288,14 @@ def _diagnose(
     )
 
 
-def _check_instance_file(path: Path, result: Path) -> None:
+def _check_instance_file(path: Path, result: Path, inputs: list[Path], *, force: bool) -> None:
+    """Refuse an unusable path for `--save-instance`, before anything is computed."""
     if path.suffix.lower() not in (".yaml", ".yml"):
         raise click.BadParameter("Name a .yaml file.", param_hint="--save-instance")
     if path.resolve() == result.resolve():
         raise click.BadParameter(
             "The result is written to the same file.", param_hint="--save-instance"
         )
+    files.check_output(path, inputs)
+    if not force:
+        files.check_new(path)

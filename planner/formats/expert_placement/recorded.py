@@ -95,7 +95,7 @@ def instance_of(
     if kind == "trace" and array.dtype.itemsize != 1:
         array = ids_of(array, kind, experts)
 
-    # `options.whole(name, default)` reads an integer option.
+    # Each size comes from its integer option, or else from the default in the second argument.
     current_redundant = 0 if current is None else max(current.shape[1] - experts, 0)
     redundant = options.whole("redundant_experts", current_redundant, least=0, most=MAX_SIZE)
     # The default is the largest of 8, 4, 2 and 1 GPUs that divides the slots of a layer.
@@ -125,9 +125,7 @@ def instance_of(
     if "gpus" not in options:
         comments["topology"] = "The recording does not describe the GPUs: enter yours."
 
-    # A placement that the user gave is always kept. One from the recording is dropped if its slots
-    # do not divide among the GPUs, because it must then have run on other GPUs.
-    if current is not None and ("placement" in options or current.shape[1] % gpus == 0):
+    if current is not None and _keeps_placement(options, current, gpus):
         # `relative_price` is the penalty for moving an expert away from this placement.
         data["migration"] = {"placement": _inline_if_small(current), "relative_price": MOVE_PRICE}
         comments["migration"] = "The current placement; remove it if it ran on other GPUs."
@@ -156,9 +154,10 @@ def joined(windows: list[NDArray[Any]], kind: str = "loads") -> NDArray[Any]:
 
 
 def of_whole_decoder(data: InstanceData) -> InstanceData:
-    """Complete the data of a recording that covers all layers, including those without experts.
+    """Declare that the model has no dense layers, unless some were found in the recording.
 
-    These *dense* layers show as layers without tokens. So if none was found, the model has none.
+    A *dense* layer has no experts. The recording must cover all layers of the model, so that each
+    dense one appears in it as a layer without tokens.
     """
     if "name" not in data["model"]:  # A named model brings its own dense layers.
         data["model"].setdefault("dense_layers", [])
@@ -197,12 +196,37 @@ def _given_placement(options: Options, kind: str, array: NDArray[Any]) -> NDArra
     experts = int(current.max()) + 1
     slots = current.shape[1]
 
-    # Loads must be per expert. If their last axis is as long as the slots, they are per replica.
-    has_replicas_and_is_full = experts < slots and current.min() >= 0
-    if kind == "loads" and has_replicas_and_is_full and array.shape[-1] == slots:
+    # Loads must be counted per expert. Counts per slot are recognised only if the placement has
+    # replicas and no empty slot.
+    has_replicas = experts < slots
+    has_empty_slot = current.min() < 0
+    has_load_per_slot = kind == "loads" and array.shape[-1] == slots
+    if has_load_per_slot and has_replicas and not has_empty_slot:
         message = f"it has {experts} experts, and the loads count its {slots} slots"
         raise options.refuse("placement", message, "Add up the replicas of each expert.")
     return current
+
+
+def _keeps_placement(options: Options, current: NDArray[Any], gpus: int) -> bool:
+    """Return whether the instance should have `current` as the placement to start from."""
+    if "placement" in options:  # The user gave it.
+        return True
+
+    # A recorded placement whose slots do not divide among the GPUs must have run on other GPUs.
+    slots: int = current.shape[1]
+    return slots % gpus == 0
+
+
+def _recorded_experts(kind: str, array: NDArray[Any], current: NDArray[Any] | None) -> int:
+    """Return the number of experts per layer that a recording implies."""
+    # A placement shows all experts, whereas a trace shows only those that tokens chose.
+    highest_id = int((array if current is None else current).max())
+    if kind == "trace":
+        return min(highest_id + 1, MAX_SIZE)
+
+    # Loads and transitions have an entry for each expert on their last axis.
+    experts: int = array.shape[-1]
+    return experts
 
 
 def _model(
@@ -210,12 +234,9 @@ def _model(
 ) -> tuple[dict[str, Any], str]:
     """Return the instance's field `model`, and a comment on what was guessed."""
     named = named_model(options)
-
-    # Loads and transitions have an entry for each expert on their last axis. A trace has only ids,
-    # so the highest id in the placement, or else in the trace, gives the number of experts.
-    highest_id = int((array if current is None else current).max())
-    recorded_experts = min(highest_id + 1, MAX_SIZE) if kind == "trace" else array.shape[-1]
-    experts = options.whole("experts", named.experts or recorded_experts, least=1, most=MAX_SIZE)
+    recorded_experts = _recorded_experts(kind, array, current)
+    default_experts = named.experts or recorded_experts
+    experts = options.whole("experts", default_experts, least=1, most=MAX_SIZE)
     if named.name is not None:
         return {"name": named.name, "experts": experts}, ""
 

@@ -62,16 +62,24 @@ _MODES_OF_PHASE = {"prefill": (1,), "decode": (2, 5)}
 """The values of SGLang's `ForwardMode` in each phase: `EXTEND` is 1, `DECODE` 2 and `TARGET_VERIFY`
 5. The modes above 5 vary between SGLang's releases."""
 _MIXED_MODE = 3
-_KEYS = ("logical_count", "last_physical_to_logical_map", "forward_pass_id")
-_RECORD_KEYS = ("rank", "records", "forward_mode", "topk_ids_of_layer", "global_physical_count")
+_DISTINCTIVE_KEYS = ("logical_count", "last_physical_to_logical_map", "forward_pass_id")
+"""The keys by which a dump is recognised."""
+_KNOWN_KEYS = (
+    *_DISTINCTIVE_KEYS,
+    "rank",
+    "records",
+    "forward_mode",
+    "topk_ids_of_layer",
+    "global_physical_count",
+)
 
 
 def signature(sample: Sample) -> Match:
     """Match the recorder's keys, in JSON or in the raw bytes of a PyTorch file."""
     dump = sample.inside("*.pt", "*.json")
     # A PyTorch file is a zip archive, so it has `members`. `head` is its first bytes.
-    in_archive = dump.members and any(key.encode() in dump.head for key in _KEYS)
-    return Match.of(in_archive or dump.has_keys("|".join(_KEYS)))
+    in_archive = dump.members and any(key.encode() in dump.head for key in _DISTINCTIVE_KEYS)
+    return Match.of(in_archive or dump.has_keys("|".join(_DISTINCTIVE_KEYS)))
 
 
 def read(source: Path, options: Options) -> InstanceData:
@@ -84,7 +92,7 @@ def read(source: Path, options: Options) -> InstanceData:
             dump = read_values(path)
             if isinstance(dump, dict) and {"logical_count", "records"} & set(dump):
                 recording.add(dump)
-                note_unused_keys(unknown_keys(dump, _KEYS + _RECORD_KEYS), is_warning=False)
+                note_unused_keys(unknown_keys(dump, _KNOWN_KEYS), is_warning=False)
             elif source.is_dir():
                 note_unused_keys([path.name], "Files")
             else:
@@ -108,8 +116,8 @@ class _Recording:
         """[layers, slots]: the expert in each slot, in the latest dump that has records."""
         self.windows: dict[int, NDArray[Any]] = {}
         """The loads [steps, layers, experts] of each `stat` dump (a window), by their hash."""
-        self.windows_of_rank: dict[str, set[int]] = defaultdict(set)
-        """For each rank, the hashes of the windows that it has dumped."""
+        self.window_hashes_of_rank: dict[str, set[int]] = defaultdict(set)
+        """The windows that each rank has dumped."""
         self.pass_loads: dict[int, NDArray[Any]] = {}
         """The loads [layers, experts] of each pass in `per_pass` dumps, summed over the ranks."""
         self.pass_traces: dict[int, list[NDArray[Any]]] = defaultdict(list)
@@ -117,9 +125,7 @@ class _Recording:
 
     def add(self, dump: Any) -> None:
         """Add the content of one file."""
-        # A `stat` dump has no records. It stands for one record without a forward mode here.
-        records = dump.get("records", [{}])
-        if self.modes and not all("forward_mode" in record for record in records):
+        if self.modes and not _has_forward_modes(dump):
             raise ValueError("only a `per_token` dump distinguishes prefill from decode")
         if "logical_count" in dump:
             self._add_window(dump)
@@ -128,7 +134,7 @@ class _Recording:
         expert_ids = np.asarray(dump["last_physical_to_logical_map"])
         # `ids_of` checks that all values are valid ids, and converts them to integers.
         self.placement = ids_of(expert_ids, "map", MAX_SIZE, least=0)
-        for record in records:
+        for record in dump["records"]:
             if self.modes is not None and record["forward_mode"] not in self.modes:
                 self._skip_pass(record)
                 continue
@@ -145,7 +151,7 @@ class _Recording:
         if key in self.windows:
             note("Dumps with equal counts, as of the ranks of one server, count once.")
         self.windows[key] = loads
-        self.windows_of_rank[str(dump.get("rank", 0))].add(key)
+        self.window_hashes_of_rank[str(dump.get("rank", 0))].add(key)
 
     def _skip_pass(self, record: Any) -> None:
         """Remember a skipped pass if it has tokens, and no choice of phase would read it."""
@@ -209,7 +215,8 @@ class _Recording:
 
         if self.windows:
             # A `stat` dump counts all ranks, so every rank must have dumped the same windows.
-            if any(len(keys) < len(self.windows) for keys in self.windows_of_rank.values()):
+            window_counts = [len(hashes) for hashes in self.window_hashes_of_rank.values()]
+            if any(count < len(self.windows) for count in window_counts):
                 message = "the ranks' `logical_count` differ, but each must be the sum of all"
                 raise ValueError(message)
             loads = joined(list(self.windows.values()))
@@ -217,6 +224,13 @@ class _Recording:
             loads = joined([self.pass_loads[number] for number in sorted(self.pass_loads)])
         step_has_tokens = loads.any(axis=(1, 2))
         return "loads", loads[step_has_tokens]
+
+
+def _has_forward_modes(dump: Any) -> bool:
+    """Return whether a dump gives the forward mode of each of its passes."""
+    if "records" not in dump:  # A `stat` dump does not list its passes.
+        return False
+    return all("forward_mode" in record for record in dump["records"])
 
 
 def _instance(source: Path, options: Options, recording: _Recording) -> InstanceData:
@@ -234,16 +248,22 @@ def _instance(source: Path, options: Options, recording: _Recording) -> Instance
     # With `nearest`, a rank prefers an expert's replica on its own GPU, and then on its node.
     data = instance_of(source, options, kind, array, current=recording.placement, split="nearest")
 
-    # Estimate the tokens per pass as (expert choices in a layer) / k. The busiest layer counts,
-    # since dense layers route nothing.
+    # The tokens of a pass are its expert choices in one layer, divided by k. The busiest layer is
+    # used, since dense layers route nothing. `stat` dumps give no such estimate.
     if recording.pass_traces:
         _, _, top_k = array.shape
-        choices_by_pass = []
-        for traces in recording.pass_traces.values():
-            choices_by_layer = (np.concatenate(traces) >= 0).sum(axis=(0, 2))
-            choices_by_pass.append(choices_by_layer.max())
+        choices_by_pass = [_most_choices(traces) for traces in recording.pass_traces.values()]
         add_pass_size(data, choices_by_pass, top_k)
     elif recording.pass_loads:
-        add_pass_size(data, array.sum(axis=2).max(axis=1), named_model(options).experts_per_token)
-    # The recording covers every layer, so the model has no dense layers beyond these.
+        choices = array.sum(axis=2)  # [passes, layers]
+        add_pass_size(data, choices.max(axis=1), named_model(options).experts_per_token)
+
+    # The recording covers every layer, so the model has no dense layers beyond those found in it.
     return of_whole_decoder(data)
+
+
+def _most_choices(traces_of_ranks: list[NDArray[Any]]) -> int:
+    """Return the number of expert choices in the busiest layer of one pass."""
+    is_choice = np.concatenate(traces_of_ranks) >= 0  # [tokens, layers, k]; padding is negative.
+    choices_by_layer = is_choice.sum(axis=(0, 2))
+    return int(choices_by_layer.max())
