@@ -219,7 +219,7 @@ def _keeps_placement(options: Options, current: NDArray[Any], gpus: int) -> bool
 
 def _recorded_experts(kind: str, array: NDArray[Any], current: NDArray[Any] | None) -> int:
     """Return the number of experts per layer that a recording implies."""
-    # A placement shows all experts, whereas a trace shows only those that tokens chose.
+    # A trace has only the ids that tokens chose, so a placement is the better source of ids.
     highest_id = int((array if current is None else current).max())
     if kind == "trace":
         return min(highest_id + 1, MAX_SIZE)

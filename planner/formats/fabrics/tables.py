@@ -172,8 +172,7 @@ def _check_lids(file: Source, owners: Mapping[int, LidOwner], adapters: list[End
             continue
 
         owner = owners[lid_in_tables]
-        has_same_guid = _has_guid(adapter, owner.guid)
-        if lid_in_tables != adapter.lid or not has_same_guid:
+        if lid_in_tables != adapter.lid or not _has_guid(adapter, owner.guid):
             message = (
                 f"LID {lid_in_tables} belongs to the port 0x{owner.guid} here, but in the fabric "
                 f"dump {quote(adapter.description)} (0x{adapter.device}) has LID {adapter.lid}"

@@ -15,10 +15,10 @@ from itertools import islice
 from typing import TYPE_CHECKING, Any
 
 from planner.formats.entanglement_scheduling.quantum.planned import PlannedSchedule
-from planner.models.base.arrays import IntArray
 from planner.models.entanglement_scheduling.input.link_settings import LinkSetting
 
 if TYPE_CHECKING:
+    from planner.models.base.arrays import IntArray
     from planner.models.entanglement_scheduling.compiled.network import Network
     from planner.models.entanglement_scheduling.protocols.validity import Half, ProtocolTrace, Step
 
@@ -126,7 +126,7 @@ def _hold_events(schedule: PlannedSchedule, qubit_names: list[str]) -> Iterator[
         )
 
 
-def _enclosing_repetitions(schedule: PlannedSchedule) -> tuple[IntArray, IntArray]:
+def _enclosing_repetitions(schedule: PlannedSchedule) -> tuple["IntArray", "IntArray"]:
     """Return, for each interval in which a qubit is held, the start and end of its repetition.
 
     The timetable lists all repetitions row by row. If two rows have 3 and 2 repetitions, their
