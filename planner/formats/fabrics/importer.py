@@ -195,7 +195,7 @@ def _rail_fields(fabric: Inventory, workload: str | None) -> dict[str, object]:
     if not _is_rail_optimised(leaves_of, ports_per_server):
         return {}
 
-    # With `rails`, the flows of a step must be listed one by one, and `LISTABLE` is their limit.
+    # With `rails`, flows between all pairs of ranks must be listed, and at most `LISTABLE` can be.
     job_servers = fabric.selected or list(leaves_of)  # The user's selection, or else all servers.
     ranks = sum(len(leaves_of[server]) for server in job_servers)
     has_flow_per_pair = workload in ("all_to_all", "direct")

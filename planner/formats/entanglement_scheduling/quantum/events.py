@@ -5,8 +5,8 @@ joins two pairs at their common node, and `distil` sacrifices one pair to improv
 protocol runs once per period (a *repetition*), in one or more parallel copies (*lanes*). One lane
 of one repetition is an *attempt*. Times are in slots, and the schedule repeats every hyperperiod.
 
-Some plans do not fix the times of operations. They get `hold` events instead, which only say when
-each qubit is in use.
+A plan that has no operations, or that may pause its protocols, gets `hold` events instead. These
+only say when each qubit is in use.
 """
 
 from collections.abc import Iterator

@@ -83,9 +83,9 @@ def script(result: Result, instance: EntanglementScheduling, seconds: float | No
         driver_plan, generation_rate = _timetable(schedule_of(result, instance))
     check_stations({tuple(link["ends"]) for link in driver_plan["links"]})
 
-    default_seconds = _default_seconds(min(metrics["delivered_rate"]), generation_rate)
+    slowest_demand_rate = min(metrics["delivered_rate"])
     common = {
-        "seconds": seconds or default_seconds,
+        "seconds": seconds or _default_seconds(slowest_demand_rate, generation_rate),
         "hardware": hardware,
         "demands": list(_demands(instance.view, metrics)),
     }
