@@ -40,10 +40,7 @@ if TYPE_CHECKING:
     from planner.solvers.heterogeneous_training.calibration.measurement import Measurement
 
 _COLUMN_OF_OPTION = {"bandwidth": "nic_gbps", "sharded_optimizer": "sharding"}
-"""The columns that replace an option of another name."""
-_IMPLIED_BY = {"vocabulary": "model", "gated": "model", "gradient_bytes": "master_weights"}
-"""By option, a column that implies its value: a named model has its own vocabulary, for example.
-The option's default is dropped if the file is read with that column, so as not to override it."""
+"""The column that gives an option's setting per run, where their names differ."""
 _SIGNS_OF_RECENT_SOFTWARE = {"framework", "sharding", "precision", "context", "expert"}
 """Runs in a table with one of these columns use FlashAttention and sequence parallelism, unless
 stated otherwise."""
@@ -66,13 +63,12 @@ def read_runs(source: Path, options: Options, *, keep_untimed: bool = False) -> 
     With `keep_untimed`, runs that failed or have no throughput are returned too, with NaN seconds.
     """
     file = Source(source)
-    # Both map the name of a column to its other accepted headings; `needed` are the required ones.
-    known, needed = _columns_of(file)
-    table = _read_table(file, options, known, needed)
+    readable, required = _expected_columns(file)
+    table = _read_table(file, options, readable, required)
 
     defaults = _defaults(options, table.columns)
-    for name, implying_column in _IMPLIED_BY.items():
-        if implying_column in known and name not in options:
+    for name in _implied_settings(readable):
+        if name not in options:  # A mere default must not override the implied value.
             del defaults[name]
     notes = _assumptions(table.columns, options, defaults)
     for text in notes:
@@ -85,10 +81,11 @@ def read_runs(source: Path, options: Options, *, keep_untimed: bool = False) -> 
     first_spellings: dict[str, str] = {}
     for line, cells in table.records():
         try:
-            row = defaults | parse_cells({name: cells[name] for name in cells if name in known})
+            row = defaults | parse_cells({name: cells[name] for name in cells if name in readable})
+
             # Constants are fitted by GPU name, so all rows must spell the same GPU alike.
             row["gpu"] = first_spellings.setdefault(_catalog_name(row["gpu"]), row["gpu"])
-            # The cost model lacks runs that offload weights, or update them in the backward pass.
+
             if (_is_timed(row) or keep_untimed) and fine_tuning.is_modelled(row):
                 runs.append(measurement_of(row))
                 cells_of_runs.append(cells)
@@ -109,6 +106,16 @@ def read_runs(source: Path, options: Options, *, keep_untimed: bool = False) -> 
     return Runs(runs, cells_of_runs, notes)
 
 
+def _implied_settings(readable: Columns) -> list[str]:
+    """Return the settings that follow from others in a table that may have these columns."""
+    implied = []
+    if "model" in readable:  # A named model has its own vocabulary and feed-forward block.
+        implied += ["vocabulary", "gated"]
+    if "master_weights" in readable:  # In fine-tuning, this decides the width of the gradients.
+        implied.append("gradient_bytes")
+    return implied
+
+
 def _is_timed(row: Mapping[str, Any]) -> bool:
     has_finished = row.get("outcome", True)  # The cell `ran` is parsed as true, `failed` as false.
     return has_finished and any(name in row for name in (*SECONDS_PER_UNIT, THROUGHPUT))
@@ -120,47 +127,55 @@ def _nic_unit(table: Table) -> str:
     return "GB/s" if is_in_bytes else "Gbit/s"
 
 
-def _columns_of(file: Source) -> tuple[Columns, Columns]:
-    """Return the columns that are read from a file, and those of them that it must have.
+def _expected_columns(file: Source) -> tuple[Columns, Columns]:
+    """Return the columns that are read if present, and those of them that the file must have.
 
-    A table gives its models by name (`NEEDED_WITH_NAME`) or by shape (`NEEDED`). The columns of
-    fine-tuning are read in the first case, and in the second only if the table describes that.
+    Both map the name of a column to its other accepted headings.
     """
     # The table is not parsed yet, so the text is split at every possible separator, and any cell
     # may be a heading. `fold` drops case and punctuation.
     headings = {fold(cell) for cell in re.split(r"[,;|\t\n]", file.text)}
 
-    plain = dict(COLUMNS)
-    if headings.intersection(map(fold, SECONDS_PER_UNIT)):  # A time wins over a throughput.
-        del plain[THROUGHPUT]
-    with_fine_tuning = {**plain, **fine_tuning.COLUMNS}
+    basic_columns = dict(COLUMNS)
+    has_times = not headings.isdisjoint(map(fold, SECONDS_PER_UNIT))
+    if has_times:  # A time takes precedence over a throughput.
+        del basic_columns[THROUGHPUT]
+    with_fine_tuning = {**basic_columns, **fine_tuning.COLUMNS}
 
+    # A table that names its models need not give their shape.
     layer_headings = ("layers", *NEEDED["layers"])
     has_layers = not headings.isdisjoint(map(fold, layer_headings))
-    if "model" in headings and not has_layers:  # The models are named, and not given by shape.
+    if "model" in headings and not has_layers:
         return {**with_fine_tuning, **NEEDED_WITH_NAME}, NEEDED_WITH_NAME
 
+    if _is_fine_tuning_table(file, with_fine_tuning):
+        return with_fine_tuning, NEEDED
+    return basic_columns, NEEDED
+
+
+def _is_fine_tuning_table(file: Source, columns: Columns) -> bool:
+    """Return whether a table that gives its models by shape lists fine-tuning runs."""
     with contextlib.suppress(TableError):  # `_read_table` reports it.
-        table = read_table(file.text, with_fine_tuning, needed=NEEDED)
-        if fine_tuning.describes_fine_tuning(table):
-            return with_fine_tuning, NEEDED
-    return plain, NEEDED
+        return fine_tuning.describes_fine_tuning(read_table(file.text, columns, needed=NEEDED))
+    return False
 
 
-def _read_table(file: Source, options: Options, known: Columns, needed: Columns) -> Table:
+def _read_table(file: Source, options: Options, readable: Columns, required: Columns) -> Table:
     """Return the table, and tell the user of options and columns that others override."""
-    # The keys of `_defaults` are the names of all options.
+    option_names = _defaults(options, columns=()).keys()
     given_options = {
-        name: quote(options.text(name, "")) for name in _defaults(options, ()) if name in options
+        name: quote(options.text(name, "")) for name in option_names if name in options
     }
 
-    # A cell may be empty if that has a meaning, or if an option gives its value. `empty` has these
-    # columns, each with a text that tells the user what its empty cells are read as.
-    meanings = EMPTY_MEANS | given_options
-    meanings |= {_COLUMN_OF_OPTION.get(name, name): text for name, text in given_options.items()}
-    empty = {name: text for name, text in meanings.items() if name in known and name not in needed}
-    numbers = [name for name in NUMERIC if name in known]
-    table = file.table(known, needed=needed, numbers=numbers, empty=empty, empty_fix=_FILL)
+    may_be_empty = {
+        column: meaning
+        for column, meaning in _meanings_of_empty_cells(given_options).items()
+        if column in readable and column not in required
+    }
+    numbers = [name for name in NUMERIC if name in readable]
+    table = file.table(
+        readable, needed=required, numbers=numbers, empty=may_be_empty, empty_fix=_FILL
+    )
 
     overridden = [name for name in given_options if _has_column(name, table.columns)]
     if overridden:
@@ -172,6 +187,19 @@ def _read_table(file: Source, options: Options, known: Columns, needed: Columns)
         if preferred in table.columns and ignored in table.columns:
             note(f"Columns not used: `{ignored}`, as there is `{preferred}`.")
     return table
+
+
+def _meanings_of_empty_cells(given_options: dict[str, str]) -> dict[str, str]:
+    """Return, by column, the text that tells the user how its empty cells are read.
+
+    Some columns have a fixed meaning, such as "1" for `context`. A given option also supplies the
+    value for its column: with the option `gpu=H100`, an empty cell of `gpu` means H100.
+    """
+    meanings = EMPTY_MEANS | given_options
+    for option, value in given_options.items():
+        if option in _COLUMN_OF_OPTION:
+            meanings[_COLUMN_OF_OPTION[option]] = value
+    return meanings
 
 
 def _has_column(option: str, columns: tuple[str, ...]) -> bool:
@@ -211,7 +239,8 @@ def _assumptions(
     columns: tuple[str, ...], options: Options, defaults: Mapping[str, Any]
 ) -> list[str]:
     """Return a sentence that lists the defaults in use, if there are any."""
-    shown = {**defaults, "bandwidth": f"{defaults['bandwidth'] * 8e-9:g} Gbit/s"}
+    gigabits_per_second = defaults["bandwidth"] * 8e-9  # From bytes per second.
+    shown = {**defaults, "bandwidth": f"{gigabits_per_second:g} Gbit/s"}
     assumed = []
     for name, value in shown.items():
         if name not in options and not _has_column(name, columns):

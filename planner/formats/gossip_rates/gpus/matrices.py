@@ -154,64 +154,74 @@ def _start_of_first_name(line: str) -> int | None:
 
 
 def _unwrap(text: str) -> str:
-    """Append to each line of the greatest length the next one, as if a terminal had broken it.
+    """Rejoin lines that a terminal has broken, taking the longest line as the terminal's width.
 
-    Every line keeps its number: what was joined to the one above leaves a blank line.
+    A blank line replaces each continuation, so that all lines keep their numbers.
     """
     lines = text.split("\n")
     terminal_width = max(map(len, lines))
 
     joined: list[str] = []
-    start = 0
+    broken_line = 0  # The index of the line that a continuation belongs to.
     is_continuation = False
     for line in lines:
         if is_continuation:
-            joined[start] += line
+            joined[broken_line] += line
             joined.append("")
         else:
-            start = len(joined)
+            broken_line = len(joined)
             joined.append(line)
         is_continuation = len(line) == terminal_width
     return "\n".join(joined)
 
 
 def _parse(lines: Iterable[Line]) -> list[Matrix]:
-    """Return the tables in one host's lines. A line `is_known` if it begins with a GPU's name."""
+    """Return the tables in one host's lines."""
     matrices: list[Matrix] = []
-    # The very list that the latest row holds, so `+=` appends a wrapped line to that row.
-    last_entries: list[str] = []
+    latest_row: MatrixRow | None = None
     for line in lines:
         words = line.text.translate(_MARKDOWN_TO_SPACES).split()
         current = matrices[-1] if matrices else None
-        width = len(current.names) if current else 0
-        if not line.is_known:
-            last_entries += _wrapped_entries(words, last_entries, width)
+
+        # A line without a GPU's name can only be the rest of a wrapped row.
+        begins_with_gpu = line.is_known
+        if not begins_with_gpu:
+            if current is not None and latest_row is not None:
+                rest = _wrapped_entries(words, latest_row.entries, width=len(current.names))
+                latest_row.entries.extend(rest)
             continue
 
-        # A line that begins with a GPU's name is a row, the rest of a wrapped header, or a header.
         gpu = words[0]
         names = [word for word in words if _NAME.fullmatch(word)]
-        is_expected = current is not None and current.expects_row(gpu)
-        if _is_row(words, is_expected):
-            if current and is_expected:
-                last_entries = words[1 : width + 1]
-                current.rows[gpu] = MatrixRow(line.number, last_entries)
-            elif current:
+        if current is not None and _is_expected_row(words, current):
+            latest_row = MatrixRow(line.number, words[1 : len(current.names) + 1])
+            current.rows[gpu] = latest_row
+        elif _is_certain_row(words):  # No table expects this row.
+            if current is not None:
                 current.surplus.append((line.number, gpu))
-        elif current and not current.rows and set(names).isdisjoint(current.names):
-            # Further names before the first row continue the header.
+        elif current is not None and _continues_header(names, current):
             current.names += names
-        elif len(names) > 1:
+        elif len(names) > 1:  # This is the header of a new table.
             matrices.append(Matrix(line.number, names))
-            last_entries = []
+            latest_row = None
     return matrices
 
 
-def _is_row(words: list[str], is_expected: bool) -> bool:
-    """Return whether an entry follows a GPU's name; a number counts only if a row is expected."""
-    if len(words) < 2:
+def _is_certain_row(words: list[str]) -> bool:
+    """Return whether a line is a row wherever it stands, as `GPU1 NV18 X` is."""
+    return len(words) >= 2 and _is_unmistakable_entry(words[1])
+
+
+def _is_expected_row(words: list[str], matrix: Matrix) -> bool:
+    """Return whether a line is a row that the table still lacks; here `GPU1 15 0` counts too."""
+    if len(words) < 2 or not matrix.expects_row(words[0]):
         return False
-    return _is_entry(words[1]) or (is_expected and _is_weight(words[1]))
+    return _is_unmistakable_entry(words[1]) or _is_weight(words[1])
+
+
+def _continues_header(names: list[str], matrix: Matrix) -> bool:
+    """Return whether these are further GPUs of a wrapped header: new ones, before the first row."""
+    return not matrix.rows and set(names).isdisjoint(matrix.names)
 
 
 def _wrapped_entries(words: list[str], entries: list[str], width: int) -> list[str]:
@@ -220,7 +230,7 @@ def _wrapped_entries(words: list[str], entries: list[str], width: int) -> list[s
         return []
 
     rest = words[: width - len(entries)]
-    if all(map(_is_entry, rest)):
+    if all(map(_is_unmistakable_entry, rest)):
         return rest
     # Bare numbers may only continue a row of weights.
     if all(map(_is_weight, [*entries, *rest])):
@@ -228,8 +238,8 @@ def _wrapped_entries(words: list[str], entries: list[str], width: int) -> list[s
     return []
 
 
-def _is_entry(word: str) -> bool:
-    """Return whether a word is surely an entry. Weights are not, as a number may be anything."""
+def _is_unmistakable_entry(word: str) -> bool:
+    """Return whether a word is an entry such as `NV18` or `X`; a weight could be any number."""
     patterns = (_DIAGONAL, *(pattern for kind, pattern in KINDS.items() if kind != "weights"))
     return any(pattern.fullmatch(word.upper()) for pattern in patterns)
 

@@ -4,14 +4,12 @@ The tables of all files are merged, and repeated measurements are averaged. Bus 
 is the rate of the busiest direction of a rank: for n ranks, size / time * (n - 1) / n for
 all-gather and reduce-scatter, and twice that for all-reduce (nccl-tests, doc/PERFORMANCE.md).
 
-A `Test` is the table of one run of a program. Its `operation` is the program's name, such as
-`all_gather_perf`, or `None` if the text does not say. `OPERATIONS` maps the three programs above
-to their collectives, such as `all_gather`, which is the `operation` of a `Measured`.
+A `Test` is the table that one run of a program, such as `all_gather_perf`, has printed.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from typing import NoReturn
+from typing import NamedTuple, NoReturn
 
 from planner.formats.accounting import note_unused_keys, unknown_keys
 from planner.formats.hierarchical_sharding.collective_tests.consistency import (
@@ -36,11 +34,22 @@ Location = tuple[str, int]
 """Name of a file, and a line of it."""
 
 
+class _Sample(NamedTuple):
+    """The bus bandwidth in one row of a table, in bytes per second."""
+
+    rate: float
+    location: Location
+
+
+_SamplesBySize = dict[int, list[_Sample]]
+
+
 @dataclass(frozen=True, slots=True)
 class Measured:
     """The rates of one collective on one number of ranks."""
 
     operation: str
+    """The collective, such as `all_gather`."""
     ranks: int
     rates: Mapping[int, float]
     """Bus bandwidth in bytes per second by size in bytes, the mean where there are several."""
@@ -54,30 +63,13 @@ def measure(sources: Sequence[Source], options: Options) -> tuple[list[Measured]
     Raises `InputError` with the errors of a file: `import-syntax`, `import-count`,
     `import-unsupported`.
     """
-    # A row may time an out-of-place and an in-place call. `None` takes whichever comes first.
-    chosen_place = options.choice("place", ("out_of_place", "in_place"), "out_of_place")
-    place = chosen_place if "place" in options else None
-
+    place = _requested_place(options)
     tests = [(source, test) for source in sources for test in _read(source)]
     used = [(source, test) for source, test in tests if not _is_other_collective(test)]
     if not used:
         _refuse_program(*tests[0])
 
-    # By program and number of ranks, and then by size: every rate with its location.
-    samples: dict[tuple[str, int], dict[int, list[tuple[float, Location]]]] = {}
-    for source, test in used:
-        # Skip a table whose rows were all cut off. Malformed rows are reported by `check_rows`.
-        if not test.rows and not test.malformed:
-            continue
-        program = test.operation
-        if program is None:
-            _refuse_program(source, test)
-        ranks = _ranks(source, test, options)
-        for row in check_rows(source, test, ranks):
-            rate = _rate(source, row, program, ranks, place)
-            by_size = samples.setdefault((program, ranks), {})
-            by_size.setdefault(row.size, []).append((rate, (source.name, row.line)))
-
+    samples = _collect_samples(used, place, options)
     for source in sources:
         source.stop_if_faulty()
     if not samples:
@@ -87,20 +79,48 @@ def measure(sources: Sequence[Source], options: Options) -> tuple[list[Measured]
         source.stop("import-syntax", message, fix, line=test.line)
 
     measured = [
-        _mean_rates(OPERATIONS[program], ranks, by_size)
+        _mean_rates(program, ranks, by_size)
         for (program, ranks), by_size in sorted(samples.items())
     ]
-    return measured, [*_averaged(measured), *_left_out(tests), *_unmeasured(measured)]
+    notes = [*_notes_on_averages(measured), *_notes_on_omissions(tests)]
+    return measured, [*notes, *_notes_on_substitutes(measured)]
 
 
-def _mean_rates(
-    operation: str, ranks: int, by_size: Mapping[int, Sequence[tuple[float, Location]]]
-) -> Measured:
+def _requested_place(options: Options) -> str | None:
+    """Return whether the user wants the times of `out_of_place` or `in_place` calls, if either."""
+    place = options.choice("place", ("out_of_place", "in_place"), "out_of_place")
+    return place if "place" in options else None
+
+
+def _collect_samples(
+    tests: Sequence[tuple[Source, Test]], place: str | None, options: Options
+) -> dict[tuple[str, int], _SamplesBySize]:
+    """Return the samples of all rows, by program and number of ranks."""
+    samples: dict[tuple[str, int], _SamplesBySize] = {}
+    for source, test in tests:
+        # Skip a table whose rows were all cut off. Malformed rows are reported by `check_rows`.
+        if not test.rows and not test.malformed:
+            continue
+        program = test.operation
+        if program is None:  # The text does not say which program ran.
+            _refuse_program(source, test)
+
+        ranks = _ranks(source, test, options)
+        for row in check_rows(source, test, ranks):
+            rate = _rate(source, row, program, ranks, place)
+            by_size = samples.setdefault((program, ranks), {})
+            by_size.setdefault(row.size, []).append(_Sample(rate, (source.name, row.line)))
+    return samples
+
+
+def _mean_rates(program: str, ranks: int, by_size: _SamplesBySize) -> Measured:
+    collective = OPERATIONS[program]  # `all_gather_perf` measures `all_gather`.
     rates = {
-        size: sum(rate for rate, _ in runs) / len(runs) for size, runs in sorted(by_size.items())
+        size: sum(sample.rate for sample in samples) / len(samples)
+        for size, samples in sorted(by_size.items())
     }
-    lines = {size: [location for _, location in runs] for size, runs in by_size.items()}
-    return Measured(operation, ranks, rates, lines)
+    lines = {size: [sample.location for sample in samples] for size, samples in by_size.items()}
+    return Measured(collective, ranks, rates, lines)
 
 
 def _read(source: Source) -> list[Test]:
@@ -121,18 +141,21 @@ def _read(source: Source) -> list[Test]:
 
 
 def _is_other_collective(test: Test) -> bool:
-    return test.operation is not None and test.operation not in OPERATIONS
+    """Return whether a test is known to measure no all-gather, reduce-scatter or all-reduce."""
+    program = test.operation
+    return program is not None and program not in OPERATIONS
 
 
-def _averaged(measured: Sequence[Measured]) -> Iterator[str]:
+def _notes_on_averages(measured: Sequence[Measured]) -> Iterator[str]:
     for collective in measured:
+        # The note counts the runs at the size that was measured most often.
         lines = max(collective.lines.values(), key=len)
         if len(lines) > 1:
             what = f"{len(lines)} runs of {collective.operation} on {collective.ranks} ranks"
             yield f"{what} are averaged: {tell_lines(lines)}."
 
 
-def _left_out(tests: Sequence[tuple[Source, Test]]) -> Iterator[str]:
+def _notes_on_omissions(tests: Sequence[tuple[Source, Test]]) -> Iterator[str]:
     lines: dict[str, list[Location]] = {}
     for source, test in tests:
         if _is_other_collective(test):
@@ -145,15 +168,15 @@ def _left_out(tests: Sequence[tuple[Source, Test]]) -> Iterator[str]:
         yield f"{what} is left out: {tell_lines(locations)}."
 
 
-def _unmeasured(measured: Sequence[Measured]) -> Iterator[str]:
+def _notes_on_substitutes(measured: Sequence[Measured]) -> Iterator[str]:
     known = {collective.operation for collective in measured}
     missing = [operation for operation in OPERATIONS.values() if operation not in known]
     if missing:
-        # `STAND_INS` lists a collective's substitutes, the best first. If two collectives are
-        # missing, the only measured one serves both, so it is enough to look up the first.
-        other = next(operation for operation in STAND_INS[missing[0]] if operation in known)
+        # One substitute serves all missing collectives: if two are missing, only one was measured.
+        candidates = STAND_INS[missing[0]]  # The best comes first.
+        substitute = next(operation for operation in candidates if operation in known)
         which = ", ".join(missing)
-        yield f"The bus bandwidth of {other} is used for what was not measured: {which}."
+        yield f"The bus bandwidth of {substitute} is used for what was not measured: {which}."
 
 
 def tell_lines(locations: Sequence[Location]) -> str:
@@ -205,17 +228,22 @@ def _ranks_in_text(test: Test) -> int:
     # The output lists the ranks above the table, each with its group (communicator). The table is
     # that of the group of rank 0, whose size is known if no rank is missing from the list.
     group_of_rank = test.groups
-    first_group = [rank for rank, group in group_of_rank.items() if group == group_of_rank.get(0)]
+    measured_group = group_of_rank.get(0)
+    members = [rank for rank, group in group_of_rank.items() if group == measured_group]
     has_no_gaps = group_of_rank.keys() == set(range(len(group_of_rank)))
-    if has_no_gaps and len(first_group) > 1:
-        return len(first_group)
+    if has_no_gaps and len(members) > 1:
+        return len(members)
 
-    # Otherwise the columns of the rows may imply it. The last resort is the highest rank listed.
-    return count_ranks(test) or max(group_of_rank, default=-1) + 1
+    # Otherwise the sizes or rates in the rows may imply the number.
+    if implied_ranks := count_ranks(test):
+        return implied_ranks
+
+    highest_listed_rank = max(group_of_rank, default=-1)
+    return highest_listed_rank + 1
 
 
 def _rate(source: Source, row: Row, program: str, ranks: int, place: str | None) -> float:
-    """Return a row's bus bandwidth at `place`; `None` takes its first timing."""
+    """Return a row's bus bandwidth for the requested `place`, or else from its first timing."""
     timings = [timing for name, timing in row.timings.items() if place in (None, name)]
     if not timings:
         fix = "Leave out the option `place`."
