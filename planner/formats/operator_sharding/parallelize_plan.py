@@ -10,13 +10,9 @@ operators work on the local shards that they receive.
 #         'up_0': [ColwiseParallel(input_layouts=Replicate(), output_layouts=Shard(2), ...)],
 #     }
 #
-# Along the last mesh dimension, a tensor's placement is one symbol: `S<axis>` (sharded), `B`
-# (replicated) or `P` (partial sum). An operator's signature is the letter of the axis that it
-# splits, or `B`, or starts with `P` if it takes partial sums.
-#
-# An operator is a `node`, and a `slot` is the number of one of its operands. `Sharding` holds the
-# plan: `chosen[node]` is a signature, and `placement(node, slot)` the placement that it requires of
-# an operand. `view.pins` has the placements that the user has fixed.
+# An operator is a `node` of the graph, and its operands are numbered by `slot`. Along one mesh
+# dimension, a tensor's placement is a symbol: `S<axis>` (sharded), `B` (replicated) or `P` (partial
+# sum). A tensor is *pinned* if the user has fixed its placement.
 
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -94,7 +90,7 @@ def write(
     sharding = script.sharding_of(result, instance)
     view = instance.view
     for node in view.nodes:
-        if not _is_data_parallel_outside(sharding, node):
+        if not _outer_dimensions_split_batch(sharding, node):
             raise _refusal(node, "does not split the batch on all mesh dimensions but the last")
         if not _is_module(node) and not _runs_locally(sharding, node):
             raise _refusal(node, "is not a module, but needs resharding or a collective")
@@ -134,37 +130,42 @@ def _last_symbol(layout: "Layout") -> str:
     return symbol
 
 
-def _is_data_parallel_outside(sharding: "Sharding", node: "Node") -> bool:
-    """Return whether the other mesh dimensions split the first operand's first axis, the batch."""
+def _outer_dimensions_split_batch(sharding: "Sharding", node: "Node") -> bool:
+    """Return whether all mesh dimensions but the last are data parallel for an operator."""
+    # The batch is axis 0 of operand 0. A mesh dimension of size 1 splits nothing.
     outer = zip(sharding.placement(node, 0)[:-1], sharding.view.sizes[:-1], strict=True)
     return all(symbol == "S0" or size == 1 for (symbol, _), size in outer)
 
 
+def _required_symbol(sharding: "Sharding", node: "Node", slot: int) -> str:
+    """Return the placement in which the plan has an operator read an operand or write a result."""
+    return _last_symbol(sharding.placement(node, slot))
+
+
 def _passed_as(sharding: "Sharding", tensor: "Tensor") -> str:
     """Return the placement in which a tensor is passed from one operator to the next."""
-    view = sharding.view
-    source = sharding.home(tensor)  # The placement in which it is produced or stored.
+    original_layout = sharding.home(tensor)  # The layout in which it is produced or stored.
+    if not _can_be_passed_in_any_placement(sharding, tensor):
+        return _last_symbol(original_layout)
 
-    # A module can reshard its output, and the caller can supply an unpinned input in any placement.
-    # A tensor without a producer is an input.
-    if tensor.producer is None:
-        can_reshard = tensor not in view.pins
-    else:
-        can_reshard = _is_module(view.nodes[tensor.producer])
-    if not can_reshard:
-        return _last_symbol(source)
-
-    # Prefer the placement of a reader that is not a module, as it cannot reshard its input.
     readers = sharding.readers(tensor)
     if readers:
-        plain_readers = [(node, slot) for node, slot in readers if not _is_module(node)]
-        reader, slot = (plain_readers or readers)[0]
-        symbol = _last_symbol(sharding.placement(reader, slot))
-    else:
-        symbol = _last_symbol(view.pins.get(tensor, source))
+        # A reader that is not a module cannot reshard its input, so it takes precedence.
+        non_modules = [(node, slot) for node, slot in readers if not _is_module(node)]
+        reader, slot = non_modules[0] if non_modules else readers[0]
+        wanted = _required_symbol(sharding, reader, slot)
+    else:  # A final result stays as it is, unless it is pinned.
+        wanted = _last_symbol(sharding.view.pins.get(tensor, original_layout))
 
     # The styles reduce a partial sum before they pass it on.
-    return "B" if symbol == "P" else symbol
+    return "B" if wanted == "P" else wanted
+
+
+def _can_be_passed_in_any_placement(sharding: "Sharding", tensor: "Tensor") -> bool:
+    view = sharding.view
+    if tensor.producer is None:  # The caller supplies an input as needed, unless it is pinned.
+        return tensor not in view.pins
+    return _is_module(view.nodes[tensor.producer])  # Only a module can reshard its output.
 
 
 def _runs_locally(sharding: "Sharding", node: "Node") -> bool:
@@ -174,14 +175,16 @@ def _runs_locally(sharding: "Sharding", node: "Node") -> bool:
     # These operators exchange tokens with experts, or vertices between partitions of a graph.
     if node.form.kind in ("dispatch", "combine", "aggregate"):
         return False
+
+    # An output that is pinned to another layout would have to be resharded.
     produced = sharding.placement(node, OUTPUT)
     if sharding.view.pins.get(node.output, produced) != produced:
         return False
 
     for slot, operand in enumerate(node.operands):
-        if operand.role == "parameter":
+        if operand.role == "parameter":  # The styles shard only the parameters of modules.
             return False
-        if _passed_as(sharding, operand) != _last_symbol(sharding.placement(node, slot)):
+        if _passed_as(sharding, operand) != _required_symbol(sharding, node, slot):
             return False
         # A partial gradient would need an all-reduce, but inputs have no gradient.
         if operand.role != "input" and _last_symbol(sharding.gradient(node, slot)) == "P":
@@ -189,9 +192,8 @@ def _runs_locally(sharding: "Sharding", node: "Node") -> bool:
     return True
 
 
-def _token_axes(node: "Node") -> str:
-    """Return the letters of the leading axes that a module passes through, such as the batch."""
-    form = node.form
+def _check_own_weights(node: "Node") -> None:
+    """Refuse a module unless it reads one activation, and otherwise only unshared parameters."""
     activation, *weights = node.operands
     has_own_weights = all(
         weight.role == "parameter" and len(weight.readers) == 1 for weight in weights
@@ -199,40 +201,76 @@ def _token_axes(node: "Node") -> str:
     if activation.role == "parameter" or not has_own_weights:
         raise _refusal(node, "is not an activation with weights of its own")
 
-    # `form.letters` names the axes of each operand and then of the output, as in einsum: a linear
-    # layer `bsh,hf->bsf` has the token axes `bs`. The feature axes are those of the weight, or for
-    # a norm the one axis that it normalises, `form.axis`.
-    input_letters = form.letters[0]
-    output_letters = form.letters[-1]
-    features = form.axis or form.letters[1]
-    tokens = "".join(letter for letter in input_letters if letter not in features)
 
-    # A weight axis in both input and output makes a batched product, which nn.Linear cannot do.
-    is_batched = form.kind != "norm" and set(input_letters) & set(output_letters) != set(tokens)
-    are_leading = input_letters.startswith(tokens) and output_letters.startswith(tokens)
+def _token_axes(node: "Node") -> str:
+    """Return the letters of the leading axes that a module passes through, such as the batch.
+
+    Axes are named as in einsum. The linear layer `bsh,hf->bsf` has the token axes `bs`, and the
+    feature axes `hf`, which are those of its weight. A norm's feature axis is the normalised one.
+    """
+    form = node.form
+    input_axes = form.letters[0]
+    output_axes = form.letters[-1]
+    normalised_axis = form.axis  # It is empty unless the module is a norm.
+    feature_axes = normalised_axis or form.letters[1]
+    token_axes = "".join(axis for axis in input_axes if axis not in feature_axes)
+
+    # nn.Linear cannot do a batched product such as `bed,edf->bef`, which keeps the weight's axis e.
+    kept_axes = set(input_axes) & set(output_axes)
+    is_batched = form.kind != "norm" and kept_axes != set(token_axes)
+    are_leading = input_axes.startswith(token_axes) and output_axes.startswith(token_axes)
     if is_batched or not are_leading:
         raise _refusal(node, "is not a module that works on the last axes")
-    return tokens
+    return token_axes
+
+
+def _signature(sharding: "Sharding", node: "Node") -> str:
+    """Return how the plan runs an operator along the last mesh dimension.
+
+    This is the letter of the axis that it splits, or `B` if it is replicated. It starts with `P`
+    if the operator takes partial sums.
+    """
+    return _last_symbol(sharding.chosen[node])
+
+
+def _splits_inner_feature(symbol: str, token_axes: str) -> bool:
+    """Return whether a placement splits a feature axis other than the first.
+
+    A module flattens its feature axes into one, so it can shard only the first of them. After the
+    token axes `bs`, for example, it can use `S2` but not `S3`.
+    """
+    from planner.models.operator_sharding.layouts import is_split, split_axis
+
+    first_feature_index = len(token_axes)
+    return is_split(symbol) and split_axis(symbol) > first_feature_index
+
+
+def _feeds_parallel_loss(sharding: "Sharding", node: "Node") -> bool:
+    """Return whether an operator's output is read by a cross entropy that is split by class."""
+    for reader, _ in sharding.readers(node.output):
+        if reader.form.kind == "cross_entropy":
+            class_axis = reader.form.axis
+            if _signature(sharding, reader) == class_axis:
+                return True
+    return False
 
 
 def _styles(sharding: "Sharding", node: "Node") -> list[script.Code]:
     """Return the styles of a module, or raise `CapabilityError` if none supports its signature."""
-    from planner.models.operator_sharding.layouts import OUTPUT, is_split, split_axis
+    from planner.models.operator_sharding.layouts import OUTPUT
 
-    tokens = _token_axes(node)
-    signature = _last_symbol(sharding.chosen[node])
+    _check_own_weights(node)
+    token_axes = _token_axes(node)
+    signature = _signature(sharding, node)
 
     # The input is resharded from `received` to `needed`, the output from `produced` to `passed`.
     received = _passed_as(sharding, node.operands[0])
-    needed = _last_symbol(sharding.placement(node, 0))
-    produced = _last_symbol(sharding.placement(node, OUTPUT))
+    needed = _required_symbol(sharding, node, 0)
+    produced = _required_symbol(sharding, node, OUTPUT)
     passed = _passed_as(sharding, node.output)
 
-    # The feature axes are flattened into one, so only the first of them can be sharded. It follows
-    # the token axes, and so has the index `len(tokens)`.
     splits_inner_feature = any(
-        is_split(symbol) and split_axis(symbol) > len(tokens)
-        for symbol in (received, needed, produced, passed)
+        _splits_inner_feature(symbol, token_axes) for symbol in (received, needed, produced, passed)
     )
     takes_partial_sum = signature.startswith("P") or received == "P"
     splits_normalised_axis = signature == node.form.axis
@@ -240,16 +278,11 @@ def _styles(sharding: "Sharding", node: "Node") -> list[script.Code]:
         why = f"runs as `{signature}` from `{received}` to `{passed}`, which no style supports"
         raise _refusal(node, why)
 
-    # Logits that are split by class stay a DTensor, for `loss_parallel()`.
-    feeds_parallel_loss = any(
-        reader.form.kind == "cross_entropy"
-        and _last_symbol(sharding.chosen[reader]) == reader.form.axis
-        for reader, _ in sharding.readers(node.output)
-    )
-    output_option = f"use_local_output={not feeds_parallel_loss}"
+    stays_dtensor = _feeds_parallel_loss(sharding, node)  # `loss_parallel()` needs a DTensor.
+    output_option = f"use_local_output={not stays_dtensor}"
 
     # A split feature axis is tensor parallelism, whose styles reshard input and output themselves.
-    if signature != "B" and signature not in tokens:
+    if signature != "B" and signature not in token_axes:
         # A split of the output's features is column-wise; one of the contracted axis is row-wise.
         style = "ColwiseParallel" if signature in node.output.letters else "RowwiseParallel"
         return [
@@ -267,7 +300,7 @@ def _styles(sharding: "Sharding", node: "Node") -> list[script.Code]:
             f"desired_input_layouts={placement_code(needed)}, use_local_output=True)"
         )
     if signature != "B":
-        sequence_axis = tokens.index(signature)
+        sequence_axis = token_axes.index(signature)
         styles.append(f"SequenceParallel(sequence_dim={sequence_axis}, use_local_output=True)")
     if produced != passed:
         styles.append(

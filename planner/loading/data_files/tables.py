@@ -8,7 +8,7 @@
 
 Cells are separated by commas, semicolons or tabs. Titles, comments, empty rows, trailing separators
 and an unnamed index column are skipped. Every row keeps the number of its line, for messages.
-An *entry* is a row of data. `aliases` maps each column that the caller knows to its other names.
+An *entry* is a row of data.
 """
 
 import operator
@@ -94,47 +94,87 @@ def read_table(
         For a text without a header or whose first row may be an entry, a column that is missing or
         given twice, and rows that are longer or shorter than the header.
     """
-    aliases = columns or {}
+    aliases = columns or {}  # The other names of each column that the caller knows.
     separator = find_separator(text, aliases, needed)
     rows = read_rows(text, separator, is_headed_by_comment=True)
     if not rows:
         raise TableError("there is no header line", "Name the columns in the first line.", 1)
 
-    # Split off the header, and drop unnamed columns at either side.
     header_index = _find_header(rows, aliases, needed)
+    titles = rows[:header_index]
     header, *body = rows[header_index:]
+
+    # Drop unnamed columns: empty ones at the end, and an index at the start.
     if not header.cells[-1]:
-        width = max(filled_width(row.cells) for row in rows[header_index:])
+        width = max(filled_width(row.cells) for row in (header, *body))
         header = Row(header.line, header.cells[:width])
     has_index = not header.cells[0] and _are_numbered(body)
     if has_index:
-        header, *body = (Row(line, cells[1:]) for line, cells in (header, *body))
+        header = _without_first_cell(header)
+        body = list(map(_without_first_cell, body))
 
-    # Name the columns. A heading with a unit counts as one more alias of its column.
-    unit_by_heading = headings_with_units(header, aliases, quantities or {})
-    all_aliases = {name: (*aliases[name], *unit_by_heading.get(name, ())) for name in aliases}
-    names = column_names(header, all_aliases, needed)
-    units = {
-        name: unit_by_heading[name][heading]
-        for name, heading in zip(names, header.cells, strict=True)
-        if heading in unit_by_heading.get(name, ())
-    }
+    names, units = _names_and_units(header, aliases, needed, quantities or {})
     needed_positions = [names.index(name) for name in needed]
+    body = _with_equal_widths(body, len(names), needed_positions)
+    if needed and body:
+        _check_header_is_no_entry(header, body, aliases, needed, needed_positions)
 
-    # Give every row one cell per column. Only cells after the last needed one may be missing.
-    row_lengths = set(map(len, map(_cells, body)))
-    if row_lengths - {len(names)}:
-        min_length = max(needed_positions) + 1 if needed else len(names)
-        body = [_fit(row, len(names), min_length) for row in body]
+    # Replace the decimal commas in place.
+    numeric_positions = [names.index(name) for name in numbers if name in names]
+    write_points(body, numeric_positions, separator)
 
-    cells_by_column = list(zip(*map(_cells, body), strict=True))
-    if needed and cells_by_column and may_be_entry(header.cells, needed_positions, cells_by_column):
-        first_aliases = [next(iter(aliases.get(name, ())), name) for name in needed]
-        raise no_header(header, needed, first_aliases)
-
-    write_points(body, [names.index(name) for name in numbers if name in names], separator)
-    above = _lines_like_entries(rows[:header_index], len(names), needed_positions, has_index)
+    above = _lines_like_entries(titles, len(names), needed_positions, has_index)
     return Table(names, header, body, separator, has_index, units, above)
+
+
+def _without_first_cell(row: Row) -> Row:
+    return Row(row.line, row.cells[1:])
+
+
+def _names_and_units(
+    header: Row,
+    aliases: Mapping[str, Collection[str]],
+    needed: Collection[str],
+    quantities: Mapping[str, Dimension],
+) -> tuple[tuple[str, ...], dict[str, str]]:
+    """Return the names of the columns, and the unit of each one whose heading states it."""
+    # For example, `{"size": {"Size [MB]": "MB"}}`. Such a heading is one more alias of its column.
+    unit_headings = headings_with_units(header, aliases, quantities)
+    all_aliases = {name: (*aliases[name], *unit_headings.get(name, ())) for name in aliases}
+    names = column_names(header, all_aliases, needed)
+
+    units = {}
+    for name, heading in zip(names, header.cells, strict=True):
+        unit_of_heading = unit_headings.get(name, {})
+        if heading in unit_of_heading:
+            units[name] = unit_of_heading[heading]
+    return names, units
+
+
+def _with_equal_widths(body: list[Row], width: int, needed_positions: list[int]) -> list[Row]:
+    """Return the rows with `width` cells each; raises `TableError`."""
+    row_lengths = set(map(len, map(_cells, body)))
+    if row_lengths <= {width}:
+        return body
+
+    # A row may end after the last needed column. If the caller needs none, it must be complete.
+    min_length = max(needed_positions) + 1 if needed_positions else width
+    return [_fit(row, width, min_length) for row in body]
+
+
+def _check_header_is_no_entry(
+    header: Row,
+    body: list[Row],
+    aliases: Mapping[str, Collection[str]],
+    needed: Collection[str],
+    needed_positions: list[int],
+) -> None:
+    """Refuse a header that may be data: `a,b` names two columns, but may also be an edge."""
+    cells_by_column = list(zip(*map(_cells, body), strict=True))
+    if may_be_entry(header.cells, needed_positions, cells_by_column):
+        # Suggest the first alias of each column, or its name if it has none.
+        suggested = [next(iter(aliases.get(name, ())), name) for name in needed]
+        raise no_header(header, needed, suggested)
 
 
 def _lines_like_entries(
@@ -154,18 +194,18 @@ def _lines_like_entries(
 def _find_header(
     rows: list[Row], aliases: Mapping[str, Collection[str]], needed: Collection[str]
 ) -> int:
-    """Return the index of the header: the first row that names the needed columns or is full."""
+    """Return the index of the first row that names the needed columns, or else guess the header."""
     sample = rows[:SAMPLE_LINES]
     if needed:
         for index, row in enumerate(sample):
             if names_all(row.cells, aliases, needed):
                 return index
 
-    # A title fills fewer cells than the rows of the table below it.
+    # Skip the titles, which fill fewer cells than the usual row does.
     usual_width, _ = commonest_width(map(_filled_cells, sample))
     first_full = next(index for index, row in enumerate(rows) if _filled_cells(row) >= usual_width)
 
-    # A row with a number is an entry, so the header is the row above, with some cells empty.
+    # If that row has a number, it is an entry: the header has empty cells, and was skipped too.
     is_entry = any(NUMBER.fullmatch(cell) for cell in rows[first_full].cells)
     if is_entry and first_full > 0:
         return first_full - 1

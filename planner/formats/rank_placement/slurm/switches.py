@@ -69,30 +69,34 @@ class Tree:
     def groups(self, level: int, hosts: Sequence[str]) -> dict[str, list[str]]:
         """Return the groups of hosts that the tree has if it is cut off above `level`.
 
-        Hosts form a group if they lie under the same top switches of what remains. The group is
-        named after these switches: `rack1` on level 0, say, and `spine1+spine2` on level 1.
+        Hosts form a group if they lie under the same roots of what remains. The group is named
+        after these switches: `rack1` on level 0, say, and `spine1+spine2` on level 1.
         """
-        # `natural` sorts `rack2` before `rack10`.
-        switches_above: dict[str, list[str]] = {host: [] for host in hosts}
-        for name in sorted(self.level, key=natural):
-            is_highest = all(self.level[parent] > level for parent in self.parents[name])
-            if self.level[name] <= level and is_highest:
-                for host in self.below[name]:
-                    if host in switches_above:
-                        switches_above[host].append(name)
+        roots_of_host: dict[str, list[str]] = {host: [] for host in hosts}
+        for root in self._roots_up_to(level):
+            for host in self.below[root]:
+                if host in roots_of_host:
+                    roots_of_host[host].append(root)
 
-        members = defaultdict(list)
-        for host in sorted(hosts, key=natural):
-            members[tuple(switches_above[host])].append(host)
+        hosts_by_roots = defaultdict(list)
+        for host in sorted(hosts, key=natural):  # `natural` sorts `gpu2` before `gpu10`.
+            hosts_by_roots[tuple(roots_of_host[host])].append(host)
 
         groups: dict[str, list[str]] = {}
-        for switches in sorted(members, key=lambda names: natural(" ".join(names))):
-            name = "+".join(switches)
+        for roots in sorted(hosts_by_roots, key=lambda names: natural(" ".join(names))):
+            name = "+".join(roots)
             if len(name) > _MAX_GROUP_NAME or name in groups:
-                # The number at the end makes the shortened name unique.
-                name = f"{switches[0][:_MAX_GROUP_NAME]}+{len(switches) - 1}more/{len(groups)}"
-            groups[name] = members[switches]
+                # Shorten it, as in `spine1+15more/0`. The group's index at the end makes it unique.
+                name = f"{roots[0][:_MAX_GROUP_NAME]}+{len(roots) - 1}more/{len(groups)}"
+            groups[name] = hosts_by_roots[roots]
         return groups
+
+    def _roots_up_to(self, level: int) -> Iterator[str]:
+        """Yield the switches that are left without a parent if all above `level` are removed."""
+        for name in sorted(self.level, key=natural):
+            loses_all_parents = all(self.level[parent] > level for parent in self.parents[name])
+            if self.level[name] <= level and loses_all_parents:
+                yield name
 
 
 def host_names(source: Source, line: int | None, text: str) -> list[str]:
@@ -123,21 +127,20 @@ def read_tree(source: Source, topology: str = "") -> Tree:
     for line, fields in _entries(source, topology):
         # The first pair says what an entry is: `SwitchName=rack1` gives "switchname" and "rack1".
         kind, name = next(iter(fields.items()))
-        if unexpected := [key for key in fields if key not in _KEYS.get(kind, ())]:
-            fix = "Start the line with `SwitchName` or `BlockName`, then `Nodes` or `Switches`."
-            source.stop("import-syntax", f"the key `{unexpected[0]}` is unexpected", fix, line=line)
+        _check_keys(source, line, kind, fields)
 
         plugins.add("tree" if kind == "switchname" else "blocks")
         if len(plugins) > 1:
             message = "the file has both switches and blocks"
             source.stop("import-unsupported", message, "Keep one topology.", line=line)
 
-        # `topology.conf` lists all sizes in `BlockSizes=4,8`, whereas `scontrol` prints a
-        # `BlockSize=4` with each block. The larger (aggregated) blocks that `scontrol` also prints
-        # are skipped here, and rebuilt from the sizes below.
+        # `topology.conf` has one line `BlockSizes=4,8`; `scontrol` prints `BlockSize=4` per block.
         if sizes := fields.get("blocksizes") or fields.get("blocksize"):
-            line_of_block_size |= dict.fromkeys(sizes.split(","), line)
-        if kind in ("blocksizes", "aggregatedblock"):
+            for size in sizes.split(","):
+                line_of_block_size[size] = line
+        if kind == "blocksizes":
+            continue
+        if kind == "aggregatedblock":  # `scontrol` prints these; they are rebuilt from the sizes.
             continue
 
         if name in switches:
@@ -157,10 +160,14 @@ def read_tree(source: Source, topology: str = "") -> Tree:
         source.stop("import-syntax", "the file has no switch or block with nodes", fix)
 
     if line_of_block_size:
-        all_sizes = ",".join(sorted(line_of_block_size, key=natural))
-        *_, last_line = line_of_block_size.values()  # Where an error in the sizes is reported.
-        switches |= _aggregated(source, list(switches), last_line, all_sizes)
+        switches |= _aggregated_blocks(source, list(switches), line_of_block_size)
     return _linked(source, switches, is_blocks="blocks" in plugins)
+
+
+def _check_keys(source: Source, line: int | None, kind: str, fields: Mapping[str, str]) -> None:
+    if unexpected := [key for key in fields if key not in _KEYS.get(kind, ())]:
+        fix = "Start the line with `SwitchName` or `BlockName`, then `Nodes` or `Switches`."
+        source.stop("import-syntax", f"the key `{unexpected[0]}` is unexpected", fix, line=line)
 
 
 def _switch(source: Source, line: int | None, name: str, fields: Mapping[str, str]) -> Switch:
@@ -199,7 +206,7 @@ def _records(source: Source) -> Iterator[tuple[int, dict[str, str]]]:
             entry = entry[:-1]
             continue
 
-        # Only the start of a line is matched, as lines can be long.
+        # Skip a copied shell command. Only the start of a line is matched, as lines can be long.
         is_command = number == first_line and COMMAND.match(line[:300])
         if not is_command:
             fields = _fields(source, first_line, entry)
@@ -230,27 +237,32 @@ def _fields(source: Source, line: int, entry: str) -> dict[str, str]:
     return fields
 
 
-def _aggregated(
-    source: Source, blocks: list[str], line: int | None, text: str
+def _aggregated_blocks(
+    source: Source, base_blocks: list[str], line_of_size: Mapping[str, int | None]
 ) -> dict[str, Switch]:
-    """Return the larger blocks that the node counts in `text` make of consecutive blocks.
+    """Return the larger blocks, as switches that join consecutive blocks of the next smaller size.
 
-    The first count is the size of `blocks`. With `4,8`, for example, each two are joined.
+    Sizes count nodes, and the smallest is that of the base blocks. With the sizes 4 and 8, the
+    block `size8-0` joins the first two base blocks, `size8-1` the next two, and so on.
     """
-    sizes = [whole(word) or 0 for word in text.split(",")]  # 0 marks a word that is no number.
+    words = sorted(line_of_size, key=natural)
+    sizes = [whole(word) or 0 for word in words]  # 0 marks a word that is no number.
+    *_, line = line_of_size.values()  # Errors are reported at the line of the last size.
+
     aggregated: dict[str, Switch] = {}
-    children = blocks
+    children = base_blocks
     child_size = sizes[0]
     for size in sizes:
         if not size or size % child_size:
+            message = f"{quote(','.join(words))} are not block sizes"
             fix = "Write node counts, each a multiple of the one before."
-            source.stop("import-syntax", f"{quote(text)} are not block sizes", fix, line=line)
+            source.stop("import-syntax", message, fix, line=line)
 
-        count = size // child_size
-        if count > 1:
+        fanout = size // child_size  # It is 1 for the base blocks, which exist already.
+        if fanout > 1:
             parents = {
-                f"size{size}-{index}": Switch(line, (), children[start : start + count])
-                for index, start in enumerate(range(0, len(children), count))
+                f"size{size}-{index}": Switch(line, (), children[start : start + fanout])
+                for index, start in enumerate(range(0, len(children), fanout))
             }
             aggregated |= parents
             children = list(parents)
@@ -270,7 +282,7 @@ def _linked(source: Source, switches: Mapping[str, Switch], *, is_blocks: bool) 
 
     children = {name: switch.switches for name, switch in switches.items()}
     try:
-        upwards = list(graphlib.TopologicalSorter(children).static_order())
+        children_first = list(graphlib.TopologicalSorter(children).static_order())
     except graphlib.CycleError as error:
         cycle = error.args[1][::-1]  # `graphlib` lists each child before its parent.
         message = f"the switches form a cycle: {' lists '.join(map(quote, cycle[:12]))}"
@@ -279,7 +291,7 @@ def _linked(source: Source, switches: Mapping[str, Switch], *, is_blocks: bool) 
 
     level: dict[str, int] = {}
     below: dict[str, frozenset[str]] = {}
-    for name in upwards:
+    for name in children_first:
         switch = switches[name]
         level[name] = max((level[child] + 1 for child in switch.switches), default=0)
         if level[name] > _MOST_LEVELS:
