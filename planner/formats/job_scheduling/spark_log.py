@@ -19,6 +19,7 @@ from typing import Any, NamedTuple
 from planner.formats.job_scheduling.spark_files import decompressed_lines, log_error, log_files
 from planner.formats.pasted import uncomment
 from planner.loading.documents.json_reader import unique_keys
+from planner.models.base.errors import InputError
 
 
 class Span(NamedTuple):
@@ -52,7 +53,7 @@ class Job:
     listed_stages: set[int]
     """All its stages, including those that Spark skips because their output exists."""
     earlier_stages: set[int]
-    """The last stages of the latest jobs that had ended at its submission."""
+    """The stages that it is taken to follow: the `Log.frontier` at its submission."""
     executed_stages: list[int] = field(default_factory=list)
 
 
@@ -64,7 +65,11 @@ class Log:
         self.jobs: dict[int, Job] = {}
         self.running_jobs: dict[int, Job] = {}
         self.frontier: set[int] = set()
-        """The last stages of the ended jobs, except those that a later ended job follows."""
+        """The stages that a job would follow if it were submitted now: the last of each ended job.
+
+        Implied dependencies are left out. If job B followed job A and both have ended, only the
+        last stage of B remains.
+        """
         self.executor_cores: dict[str, int] = {}
         self.peak_cores: list[int] = []
         """The cores of each executor at the time when their sum was largest."""
@@ -107,13 +112,15 @@ class Log:
         if job is None:
             return
 
-        # Caveats are listed in the order in which they were first counted, even if by 0.
+        # Adding 0 matters too: it fixes this caveat's position in the description.
         has_failed = event.get("Job Result", {}).get("Result") == "JobFailed"
         self.caveats["Failed jobs, kept as far as they ran"] += 1 if has_failed else 0
 
-        # Jobs share the frontier of their submission, so it is replaced and never changed in place.
+        # The job's last stage replaces the stages that the job followed. This builds a new set,
+        # because other jobs may hold the old one as their `earlier_stages`.
         if job.executed_stages:
-            self.frontier = (self.frontier - job.earlier_stages) | {max(job.executed_stages)}
+            last_stage = max(job.executed_stages)
+            self.frontier = (self.frontier - job.earlier_stages) | {last_stage}
 
     def _update_stage(self, info: dict[str, Any]) -> None:
         stage = self.stages[int(info["Stage ID"])]
@@ -153,25 +160,34 @@ def read_log(source: Path) -> Log:
     log = Log()
     for file in log_files(source):
         _read_events(file, log)
+    _mark_driver_delays(log)
+    return log
 
-    # If a stage was submitted to an idle cluster, the delay until its first task is the driver's
-    # and not a wait for a core. Counting it as submitted then keeps that delay in the instance.
+
+def _mark_driver_delays(log: Log) -> None:
+    """Move the submission of each stage that found the cluster idle to its first task's launch.
+
+    Suppose that a stage is submitted at 100 ms and first launches at 130 ms. If the cluster was
+    idle, the 30 ms were spent by Spark's driver and not in waiting for a core, so no schedule can
+    save them. The stage therefore counts as submitted at 130 ms.
+    """
     busy_until = 0
     executed = [stage for stage in log.stages.values() if stage.tasks]
     for stage in sorted(executed, key=Stage.span):
         launch, finish = stage.span()
-        if busy_until <= (stage.submitted or 0):
+        was_idle = busy_until <= (stage.submitted or 0)
+        if was_idle:
             stage.submitted = launch
         busy_until = max(busy_until, finish)
-    return log
 
 
 def _read_events(file: Path, log: Log) -> None:
     """Add the events of one file to the log; raises `InputError` for a line that is unusable."""
     is_commented = False
     for number, line in enumerate(decompressed_lines(file), start=1):
-        # A pasted log may have a comment mark on every line. In a stream, the first has to tell.
         text = line.decode("utf-8-sig", "replace").strip()
+
+        # A pasted log may have a comment mark, such as `#`, on every line. The first line decides.
         if number == 1:
             is_commented = uncomment(text) != text
 
@@ -181,18 +197,23 @@ def _read_events(file: Path, log: Log) -> None:
             if text:
                 log.add(json.loads(text, object_pairs_hook=unique_keys))
         except (ValueError, KeyError, TypeError, AttributeError, OverflowError) as error:
-            if isinstance(error, json.JSONDecodeError):
-                is_cut_off = number > 1 and not line.endswith(b"\n")
-                if is_cut_off:
-                    log.caveats["Truncated last lines, left out"] += 1
-                    continue
-                message = "the line is not JSON"
-            elif isinstance(error, KeyError):
-                message = f"the event is unusable: {error} is missing"
+            is_cut_off = number > 1 and not line.endswith(b"\n")
+            if is_cut_off and isinstance(error, json.JSONDecodeError):
+                log.caveats["Truncated last lines, left out"] += 1
             else:
-                message = f"the event is unusable: {error}"
+                raise _line_error(error, file, number) from None
 
-            # The error for a repeated key brings its own code.
-            code = getattr(error, "type", "import-syntax")
-            fix = "Give the event log of one Spark application, or remove a damaged line."
-            raise log_error(code, message, fix, file, number) from None
+
+def _line_error(error: Exception, file: Path, number: int) -> InputError:
+    """Return the input error for an exception that the line of this number has caused."""
+    if isinstance(error, json.JSONDecodeError):
+        message = "the line is not JSON"
+    elif isinstance(error, KeyError):
+        message = f"the event is unusable: {error} is missing"
+    else:
+        message = f"the event is unusable: {error}"
+
+    # The error that `unique_keys` raises for a repeated key has its own code, in `type`.
+    code = getattr(error, "type", "import-syntax")
+    fix = "Give the event log of one Spark application, or remove a damaged line."
+    return log_error(code, message, fix, file, number)

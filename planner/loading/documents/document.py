@@ -85,17 +85,17 @@ class Document:
     @property
     def derivation(self) -> Derivation:
         """Where the values come from; a list with an overridden entry is no longer its file's."""
-        unchanged = tuple(
-            rows
-            for rows in self.row_files
-            if not any(_starts_with(path, rows.path) for path in self.touched)
-        )
+        unchanged = tuple(rows for rows in self.row_files if not self._has_override_in(rows.path))
         return Derivation(
             sources=self.sources,
             efficiencies=self.efficiencies,
             row_files=unchanged,
             synonyms=self.synonyms,
         )
+
+    def _has_override_in(self, path: Path) -> bool:
+        """Return whether an override has set the value at `path`, or any part of it."""
+        return any(_starts_with(override, path) for override in self.touched)
 
     def place(self, path: Path, *, at_key: bool = False) -> Place | None:
         """Return where the value (or, `at_key`, the key) at `path` stands.
@@ -106,12 +106,9 @@ class Document:
         if self._root is None:
             return None
 
-        # Undo the moves, to get the path that the value has in the file.
-        for old, new in reversed(self.moves):
-            if _starts_with(path, new):
-                path = (*old, *path[len(new) :])
-
-        # A `Spot` has the `place` of a value and that of its `key`, which a list's entry lacks.
+        # `find` follows the path as far as the file has it. The spot that it reaches has the
+        # `place` of a value and that of its `key`, which a list's entry lacks.
+        path = self._path_before_moves(path)
         spot, steps_found = self._root.find(path)
         if spot.key is None:
             return spot.place
@@ -132,13 +129,10 @@ class Document:
             path = source
 
         # A value from another document is reported there.
-        is_overridden = any(_starts_with(path, prefix) for prefix in self.touched)
-        if not is_overridden:
-            for prefix, other in self.inlined:
-                if _starts_with(path, prefix):
-                    # The last step of the prefix is the top-level key in the other document.
-                    other_path = path[len(prefix) - 1 :]
-                    return other.finding(code, other_path, message, fix, at_key=at_key)
+        is_overridden = _is_within_any(path, self.touched)
+        if not is_overridden and (origin := self._inlined_origin(path)):
+            other, other_path = origin
+            return other.finding(code, other_path, message, fix, at_key=at_key)
 
         place = None if is_overridden else self.place(path, at_key=at_key)
         found = Finding(
@@ -150,22 +144,37 @@ class Document:
             line=place.line if place else None,
             column=place.column if place else None,
         )
+
+        # A value from a CSV file is reported at its row.
         if csv_row := self._csv_row_of(path):
             file, line = csv_row
             return replace(found, file=printable(file), line=line, column=None)
         return found
 
+    def _inlined_origin(self, path: Path) -> "tuple[Document, Path] | None":
+        """Return the other document that a value came from, if any, and its path there.
+
+        If the field `cluster` of another file is inlined at `base.cluster`, then
+        `base.cluster.gpu` has the path `cluster.gpu` there.
+        """
+        for prefix, other in self.inlined:
+            if _starts_with(path, prefix):
+                return other, path[len(prefix) - 1 :]
+        return None
+
     def _csv_row_of(self, path: Path) -> tuple[str, int] | None:
         """Return the CSV file and the line that hold a value, unless it was overridden."""
         for rows in self.row_files:
-            depth = len(rows.path)  # `rows.path` leads to the list, and the next step is a row.
-            is_inside_list = _starts_with(path, rows.path) and len(path) > depth
+            # If the list is `topology.links`, then `topology.links[3].rate` lies in its row 3.
+            list_depth = len(rows.path)
+            is_inside_list = _starts_with(path, rows.path) and len(path) > list_depth
             if not is_inside_list:
                 continue
+            row = path[list_depth]
 
-            row = path[depth]
-            overrides_inside = (prefix for prefix in self.touched if len(prefix) > depth)
-            is_overridden = any(_starts_with(path, prefix) for prefix in overrides_inside)
+            # Only overrides of single rows or cells count: the list itself came from the file.
+            deeper_overrides = (override for override in self.touched if len(override) > list_depth)
+            is_overridden = _is_within_any(path, deeper_overrides)
             if isinstance(row, int) and row < len(rows.lines) and not is_overridden:
                 return rows.file, rows.lines[row]
         return None
@@ -222,6 +231,13 @@ class Document:
         data = put(remove(self.data, old), new, at(self.data, old))
         return replace(self, data=data, moves=(*self.moves, (old, new)))
 
+    def _path_before_moves(self, path: Path) -> Path:
+        """Return the path that a value has in the file."""
+        for old, new in reversed(self.moves):
+            if _starts_with(path, new):
+                path = (*old, *path[len(new) :])
+        return path
+
     def path_after_moves(self, path: Path) -> Path:
         """Return where a path of the file leads now."""
         for old, new in self.moves:
@@ -241,11 +257,7 @@ class Document:
     ) -> "Document":
         """Return the document with other data; the given tuples are appended to its own."""
         # A list that an override replaces no longer comes from its file.
-        row_files = tuple(
-            rows
-            for rows in self.row_files
-            if not any(_starts_with(rows.path, path) for path in touched)
-        )
+        row_files = tuple(rows for rows in self.row_files if not _is_within_any(rows.path, touched))
         return replace(
             self,
             data=data,
@@ -318,6 +330,11 @@ def _check(document: Document) -> tuple[Finding, ...]:
 
 def _starts_with(path: Path, prefix: Path) -> bool:
     return path[: len(prefix)] == prefix
+
+
+def _is_within_any(path: Path, prefixes: Iterable[Path]) -> bool:
+    """Return whether a path is one of the prefixes, or leads to a value inside one of them."""
+    return any(_starts_with(path, prefix) for prefix in prefixes)
 
 
 def _in_file(findings: tuple[Finding, ...], name: str) -> list[Finding]:
