@@ -160,11 +160,11 @@ def read_log(source: Path) -> Log:
     log = Log()
     for file in log_files(source):
         _read_events(file, log)
-    _mark_driver_delays(log)
+    _account_for_driver_delays(log)
     return log
 
 
-def _mark_driver_delays(log: Log) -> None:
+def _account_for_driver_delays(log: Log) -> None:
     """Move the submission of each stage that found the cluster idle to its first task's launch.
 
     Suppose that a stage is submitted at 100 ms and first launches at 130 ms. If the cluster was

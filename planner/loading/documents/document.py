@@ -154,12 +154,12 @@ class Document:
     def _inlined_origin(self, path: Path) -> "tuple[Document, Path] | None":
         """Return the other document that a value came from, if any, and its path there.
 
-        If the field `cluster` of another file is inlined at `base.cluster`, then
-        `base.cluster.gpu` has the path `cluster.gpu` there.
+        With `cluster: {file: site.yaml}`, the value `cluster.gpu` is the field `gpu` of that file.
         """
         for prefix, other in self.inlined:
             if _starts_with(path, prefix):
-                return other, path[len(prefix) - 1 :]
+                key_index = len(prefix) - 1  # The prefix ends in the other document's key.
+                return other, path[key_index:]
         return None
 
     def _csv_row_of(self, path: Path) -> tuple[str, int] | None:

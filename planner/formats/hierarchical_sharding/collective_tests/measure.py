@@ -87,7 +87,7 @@ def measure(sources: Sequence[Source], options: Options) -> tuple[list[Measured]
 
 
 def _requested_place(options: Options) -> str | None:
-    """Return whether the user wants the times of `out_of_place` or `in_place` calls, if either."""
+    """Return which of a row's timed calls to use, or `None` if the user has not chosen."""
     place = options.choice("place", ("out_of_place", "in_place"), "out_of_place")
     return place if "place" in options else None
 
@@ -114,13 +114,13 @@ def _collect_samples(
 
 
 def _mean_rates(program: str, ranks: int, by_size: _SamplesBySize) -> Measured:
-    collective = OPERATIONS[program]  # `all_gather_perf` measures `all_gather`.
+    operation = OPERATIONS[program]  # `all_gather_perf` measures `all_gather`.
     rates = {
         size: sum(sample.rate for sample in samples) / len(samples)
         for size, samples in sorted(by_size.items())
     }
     lines = {size: [sample.location for sample in samples] for size, samples in by_size.items()}
-    return Measured(collective, ranks, rates, lines)
+    return Measured(operation, ranks, rates, lines)
 
 
 def _read(source: Source) -> list[Test]:
