@@ -8,7 +8,7 @@ A *shared description* is a `cluster`, `model` or `job` in the form that several
 Validation later expands it into the problem's *own fields*, such as `topology`.
 """
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 from planner.catalog import Problem
 from planner.loading.changes.files import with_other_files
@@ -56,27 +56,19 @@ def prepared(
         document = apply_overrides(document, head_changes, Instance, label)
     problem = problem_of(document)
 
-    # These two steps may move fields, and the overrides follow them.
+    # These two steps may move fields, so the paths of the overrides are updated to match.
     document = migrate(document, problem, source)
     document = with_workload_as_job(document, problem)
     field_changes = [(document.path_after_moves(path), value) for path, value in field_changes]
 
     # Measured runs were made on the setup as it is written, so record that before it changes.
-    takes_measurements = bool(problem.anchor)
-    replaces_measurements = any(path == ("measurements",) for path, _ in field_changes)
-    changes_setup = bool(field_changes) and not replaces_measurements
-    if takes_measurements and changes_setup and document.data.get("measurements"):
+    if _changes_measured_setup(document, field_changes, problem):
         document = _with_measured_setup(document, problem, sidecars)
 
-    # Turn CSV files and tables of models into lists, so that overrides can select their entries.
+    # Overrides of a reference `{file: NAME}` apply before the file is read. The remaining ones
+    # apply afterwards, so that they can select its rows.
     document, field_changes = with_other_files(document, field_changes, label)
-    if sidecars is not None:
-        document = with_files_read(document, problem, sidecars)
-    takes_descriptions = problem.expand is not None
-    if takes_descriptions and isinstance(document.data.get("models"), dict):
-        from planner.loading.shared.model_rows import with_model_rows
-
-        document = with_model_rows(document, problem)
+    document = _with_rows_inlined(document, problem, sidecars)
 
     if not field_changes:
         return document, problem
@@ -89,19 +81,48 @@ def prepared(
     return _without_contradicted_choices(document, problem, field_changes), problem
 
 
+def _changes_measured_setup(
+    document: Document, changes: Sequence[Override], problem: Problem
+) -> bool:
+    """Return whether a document lists measured runs, and the changes keep these runs."""
+    takes_measurements = bool(problem.anchor)
+    replaces_measurements = any(path == ("measurements",) for path, _ in changes)
+    if not takes_measurements or not changes or replaces_measurements:
+        return False
+    return bool(document.data.get("measurements"))
+
+
 def _with_measured_setup(
     document: Document, problem: Problem, sidecars: SidecarReader | None
 ) -> Document:
-    """Add `measured_on` to each of the `measurements`, which validating the document computes."""
+    """Give each measured run the field `measured_on`, which describes the unchanged setup.
+
+    Validation computes that field, so the document is validated once without the overrides.
+    """
     try:
         with without_notes():
             instance = validate_document(document, problem, sidecars, Origin())
     except InputError:
-        if has_new_measurements(document):
+        if has_new_measurements(document):  # Some run still lacks `measured_on`.
             raise
         # Every run has its `measured_on` already, and the overrides may make the document valid.
         return document
     return document.changed({**document.data, "measurements": instance.data()["measurements"]})
+
+
+def _with_rows_inlined(
+    document: Document, problem: Problem, sidecars: SidecarReader | None
+) -> Document:
+    """Read the document's CSV files, and turn a table of `models` into a list."""
+    if sidecars is not None:
+        document = with_files_read(document, problem, sidecars)
+
+    takes_descriptions = problem.expand is not None
+    if takes_descriptions and isinstance(document.data.get("models"), dict):
+        from planner.loading.shared.model_rows import with_model_rows
+
+        document = with_model_rows(document, problem)
+    return document
 
 
 def _with_own_fields_changed(
@@ -135,19 +156,27 @@ def _without_contradicted_choices(
     values of `objective`. If exactly one of the two is overridden, the other gives way.
     """
     overridden_keys = {path[0] for path, _ in changes}
-    # `allowed_with` maps each value of the first field to the values that the second may have.
-    # `same_word` returns the entry that matches regardless of spelling, or `None`.
     for first_key, second_key, allowed_with in problem.model.instance._compatible:
         unchanged_keys = {first_key, second_key} - overridden_keys
         data = dict(document.data)
-        first_value = same_word(str(data.get(first_key)), allowed_with)
+        first_value = str(data.get(first_key))
         second_value = str(data.get(second_key) or "")
-        if len(unchanged_keys) != 1 or not first_value or not second_value:
-            continue
 
-        if not same_word(second_value, allowed_with[first_value]):
+        if len(unchanged_keys) == 1 and _contradict(first_value, second_value, allowed_with):
             key = unchanged_keys.pop()
             ignored_value = data.pop(key)
             note = f"Ignored `{key}: {ignored_value}`, which contradicts the override."
             document = document.changed(data, notes=(note,))
     return document
+
+
+def _contradict(first: str, second: str, allowed_with: Mapping[str, tuple[str, ...]]) -> bool:
+    """Return whether the value `first` of one field rules out the value `second` of another.
+
+    `allowed_with` maps each value of the first field to the values that the second may have.
+    """
+    # `same_word` returns the entry that matches regardless of spelling, or `None`.
+    known_first = same_word(first, allowed_with)
+    if not known_first or not second:
+        return False
+    return not same_word(second, allowed_with[known_first])

@@ -22,8 +22,6 @@ from planner.models.topologies.labels import NODE_OBJECTS, NodeObjects
 
 IS_NORMALISED = "_is_normalised"
 """Attribute of a record that was built with bare numbers for its sizes and rates."""
-_NODE_FIELDS = ("topology", "nodes", "edges", "links", "arcs", "a", "b")
-"""The fields that can name nodes; `a` and `b` are the ends of a link."""
 _PLAIN = (int, str, list, tuple, range, PurePath, np.ndarray, np.generic, type(None))
 """The types, besides floats and mappings, that a cell may have without being turned into text."""
 
@@ -63,48 +61,80 @@ def as_list(array: Any) -> Any:
 
 def keep_nodes(record: BaseModel, *sources: Any) -> None:
     """Attach to a record the node objects of its source data; a later source wins a shared name."""
-    nodes_by_name = {node_name(node): node for source in sources for node in _nodes_in(source)}
+    nodes = (node for source in sources for node in _nodes_in_section(source))
+    nodes_by_name = {node_name(node): node for node in nodes}
     if nodes_by_name:
         vars(record)[NODE_OBJECTS] = NodeObjects(nodes_by_name)
 
 
-def _nodes_in(value: Any, field: str = "topology") -> Iterator[Hashable]:
-    """Yield the nodes that a validated value names.
+def _nodes_in_section(section: Any) -> Iterator[Hashable]:
+    """Yield the nodes that a valid document, or its `topology`, names."""
+    if _is_frame(section) and not isinstance(section, BaseModel):
+        yield from section  # The columns of an adjacency matrix are its nodes.
+    elif _is_composite(section):
+        yield from _nodes_in_composite(section)
 
-    `field` is the one of `_NODE_FIELDS` that holds the value. A whole document is treated like
-    `topology`, since both are searched by their keys.
-    """
+
+def _nodes_in_composite(value: Any) -> Iterator[Hashable]:
+    """Yield the nodes of a record, a graph or a dictionary."""
     if isinstance(value, BaseModel):
-        yield from vars(value).get(NODE_OBJECTS, {}).values()
+        yield from vars(value).get(NODE_OBJECTS, {}).values()  # `keep_nodes` has stored them.
+    elif _is_graph(value):
+        yield from value
+    else:
+        yield from _nodes_in_fields(value)
+
+
+def _nodes_in_fields(fields: dict[Any, Any]) -> Iterator[Hashable]:
+    """Yield the nodes under those keys of a dictionary that can name any."""
+    for key, value in fields.items():
+        # The user may also override fields by dotted paths, such as `topology.links`.
+        field = str(key).removeprefix("topology.")
+        if field == "topology":
+            yield from _nodes_in_section(value)
+        elif field == "nodes":
+            yield from _nodes_in_list(value, holds_links=False)
+        elif field in ("edges", "links", "arcs"):
+            yield from _nodes_in_list(value, holds_links=True)
+        elif field in ("a", "b"):  # The ends of a link.
+            yield from _nodes_in_item(value)
+
+
+def _nodes_in_list(entries: Any, *, holds_links: bool) -> Iterator[Hashable]:
+    """Yield the nodes of a list of nodes or of links, for which a graph may stand."""
+    if _is_composite(entries):
+        yield from _nodes_in_composite(entries)
+        return
+    if not isinstance(entries, Iterable) or _is_frame(entries):
         return
 
-    # Iteration gives the nodes of a networkx graph, and the columns of an adjacency DataFrame.
-    is_graph = hasattr(value, "adj")
-    is_frame = hasattr(value, "columns")
-    if is_graph or (is_frame and field == "topology"):
-        yield from value
-    elif isinstance(value, dict):
-        # The user may also override fields by dotted paths, such as `topology.links`.
-        for key, inner in value.items():
-            inner_field = str(key).removeprefix("topology.")
-            if inner_field in _NODE_FIELDS:
-                yield from _nodes_in(inner, inner_field)
-    elif field in ("a", "b"):
-        if isinstance(value, Hashable):
-            yield value
-    elif field != "topology" and isinstance(value, Iterable) and not is_frame:
-        yield from _nodes_in_list(value, holds_links=field != "nodes")
-
-
-def _nodes_in_list(entries: Iterable[Any], *, holds_links: bool) -> Iterator[Hashable]:
-    """Yield the nodes of a list of nodes or of links."""
     for entry in entries:
         # A tuple is a link `(a, b, ...)` among links, but a single node among nodes.
         is_link_tuple = holds_links and isinstance(entry, list | tuple)
         items = entry[:2] if is_link_tuple else [entry]
         for item in items:
-            # The field `a` is passed because it accepts a single node, a mapping or a record.
-            yield from _nodes_in(item, "a")
+            yield from _nodes_in_item(item)
+
+
+def _nodes_in_item(item: Any) -> Iterator[Hashable]:
+    """Yield a node itself, or the nodes inside an item such as the link `{"a": 0, "b": 1}`."""
+    if _is_composite(item):
+        yield from _nodes_in_composite(item)
+    elif isinstance(item, Hashable):
+        yield item
+
+
+def _is_composite(value: object) -> bool:
+    """Return whether a value is a record, a graph or a dictionary."""
+    return isinstance(value, BaseModel) or _is_graph(value) or isinstance(value, dict)
+
+
+def _is_graph(value: object) -> bool:
+    return hasattr(value, "adj")
+
+
+def _is_frame(value: object) -> bool:
+    return hasattr(value, "columns")
 
 
 def mark_normalised(value: object) -> None:
@@ -112,7 +142,7 @@ def mark_normalised(value: object) -> None:
     parts: Iterable[object] = ()
     if isinstance(value, BaseModel):
         vars(value)[IS_NORMALISED] = True
-        # Defaults are shared with other instances, and are left out.
+        # Only the given fields are marked, since defaults are shared with other instances.
         parts = [getattr(value, name) for name in value.model_fields_set]
     elif isinstance(value, dict):
         parts = value.values()
@@ -154,9 +184,9 @@ def _frame(frame: Any) -> dict[str, Any]:
 
 
 def _cell(value: Any) -> Any:
-    """Return a cell or an attribute; as text where no field could hold it.
+    """Return a cell or an attribute as plain data, or as text if no field could hold it.
 
-    A date, a geometry or an infinity is then no error unless its column is used.
+    As text, a date, a geometry or an infinity causes no error unless its column is used.
     """
     if type(value) in (str, int):
         return value
