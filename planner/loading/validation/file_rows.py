@@ -28,7 +28,7 @@ from planner.loading.documents.paths import Path
 from planner.loading.documents.tree import at, put
 from planner.loading.limits import ROW_CELLS, ROWS
 from planner.loading.validation.file_table import rate_table_of, table_of, takes_unit
-from planner.loading.validation.forms import Form
+from planner.loading.validation.forms import Form, Key
 from planner.loading.words import choices, quote
 from planner.models.base.derivation import RowFile
 from planner.models.base.field_errors import fix_of
@@ -44,7 +44,7 @@ _FOR_LONG_FILES = {
     "edges": "Give `nodes`, and an `edge_table` with only `a`, `b`, `cost` and `max_rate`.",
 }
 """The fix for a file that is too long to inline, by the name of its list."""
-_LISTED_ONLY = {"bandwidth", "latency", "min_rate"}
+_LIST_ONLY_FIELDS = {"bandwidth", "latency", "min_rate"}
 """Fields of an edge that the arrays of an `edge_table` do not have."""
 
 
@@ -74,54 +74,49 @@ def with_file_rows(
 class _FileInliner:
     """Walks through a document along the types of an instance, and reads the files of rows.
 
-    The keys are not yet in their standard spelling, so each place has two paths: `path` has the
-    keys as they are written, and `field` has the names of the fields that they stand for.
+    The keys are not yet in their standard spelling, so each place has two paths. `path` has the
+    keys as they are written (`Topology.Links`), and `standard_path` the fields (`topology.links`).
     """
 
     def __init__(self, document: Document, sidecars: SidecarReader) -> None:
         self.document = document
         self._sidecars = sidecars
 
-    def visit(self, data: Any, form: Form, path: Path, field: Path) -> None:
+    def visit(self, data: Any, form: Form, path: Path, standard_path: Path) -> None:
         """Inline the files in a value, whose type `form` describes."""
         if isinstance(data, list):
-            # Only a choice, a list or a mapping is *respellable*. Entries without such a field hold
-            # plain numbers or texts, and cannot name a file.
-            if form.entry.respellable_fields:
+            if _may_name_files(form.entry):
                 for position, entry in enumerate(data):
-                    self.visit(entry, form.entry, (*path, position), (*field, position))
+                    self.visit(entry, form.entry, (*path, position), (*standard_path, position))
             return
         if not isinstance(data, dict):
             return
 
-        # A file can stand for a list whose entries have fields. But if the type has a field `file`
-        # itself, the mapping is an ordinary record.
-        if names_file(data) and form.entry.fields and "file" not in form.fields:
-            self._inline_list(data, form.entry, path, field)
+        if names_file(data) and _file_stands_for_list(form):
+            self._inline_list(data, form.entry, path, standard_path)
         elif form.is_demands:  # Traffic between nodes.
-            self._visit_demands(data, form, path, field)
+            self._visit_demands(data, form, path, standard_path)
         else:
-            self._visit_record(data, form, path, field)
+            self._visit_record(data, form, path, standard_path)
 
-    def _visit_record(self, data: dict[str, Any], form: Form, path: Path, field: Path) -> None:
+    def _visit_record(
+        self, data: dict[str, Any], form: Form, path: Path, standard_path: Path
+    ) -> None:
         for key, value in data.items():
             if not isinstance(value, list | dict):
                 continue
 
-            meant = form.field_for(key)
-            if meant is None and form.graph is not None:
-                # The value may be a graph, in which `links` is another spelling of `edges`.
-                meant = form.graph.field_for(key)
+            meant = _field_meant_by(key, form)
             name = meant.name if meant else key
 
             is_edge_table = meant is not None and name == "edge_table"
             if is_edge_table and names_file(value) and "edges" not in data:
-                self._visit_edge_table(data, key, form.at("edges").entry, path, field)
+                self._visit_edge_table(data, key, form.at("edges").entry, path, standard_path)
             else:
-                self.visit(value, form.at(name), (*path, key), (*field, name))
+                self.visit(value, form.at(name), (*path, key), (*standard_path, name))
 
     def _inline_list(
-        self, reference: dict[str, Any], record: Form, path: Path, field: Path
+        self, reference: dict[str, Any], record: Form, path: Path, standard_path: Path
     ) -> None:
         """Put the table of the file that `reference` names at `path`; each row is a `record`."""
         file = reference["file"]
@@ -132,7 +127,7 @@ class _FileInliner:
             raise self.document.error("sidecar-array", path, f"{quote(file)} is a matrix", fix)
         if not _can_inline(len(content.lines), len(content.arrays)):
             message = f"{quote(file)} has more than {ROWS:,} rows or {ROW_CELLS:,} cells"
-            fix = _FOR_LONG_FILES.get(str(field[-1]), "Reduce the data.")
+            fix = _FOR_LONG_FILES.get(str(standard_path[-1]), "Reduce the data.")
             raise self.document.error("sidecar-too-large", path, message, fix)
 
         with self._placing_errors(file, path):
@@ -140,18 +135,22 @@ class _FileInliner:
         headings = table["columns"]
         if unit is not None and not any(takes_unit(name, record, unit) for name in headings):
             self._note(f"`unit: {unit}` applies to no column of {quote(file)}.")
-        self._put_table(table, record, file, path, field)
+        self._put_table(table, record, file, path, standard_path)
 
-    def _visit_demands(self, data: dict[str, Any], form: Form, path: Path, field: Path) -> None:
+    def _visit_demands(
+        self, data: dict[str, Any], form: Form, path: Path, standard_path: Path
+    ) -> None:
         """Read traffic given as `{file: F}`, `{matrix: {file: F}}` or `{table: {file: F}}`.
 
         The file either becomes the list `pairs`, or ends up in the array field `table`.
         """
-        field_names = [key.name if key else None for key in map(form.field_for, data)]
-        is_nested = field_names in (["table"], ["matrix"])
+        given_fields = [key.name if key else None for key in map(form.field_for, data)]
+        is_under_table = given_fields == ["table"]
+        is_under_matrix = given_fields == ["matrix"]
+        is_nested = is_under_table or is_under_matrix
         reference = next(iter(data.values())) if is_nested else data
         if not names_file(reference):
-            self._visit_record(data, form, path, field)
+            self._visit_record(data, form, path, standard_path)
             return
 
         file = reference["file"]
@@ -159,33 +158,34 @@ class _FileInliner:
         content = self._try_csv(file)
         pair_form = form.at("pairs").entry
         pairs_path = (*path, "pairs")
-        pairs_field = (*field, "pairs")
+        standard_pairs_path = (*standard_path, "pairs")
 
         # A file of rates becomes `pairs`, in whichever of the three ways it is given.
-        rate_heading = _inlinable_rates(content, unit) if content else None
+        rate_heading = _inlinable_rate_heading(content, unit) if content else None
         if content and rate_heading:
             with self._placing_errors(file, path):
                 table = rate_table_of(content, rate_heading, pair_form, unit)
             self._set(path, {})
-            self._put_table(table, pair_form, file, pairs_path, pairs_field)
+            self._put_table(table, pair_form, file, pairs_path, standard_pairs_path)
             return
 
-        # Sizes become pairs only if the user has not asked for a table or a matrix.
+        # A file of sizes becomes `pairs` only if it is given as a bare `{file: F}`.
         if content and not is_nested and _lists_sizes(content, unit):
             self._set(path, {})
-            self._inline_list(reference, pair_form, pairs_path, pairs_field)
+            self._inline_list(reference, pair_form, pairs_path, standard_pairs_path)
             return
 
         # Any other file is left to the array field `table`.
-        if field_names != ["table"]:
+        if not is_under_table:
             self._set(path, {"table": reference})
 
     def _visit_edge_table(
-        self, graph: dict[str, Any], key: str, edge: Form, path: Path, field: Path
+        self, graph: dict[str, Any], key: str, edge: Form, path: Path, standard_path: Path
     ) -> None:
         """Turn the `edge_table` under `key` into the list `edges` if arrays would not suffice.
 
-        Arrays need the nodes to be given elsewhere, and lack the columns in `_LISTED_ONLY`.
+        Arrays suffice if a `cluster` or the graph's `nodes` supplies the nodes, and the file has no
+        column that only the list `edges` can hold.
         """
         reference = graph[key]
         content = self._try_csv(reference["file"])
@@ -193,22 +193,21 @@ class _FileInliner:
             return
 
         columns = {column.name for column in map(edge.field_for, content.arrays) if column}
-        lost_columns = _LISTED_ONLY & columns
-        # The nodes come from the instance's `cluster`, or are listed in the graph.
+        list_only_columns = _LIST_ONLY_FIELDS & columns
         has_nodes = "cluster" in self.document.data or "nodes" in map(str.lower, graph)
-        if has_nodes and not lost_columns:
+        if has_nodes and not list_only_columns:
             return
 
         # Version 1 of the instance format ignores these columns. Reading them would change the
         # answer for such an instance, so it only gets a note.
         if has_nodes and self.document.data.get("schema_version") == 1:
             fix = f"write `edges: {{file: {reference['file']}}}` instead of `edge_table`"
-            self._note(f"To use {choices(sorted(lost_columns))}, {fix}.")
+            self._note(f"To use {choices(sorted(list_only_columns))}, {fix}.")
             return
 
         edges_path = (*path, "edges")
         self.document = self.document.moved((*path, key), edges_path)
-        self._inline_list(reference, edge, edges_path, (*field, "edges"))
+        self._inline_list(reference, edge, edges_path, (*standard_path, "edges"))
         table = at(self.document.data, edges_path)
         self._set(edges_path, _with_named_ends(table, edge, graph.get("nodes")))
 
@@ -237,14 +236,14 @@ class _FileInliner:
             raise self.document.error("sidecar-table", path, message, error.fix) from None
 
     def _put_table(
-        self, table: dict[str, Any], record: Form, file: str, path: Path, field: Path
+        self, table: dict[str, Any], record: Form, file: str, path: Path, standard_path: Path
     ) -> None:
         """Store a table at `path`, and record its origin so that errors name lines of `file`."""
         self._set(path, table)
 
         keys = {heading: record.field_for(heading) for heading in table["columns"]}
         heading_of_field = {key.name: heading for heading, key in keys.items() if key}
-        row_file = RowFile(field, file, table["lines"], heading_of_field)
+        row_file = RowFile(standard_path, file, table["lines"], heading_of_field)
         self.document = replace(self.document, row_files=(*self.document.row_files, row_file))
 
     def _set(self, path: Path, value: Any) -> None:
@@ -255,6 +254,27 @@ class _FileInliner:
             self.document = self.document.changed(self.document.data, notes=(note,))
 
 
+def _may_name_files(record: Form) -> bool:
+    """Return whether a record has any field that is more than a plain number or free text."""
+    return bool(record.respellable_fields)
+
+
+def _file_stands_for_list(form: Form) -> bool:
+    """Return whether `{file: NAME}` means a list of records where the type `form` is expected."""
+    is_list_of_records = bool(form.entry.fields)
+    is_record_with_file_field = "file" in form.fields
+    return is_list_of_records and not is_record_with_file_field
+
+
+def _field_meant_by(key: str, form: Form) -> Key | None:
+    """Return the field that a key of a record stands for, or `None`."""
+    field = form.field_for(key)
+    if field is None and form.graph is not None:
+        # The record may be a graph, in which `links` is another spelling of `edges`.
+        return form.graph.field_for(key)
+    return field
+
+
 def _can_inline(rows: int, columns: int) -> bool:
     return rows <= ROWS and rows * columns <= ROW_CELLS
 
@@ -262,7 +282,7 @@ def _can_inline(rows: int, columns: int) -> bool:
 def _is_matrix(content: SidecarContent) -> bool:
     """Return whether a CSV file is a square table with the same labels on its rows and columns.
 
-    Such a file is read into the arrays `matrix`, `from` (the labels) and `corner` (the first cell).
+    Only such a file has the array `corner`, its top left cell. Its labels are in the array `from`.
     """
     return "corner" in list(content.arrays)
 
@@ -274,23 +294,26 @@ def _lists_sizes(content: SidecarContent, unit: str | None) -> bool:
     return has_row_per_pair and has_sizes and _can_inline(len(content.lines), len(content.arrays))
 
 
-def _inlinable_rates(content: SidecarContent, unit: str | None) -> str | None:
-    """Return the heading of a traffic table's rates (`matrix` for a matrix), if it can be inlined.
+def _inlinable_rate_heading(content: SidecarContent, unit: str | None) -> str | None:
+    """Return the heading of a traffic table's rates; `None` if it has none or cannot be inlined.
 
-    Returns `None` for a table of sizes, and for three cases that are left to the array field: nodes
-    are given by position, two units contradict each other, or the table is too long.
+    The heading of a matrix is `matrix`. `unit` is the one that the instance gives beside the file.
     """
     heading = rate_column(content, unit)
     if heading is None:
-        return None
+        return None  # The table holds sizes.
 
     arrays = content.arrays
     ends = ("from",) if heading == "matrix" else ("from", "to")
-    ends_are_text = all(end in arrays and arrays[end].dtype.kind == "U" for end in ends)
-    units = {unit, unit_in(content.title(heading), RATE)} - {None}
-    if ends_are_text and len(units) < 2 and _can_inline(arrays[heading].size, len(arrays)):
-        return heading
-    return None
+    names_nodes = all(end in arrays and arrays[end].dtype.kind == "U" for end in ends)  # Unicode.
+    if not names_nodes:
+        return None  # Only the array field accepts nodes that are given by position.
+
+    unit_in_heading = unit_in(content.title(heading), RATE)
+    stated_units = {unit, unit_in_heading} - {None}
+    if len(stated_units) > 1:
+        return None  # The two units contradict each other.
+    return heading if _can_inline(arrays[heading].size, len(arrays)) else None
 
 
 def _with_named_ends(table: dict[str, Any], edge: Form, nodes: Any) -> dict[str, Any]:

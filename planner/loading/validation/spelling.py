@@ -58,23 +58,26 @@ def respelled_path(path: Path, model: type[BaseModel], data: Any) -> Path:
     steps: list[str | int] = []
     for written_step in path:
         form = form.fitted(data)
-        step = written_step
-        if not isinstance(written_step, int | Selector):  # A selector is `[*]` or `[NAME]`.
-            # Only a documented (standard) synonym without a unit in it is replaced.
-            key = form.field_for(str(written_step))
-            if key is not None and key.is_standard and key.unit is None:
-                step = key.name
-        elif form.is_demands:
-            # Traffic is given as `pairs` or as a `matrix`, and `demands[0]` is short for
-            # `demands.pairs[0]`.
+        selects_entry = isinstance(written_step, int | Selector)  # As `[0]`, `[*]` or `[NAME]`.
+        if selects_entry and form.is_demands:
+            # `demands[0]` is short for `demands.pairs[0]`.
             steps.append("pairs")
             form = form.at("pairs")
             data = inside(data, "pairs")
 
+        step = written_step if selects_entry else _documented_name(str(written_step), form)
         steps.append(step)
         form = form.entry if isinstance(data, list) else form.at(step)
         data = inside(data, step)
     return tuple(steps)
+
+
+def _documented_name(key: str, form: Form) -> str:
+    """Return the field of which a key is a documented synonym without a unit, or else the key."""
+    field = form.field_for(key)
+    if field is not None and field.is_standard and field.unit is None:
+        return field.name
+    return key
 
 
 def respelled_head(document: Document) -> Document:
@@ -113,6 +116,13 @@ def _shortened(phrases: list[str], more: str) -> str:
     return ", ".join(listed)
 
 
+def _has_keys_to_respell(data: dict[str, Any], form: Form) -> bool:
+    """Return whether a mapping has a key that should be a field, but is not spelt as one."""
+    if form.takes_any_key:
+        return False  # Keys that the user chooses freely are never renamed.
+    return not data.keys() <= form.fitted(data).fields.keys()
+
+
 class _Speller:
     """One walk through a document, and what it has found."""
 
@@ -120,7 +130,10 @@ class _Speller:
         self.spellings: dict[tuple[str, str], None] = {}
         """The ordered set of the pairs (as written, as read) that get a note."""
         self.synonyms: dict[Path, str] = {}
-        """The user's key for a field of a list's entries: `capacity` for `topology.links.rate`."""
+        """The keys that the user wrote in lists of records, by the field's path without the index.
+
+        For example, `topology.links[0].capacity` gives `("topology", "links", "rate"): "capacity"`.
+        """
         self.findings: list[Finding] = []
         self.reading = Reading()
         """What the converters of tables and graphs share, such as unused and renamed columns."""
@@ -148,15 +161,18 @@ class _Speller:
 
     def _reshaped(self, data: Any, form: Form, path: Path) -> Any:
         """Return a table, an array or a graph as plain lists and mappings; raises `ShapeError`."""
-        # `respelled_head` runs on every file, but its type `Instance` has nothing to reshape.
-        # Returning early spares most files the time of the import below.
-        if form is form_of(Instance) or not isinstance(data, list | dict):
+        if not isinstance(data, list | dict):
+            return data
+        if form is form_of(Instance):
+            # The fields that all instances share hold no table or graph. They are respelled in
+            # every file, so returning here saves the time of the import below.
             return data
         from planner.loading.validation.shapes import reshaped
 
-        # `form.graph` is set if the value may be a topology of nodes and links. Converting one
-        # needs standard keys. A networkx graph, which has the key `directed`, keeps its own.
-        if form.graph is not None and isinstance(data, dict) and "directed" not in data:
+        # Converting a topology needs standard keys, but a networkx graph must keep its own.
+        may_be_topology = form.graph is not None
+        is_networkx = isinstance(data, dict) and "directed" in data
+        if may_be_topology and isinstance(data, dict) and not is_networkx:
             data = self._keys(data, form, path)
         return reshaped(data, form, self.reading)
 
@@ -182,32 +198,42 @@ class _Speller:
 
     def _mapping(self, data: dict[str, Any], form: Form, path: Path) -> dict[str, Any]:
         """Return a mapping with its keys, then its choices, and then its other values respelled."""
-        # Keys that the user chooses freely (`takes_any_key`) are never renamed.
-        if not form.takes_any_key and not data.keys() <= form.fitted(data).fields.keys():
+        if _has_keys_to_respell(data, form):
             data = self._keys(data, form, path)
 
         # A choice such as `kind` selects the member of a union, and so the types of the rest.
+        data = self._choices(data, form)
+        return self._inner_values(data, form.fitted(data), path)
+
+    def _choices(self, data: dict[str, Any], form: Form) -> dict[str, Any]:
+        """Return a mapping with those of its values respelled that are choices."""
         choices = {
             key: self._choice(data[key], form.at(key))
             for key in data
             if key in form.respellable_fields and isinstance(data[key], str)
         }
-        if any(data[key] is not choice for key, choice in choices.items()):
-            data = {**data, **choices}
-        form = form.fitted(data)
+        is_changed = any(data[key] is not choice for key, choice in choices.items())
+        return {**data, **choices} if is_changed else data
 
-        # The topology and the resources go first, as other tables may be labelled by their names.
+    def _inner_values(self, data: dict[str, Any], form: Form, path: Path) -> dict[str, Any]:
+        """Return a mapping with each of its values respelled recursively."""
         keys = [key for key in data if form.takes_any_key or key in form.respellable_fields]
+        # Tables may be labelled by the names of nodes or resources, so these are read first.
         keys.sort(key=lambda key: key not in ("topology", "resources"))
+
         changed = {}
         for key in keys:
             value = self.value(data[key], form.at(key), (*path, key))
             if key == "resources" and isinstance(value, list):
-                resources = (entry for entry in value if isinstance(entry, dict))
-                self.reading.resources = [str(resource.get("name")) for resource in resources]
+                self._remember_resources(value)
             if value is not data[key]:
                 changed[key] = value
         return {**data, **changed} if changed else data
+
+    def _remember_resources(self, entries: list[Any]) -> None:
+        """Store the names of a project's resources, so that later tables can have such columns."""
+        resources = (entry for entry in entries if isinstance(entry, dict))
+        self.reading.resources = [str(resource.get("name")) for resource in resources]
 
     def _keys(self, data: dict[str, Any], form: Form, path: Path) -> dict[str, Any]:
         """Return a mapping with its keys respelled; a second key for the same field is an error."""
@@ -229,7 +255,8 @@ class _Speller:
             if not field.is_standard:  # A documented synonym needs no note.
                 self.spellings[key, field.name] = None
             if is_list_entry and not field.unit:
-                self.synonyms[*path[:-1], field.name] = key
+                list_path = path[:-1]
+                self.synonyms[*list_path, field.name] = key
         return renamed if renamed.keys() != data.keys() else data
 
     def _report_duplicate(self, key: str, field: str, path: Path) -> None:
