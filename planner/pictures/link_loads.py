@@ -4,8 +4,8 @@ A result stores the baseline's time but not its loads, so the baseline is routed
 ECMP, switches hash each flow onto a path, and mean loads would hide the collisions. Such a routing
 is therefore represented by one typical random sample of the hashes.
 
-A workload is a sequence of *steps*, each a set of concurrent flows that runs `repeat` times. The
-argument `step` is an index into them. `Links` holds the load and busy time of every link in a step.
+A workload is a sequence of *steps*, each a set of concurrent flows that runs `repeat` times.
+`Links` holds the load and busy time of every link in a step.
 """
 
 from collections.abc import Callable
@@ -27,7 +27,7 @@ from planner.models.flow_splitting.evaluation.startup import stated_startup
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.network.routes import Routes
 from planner.models.flow_splitting.plan import FlowPlan, uses_ecmp
-from planner.models.flow_splitting.plans.hashing import MAX_SUBFLOWS, forwarding
+from planner.models.flow_splitting.plans.hashing import MAX_SUBFLOWS, Forwarding, forwarding
 from planner.models.flow_splitting.proofs.bounds import best_simple_proof
 from planner.models.flow_splitting.proofs.certificate import BoundsCertificate
 from planner.pictures.comparison import baseline_of
@@ -109,30 +109,37 @@ def compared_loads(result: Result) -> Comparison | None:
     """Return the loads of a result and of its baseline; `None` if the plan's are undefined."""
     instance = cast("FlowSplitting", instance_of(result))
     plan = cast("FlowPlan", result.plan)
-    step, busiest = heaviest_step(instance, plan)
+    step_index, busiest = heaviest_step(instance, plan)
     if busiest.all_loads is None:  # These are the loads of all links in that step.
         return None
 
     context = EvaluationContext(instance)
-    links = Links(context, step, busiest.all_loads)
-    if uses_ecmp(plan):
-        # The plan leaves flows to ECMP, so it is sampled as well. For each step, `forwarding`
-        # yields an object whose `sample(seed)` draws the routes of the subflows.
-        hashed = next(islice(forwarding(instance.view, plan), step, None))
-        links = _typical(
-            lambda seed: Links(context, step, hashed.routes.loads(hashed.sample(seed))),
-            int(hashed.subflows.sum()),
-        )
+    links = Links(context, step_index, busiest.all_loads)
+    if uses_ecmp(plan):  # The plan itself leaves some flows to ECMP.
+        step_forwarding = next(islice(forwarding(instance.view, plan), step_index, None))
+        links = _typical_under_plan(context, step_index, step_forwarding)
 
-    practice = baseline_of(result)  # The record of the baseline: its name, method and time.
-    baseline = _baseline(instance, step, practice) if practice else None
+    practice = baseline_of(result)  # A `Practice` has the baseline's name, method and time.
+    baseline = _baseline(instance, step_index, practice) if practice else None
     return Comparison(
         plan=Routing("plan", links, _setting(result), is_sample=uses_ecmp(plan)),
         baseline=baseline,
-        bound=_step_bound(result, links, step),
+        bound=_step_bound(result, links, step_index),
         totals=_totals(result, instance),
         undrawn=practice.name if practice and baseline is None else "",
     )
+
+
+def _typical_under_plan(
+    context: EvaluationContext, step_index: int, step_forwarding: Forwarding
+) -> Links:
+    """Return a typical sample of the loads of a plan that leaves flows to ECMP."""
+
+    def sample(seed: int) -> Links:
+        loads = step_forwarding.routes.loads(step_forwarding.sample(seed))
+        return Links(context, step_index, loads)
+
+    return _typical(sample, int(step_forwarding.subflows.sum()))
 
 
 def _setting(result: Result) -> str:
@@ -140,27 +147,37 @@ def _setting(result: Result) -> str:
     if result.performance is None:
         return "infeasible"
 
-    # The count of split flows serves as the sign that the plan lists the paths of single flows.
-    lists_paths = result.metrics.get("split_flows") is not None and not uses_ecmp(result.plan)
+    plan_in_words = result.performance.plan
+    return f"pinned, {plan_in_words}" if _pins_every_flow(result) else plan_in_words
+
+
+def _pins_every_flow(result: Result) -> bool:
+    """Return whether the plan, rather than the switches, chooses the path of every flow."""
+    lists_subflows = result.metrics.get("split_flows") is not None  # Only such plans count them.
+    if not lists_subflows or uses_ecmp(result.plan):
+        return False
+
     # These two methods only list the paths that the switches would choose by themselves.
-    if lists_paths and result.method not in ("ecmp", "tables"):
-        return f"pinned, {result.performance.plan}"
-    return result.performance.plan
+    return result.method not in ("ecmp", "tables")
 
 
-def _step_bound(result: Result, links: Links, step: int) -> float:
+def _step_bound(result: Result, links: Links, step_index: int) -> float:
     """Return a lower bound on one execution of the step, from the result if it has one."""
     if len(links.view.steps) == 1 and result.bound:  # That bound covers all repeats.
         return result.bound / links.step.repeat
     if isinstance(result.certificate, BoundsCertificate):  # It has a bound for each step.
-        return result.certificate.steps[step].value
+        return result.certificate.steps[step_index].value
     return best_simple_proof(links.view, links.step).value
+
+
+def _has_single_flows(instance: FlowSplitting) -> bool:
+    """Return whether the traffic is single flows with a completion time, not aggregate demands."""
+    return ecmp.is_hashed(instance.view)
 
 
 def _totals(result: Result, instance: FlowSplitting) -> dict[str, str]:
     """Return the times of plan and baseline with their start-up, for the titles of panels."""
-    # The objective is a time only where single flows are hashed, not for aggregate demands.
-    if result.performance is None or result.value is None or not ecmp.is_hashed(instance.view):
+    if result.performance is None or result.value is None or not _has_single_flows(instance):
         return {}
 
     # The objective is the transfer time alone. The start-up time is 0 where it is negligible.
@@ -172,30 +189,31 @@ def _totals(result: Result, instance: FlowSplitting) -> dict[str, str]:
     return totals
 
 
-def _baseline(instance: FlowSplitting, step: int, practice: Practice) -> Routing | None:
+def _baseline(instance: FlowSplitting, step_index: int, practice: Practice) -> Routing | None:
     """Route the step by the baseline `practice`; `None` if its loads cannot be computed."""
     # Single flows are compared with ECMP, unless the fabric's forwarding tables are the baseline.
-    if ecmp.is_hashed(instance.view) and practice.method != "tables":
-        return _hashed(instance, step, practice.name)
+    if _has_single_flows(instance) and practice.method != "tables":
+        return _tuned_ecmp(instance, step_index, practice.name)
 
     context = EvaluationContext(instance)
     loads: Loads | FloatArray | None
     if practice.method is None:
         # Here, a baseline without a solver method is routing on single shortest paths. `best_igp`
         # takes the better of two link costs: hop counts, and those of OSPF.
-        loads = best_igp(context.network, context.steps[step].flows, single_path_loads).load
+        loads = best_igp(context.network, context.steps[step_index].flows, single_path_loads).load
     else:
         # Run the baseline's method again; `entry` names its function.
         method = next(method for method in METHODS if method.name == practice.method)
         answer = resolve(method.entry)(instance, Run())
-        loads = busiest_in_step(instance, answer.plan, step).all_loads
-    return None if loads is None else Routing(practice.name, Links(context, step, loads))
+        loads = busiest_in_step(instance, answer.plan, step_index).all_loads
+    return None if loads is None else Routing(practice.name, Links(context, step_index, loads))
 
 
-def _hashed(instance: FlowSplitting, step: int, name: str) -> Routing | None:
+def _tuned_ecmp(instance: FlowSplitting, step_index: int, name: str) -> Routing | None:
     """Return a typical sample of tuned ECMP; `None` if there are too many subflows to list.
 
-    Tuning chooses the number of queue pairs per connection, `tuning.count`.
+    Tuning chooses the number of queue pairs per connection. Each queue pair is a subflow with its
+    own hash.
     """
     tuning = tune_queue_pairs(instance)
     if tuning is None:
@@ -203,40 +221,42 @@ def _hashed(instance: FlowSplitting, step: int, name: str) -> Routing | None:
 
     # In `under_nccl`, flows take the NIC ports that NCCL gives them, not those that a plan chooses.
     context = EvaluationContext(instance.under_nccl)
+    step = context.steps[step_index]
 
-    # Each queue pair is a subflow with its own hash. The count is one number, or an array [flows].
-    subflows_per_flow = tuning.count * ecmp.nccl_connections(instance.under_nccl)[step]
-    subflows = len(context.steps[step].traffic) * int(np.max(subflows_per_flow))
-    if subflows > MAX_SUBFLOWS:
+    # The connections of a flow are one number for all flows, or an array [flows].
+    connections_per_flow = ecmp.nccl_connections(instance.under_nccl)[step_index]
+    queue_pairs = tuning.count
+    subflows_per_flow = queue_pairs * connections_per_flow
+    subflow_bound = len(step.traffic) * int(np.max(subflows_per_flow))
+    if subflow_bound > MAX_SUBFLOWS:
         return None
 
-    flows = context.steps[step].flows
-    # The type of `paths`, the routes that a hash chooses among, depends on the kind of network.
-    paths = ecmp_sampling.Sampler(
-        context.view, context.steps[step], is_weighted=tuning.is_weighted
-    ).hashed
+    flows = step.flows
+    sampler = ecmp_sampling.Sampler(context.view, step, is_weighted=tuning.is_weighted)
+    # A hash chooses among these routes. Their type depends on the kind of network.
+    paths = sampler.hashed
 
     def sample(seed: int) -> Links:
         rng = np.random.default_rng(seed)
         if isinstance(paths, HashedHops):  # On a graph, each switch hashes the next hop.
             plan, _ = paths.draw_plan(subflows_per_flow, rng, merge=True)
-            loads = evaluate_paths(context, plan, flows, step).busiest.all_loads
+            loads = evaluate_paths(context, plan, flows, step_index).busiest.all_loads
             assert loads is not None
         elif isinstance(paths, Routes):  # A fat-tree, or parallel planes.
             loads = paths.loads(random_routes(paths, rng, subflows_per_flow))
         else:  # Leaves and spines.
             routed = ecmp_sampling.draw_plan(replace(paths, subflows=subflows_per_flow), rng)
             loads = Routes(context.fabric, flows).loads(routed)
-        return Links(context, step, loads)
+        return Links(context, step_index, loads)
 
     # On InfiniBand, all queue pairs to one target take the same route, so their count is not shown.
-    setting = "random" if instance.is_infiniband else counted(tuning.count, "queue pair")
-    return Routing(name, _typical(sample, subflows), setting, is_sample=True)
+    setting = "random" if instance.is_infiniband else counted(queue_pairs, "queue pair")
+    return Routing(name, _typical(sample, subflow_bound), setting, is_sample=True)
 
 
-def _typical(sample: Callable[[int], Links], subflows: int) -> Links:
+def _typical(sample: Callable[[int], Links], subflows_per_sample: int) -> Links:
     """Return the `sample(seed)` whose busiest link is nearest to the mean over several seeds."""
-    count = np.clip(SUBFLOW_BUDGET // max(subflows, 1), 1, MAX_SAMPLES)
+    count = np.clip(SUBFLOW_BUDGET // max(subflows_per_sample, 1), 1, MAX_SAMPLES)
     samples = [sample(seed) for seed in range(count)]
     mean = sum(links.max_time for links in samples) / len(samples)
     return min(samples, key=lambda links: abs(links.max_time - mean))

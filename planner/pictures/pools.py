@@ -39,14 +39,23 @@ MAX_BAR_HEIGHT = 0.6
 MAX_BAR_WIDTH = 0.6
 MAX_STAGE_NUMBERS = 12
 TITLE_LETTERS = 64
+NAME_LETTERS = 14
+"""The length to which the name of a GPU or a pool is shortened."""
+BAR_FILL = 0.8
+"""The largest share of its column's width that a bar takes."""
+LINK_X = LEFT + 0.3
+"""Where the link between two adjacent frames runs."""
+BRACKET_X = 0.02
+"""Where a link runs that passes other pools."""
 
 
 @guarded
 def layers(result: Result, iteration: Iteration) -> Picture:
     """Return the diagram, with the pools in the order of their stages and the unused ones last."""
     view, plan = iteration.view, iteration.plan
-    # `view.alive` lists the pools that have nodes.
-    pool_order = list(dict.fromkeys([*clusters_of(iteration.places), *view.alive]))
+    used_pools = clusters_of(iteration.places)
+    pools_with_nodes = view.alive
+    pool_order = list(dict.fromkeys([*used_pools, *pools_with_nodes]))
     communicating = _communicating_pools(iteration)
 
     diagram = Diagram()
@@ -58,7 +67,7 @@ def layers(result: Result, iteration: Iteration) -> Picture:
         top += LINE
     top = _write_stage_numbers(diagram, len(plan.stages), top + PAD)
 
-    bottoms: dict[int, float] = {}  # The lower edge of each pool drawn so far.
+    bottoms: dict[int, float] = {}  # The lower edge of each pool drawn so far, from the top down.
     for pool in pool_order:
         if bottoms:
             top = _draw_links(diagram, view, pool, bottoms, communicating)
@@ -128,41 +137,56 @@ def _write_stage_numbers(diagram: Diagram, stage_count: int, top: float) -> floa
     return top + LINE + PAD / 2
 
 
-def _draw_pool(diagram: Diagram, iteration: Iteration, index: int, top: float) -> float:
+def _draw_pool(diagram: Diagram, iteration: Iteration, pool: int, top: float) -> float:
     """Draw a pool with its hardware and its stages, and return its lower edge."""
-    pool = iteration.view.clusters[index]
-    replicas = np.zeros(len(iteration.places), np.int64)  # Of each stage, on this pool.
-    for stage, place in enumerate(iteration.places):
-        replicas[stage] = sum(part.replicas for part in place.parts if part.cluster == index)
-    gpus_per_replica = [place.tensor for place in iteration.places]  # The tensor-parallel degrees.
-    idle_gpus = pool.gpus - int(replicas @ gpus_per_replica)
+    name = iteration.view.clusters[pool].name
+    replicas = _replicas_by_stage(iteration, pool)
+    lines = _hardware_lines(iteration, pool, replicas)
 
-    gpus = f"{pool.gpus:,} {short(pool.gpu.name, 14)}"
-    if 0 < idle_gpus < pool.gpus:
-        gpus += f", {idle_gpus:,} idle"
-    lines = [gpus]
-    if pool.name in iteration.plan.spread:
-        lines.append("stages spread over nodes")
-    nics = [nic.description for nic in pool.nics if nic.count]
-    nodes = counted(pool.nodes, "node")
-    lines.append(f"{nodes}; NICs per node:" if nics else nodes)
-    lines.extend(nics)
-
+    # The frame has a line for the name, and below it the hardware beside the bars.
     bottom = top + max(LINE * len(lines), MAX_BAR_HEIGHT) + LINE + 2 * PAD
     diagram.frame(LEFT, top, RIGHT, bottom)
     text_width = COLUMNS_LEFT - LEFT - PAD
-    diagram.write(LEFT + PAD, top + PAD, pool.name, text_width, weight="bold")
+    diagram.write(LEFT + PAD, top + PAD, name, text_width, weight="bold")
     for row, line in enumerate(lines, start=1):
         diagram.write(LEFT + PAD, top + PAD + row * LINE, line, text_width)
 
     if replicas.any():
-        # A stage's replicas number its data-parallel degree times its context-parallel degree.
-        shares = replicas / (iteration.plan.data * iteration.plan.context)
-        _draw_bars(diagram, iteration, shares, bottom - PAD, colour(index))
+        # A stage has one replica for each data-parallel and context-parallel rank.
+        all_replicas = iteration.plan.data * iteration.plan.context
+        _draw_bars(diagram, iteration, replicas / all_replicas, bottom - PAD, colour(pool))
     else:
         centre = (COLUMNS_LEFT + RIGHT) / 2
         diagram.write(centre, (top + bottom - LINE) / 2, "not used", ha="center")
     return bottom
+
+
+def _replicas_by_stage(iteration: Iteration, pool: int) -> IntArray:
+    """Return how many replicas of each stage run on a pool."""
+    replicas = np.zeros(len(iteration.places), np.int64)
+    for stage, place in enumerate(iteration.places):
+        replicas[stage] = sum(part.replicas for part in place.parts if part.cluster == pool)
+    return replicas
+
+
+def _hardware_lines(iteration: Iteration, pool: int, replicas: IntArray) -> list[str]:
+    """Return the lines of text on the GPUs, nodes and NICs of a pool that runs these `replicas`."""
+    hardware = iteration.view.clusters[pool]
+    gpus_per_replica = [place.tensor for place in iteration.places]  # The tensor-parallel degrees.
+    idle_gpus = hardware.gpus - int(replicas @ gpus_per_replica)
+
+    gpu_line = f"{hardware.gpus:,} {short(hardware.gpu.name, NAME_LETTERS)}"
+    if 0 < idle_gpus < hardware.gpus:
+        gpu_line += f", {idle_gpus:,} idle"
+    lines = [gpu_line]
+    if hardware.name in iteration.plan.spread:
+        lines.append("stages spread over nodes")
+
+    nics = [nic.description for nic in hardware.nics if nic.count]
+    nodes = counted(hardware.nodes, "node")
+    lines.append(f"{nodes}; NICs per node:" if nics else nodes)
+    lines.extend(nics)
+    return lines
 
 
 def _draw_bars(
@@ -173,7 +197,7 @@ def _draw_bars(
     layer_height = MAX_BAR_HEIGHT / max(stage.layers for stage in stages)
     layer_counts = np.where(shares > 0, [stage.layers for stage in stages], 0)
     centres = _column_centres(len(stages))
-    widths = min(0.8 * _column_width(len(stages)), MAX_BAR_WIDTH) * shares
+    widths = min(BAR_FILL * _column_width(len(stages)), MAX_BAR_WIDTH) * shares
 
     drawn = np.flatnonzero(layer_counts)
     heights = -layer_height * layer_counts[drawn]  # Negative, since y grows downwards.
@@ -182,13 +206,24 @@ def _draw_bars(
     # Under interleaving, lines divide each bar into the stage's chunks.
     if iteration.plan.interleave > 1:
         chunks = np.reshape(chunk_layers(iteration.plan), (-1, len(stages)))  # [chunk, stage]
-        for index in drawn.tolist():
-            cuts = base - layer_height * np.cumsum(chunks[:-1, index])
-            left = centres[index] - widths[index] / 2
-            right = centres[index] + widths[index] / 2
+        for column in drawn.tolist():
+            cuts = base - layer_height * np.cumsum(chunks[:-1, column])
+            left = centres[column] - widths[column] / 2
+            right = centres[column] + widths[column] / 2
             diagram.axes.hlines(cuts, left, right, color=GROUND, linewidth=0.8)
 
     _label_bars(diagram, layer_counts, base, layer_height)
+
+
+def _labelled_runs(layer_counts: IntArray, *, merge_equal: bool) -> list[list[int]]:
+    """Return the runs of stages that get one label each; a stage with the count 0 gets none.
+
+    The counts `[4, 4, 0, 3]` give `[[0, 1], [3]]` with `merge_equal`, and else `[[0], [1], [3]]`.
+    """
+    if not merge_equal:
+        return [[stage] for stage in np.flatnonzero(layer_counts).tolist()]
+    by_count = groupby(range(len(layer_counts)), key=layer_counts.item)
+    return [list(run) for count, run in by_count if count]
 
 
 def _label_bars(diagram: Diagram, layer_counts: IntArray, base: float, layer_height: float) -> None:
@@ -196,14 +231,8 @@ def _label_bars(diagram: Diagram, layer_counts: IntArray, base: float, layer_hei
     column_width = _column_width(len(layer_counts))
     centres = _column_centres(len(layer_counts))
     label_width = LETTER * (len(str(layer_counts.max())) + 0.5)
-    fits_the_word_layers = column_width > 9 * LETTER
-
-    # Each run of stages gets one label. Where columns are too narrow, equal neighbours form a run.
-    if column_width < label_width:
-        by_count = groupby(range(len(layer_counts)), key=layer_counts.item)
-        runs = [list(run) for count, run in by_count if count]
-    else:
-        runs = [[stage] for stage in np.flatnonzero(layer_counts).tolist()]
+    fits_the_word_layers = column_width > len("12 layers") * LETTER
+    runs = _labelled_runs(layer_counts, merge_equal=column_width < label_width)
 
     # Longer runs go first, and a label that would overlap an earlier one is left out.
     label_centres: list[float] = []
@@ -229,29 +258,31 @@ def _draw_links(
     communicating: list[set[int]],
 ) -> float:
     """Draw the links from the pools drawn so far to the next `pool`, and return its upper edge."""
-    *earlier, above = bottoms  # Its keys are the pools, from the top down.
-    distant = [other for other in earlier if {other, pool} in communicating]
-    described = [above, *distant]
-    top = bottoms[above] + LINE * len(described) + 2 * PAD
+    *higher_pools, previous = bottoms.keys()
+    distant = [other for other in higher_pools if {other, pool} in communicating]
 
-    # The link to the pool above is solid if the plan uses it, and dotted if it only exists.
-    x = LEFT + 0.3
-    if {above, pool} in communicating:
-        diagram.axes.plot([x, x], [bottoms[above], top], "o-", color=INK, lw=2, ms=4)
-    elif view.network.hop((above, pool)):
-        diagram.axes.plot([x, x], [bottoms[above], top], ":", color=GREY)
+    # The gap between the two frames has a line of text for each link.
+    described = [previous, *distant]
+    gap_top = bottoms[previous]
+    frame_top = gap_top + LINE * len(described) + 2 * PAD
 
-    # Links to pools further up are brackets in the left margin.
+    # The link to the previous pool is solid if the plan uses it, and dotted if it only exists.
+    if {previous, pool} in communicating:
+        diagram.axes.plot([LINK_X, LINK_X], [gap_top, frame_top], "o-", color=INK, lw=2, ms=4)
+    elif view.network.hop((previous, pool)):
+        diagram.axes.plot([LINK_X, LINK_X], [gap_top, frame_top], ":", color=GREY)
+
+    # A link to a distant pool is a bracket "[" in the left margin, drawn through its four corners.
     for other in distant:
-        heights = np.repeat([bottoms[other] - LINE, top + LINE], 2)
-        diagram.axes.plot([LEFT, 0.02, 0.02, LEFT], heights, color=INK, lw=1.2)
+        corner_ys = np.repeat([bottoms[other] - LINE, frame_top + LINE], 2)
+        diagram.axes.plot([LEFT, BRACKET_X, BRACKET_X, LEFT], corner_ys, color=INK, lw=1.2)
 
     for row, other in enumerate(described):
         words = _link_description(view, (other, pool))
         if distant:
-            words = f"to {short(view.clusters[other].name, 14)}: {words}"
-        diagram.write(x + PAD, bottoms[above] + PAD + row * LINE, words, RIGHT - x)
-    return top
+            words = f"to {short(view.clusters[other].name, NAME_LETTERS)}: {words}"
+        diagram.write(LINK_X + PAD, gap_top + PAD + row * LINE, words, RIGHT - LINK_X)
+    return frame_top
 
 
 def _link_description(view: View, pair: tuple[int, int]) -> str:

@@ -5,8 +5,8 @@ The *template* is the example file that `planner new PROBLEM` writes. It often h
 then *derives* from them. The instance's record type knows nothing of descriptions, so `Template`
 combines both to say which fields a user may write at a path, and which one an unknown key means.
 
-Throughout, `data` is the user's file, and `self.data` is the template. A `Path` is a tuple of keys
-and list indices, and `at(data, path)` gives the value there, or `None`.
+Throughout, `written` is the data of the user's file. A `Path` is a tuple of keys and list indices,
+and `at(written, path)` gives the value there, or `None`.
 """
 
 import functools
@@ -64,11 +64,11 @@ topology: {kind: family, family: torus, size: [4, 4]}  # or `family: cycle, size
 """
 
 
-def _alternative_template(problem: Problem, data: Any) -> str:
+def _alternative_template(problem: Problem, written: Any) -> str:
     """Return a template that suits a file's network better than the problem's usual one, or ""."""
     # The file may be far from valid, so its network is looked for under several names.
-    networks = [at(data, (key,)) for key in ("topology", "network", "graph", "wan")]
-    keys = {key for mapping in (data, *networks) if isinstance(mapping, dict) for key in mapping}
+    networks = [at(written, (key,)) for key in ("topology", "network", "graph", "wan")]
+    keys = {key for mapping in (written, *networks) if isinstance(mapping, dict) for key in mapping}
     if keys & {"cluster", "leaves", "spines"}:  # A cluster or a leaf-spine fabric, not a graph.
         return ""
 
@@ -79,7 +79,7 @@ def _alternative_template(problem: Problem, data: Any) -> str:
     # A family of graphs is given by name, as in `topology: ring` or `topology: {type: torus}`.
     has_bare_name = any(isinstance(network, str) for network in networks)
     names_family = has_bare_name or bool(keys & {"family", "type", "kind"})
-    is_explicit_graph = lists_links or at(data, ("topology", "kind")) == "graph"
+    is_explicit_graph = lists_links or at(written, ("topology", "kind")) == "graph"
     if problem.name == "gossip_rates" and names_family and not is_explicit_graph:
         return _GOSSIP_ON_FAMILY
     return ""
@@ -151,30 +151,18 @@ class Template:
             return ""
         return _flow_style(value) if isinstance(path[-1], int) else _pair(path[-1], value)
 
-    def kinds(self, path: Path, data: Any) -> tuple[Kind, ...]:
+    def kinds(self, path: Path, written: Any) -> tuple[Kind, ...]:
         """Return the types that the value at `path` of a file may have."""
-        model: type[BaseModel] = self.problem.model.instance
+        own_model = self.problem.model.instance
         if _is_in_fabric(path):
-            # A fabric has the fields of `topology` in `flow_splitting`, and is looked up as one.
-            model = get("flow_splitting").model.instance
-            fabric_path, path_in_fabric = path[:3], path[3:]
-            data = {"topology": at(data, fabric_path)}
-            path = ("topology", *path_in_fabric)
-        elif path and is_shared(str(path[0]), data.get(path[0]), self.problem):
-            model = Descriptions
+            return _kinds_in_fabric(path, written)
+        if path and is_shared(str(path[0]), written.get(path[0]), self.problem):
+            return _kinds_with_tag_inferred(Descriptions, path, written)
+        return _kinds_with_tag_inferred(own_model, path, written)
 
-        # The key `kind` is the tag that selects a member of a union of records. Without it, every
-        # member would be possible, so it is inferred from the other keys.
-        tag_path = (*path, "kind")
-        if not exists(data, tag_path):
-            tag = implied_kind(model, path, data)
-            if tag:
-                data = put(data, tag_path, tag)
-        return kinds_at(model, path, data)
-
-    def fields(self, path: Path, data: Any) -> list[str]:
+    def fields(self, path: Path, written: Any) -> list[str]:
         """Return the fields to suggest for the mapping at `path`, those of the template first."""
-        names = offered_names(self.kinds(path, data))
+        names = offered_names(self.kinds(path, written))
         is_top = not path
         if is_top and self.problem.expand is not None:  # The problem takes descriptions.
             names += ["cluster", *self.descriptions]
@@ -191,91 +179,111 @@ class Template:
             names.sort(key=lambda name: name in Instance.model_fields)
         return names
 
-    def meant(self, path: Path, data: Any) -> Path | None:
+    def meant(self, path: Path, written: Any) -> Path | None:
         """Return the path of the field that the unknown key at `path` means, or `None`."""
-        sibling = meant_field(path, self._vacant_siblings(path, data))
+        sibling = meant_field(path, self._vacant_siblings(path, written))
         if sibling:
             return (*path[:-1], sibling)
-        return self._meant_elsewhere(path, data)
+        return self._meant_elsewhere(path, written)
 
-    def _vacant_siblings(self, path: Path, data: Any) -> list[str]:
+    def _vacant_siblings(self, path: Path, written: Any) -> list[str]:
         """Return the fields beside the unknown key at `path` that the user has not given."""
         parent = path[:-1]
         key = str(path[-1])
-        vacant = [name for name in self.fields(parent, data) if not exists(data, (*parent, name))]
+        vacant = [
+            name for name in self.fields(parent, written) if not exists(written, (*parent, name))
+        ]
         if not parent:
             # The user should write a description, so a derived section is offered only for a typo.
             vacant = [name for name in vacant if name not in self.derived or is_typo(key, name)]
-            vacant += ["schema_version", "name"]  # The loader may have filled these in.
-        elif at(data, (*parent, "kind")) == "graph":
-            vacant.append("kind")  # The loader may have inferred this from the links.
+
+        # These fields count as vacant even if present, since the loader may have filled them in.
+        if not parent:
+            return [*vacant, "schema_version", "name"]
+        if at(written, (*parent, "kind")) == "graph":
+            return [*vacant, "kind"]
         return vacant
 
-    def _meant_elsewhere(self, path: Path, data: Any) -> Path | None:
+    def _meant_elsewhere(self, path: Path, written: Any) -> Path | None:
         """Return the field of another section that an unknown key means, if exactly one is best."""
-        parent = path[:-1]
-        key = str(path[-1])
-        if key in _GENERIC_NAMES:
+        if str(path[-1]) in _GENERIC_NAMES:
             return None
 
-        # In a training job, a bandwidth under `wan` or the like is the `trunk` between two pools.
-        is_between_pools = bool(parent) and _BETWEEN_POOLS.match(str(parent[-1]))
-        if is_between_pools and is_synonym(key, ("bandwidth",)) and "job" in self.descriptions:
-            key = "trunk"
-
+        key = "trunk" if self._means_trunk(path) else str(path[-1])
+        parent = path[:-1]
         matches = [
             field
-            for field in self._reachable_fields((), data)
+            for field in self._reachable_fields((), written)
             if field[:-1] != parent and field[-1] not in _GENERIC_NAMES and is_synonym(key, field)
         ]
+
         # A key in a list's entry is about that entry. It can only move to `hardware`, which applies
         # to all entries.
-        if any(isinstance(step, int) for step in path):
+        is_in_list = any(isinstance(step, int) for step in path)
+        if is_in_list:
             matches = [field for field in matches if field[0] == "hardware"]
+
         # A mapping can only move to a field of the same name, or to one that holds a record.
-        if isinstance(at(data, path), dict):
-            matches = [field for field in matches if field[-1] == key or self.fields(field, data)]
-        if not matches:
+        if isinstance(at(written, path), dict):
+            matches = [
+                field for field in matches if field[-1] == key or self._holds_record(field, written)
+            ]
+        return self._single_best(matches)
+
+    def _means_trunk(self, path: Path) -> bool:
+        """Return whether a key such as `wan.bandwidth` means the `trunk` between a job's pools."""
+        parent = path[:-1]
+        if not parent or not _BETWEEN_POOLS.match(str(parent[-1])):
+            return False
+        return is_synonym(str(path[-1]), ("bandwidth",)) and "job" in self.descriptions
+
+    def _holds_record(self, path: Path, written: Any) -> bool:
+        return bool(self.fields(path, written))
+
+    def _single_best(self, candidates: list[Path]) -> Path | None:
+        """Return the field that the template shows, or else the least nested; `None` on a tie."""
+        if not candidates:
             return None
 
-        # Prefer the fields that the template shows, or else the least nested ones.
-        min_depth = min(map(len, matches))
-        in_template = [field for field in matches if exists(self.data, field)]
-        best = in_template or [field for field in matches if len(field) == min_depth]
+        min_depth = min(map(len, candidates))
+        in_template = [field for field in candidates if exists(self.data, field)]
+        best = in_template or [field for field in candidates if len(field) == min_depth]
         return best[0] if len(best) == 1 else None
 
-    def _reachable_fields(self, parent: Path, data: Any) -> Iterator[Path]:
+    def _reachable_fields(self, parent: Path, written: Any) -> Iterator[Path]:
         """Yield the paths of all fields below `parent` to which a misplaced key may move."""
-        names = self.fields(parent, data)
-        # `pools` and `links` are lists, and the keys of `fabrics` are names that the user chooses.
+        names = self.fields(parent, written)
         if parent in (("cluster", "pools"), ("cluster", "links")):
-            yield from self._reachable_fields((*parent, 0), data)  # Only the first entry.
+            # These are lists, in which a key may move only to the first entry.
+            yield from self._reachable_fields((*parent, 0), written)
         elif parent == ("cluster", "fabrics"):
-            names = list(at(self.data, parent) or ())  # Only the template's fabric.
+            # The user chooses the names of fabrics, so only the template's own is offered.
+            names = list(at(self.data, parent) or ())
 
         for name in names:
-            if not parent and self._is_discouraged(name, data):
+            if not parent and self._is_discouraged(name, written):
                 continue
             path = (*parent, name)
             yield path
-            if self._can_enter(path, data):
-                yield from self._reachable_fields(path, data)
+            if self._can_enter(path, written):
+                yield from self._reachable_fields(path, written)
 
-    def _is_discouraged(self, section: str, data: Any) -> bool:
+    def _is_discouraged(self, section: str, written: Any) -> bool:
         """Return whether no key should be moved to a top-level section."""
-        if section in self.derived:
-            # Training settings belong in `job`. A section such as `topology`, which is derived from
-            # `cluster`, is a valid target only if the user has chosen to write it.
-            return DERIVED_FROM[section] == "job" or section not in data
+        if section not in self.derived:
+            # A `cluster` is not suggested where neither the template nor the file has one.
+            return section == "cluster" and self._is_new((section,), written)
+        if DERIVED_FROM[section] == "job":
+            return True  # Training settings belong in `job`.
 
-        # Nor is a `cluster` suggested where neither the template nor the file has one.
-        return section == "cluster" and self._is_new((section,), data)
+        # A section such as `topology` is a valid target only if the user has chosen to write it.
+        return section not in written
 
-    def _can_enter(self, path: Path, data: Any) -> bool:
+    def _can_enter(self, path: Path, written: Any) -> bool:
         """Return whether a key may be moved into the section at `path`."""
         # One key cannot start a new section that has required fields.
-        if self._is_new(path, data):
-            fields = (field for kind in self.kinds(path, data) for field in kind.fields.values())
+        if self._is_new(path, written):
+            fields = (field for kind in self.kinds(path, written) for field in kind.fields.values())
             if any(field.is_required() for field in fields):
                 return False
 
@@ -284,14 +292,39 @@ class Template:
         is_section = path[:-1] in ((), ("cluster",))
         return is_section or isinstance(at(self.data, path), dict)
 
-    def _is_new(self, path: Path, data: Any) -> bool:
+    def _is_new(self, path: Path, written: Any) -> bool:
         """Return whether neither the template nor the file has anything at `path`."""
-        return not exists(self.data, path) and not exists(data, path)
+        return not exists(self.data, path) and not exists(written, path)
 
 
 def _is_in_fabric(path: Path) -> bool:
     """Return whether a path is `cluster.fabrics.NAME`, or leads further into that fabric."""
     return len(path) > 2 and path[:2] == ("cluster", "fabrics")
+
+
+def _kinds_in_fabric(path: Path, written: Any) -> tuple[Kind, ...]:
+    """Return the types at a path in a fabric, which has the fields of a `flow_splitting` topology.
+
+    For example, `cluster.fabrics.eth.spines` is looked up as `topology.spines`.
+    """
+    model = get("flow_splitting").model.instance
+    fabric_path, path_in_fabric = path[:3], path[3:]
+    as_instance = {"topology": at(written, fabric_path)}
+    return _kinds_with_tag_inferred(model, ("topology", *path_in_fabric), as_instance)
+
+
+def _kinds_with_tag_inferred(model: type[BaseModel], path: Path, written: Any) -> tuple[Kind, ...]:
+    """Return the types at `path` in a record of type `model`.
+
+    The key `kind` is the tag that selects a member of a union of records. If it is absent, it is
+    inferred from the other keys, since every member would otherwise be possible.
+    """
+    tag_path = (*path, "kind")
+    if not exists(written, tag_path):
+        tag = implied_kind(model, path, written)
+        if tag:
+            written = put(written, tag_path, tag)
+    return kinds_at(model, path, written)
 
 
 @functools.cache

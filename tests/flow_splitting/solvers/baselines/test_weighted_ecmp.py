@@ -107,7 +107,7 @@ def test_the_export_and_the_plot_show_the_weighted_baseline(tmp_path):
     instance = load([1, 3], [2, 2, 2, 2])
     pl.export(pl.solve(instance), "nccl-env", tmp_path / "nccl.sh")
     assert "under bandwidth-weighted ECMP" in (tmp_path / "nccl.sh").read_text()
-    typical = link_loads._hashed(instance, 0, "tuned ECMP").links.max_time
+    typical = link_loads._tuned_ecmp(instance, 0, "tuned ECMP").links.max_time
     assert typical == pytest.approx(tune_queue_pairs(instance).time, rel=0.1)
 
 
