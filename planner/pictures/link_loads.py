@@ -27,7 +27,8 @@ from planner.models.flow_splitting.evaluation.startup import stated_startup
 from planner.models.flow_splitting.instance import FlowSplitting
 from planner.models.flow_splitting.network.routes import Routes
 from planner.models.flow_splitting.plan import FlowPlan, uses_ecmp
-from planner.models.flow_splitting.plans.hashing import MAX_SUBFLOWS, Forwarding, forwarding
+from planner.models.flow_splitting.plans.ecmp_step import Forwarding
+from planner.models.flow_splitting.plans.hashing import MAX_SUBFLOWS, forwarding
 from planner.models.flow_splitting.proofs.bounds import best_simple_proof
 from planner.models.flow_splitting.proofs.certificate import BoundsCertificate
 from planner.pictures.comparison import baseline_of
@@ -116,6 +117,7 @@ def compared_loads(result: Result) -> Comparison | None:
     context = EvaluationContext(instance)
     links = Links(context, step_index, busiest.all_loads)
     if uses_ecmp(plan):  # The plan itself leaves some flows to ECMP.
+        # `forwarding` yields the routing of each step in turn.
         step_forwarding = next(islice(forwarding(instance.view, plan), step_index, None))
         links = _typical_under_plan(context, step_index, step_forwarding)
 

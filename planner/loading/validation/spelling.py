@@ -116,6 +116,10 @@ def _shortened(phrases: list[str], more: str) -> str:
     return ", ".join(listed)
 
 
+def _is_networkx_graph(data: dict[str, Any]) -> bool:
+    return "directed" in data
+
+
 def _has_keys_to_respell(data: dict[str, Any], form: Form) -> bool:
     """Return whether a mapping has a key that should be a field, but is not spelt as one."""
     if form.takes_any_key:
@@ -171,8 +175,7 @@ class _Speller:
 
         # Converting a topology needs standard keys, but a networkx graph must keep its own.
         may_be_topology = form.graph is not None
-        is_networkx = isinstance(data, dict) and "directed" in data
-        if may_be_topology and isinstance(data, dict) and not is_networkx:
+        if may_be_topology and isinstance(data, dict) and not _is_networkx_graph(data):
             data = self._keys(data, form, path)
         return reshaped(data, form, self.reading)
 

@@ -196,13 +196,7 @@ class Template:
         if not parent:
             # The user should write a description, so a derived section is offered only for a typo.
             vacant = [name for name in vacant if name not in self.derived or is_typo(key, name)]
-
-        # These fields count as vacant even if present, since the loader may have filled them in.
-        if not parent:
-            return [*vacant, "schema_version", "name"]
-        if at(written, (*parent, "kind")) == "graph":
-            return [*vacant, "kind"]
-        return vacant
+        return vacant + _fields_filled_by_loader(parent, written)
 
     def _meant_elsewhere(self, path: Path, written: Any) -> Path | None:
         """Return the field of another section that an unknown key means, if exactly one is best."""
@@ -295,6 +289,15 @@ class Template:
     def _is_new(self, path: Path, written: Any) -> bool:
         """Return whether neither the template nor the file has anything at `path`."""
         return not exists(self.data, path) and not exists(written, path)
+
+
+def _fields_filled_by_loader(path: Path, written: Any) -> list[str]:
+    """Return the fields of the mapping at `path` that the loader may have added itself."""
+    if not path:
+        return ["schema_version", "name"]
+    if at(written, (*path, "kind")) == "graph":
+        return ["kind"]  # The loader may have inferred it from the links.
+    return []
 
 
 def _is_in_fabric(path: Path) -> bool:
