@@ -307,7 +307,7 @@ def _inlinable_rate_heading(content: SidecarContent, unit: str | None) -> str | 
     ends = ("from",) if heading == "matrix" else ("from", "to")
     names_nodes = all(end in arrays and arrays[end].dtype.kind == "U" for end in ends)  # Unicode.
     if not names_nodes:
-        return None  # Only the array field accepts nodes that are given by position.
+        return None  # Nodes that are given by position are left to the array field.
 
     unit_in_heading = unit_in(content.title(heading), RATE)
     stated_units = {unit, unit_in_heading} - {None}
