@@ -28,13 +28,15 @@ COMMANDS = tomllib.loads(Path(__file__).with_name("commands.toml").read_text(enc
 _MEMORY_AND_TIME: Final = ("memory", "time")
 CONFIG = "config"
 """The setting that names the command's YAML or JSON file."""
-_CONFIG_FLAG = re.compile(r"|--(\w+_)?(config|cfg|yaml)(.file|.path)?")
-"""Matches the flags of that setting, such as `--config_file`, and "" for a positional argument."""
+_CONFIG_FLAG = re.compile(r"--(\w+_)?(config|cfg|yaml)(.file|.path)?")
+"""Matches the flags of that setting, such as `--config_file`."""
 _PLAIN_PYTHON = re.compile(r"(\w+=\S* |nohup )*\S*python\S* (-\w )*")
 """Matches a launcher that is only the interpreter, such as `A=1 nohup python3 -u `."""
 _NOT_RUN = re.compile(r"\s*(--|\++ (echo|eval|\w+='))")
 """Matches a stray continuation line (`--lr 2`), and a line of a `set -x` trace that only quotes a
 command (`+ echo torchrun ...`)."""
+_COMMAND_END = re.compile(r"(?: [\d&]?>| \|+ | &|; )(?!.*--)")
+"""Matches the start of ` 2> log`, ` | tee log`, ` &` or `; ls`, if no further flag follows."""
 
 
 class Command(NamedValues):
@@ -43,7 +45,7 @@ class Command(NamedValues):
     Attributes
     ----------
     place
-        The text and the line of the command.
+        The command as the script runs it: its text (`value`), line and file.
     entry, name
         The file or subcommand that trains, such as `src/sft.py`, and its last part.
     spelled
@@ -66,10 +68,8 @@ class Command(NamedValues):
         launcher, self.entry, arguments = _split_command(command.value)
         self.name = Path(MARK.sub("", self.entry)).name
 
-        # `environments` has the variables at each command, and its directory under `FOLDER`.
-        # Only the part after the last mark is known: `$UNSET/examples/sft` gives `examples/sft`.
-        working_folder = shell.environments[command].get(FOLDER, "")
-        self.folder = Path(re.sub(rf".*{MARK.pattern}/?", "", working_folder))
+        # `shell.environments` has the variables at each command, and its directory under `FOLDER`.
+        self.folder = _known_end(shell.environments[command].get(FOLDER, ""))
 
         # A later source replaces the settings of an earlier one.
         self._read_variables(launcher)
@@ -79,10 +79,12 @@ class Command(NamedValues):
         self.has_launcher = bool(re.search(COMMANDS["launcher"], launcher + self.entry))
         self.is_one_process = self._starts_one_process(launcher)
 
-        # `shell.places` has every variable that the script assigns, whether exported or not.
-        if self.is_one_process and "swift " in self.entry and "NPROC_PER_NODE" in shell.places:
+        # ms-swift sees this variable only if it is exported. `shell.places` lists all assignments.
+        if self.is_one_process and self._is_swift and "NPROC_PER_NODE" in shell.places:
             self.premise("`NPROC_PER_NODE` has no effect without `export`")
-        self._count_gpus()
+
+        self._count_visible_devices()
+        self._drop_counts_if_unknown()
 
     def shown(self, name: str) -> str:
         """Return a setting for a message."""
@@ -95,6 +97,10 @@ class Command(NamedValues):
             if word := re.search(rf"(?<![a-z])({pattern})(?![a-z])", self.name.lower()):
                 return word.expand(stage)
         return None
+
+    @property
+    def _is_swift(self) -> bool:
+        return "swift " in self.entry
 
     def _read_variables(self, launcher: str) -> None:
         """Add the settings in exported variables, and in assignments in front of the command."""
@@ -121,38 +127,44 @@ class Command(NamedValues):
         has_batch_flag = "--per" in arguments  # As in `--per_device_train_batch_size`.
         for flag, value in self._options(arguments):
             name = _name_of(flag)
-            is_positional = not flag
-
-            # A positional argument is taken for the file of settings, unless flags give the
-            # settings and it does not look like `a.yaml` or `a.json`. `other_config` matches flags
-            # such as `--data_config`, whose files hold something else.
-            if is_positional and has_batch_flag and not re.search(r"\.(ya?ml|json)", value):
-                text = "the first argument is not read"
-                self.remark("unresolved", text, self.place, affects=_MEMORY_AND_TIME)
-            elif _CONFIG_FLAG.fullmatch(flag) and not re.search(COMMANDS["other_config"], flag):
+            if not flag:
+                self._read_positional(value, has_batch_flag=has_batch_flag)
+            elif _is_config_flag(flag):
                 self._put(CONFIG, flag, value)
             elif name.startswith("no_") and value == "true":
                 self._put(name.removeprefix("no_"), flag, "false")
             else:
                 self._put(name, flag, value)
 
+    def _read_positional(self, value: str, *, has_batch_flag: bool) -> None:
+        """Take a positional argument for the file of settings, as in `train.py job.yaml`."""
+        # A command that gives its batch size by a flag may have no such file, so the name decides.
+        if has_batch_flag and not re.search(r"\.(ya?ml|json)", value):
+            text = "the first argument is not read"
+            self.remark("unresolved", text, self.place, affects=_MEMORY_AND_TIME)
+        else:
+            self._put(CONFIG, "", value)
+
     def _starts_one_process(self, launcher: str) -> bool:
         if self.has_launcher:
             return False
-        if "swift " in self.entry:  # ms-swift starts torchrun itself, if it is given a count.
+        if self._is_swift:  # ms-swift starts torchrun itself, if it is given a count.
             return "nproc_per_node" not in self.written and "nnodes" not in self.written
         return bool(_PLAIN_PYTHON.fullmatch(launcher))
 
-    def _count_gpus(self) -> None:
+    def _count_visible_devices(self) -> None:
         """Set `nproc_per_node` from the visible devices, unless something else gives a count."""
-        # `include` holds CUDA_VISIBLE_DEVICES (`0,1`) or DeepSpeed's option (`a:0,1@b:0,1`).
-        hosts, _, devices = self.written.pop("include", Written("")).value.rpartition(":")
+        # The setting `include` is CUDA_VISIBLE_DEVICES, such as `0,1`, or DeepSpeed's `--include`,
+        # such as `host1:0,1@host2:0,1`.
+        include = self.written.pop("include", Written("")).value
+        hosts, _, devices = include.rpartition(":")
         lists_one_node = re.fullmatch(r"\d+(,\d+)*", devices) and "@" not in hosts
         has_count = self.written.keys() & {"nproc_per_node", "num_processes", "config_file"}
         if lists_one_node and not has_count:
             self.written["nproc_per_node"] = Written(str(devices.count(",") + 1))
 
-        # The number of GPUs is the product of these counts, so all are dropped if one is unknown.
+    def _drop_counts_if_unknown(self) -> None:
+        """Drop both factors of the number of GPUs if one of them is unknown."""
         counts = self.written.keys() & {"nproc_per_node", "nnodes"}
         if not all(self.written[name].value.isdecimal() for name in counts):
             for name in counts:
@@ -170,20 +182,11 @@ class Command(NamedValues):
 
         `a.yaml --lr=2 --bf16` gives ("", "a.yaml"), ("--lr", "2") and ("--bf16", "true").
         """
-        # Options start with `--`, except in LLaMA-Factory's form `a.yaml lr=2 bf16=true`.
-        option_start = r" (?=--\w)" if "--" in text else r" (?=[\w.]+=)"
-        positional, *options = re.split(option_start, " " + text)
-        if positional.strip():
-            options.insert(0, positional)  # It starts with a space, so its flag will be empty.
+        for option in _split_options(text):
+            flag, words = _flag_and_words(option)
 
-        for option in options:
-            # Turn `--name=value` into `--name value`, and `name=value` into `name= value`.
-            spaced = re.sub(r"^(?:(--[\w-]+)=|([\w.]+=))", r"\1\2 ", option)
-            flag, *words = spaced.split(" ")
-            words = [word for word in words if word]
-
-            # In `--lr 2 $EXTRA`, an unknown `$EXTRA` is taken for further arguments, and not for a
-            # part of the value.
+            # In `--lr 2 $EXTRA`, the unknown `$EXTRA` is taken for further arguments. So remove
+            # the unknown words that follow the first word of the value.
             for word in words[1:]:
                 if mark := MARK.fullmatch(word):
                     words.remove(word)
@@ -192,9 +195,9 @@ class Command(NamedValues):
                         self.remark("unresolved", message, self.place, affects=_MEMORY_AND_TIME)
 
             value = " ".join(words) or "true"
-            value = value.strip("'\"") or "null"  # A command in a string still has its quotes.
+            value = value.strip("'\"") or "null"  # The value may still be quoted, as in `''`.
 
-            # If the flag itself is uncertain, then so is its value.
+            # A mark on the flag means that the option may be absent, so its value is unknown too.
             flag_marks = "".join(match[0] for match in MARK.finditer(flag))
             yield MARK.sub("", flag), value + flag_marks
 
@@ -230,17 +233,23 @@ def training_command(source: Source, supplied: Supplied, reader: NamedValues) ->
     if count > 1 and "command" not in supplied.values:
         text = f"this is the first of {count} training commands; `--define command=2` is next"
         reader.premise(text)
-
-        # If the first command may be skipped, another may run in its place, so settings in which
-        # they differ become unknown. A later round of the same loop is no such rival; it is
-        # recognised by having the same line and flags.
         if conditions:
-            for rival, _ in candidates[1:]:
-                if rival.place.line != command.place.line or rival.spelled != command.spelled:
-                    command.written = _either(command.written, rival.written, conditions)
+            _merge_alternatives(command, conditions, candidates[1:])
 
     reader.remarks += command.remarks
     return command
+
+
+def _merge_alternatives(command: Command, conditions: str, later: list[_Candidate]) -> None:
+    """Make unknown the settings of `command` in which a later command differs.
+
+    `command` runs only under the unknown `conditions`, so a later one may run in its place.
+    """
+    for other, _ in later:
+        # A later round of the same loop has the same line and flags, and is no alternative.
+        is_same_loop = other.place.line == command.place.line and other.spelled == command.spelled
+        if not is_same_loop:
+            command.written = _either(command.written, other.written, conditions)
 
 
 def _training_commands(shell: Shell) -> list[_Candidate]:
@@ -278,25 +287,64 @@ def _either(
 
 def _split_command(command: str) -> tuple[str, str, str]:
     """Return the launcher with its options, the entry, and the entry's arguments."""
-    # Join the lines, and drop what follows the last flag: ` 2> log`, ` | tee log`, ` &` or `; ls`.
-    text = " ".join(word for word in command.split() if word != "\\")
-    text = re.split(r"(?: [\d&]?>| \|+ | &|; )(?!.*--)", text)[0]
+    one_line = " ".join(word for word in command.split() if word != "\\")
+    text = _COMMAND_END.split(one_line)[0]
 
-    # The entry precedes Trainer's own flags, such as `--model_name` or `--per_device_...`. It is a
-    # subcommand such as `trl sft`, or else the last file or module.
+    # The entry precedes Trainer's own flags, such as `--model_name` or `--per_device_...`.
     head = re.split("--model|--per.device", text)[0]
-    entry = re.search(COMMANDS["subcommand"], head)
-    files = list(re.finditer(COMMANDS["file"], head))
-    if not entry and files:
-        entry = files[-1]
-    if entry:
+    if entry := _find_entry(head):
         return text[: entry.start()], entry[0], text[entry.end() :]
-
-    # The entry is a variable, as in `torchrun --nnodes 2 $SCRIPT --lr 1`. The launcher ends with
-    # the first option that two words follow (`--nnodes 2 $SCRIPT`), or else before the first flag.
-    launcher = re.match(r"(?:.*?--\S+[= ][^- ]\S* [^- ]\S*|.*?)(?= --|$)", head)
-    end = launcher.end() if launcher else 0
+    end = _guess_launcher_end(head)
     return text[:end], "", text[end:]
+
+
+def _find_entry(head: str) -> re.Match[str] | None:
+    """Find a subcommand such as `trl sft`, or else the last Python file or module."""
+    if subcommand := re.search(COMMANDS["subcommand"], head):
+        return subcommand
+    files = list(re.finditer(COMMANDS["file"], head))
+    return files[-1] if files else None
+
+
+def _guess_launcher_end(head: str) -> int:
+    """Return where the arguments begin if the entry is not recognised, such as `$SCRIPT`.
+
+    In `torchrun --nnodes 2 $SCRIPT --lr 1`, a surplus word follows an option's value, and the
+    arguments begin after it. Without such a word, they begin at the first flag.
+    """
+    word = r"[^- ]\S*"
+    through_surplus_word = rf".*?--\S+[= ]{word} {word}"
+    before_flag_or_end = r"(?= --|$)"
+    launcher = re.match(rf"(?:{through_surplus_word}|.*?){before_flag_or_end}", head)
+    return launcher.end() if launcher else 0
+
+
+def _split_options(text: str) -> list[str]:
+    """Split `a.yaml --lr 2 --bf16` into ` a.yaml`, `--lr 2` and `--bf16`.
+
+    The positional argument starts with a space, which stands for its empty flag.
+    """
+    # Options start with `--`, except in LLaMA-Factory's form `a.yaml lr=2 bf16=true`.
+    option_start = r" (?=--\w)" if "--" in text else r" (?=[\w.]+=)"
+    positional, *options = re.split(option_start, " " + text)
+    return [positional, *options] if positional.strip() else options
+
+
+def _flag_and_words(option: str) -> tuple[str, list[str]]:
+    """Return ("--lr", ["2"]) for `--lr 2` or `--lr=2`, and ("lr=", ["2"]) for `lr=2`."""
+    spaced = re.sub(r"^(?:(--[\w-]+)=|([\w.]+=))", r"\1\2 ", option)
+    flag, *words = spaced.split(" ")
+    return flag, [word for word in words if word]
+
+
+def _is_config_flag(flag: str) -> bool:
+    """Return whether a flag names the file of settings; `--data_config` and the like do not."""
+    return bool(_CONFIG_FLAG.fullmatch(flag)) and not re.search(COMMANDS["other_config"], flag)
+
+
+def _known_end(folder: str) -> Path:
+    """Return the part of a path after its last mark: `$UNSET/examples` gives `examples`."""
+    return Path(re.sub(rf".*{MARK.pattern}/?", "", folder))
 
 
 def _name_of(flag: str) -> str:

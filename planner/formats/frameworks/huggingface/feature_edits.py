@@ -1,11 +1,14 @@
 """The edits that give a Trainer configuration the kernels, adapter and quantisation of a plan.
 
-`file_layout` is the layout that the file has. The `recipe` of a layout holds the fields of its job;
-below, `old` is from the file, and `new` from the plan.
+`Edits` map the names of settings to new values, where `None` removes a setting. `file_layout` is
+the layout that the file has. The `recipe` of a layout holds the fields of its job; below, `old` is
+the file's, and `new` the plan's.
 
-A *role*, such as `rank`, stands for a setting whose name differs between programs, and
-`settings.name(role)` is the name in this file. `settings.table("edits")` holds the program's edits
-that switch each feature on.
+A *role*, such as `rank`, stands for a setting whose name differs between programs.
+`settings.name(role)` is its name in this file, and `set_all(settings, role, None)` removes it.
+`settings.table("edits")` maps each feature to the edits that switch it on in this program:
+
+    flash_attention = { attn_implementation = "{kernel}" }
 """
 
 from planner.formats.frameworks.configuration import Setup
@@ -20,6 +23,7 @@ from planner.models.costs.layout import Layout
 
 _LORA_ROLES = ("rank", "targets", "target_parameters", "trained_modules")
 _AXOLOTL_SWITCHES = ("quantised_experts", "sharded_loading")
+"""Boolean fields of a recipe that have the same name in Axolotl's table of edits."""
 _LIGER_PLUGIN = "axolotl.integrations.liger.LigerPlugin"
 
 
@@ -28,10 +32,7 @@ def feature_edits(settings: Settings, file_layout: Layout, setup: Setup) -> Edit
     recipe = setup.layout.recipe
     edits = _kernels(settings, file_layout, setup.layout)
     if recipe.adapter and not file_layout.recipe.adapter:
-        for key, value in settings.table("edits")["lora"].items():
-            # A key in braces, such as `{method}`, is a role.
-            name = settings.name(key.strip("{}")) if "{" in key else key
-            edits[name] = value
+        edits |= _lora(settings)
     edits |= _quantisation(settings, file_layout, setup.layout)
 
     # The table's values may be placeholders for what depends on the job.
@@ -42,18 +43,28 @@ def feature_edits(settings: Settings, file_layout: Layout, setup: Setup) -> Edit
     return {name: placeholders.get(str(value), value) for name, value in edits.items()}
 
 
+def _lora(settings: Settings) -> Edits:
+    """Switch LoRA on."""
+    edits: Edits = {}
+    for key, value in settings.table("edits")["lora"].items():
+        # The table gives either the name of a setting, or a role in braces, such as `{method}`.
+        name = settings.name(key.strip("{}")) if "{" in key else key
+        edits[name] = value
+    return edits
+
+
 def _kernels(settings: Settings, file_layout: Layout, layout: Layout) -> Edits:
     old, new = file_layout.recipe, layout.recipe
-    switch_on = settings.table("edits")
+    edits_for = settings.table("edits")
     edits: Edits = {}
     if new.flash_attention and not old.flash_attention:
         edits |= set_all(settings, "eager_attention", None)
-        edits |= switch_on["flash_attention"]
+        edits |= edits_for["flash_attention"]
     if new.effective_kernels == "fused" and old.kernels != "fused":
-        edits |= switch_on["fused_kernels"]
+        edits |= edits_for["fused_kernels"]
     if new.effective_loss == "fused" and old.loss != "fused":
         edits |= set_all(settings, "chunked_loss", None) | set_all(settings, "in_place_loss", None)
-        edits |= switch_on["fused_loss"]
+        edits |= edits_for["fused_loss"]
 
     # Axolotl's `liger_*` settings work only with its plugin.
     plugins = [settings.value(name).strip("[]") for name in settings.active("plugins")]
@@ -66,49 +77,77 @@ def _quantisation(settings: Settings, file_layout: Layout, layout: Layout) -> Ed
     old, new = file_layout.recipe, layout.recipe
     changes_format = new.frozen_precision != old.frozen_precision
 
-    # Remove the old format, whose settings have the role `nf4` or `int8`.
     edits: Edits = {}
     if changes_format:
-        if old.is_quantised:
-            edits |= set_all(settings, old.frozen_precision, None)
-        edits |= dict.fromkeys(settings.active("adapter=qlora"), "lora")
+        edits |= _remove_quantisation(settings, file_layout)
 
-    # A move to FSDP writes the format again, since FSDP needs its storage type too.
-    features = [name for name in _AXOLOTL_SWITCHES if getattr(new, name) and not getattr(old, name)]
+    for name in _AXOLOTL_SWITCHES:
+        if getattr(new, name) and not getattr(old, name):
+            edits |= _switch_on(settings, name)
+
+    # The edits for a format include the storage type that FSDP needs. So they are also made when
+    # the format stays, but the job moves to FSDP.
     moves_to_fsdp = backend_of(layout) == "fsdp" and backend_of(file_layout) != "fsdp"
     if new.is_quantised and (changes_format or moves_to_fsdp):
-        features.append(new.frozen_precision)
+        edits |= _switch_on(settings, new.frozen_precision)
+    return edits
 
-    for name in features:
-        if name not in settings.table("edits"):
-            message = f"{settings.program} has no setting for `{name}`"
-            raise refuse("choice-unsupported", message, "Plan without `--from`, for Axolotl.")
-        edits |= settings.table("edits")[name]
+
+def _remove_quantisation(settings: Settings, file_layout: Layout) -> Edits:
+    """Remove the file's format of the frozen weights, and turn `adapter: qlora` into `lora`."""
+    old = file_layout.recipe
+    edits: Edits = {}
+    if old.is_quantised:
+        format_role = old.frozen_precision  # `nf4` or `int8`.
+        edits |= set_all(settings, format_role, None)
+    return edits | dict.fromkeys(settings.active("adapter=qlora"), "lora")
+
+
+def _switch_on(settings: Settings, feature: str) -> Edits:
+    """Return the program's edits for a feature; raises `InputError` if it has none."""
+    if feature not in settings.table("edits"):
+        message = f"{settings.program} has no setting for `{feature}`"
+        raise refuse("choice-unsupported", message, "Plan without `--from`, for Axolotl.")
+    edits: Edits = settings.table("edits")[feature]
     return edits
 
 
 def adapter_edits(settings: Settings, file_layout: Layout, setup: Setup) -> Edits:
-    """Edit the adapter under TRL's names, and then translate these to the file's."""
+    """Change the rank, modules and other settings of the file's LoRA adapter to the plan's."""
+    # Compare the adapters under TRL's names. A setting that only the old one has is removed.
     old, new = file_layout.recipe.adapter, setup.layout.recipe.adapter
     before = lora_settings(setup.model, old) if old else {}
     after = lora_settings(setup.model, new) if new else {}
     changed = [name for name in after | before if after.get(name) != before.get(name)]
     edits = {name: after.get(name) for name in changed}
 
-    # Axolotl cannot combine `lora_target_linear`, the role `all_targets`, with quantised
-    # experts. Any list of modules replaces that setting.
+    # Axolotl's switch for adapting all linear modules does not work with quantised experts, so
+    # the modules are then listed.
     if setup.layout.recipe.quantised_experts and settings.is_on("all_targets"):
         edits["lora_target_modules"] = after["lora_target_modules"]
+
+    # A list of modules replaces that switch.
     if "lora_target_modules" in edits:
         edits |= set_all(settings, "all_targets", None)
 
-    if settings.program == "LLaMA-Factory":  # It takes neither regular expressions nor lists.
-        for name, value in edits.items():
-            if isinstance(value, str):
-                edits[name] = "all"
-            elif isinstance(value, list):
-                edits[name] = ",".join(value)
+    if settings.program == "LLaMA-Factory":
+        edits = {name: _llama_factory_value(value) for name, value in edits.items()}
+    return _with_names_of_file(settings, edits)
 
-    # In the table of roles that all programs share, the first pattern is TRL's name.
-    name_in_file = {KEYS["roles"][role].split()[0]: settings.name(role) for role in _LORA_ROLES}
+
+def _llama_factory_value(value: object) -> object:
+    """Return a value of TRL for LLaMA-Factory, which takes no patterns of modules and no lists."""
+    if isinstance(value, str):
+        return "all"
+    if isinstance(value, list):
+        return ",".join(value)
+    return value
+
+
+def _with_names_of_file(settings: Settings, edits: Edits) -> Edits:
+    """Translate TRL's names of LoRA settings: `lora_r` becomes `lora_rank` for ms-swift."""
+    name_in_file = {}
+    for role in _LORA_ROLES:
+        trl_name = KEYS["roles"][role].split()[0]  # Of a role's usual names, TRL's comes first.
+        name_in_file[trl_name] = settings.name(role)
     return {name_in_file.get(name, name): value for name, value in edits.items()}

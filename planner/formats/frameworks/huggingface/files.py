@@ -4,9 +4,9 @@ Settings go to `settings.written` as text under dotted names. Those of a *linked
 setting such as `deepspeed: zero3.json` names, get a prefix: `deepspeed.zero_optimization.stage`.
 If a linked file is missing, its name may still tell what it holds.
 
-A *role*, such as `launcher`, stands for a setting whose name differs between programs. A *preset*
-is a program's shorthand for several settings, such as `deepspeed: zero3`. In a value from a script,
-a `MARK` stands for a part that only a run would tell. Only a script has a `settings.command`.
+A *role*, such as `launcher`, stands for a setting whose name differs between programs.
+`settings.command` is the training command if the user gave a script, and otherwise `None`. In a
+value from a script, a `MARK` stands for a part that only a run would tell.
 """
 
 import re
@@ -28,12 +28,13 @@ from planner.models.base.errors import InputError
 _ACCEPTED = ("duplicate-key", "yaml-merge", "key-not-text")
 """The errors of our YAML reader for things that the programs' reader accepts."""
 _STAGE = re.compile(r"(?i)(?:zero|stage|(?<![a-z])(?:z|ds))[-_]?([0-3])(?!\d)")
+"""The ZeRO stage in a file name, such as `ds_z3` or `zero2`."""
 _OFFLOAD = re.compile(r"(?i)(?<!no)(?<![nw]o[-_])(?<!out[-_])offload")
-"""The ZeRO stage and offloading in a file name, such as `ds_z3_offload` or `zero2_no_offload`."""
+"""`offload` in a file name, but not `nooffload`, `no_offload`, `wo_offload`, `without_offload`."""
 
 # Limits on the work for an oversized file.
 _MOST_FOLDERS = 12
-"""The number of suffixes of an absolute path that are tried."""
+"""Fewer than so many leading parts are dropped from an absolute path to find its file."""
 _MOST_SETTINGS = 5000
 
 
@@ -43,8 +44,10 @@ def link_file(settings: Settings, role: str, prefix: str) -> None:
     if not names:
         return
     name = names[0]
-    is_preset = f"{name}={settings.value(name)}" in settings.table("presets")
-    if is_preset or settings.value(name) == MAPPING:  # The settings are already there.
+
+    # No file is named by a program's shorthand, such as `deepspeed: zero3`, or by a nested mapping.
+    is_shorthand = f"{name}={settings.value(name)}" in settings.table("presets")
+    if is_shorthand or settings.value(name) == MAPPING:
         return
 
     if path := locate_file(settings, name):
@@ -55,9 +58,7 @@ def link_file(settings: Settings, role: str, prefix: str) -> None:
 
 def locate_file(settings: Settings, name: str) -> Path | None:
     """Return the file that a setting names, or `None` if it is not at hand."""
-    # Drop the folders up to the last unknown one: `${ROOT}/conf/a.json` gives `conf/a.json`.
-    text = settings.value(name).replace("\\", "/")
-    target = Path(re.sub(rf".*(}}|{MARK.pattern})/", "", text))
+    target = _known_end(settings.value(name))
 
     is_generated = settings.command and target.name in settings.command.shell.outputs
     if is_generated and name not in settings.supplied.values:
@@ -66,17 +67,28 @@ def locate_file(settings: Settings, name: str) -> Path | None:
 
     candidates = [settings.command.folder / target] if settings.command else []
     candidates.append(target)
-
-    # An absolute path is often that of this checkout on another machine. So also try it without
-    # its leading folders, down to the file's own folder.
     if target.root:
-        for start in range(1, min(len(target.parts) - 1, _MOST_FOLDERS)):
-            candidates.append(Path(*target.parts[start:]))
+        candidates += _relative_endings(target)
 
     for candidate in candidates:
         if path := settings.supplied.locate(candidate, settings.path):
             return path
     return None
+
+
+def _known_end(path: str) -> Path:
+    """Drop the folders up to the last unknown one: `${ROOT}/conf/a.json` gives `conf/a.json`."""
+    end_of_unknown_folder = rf"(}}|{MARK.pattern})/"
+    return Path(re.sub(".*" + end_of_unknown_folder, "", path.replace("\\", "/")))
+
+
+def _relative_endings(path: Path) -> list[Path]:
+    """Return `repo/conf/a.json` and `conf/a.json` for `/repo/conf/a.json`.
+
+    An absolute path is often that of the same repository on another machine.
+    """
+    starts = range(1, min(len(path.parts) - 1, _MOST_FOLDERS))
+    return [Path(*path.parts[start:]) for start in starts]
 
 
 def stop_missing(settings: Settings, name: str) -> NoReturn:
@@ -91,53 +103,65 @@ def load_file(settings: Settings, path: Path, prefix: str) -> None:
     """Add the settings of a YAML or JSON file, with a prefix before their names."""
     text = Source(path).text
     document = from_text(text, str(path))
-    if errors := [finding for finding in document.findings if finding.code not in _ACCEPTED]:
-        raise InputError(errors)
+    add_mapping(settings, document, _data_as_programs_read(document, text), prefix)
 
-    # For the accepted findings, read the file as the programs do. Of a repeated key, for
-    # example, our reader keeps the first value, and theirs the last.
-    try:
-        data = yaml.safe_load(text) if document.findings else document.data
-    except (yaml.YAMLError, ValueError):
-        raise InputError(document.findings) from None
-    has_merge = any(finding.code == "yaml-merge" for finding in document.findings)
-    if has_merge and isinstance(data, dict):
-        data = _without_merged_mappings(data)
-    add_mapping(settings, document, data, prefix)
-
-    # A repeated key stands at its repetition, since that is the value that counts.
+    # The last value of a repeated key counts, so point to the line where the repetition was found.
     for finding in document.findings:
         name = prefix + finding.path
         if name in settings.written:
             settings.written[name] = settings.written[name]._replace(line=finding.line)
 
 
+def _data_as_programs_read(document: Document, text: str) -> Any:
+    """Return the data of a file as the training programs read it; raises `InputError`.
+
+    `document` is what our stricter reader made of `text`, and its `findings` are the errors.
+    """
+    if errors := [finding for finding in document.findings if finding.code not in _ACCEPTED]:
+        raise InputError(errors)
+    if not document.findings:
+        return document.data
+
+    # The readers disagree on this file. For example, ours keeps the first value of a repeated key.
+    try:
+        data = yaml.safe_load(text)
+    except (yaml.YAMLError, ValueError):
+        raise InputError(document.findings) from None
+    has_merge = any(finding.code == "yaml-merge" for finding in document.findings)
+    if has_merge and isinstance(data, dict):
+        return _without_merged_mappings(data)
+    return data
+
+
 def add_mapping(
     settings: Settings, document: Document, data: Any, prefix: str, keys: tuple[str, ...] = ()
 ) -> None:
-    """Add a mapping and those within it. `keys` is its path in `document`, which has the lines.
+    """Add the settings in `data` and in the mappings within it.
 
-    A document without a file is a preset or the JSON in an argument.
+    `data` is the part of `document` under the path `keys`; the document supplies the line numbers.
+    Settings from a file replace earlier ones, except for the command's arguments. Those without a
+    file, which come from a program's shorthand or from JSON in an argument, only fill gaps.
     """
     if not isinstance(data, Mapping) or len(settings.written) + len(data) > _MOST_SETTINGS:
         message = f"this is no mapping of at most {_MOST_SETTINGS:,} settings"
         raise document.error("import-syntax", keys, message, "Check that it is the right file.")
 
-    # Without a prefix, the file is the one that the command names, or `None` for the user's own.
+    # Only linked files have a prefix. `config_file` is the main file if a command names it, and
+    # `None` if the user gave it directly.
     file = document.file if prefix else settings.config_file
     settings.files[prefix.rstrip(".")] = file
+
+    is_from_file = bool(document.file)
     for key, value in data.items():
         path = (*keys, str(key))
         name = prefix + ".".join(path)
-        text = settings.supplied.values.get(name, as_text(value))
+        text = settings.supplied.values.get(name, as_text(value))  # `--define` takes precedence.
 
-        # An argument overrides a file's setting, with all that is nested in it. A document
-        # without a file only fills gaps.
         is_argument = settings.command and name in settings.command.written
-        if is_argument and document.file:
-            continue
+        if is_from_file and is_argument:
+            continue  # The argument also replaces all that is nested in this setting.
         fills_gap = not is_argument and name not in settings.written
-        if document.file or fills_gap:
+        if is_from_file or fills_gap:
             place = document.place(path)
             settings.written[name] = Written(text, place.line if place else None, file)
 
@@ -180,7 +204,10 @@ def _stock_file(settings: Settings, role: str, stem: str) -> dict[str, Any] | No
 
 
 def _without_merged_mappings(data: dict[Any, Any]) -> dict[Any, Any]:
-    """Drop each mapping whose keys are all at the top level too, where `<<: *anchor` put them."""
+    """Drop the mappings that YAML's `<<: *anchor` has copied to the top level.
+
+    Such a mapping is recognised by all its keys being at the top level too.
+    """
     return {
         key: value
         for key, value in data.items()
