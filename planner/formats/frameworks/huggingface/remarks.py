@@ -53,8 +53,12 @@ def _remark_on_unpriced(settings: Settings) -> None:
 
 def _remark_on_unknown(settings: Settings) -> None:
     """Name the settings in none of our tables; refuse one that may be a known setting renamed."""
-    listed = settings.roles | KEYS["unsupported"] | KEYS["unpriced"]
-    known = set(settings.matching(" ".join([KEYS["harmless"], *listed.values()])))
+    # Each of these tables maps a key to regular expressions, separated by spaces.
+    tables = settings.roles | KEYS["unsupported"] | KEYS["unpriced"]
+    known_patterns = " ".join([KEYS["harmless"], *tables.values()])
+    known = set(settings.matching(known_patterns))
+
+    # A `MAPPING` only holds further settings, which are checked on their own.
     with_values = [name for name in settings.active(".*") if settings.value(name) != MAPPING]
     unknown = [name for name in with_values if name not in known]
     for name in unknown:
@@ -65,8 +69,9 @@ def _remark_on_unknown(settings: Settings) -> None:
 
 
 def _remark_on_defaults(settings: Settings) -> None:
+    """List the defaults that the prediction uses, other than that of nested quantisation."""
     names = settings.defaults.keys() - settings.names("nested_quantisation")
-    if settings.supplied.sequence:
+    if settings.supplied.sequence:  # The user's `--sequence` replaces the default.
         names.discard(settings.name("sequence"))
     if not settings.is_on("lora"):
         names -= {settings.name(role) for role in ("rank", "targets", "dropout")}
@@ -77,14 +82,17 @@ def _remark_on_defaults(settings: Settings) -> None:
 
 
 def remark_on_wide_tensors(settings: Settings, job: Job) -> None:
-    """Name the 32-bit tensors that are priced in 16 bits, with their factor of 2 in memory."""
+    """Name the tensors that the file keeps in 32 bits, but that are priced in 16."""
     wide_settings: list[str] = []
     if job.moment_bytes == 2:
-        wide_settings += settings.active(r"optim\w*=.*32bit")
+        wide_settings += settings.active(r"optim\w*=.*32bit")  # As in `optim: paged_adamw_32bit`.
+
+    # Under LoRA, `dtype` is the type in which the frozen weights are loaded.
     if job.adapter and "dtype" in settings.roles and not settings.is_on("half_weights"):
         wide_settings.append(settings.name("dtype"))
 
     for name in wide_settings:
+        # `factors` maps a metric to the multiple of its prediction that the unchanged file needs.
         factors = {}
         if name.startswith("optim"):
             tensors = "moments"
@@ -107,32 +115,46 @@ def refuse_narrow_state_on_host(settings: Settings, job: Job) -> None:
     if not conflicting or job.offload == "none":
         return
 
-    # The remark only serves to print the offloading setting with its file and line.
     cause = next(name for role in _OFFLOADING for name in settings.names(role))
-    _, line, file = settings.written[cause]
-    place = Remark(kind="unsupported", text=settings.shown(cause), file=file, line=line)
-    what = f"cannot be planned on the host, where {place} puts the optimizer"
+    what = f"cannot be planned on the host, where {_with_place(settings, cause)} puts the optimizer"
     fix = "Use `adamw_torch` with a 32-bit state, or switch that offloading off."
     settings.stop(conflicting[0], what, fix, "import-unsupported")
 
 
+def _with_place(settings: Settings, name: str) -> str:
+    """Return a setting with its file and line, as a remark would print it."""
+    _, line, file = settings.written[name]
+    return str(Remark(kind="unsupported", text=settings.shown(name), file=file, line=line))
+
+
 def remark_on_program(settings: Settings, job: dict[str, Any], sharding: Sharding) -> None:
     """Name what a command line leaves to the code that it starts."""
-    if settings.program == "Trainer":
-        text = "your program passes its arguments to Trainer; for TRL's, add `--define program=TRL`"
-        settings.remark("assumed", text)
-
-        # The type of the loaded weights matters if they are trained as they are: under DDP without
-        # master weights, or without mixed precision.
-        is_ddp = job["framework"] == "transformers" and sharding == "none"
-        dtype_matters = (is_ddp and not job["master_weights"]) or not settings.is_on("autocast")
-        if dtype_matters and "torch_dtype" in settings.defaults:
-            text = "your program may load 32-bit weights; state it with `--define torch_dtype=TYPE`"
-            settings.remark("assumed", text, affects=("memory",))
-        if "adapter" in job and not settings.text("targets"):
-            text = "your program chooses the adapter's modules; give `--define target_modules=A,B`"
-            settings.remark("assumed", text, affects=("memory",))
+    is_users_program = settings.program == "Trainer"
+    if is_users_program:
+        _remark_on_users_program(settings, job, sharding)
 
     if settings.command and settings.command.is_one_process and not settings.supplied.has_one_gpu:
         text = "the command starts one process, but is priced with one for each GPU"
         settings.remark("unpriced", text, settings.command.place, affects=("memory", "time"))
+
+
+def _remark_on_users_program(settings: Settings, job: dict[str, Any], sharding: Sharding) -> None:
+    """Name what is assumed about a user's own program, whose code may set anything."""
+    text = "your program passes its arguments to Trainer; for TRL's, add `--define program=TRL`"
+    settings.remark("assumed", text)
+
+    if _trains_loaded_type(settings, job, sharding) and "torch_dtype" in settings.defaults:
+        text = "your program may load 32-bit weights; state it with `--define torch_dtype=TYPE`"
+        settings.remark("assumed", text, affects=("memory",))
+    if "adapter" in job and not settings.text("targets"):
+        text = "your program chooses the adapter's modules; give `--define target_modules=A,B`"
+        settings.remark("assumed", text, affects=("memory",))
+
+
+def _trains_loaded_type(settings: Settings, job: dict[str, Any], sharding: Sharding) -> bool:
+    """Return whether the weights are trained in the type in which they are loaded."""
+    is_ddp = job["framework"] == "transformers" and sharding == "none"
+    if is_ddp and not job["master_weights"]:
+        return True
+    is_mixed_precision = settings.is_on("autocast")
+    return not is_mixed_precision

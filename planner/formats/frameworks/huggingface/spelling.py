@@ -4,9 +4,10 @@ To double the micro-batch and switch recomputation off in a file of Axolotl, the
 
     {"micro_batch_size": 4, "gradient_accumulation_steps": 2, "gradient_checkpointing": False}
 
-`Speller` compares a plan with the file topic by topic, and edits only what differs. The programs
-have different names for one thing, so settings are found by their *role*: `settings.name(role)` is
-the name in this file, and `settings.names(role)` lists the role's settings that are switched on.
+`Speller` compares a plan with the file topic by topic, and edits only what differs. An edit of
+`None` removes a setting. The programs have different names for one thing, so settings are found by
+their *role*: `settings.name(role)` is the name in this file, `settings.names(role)` lists the
+role's settings that are switched on, and `settings.roles` has the roles that the program knows.
 The *back end* of a layout is DDP, FSDP or DeepSpeed, and its `recipe` holds the fields of the job.
 """
 
@@ -40,7 +41,8 @@ def priced_settings(settings: Settings, file_layout: Layout) -> Edits:
     if recipe.frozen_precision == "nf4" and settings.names("nf4"):
         edits |= dict.fromkeys(settings.active("adapter"), "qlora")
 
-    # The moments are priced as wide as the weights, which have 16 bits without mixed precision.
+    # Without mixed precision, weights and moments are priced in 16 bits. So replace an optimizer
+    # such as `paged_adamw_32bit`.
     if not is_mixed_precision(file_layout):
         edits |= dict.fromkeys(settings.active(r"optim\w*=.*32bit"), optimizer_name(file_layout))
     return edits
@@ -88,34 +90,43 @@ class Speller:
         return edits
 
     def _sequence(self, sequence: int) -> Edits:
+        """Set the file's limit on the length of a sample to `sequence`, if that is needed."""
         settings, old_recipe = self.settings, self.file_layout.recipe
-        # The file's limit on the length of a sample; only a recipe that is a whole `Job` has one.
-        limit = old_recipe.sequence if isinstance(old_recipe, Job) else None
-
-        # Unless samples are packed or padded to the limit, a shorter `--sequence` only describes
-        # the longest sample, and the file needs no new limit.
-        fills_limit = settings.is_on("packing") or settings.is_on("full_padding")
-        is_shorter = limit is None or sequence < limit
-        describes_data = sequence == settings.supplied.sequence and is_shorter and not fills_limit
-        if sequence == limit or describes_data:
+        old_limit = old_recipe.sequence if isinstance(old_recipe, Job) else None
+        if self._only_describes_data(sequence, old_limit) or sequence == old_limit:
             return {}
         return {settings.name("sequence"): sequence}
 
-    def _checkpointing(self, layout: Layout, *, is_fsdp_replaced: bool) -> Edits:
-        """Switch recomputation on or off. A switch inside a replaced `fsdp_config` is lost."""
+    def _only_describes_data(self, sequence: int, old_limit: int | None) -> bool:
+        """Return whether `sequence` is the user's `--sequence`, meant as the longest sample.
+
+        A length below the file's limit has this meaning, unless samples always reach the limit.
+        """
         settings = self.settings
-        switches = settings.names("checkpointing")
-        remaining = switches
+        fills_limit = settings.is_on("packing") or settings.is_on("full_padding")
+        is_below_limit = old_limit is None or sequence < old_limit
+        return sequence == settings.supplied.sequence and is_below_limit and not fills_limit
+
+    def _checkpointing(self, layout: Layout, *, is_fsdp_replaced: bool) -> Edits:
+        """Switch recomputation on or off."""
+        settings = self.settings
+
+        # The file may have its switch inside `fsdp_config`. If other edits replace that mapping,
+        # the switch is lost, and recomputation must be set again even if it does not change.
+        old_switches = settings.names("checkpointing")
+        kept_switches = old_switches
         if is_fsdp_replaced:
-            remaining = [name for name in switches if "fsdp_config" not in name]
-        if layout.recompute == self.file_layout.recompute and remaining == switches:
+            kept_switches = [name for name in old_switches if "fsdp_config" not in name]
+        loses_switch = kept_switches != old_switches
+        if layout.recompute == self.file_layout.recompute and not loses_switch:
             return {}
 
         recomputes = layout.recompute == "full"
         if "no_checkpointing" in settings.roles:  # LLaMA-Factory's own switch is inverted.
             off_switch = settings.name("no_checkpointing")
-            return dict.fromkeys(remaining, recomputes) | {off_switch: not recomputes}
-        return dict.fromkeys([settings.name("own_checkpointing"), *remaining], recomputes)
+            return dict.fromkeys(kept_switches, recomputes) | {off_switch: not recomputes}
+        own_switch = settings.name("own_checkpointing")  # Usually `gradient_checkpointing`.
+        return dict.fromkeys([own_switch, *kept_switches], recomputes)
 
     def _weights(self, layout: Layout) -> Edits:
         """Keep the planned width of the weights, which also depends on the back end."""
@@ -129,35 +140,48 @@ class Speller:
         # Axolotl has no separate setting for the loaded type: its `bf16` decides that too.
         if is_unchanged or settings.program == "Axolotl":
             return {}
+        return self._loaded_type(layout) | self._mixed_precision(layout)
 
-        # A program has either a type in which it loads the weights, or a switch for 16 bits.
-        trains_16_bits = not is_mixed_precision(layout)
-        edits: Edits = {}
+    def _loaded_type(self, layout: Layout) -> Edits:
+        """Set the type in which the weights are loaded."""
+        settings = self.settings
         if "dtype" in settings.roles:
-            edits[settings.name("dtype")] = loaded_dtype(layout, settings.precision)
-        elif trains_16_bits != settings.is_on("half_weights"):
-            edits[settings.name("half_weights")] = trains_16_bits
+            return {settings.name("dtype"): loaded_dtype(layout, settings.precision)}
 
-        if trains_16_bits and backend_of(layout) == "fsdp":
-            # With mixed precision, Accelerate would convert the shards to 32 bits. Its own setting,
-            # `accelerate.mixed_precision`, is switched off by the text 'no'.
+        # This program has only a switch for 16-bit weights, such as LLaMA-Factory's `pure_bf16`.
+        trains_16_bits = not is_mixed_precision(layout)
+        if trains_16_bits != settings.is_on("half_weights"):
+            return {settings.name("half_weights"): trains_16_bits}
+        return {}
+
+    def _mixed_precision(self, layout: Layout) -> Edits:
+        """Switch mixed precision (the role `autocast`) on if it is planned, or off if it harms."""
+        settings = self.settings
+        if is_mixed_precision(layout):
+            return {} if settings.is_on("autocast") else {"bf16": True}
+
+        # The plan trains 16-bit weights. Under FSDP, mixed precision would make them 32 bits wide.
+        edits: Edits = {}
+        if backend_of(layout) == "fsdp":
             for name in settings.names("autocast"):
-                edits[name] = "'no'" if "." in name else False
-        elif not trains_16_bits and not settings.is_on("autocast"):
-            edits["bf16"] = True
+                is_for_accelerate = "." in name  # `accelerate.mixed_precision` takes a text.
+                edits[name] = "'no'" if is_for_accelerate else False
         return edits
 
     def _optimizer(self, layout: Layout) -> Edits:
         old, new = self.file_layout.recipe, layout.recipe
         is_same = new.optimizer == old.optimizer and new.fused_optimizer == old.fused_optimizer
 
-        # No optimizer of bitsandbytes runs under FSDP2.
+        # No optimizer of bitsandbytes, such as `adamw_8bit`, runs under FSDP2.
         uses_bitsandbytes = self.settings.active(r"optim\w*=.*bit")
-        conflicts_with_fsdp = uses_bitsandbytes and backend_edits(
-            self.settings, self.file_layout, layout
-        ).get("fsdp_config")
+        conflicts_with_fsdp = uses_bitsandbytes and self._writes_fsdp2(layout)
         if is_same and not conflicts_with_fsdp:
             return {}
 
+        # An optimizer in DeepSpeed's file would take precedence, so it is removed.
         name = "muon" if new.optimizer == "muon" else optimizer_name(layout)
         return {self.settings.name("optimizer"): name, "deepspeed.optimizer": None}
+
+    def _writes_fsdp2(self, layout: Layout) -> bool:
+        """Return whether the edits write a new `fsdp_config`, which is always one for FSDP2."""
+        return bool(backend_edits(self.settings, self.file_layout, layout).get("fsdp_config"))

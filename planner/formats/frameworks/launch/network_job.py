@@ -7,9 +7,6 @@
 The *site* is the cluster of the new instance: the one that the plan was made for, or the file in
 the option `cluster`. Each pool of the plan is mapped to a pool of the site with as many GPUs per
 node. The problem `rank_placement` chooses the order of the hosts, and may also use spare ones.
-
-A cluster description may select a part of its `pools` for a job, by the fields `pool`, `nodes` or
-`hosts` (the `SELECTORS`). `site.selected` holds the pools cut down to that part.
 """
 
 import logging
@@ -81,26 +78,30 @@ def job_fields(
     nics = [_fastest_nic(target.pool) for target in targets.values()]
     ports = nics[0].count if nics[0] else 1  # A pool need not describe its NICs.
 
-    # A plan on several fabrics is refused, unless it is moved to a site with a single one.
+    # The traffic must be on one fabric. A plan for several is accepted only if the option
+    # `cluster` moves it to a site where all its pools share one.
     fabrics = {nic.fabric if nic else None for nic in nics}
-    is_moved = "cluster" in options and len(fabrics) == 1
-    traffic = training_traffic(launch.costs, ports, is_moved=is_moved)
+    moves_to_one_fabric = "cluster" in options and len(fabrics) == 1
+    traffic = training_traffic(launch.costs, ports, is_moved=moves_to_one_fabric)
     if chooses_order:
         # Add the all-reduces of tensor-parallel groups that span nodes. Without this traffic, an
         # order could split such a group among racks.
         other = traffic.other + tensor_rings(launch.costs, ports)
         traffic = traffic.model_copy(update={"other": other})
 
-    # Each node is a list of its ranks. A rack is an NVLink domain of several nodes.
+    # Give each node, which is a list of ranks, a host. A rack is an NVLink domain of several nodes.
     nodes = launch.nodes()
     hosts, spare_hosts = _assign_hosts(nodes, targets)
     has_racks = any(target.pool.nodes_per_domain > 1 for target in targets.values())
     takes_spare_hosts = _takes_spare_hosts(options, has_racks=has_racks)
-    if chooses_order and takes_spare_hosts:
-        hosts += spare_hosts
-    elif chooses_order and spare_hosts and "candidates" not in options:
-        log.warning("To let the order use the spare nodes too, add `--option candidates=all`.")
+    if chooses_order:
+        if takes_spare_hosts:
+            hosts += spare_hosts
+        elif spare_hosts and "candidates" not in options:
+            log.warning("To let the order use the spare nodes too, add `--option candidates=all`.")
 
+    # A cluster description may select a part of its pools, by the fields in `SELECTORS`: `pool`,
+    # `nodes` or `hosts`. If that selection does not fit the job, replace it by the job's hosts.
     if not _selects_job(site, targets, hosts):
         cluster_fields |= {key: None for key in SELECTORS if key in cluster_fields}
         cluster_fields["hosts"] = hostlist(hosts)
@@ -149,7 +150,7 @@ def _takes_spare_hosts(options: Options, *, has_racks: bool) -> bool:
 
 
 def _selects_job(site: Cluster, targets: dict[str, _Target], hosts: list[str]) -> bool:
-    """Return whether the site's `SELECTORS` give exactly the job's pools, with all its hosts."""
+    """Return whether the selected part of the site has exactly the job's pools and all `hosts`."""
     selected_pools = {pool.name for pool in site.selected}
     hosts_of_pools = {host for pool in site.selected for host in pool.host_names}
     job_pools = {target.pool.name for target in targets.values()}
@@ -215,22 +216,13 @@ def _cluster_fields(result: "Result", launch: Launch, options: Options) -> dict[
 
 def _targets(launch: Launch, site: Cluster, options: Options) -> dict[str, _Target]:
     """Map each pool of the plan, by its name, to a different pool of the site."""
-    # Take the site's pools whole, since the user may list hosts that its selection leaves out.
-    # The exception is a pool without host names if `site.nodes` is set: that can enlarge the pool,
-    # so its selected form is kept.
-    free_pools = {pool.name: pool for pool in site.selected}
-    free_pools |= {pool.name: pool for pool in site.pools if pool.hosts or not site.nodes}
+    free_pools = _site_pools(site)  # A pool is removed once it is taken.
     pool_of = {host: name for name, pool in free_pools.items() for host in pool.host_names}
+    listed_hosts = list(selected_hosts(options, pool_of))  # Those that the user's options list.
 
-    listed_hosts = list(selected_hosts(options, pool_of))
     # One rank stands for each node. `may_renumber` accepts nodes whose ranks are not consecutive.
     first_ranks = [ranks[0] for ranks in launch.nodes(may_renumber=True)]
-    usable_hosts = listed_hosts
-    if not listed_hosts:
-        # The plan's own hosts come first, so that the job stays on them.
-        preferred = [rank.host for rank in first_ranks]
-        preferred += [host for pool in site.selected for host in pool.host_names]
-        usable_hosts = [host for host in dict.fromkeys(preferred) if host in pool_of]
+    usable_hosts = listed_hosts or _default_hosts(first_ranks, site, pool_of)
 
     targets = {}
     for name, node_count in Counter(rank.cluster for rank in first_ranks).items():
@@ -246,6 +238,29 @@ def _targets(launch: Launch, site: Cluster, options: Options) -> dict[str, _Targ
             "warning: left out %s, whose GPUs or NICs differ from the job's", hostlist(left_out)
         )
     return targets
+
+
+def _site_pools(site: Cluster) -> dict[str, Pool]:
+    """Return the site's pools by name, with all the hosts that the user may list.
+
+    `site.pools` has the pools as they are described, and `site.selected` their selected parts.
+    """
+    pools = {pool.name: pool for pool in site.selected}
+    for pool in site.pools:
+        # The whole pool replaces its selected part, unless the selection may be the larger one:
+        # `nodes` can enlarge a pool that has no host names.
+        may_be_enlarged = site.nodes and not pool.hosts
+        if not may_be_enlarged:
+            pools[pool.name] = pool
+    return pools
+
+
+def _default_hosts(first_ranks: list[Rank], site: Cluster, pool_of: dict[str, str]) -> list[str]:
+    """Return the usable hosts if the user lists none; `pool_of` has all hosts of the site."""
+    # The plan's own hosts come first, so that the job stays on them.
+    preferred = [rank.host for rank in first_ranks]
+    preferred += [host for pool in site.selected for host in pool.host_names]
+    return [host for host in dict.fromkeys(preferred) if host in pool_of]
 
 
 def _best_target(launch: Launch, name: str, node_count: int, candidates: list[_Target]) -> _Target:
@@ -287,7 +302,7 @@ def _with_units(value: Any, key: str = "") -> Any:
         return [_with_units(each, key) for each in value]
     if isinstance(value, dict):
         return {name: _with_units(each) for name, each in value.items()}
-    if fields := getattr(type(value), "model_fields", None):
+    if fields := getattr(type(value), "model_fields", None):  # A pydantic record.
         given = {name: each for name, each in value if each != fields[name].default}
         return {name: _with_units(each, name) for name, each in given.items()}
     return readable(value, SIZE, digits=6) if key.endswith("size") else value
