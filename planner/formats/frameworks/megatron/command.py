@@ -30,6 +30,12 @@ _OTHER_PROGRAM = re.compile(
     r"|analyze|inference|eval[a-z]*|server|convert[a-z]*|hf2[a-z]+|tasks/main)(\b|_)"
 )
 """Programs with the same options that do not train an LLM by supervision: `pretrain_bert.py`."""
+_READ_NAME = re.compile(r"(?:\$\{?|[(*/+] ?)(\w+)")
+"""A variable that is read: after `$`, or without one in a formula such as `$((NODES * GPUS))`."""
+_COMMENT_OR_QUOTE = re.compile(r"""(?<!\S)#.*|["'\\]""")
+"""A comment, a quotation mark or a backslash."""
+_COMMAND_END = re.compile(r"(?s)\s(?:[\d&]?>|\|\s+tee\b|&\s*$)(?!.*--)")
+"""The start of `> log` or `| tee log`, or a final `&`, if no further option follows."""
 
 
 class ScriptReader:
@@ -50,61 +56,80 @@ class ScriptReader:
     def read(self, supplied: Supplied) -> None:
         """Follow the script, and store what its training command says; raises `InputError`."""
         shell = follow_script(self.source, supplied, self.arguments)
-        # A variable is read after `$`, or without one in a formula such as `$((NODES * GPUS))`.
-        read_names = re.findall(r"(?:\$\{?|[(*/+] ?)(\w+)", self.source.text)
+        read_names = _READ_NAME.findall(self.source.text)
         self.variable_names = {*read_names, *shell.places}
         self._read_command(self._training_command(shell), shell)
 
     def _training_command(self, shell: Shell) -> Written:
         """Return the training command; what differs between several of them is unknown."""
-        # A "command" that begins with an option is a fragment after a missing backslash.
-        candidates = []
+        (first, _), *alternatives = self._training_candidates(shell)
+        self._store_variables(first, shell)
+        self._remark_on_fragments(first, shell)
+
+        text = first.value
+        for alternative, conditions in alternatives:
+            text = merged(text, alternative.value, conditions)
+        return first._replace(value=text)
+
+    def _training_candidates(self, shell: Shell) -> list[tuple[Written, str]]:
+        """Return the commands with Megatron-LM's options, each with its conditions.
+
+        A command that begins with an option is a *fragment*: the line above it lacks a backslash.
+        Fragments are returned only if there is no complete command.
+        """
         complete = []
+        fragments = []
         for command, conditions in shell.commands:
-            if _TRAINING.search(command.value):
-                candidates.append((command, conditions))
-                if not command.value.lstrip().startswith("--"):
-                    complete.append((command, conditions))
-        if not candidates:
+            if not _TRAINING.search(command.value):
+                continue
+            if command.value.lstrip().startswith("--"):
+                fragments.append((command, conditions))
+            else:
+                complete.append((command, conditions))
+
+        if not complete and not fragments:
             fix = "Give the script that starts the training, the command itself, or its log."
             self.source.stop("import-syntax", self.arguments.explained(NO_COMMAND), fix)
-        (training, _), *alternatives = complete or candidates
+        return complete or fragments
 
-        for name, value in shell.environments[training].items():
+    def _store_variables(self, command: Written, shell: Shell) -> None:
+        """Store the upper-case variables that the script has set, with `?` for unknown parts."""
+        for name, value in shell.environments[command].items():
             if name.isupper() and name in shell.places:
                 self.variables[name] = shell.places[name]._replace(value=MARK.sub("?", value))
 
+    def _remark_on_fragments(self, training: Written, shell: Shell) -> None:
         for command, _ in shell.commands:
             if command.value.startswith("--") and command != training:
                 message = f"the command ends before {command.value.split()[0]}: a \\ is missing"
                 self.arguments.remark("unresolved", message, command)
 
-        text = training.value
-        for alternative, conditions in alternatives:
-            text = merged(text, alternative.value, conditions)
-        return training._replace(value=text)
-
     def _read_command(self, command: Written, shell: Shell) -> None:
         """Read a command of the form `launcher ... program.py --option value ...`."""
         # A command that was kept in a string still has comments, quotes and final redirections.
-        text = re.sub(r"""(?<!\S)#.*|["'\\]""", "", command.value)
-        # The words end before a `> log`, `| tee log` or final `&` that no further option follows.
-        words = re.split(r"(?s)\s(?:[\d&]?>|\|\s+tee\b|&\s*$)(?!.*--)", text)[0].split()
+        text = _COMMENT_OR_QUOTE.sub("", command.value)
+        words = _COMMAND_END.split(text)[0].split()
         for name, value in re.findall(r"\b([A-Z_]+)=(\w+)", text):  # As in `mpirun -x NAME=1`.
             self.variables[name] = command._replace(value=value)
 
         program_arguments = words
         program_index = _program_index(words)
         if program_index is not None:
-            program = words[program_index]
-            folder_and_file = "/".join(program.split("/")[-2:])
-            if _OTHER_PROGRAM.search(folder_and_file):
-                refuse_other_job(
-                    self.source, f"the script runs {quote(Path(program).name)}", command.line
-                )
+            self._refuse_other_program(words[program_index], command.line)
             program_arguments = words[program_index + 1 :]
+
+        # Split before each `--`. The first piece holds any words before the first option.
         for option in re.split(r" (?=--)", " " + " ".join(program_arguments)):
             self._read_option(option, command, shell)
+        self._count_gpus(text, words, shell)
+
+    def _refuse_other_program(self, program: str, line: int | None) -> None:
+        folder_and_file = "/".join(program.split("/")[-2:])
+        if _OTHER_PROGRAM.search(folder_and_file):
+            refuse_other_job(self.source, f"the script runs {quote(Path(program).name)}", line)
+
+    def _count_gpus(self, text: str, words: list[str], shell: Shell) -> None:
+        """Store the GPU counts from the launcher's options, or else from Slurm's variables."""
 
         def launcher_count(option: str, slurm_variable: str) -> int | None:
             given = re.search(rf"--(?:{option})[= ](\S+)", " ".join(words))
@@ -114,6 +139,7 @@ class ScriptReader:
         nodes = launcher_count("nnodes", "SLURM_NNODES")
         if nodes is None and re.search("--nproc.per.node", text) and "--nnodes" not in text:
             nodes = 1  # The default of torchrun.
+
         # The total is unknown (`None`) if a factor is.
         self.gpus = nodes and self.gpus_per_node and nodes * self.gpus_per_node
 
@@ -123,20 +149,10 @@ class ScriptReader:
         flag = MARK.sub("", marked_flag)
         name = canonical_name(flag)
 
-        # A mark on the flag means that the option may be absent, which makes its value unknown.
-        values = [mark[0] for mark in MARK.finditer(marked_flag)]
-
-        # An unknown word is either a value of this option, or a variable with further options.
-        takes_value = re.search(FLAGS["with_value"], name)
-        takes_many_values = name.endswith("data_path")
-        for at, word in enumerate(filter(None, words)):
-            mark = MARK.fullmatch(word)
-            if not mark or (takes_value and at == 0) or takes_many_values:
-                values.append(word)
-            elif not self._is_set_only_in_skipped_code(mark[1], shell):
-                text = f"${mark[1] or '(...)'} may hold further arguments"
-                self.arguments.remark("unresolved", text, command)
-        if not flag:
+        # A mark on the flag means that the option may be absent, so the mark joins its value.
+        flag_marks = [mark[0] for mark in MARK.finditer(marked_flag)]
+        values = flag_marks + self._value_words(name, words, command, shell)
+        if not flag:  # These words precede the first option, and are only checked for marks.
             return
 
         underscored_flag = flag.replace("-", "_")
@@ -147,8 +163,29 @@ class ScriptReader:
         if underscored_flag.endswith(("key_value_heads", "heads_kv")):
             self.arguments.written["group_query_attention"] = place
 
+    def _value_words(
+        self, name: str, words: list[str], command: Written, shell: Shell
+    ) -> list[str]:
+        """Return those words after the option `name` that are its value, and remark on the rest.
+
+        In `--lr $LR $EXTRA`, with both variables unknown, `$LR` stands where a value is expected.
+        `$EXTRA` does not, so it is taken for a variable with further options.
+        """
+        takes_value = re.search(FLAGS["with_value"], name)
+        takes_many_values = name.endswith("data_path")
+        values = []
+        for at, word in enumerate(filter(None, words)):
+            mark = MARK.fullmatch(word)
+            expects_value = (takes_value and at == 0) or takes_many_values
+            if not mark or expects_value:
+                values.append(word)
+            elif not self._is_set_only_in_skipped_code(mark[1], shell):
+                text = f"${mark[1] or '(...)'} may hold further arguments"
+                self.arguments.remark("unresolved", text, command)
+        return values
+
     def _is_set_only_in_skipped_code(self, variable: str, shell: Shell) -> bool:
-        """Return whether the script has assignments to a variable, none of which is reached."""
+        """Return whether a variable is empty because none of its assignments is reached."""
         if not variable or variable in shell.places:
             return False
         return bool(re.search(rf"\b{variable}\+?=", self._code))

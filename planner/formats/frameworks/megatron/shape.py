@@ -6,9 +6,9 @@
 `read_model` turns the first line into a `Transformer`, and `read_chunks` the second into [5, 3]. A
 chunk is a run of consecutive layers on one stage; with interleaving, a stage has several.
 
-`Arguments` come from a script or from the table in a log. Its methods `number`, `has` (any of some
-switches) and `text` read an absent argument as 0, `False` and `None`; its field then keeps the
-default of `Transformer`. `needed` raises an error instead, and `stop` raises one outright.
+`Arguments` come from a script or from the table in a log, and `defined` names those that the user
+gave with `--define`. For an absent argument, `number` returns 0, `has` false and `text` `None`,
+whereas `needed` raises an error. `stop` raises an error about an argument.
 """
 
 import re
@@ -52,14 +52,7 @@ def read_model(arguments: Arguments) -> Transformer:
     parts = _model_parts(arguments, blocks)
     for part in parts:
         fields |= {field: arguments.number(name) for field, name in FLAGS["model"][part].items()}
-
-    # `defined` holds the arguments that the user gave with `--define`. There, the number of query
-    # groups counts even without its switch.
-    is_grouped = arguments.has("group_query_attention") or "num_query_groups" in arguments.defined
-    if is_grouped and "latent" not in parts:
-        fields["key_value_heads"] = arguments.number("num_query_groups")
-    elif arguments.number("num_query_groups") not in (1, fields["heads"]):
-        arguments.remark("assumed", "--num-query-groups is ignored without --group-query-attention")
+    fields |= _query_groups(arguments, fields["heads"], is_latent="latent" in parts)
 
     # Megatron-LM derives these two sizes if they are not given.
     if arguments.has("swiglu") and not fields["feed_forward"]:
@@ -73,6 +66,7 @@ def read_model(arguments: Arguments) -> Transformer:
     fields |= _attention_pattern(arguments, layers, has_linear_attention="gdn" in parts)
     fields |= _positions_and_settings(arguments)
 
+    # A field that is 0, false or empty keeps the default of `Transformer`.
     given = {name: value for name, value in fields.items() if value}
     try:
         return Transformer(**given, vocabulary=_vocabulary(arguments, given))
@@ -94,6 +88,18 @@ def _model_parts(arguments: Arguments, blocks: str) -> list[str]:
         "mamba": "M" in blocks,
     }
     return [part for part in is_present if is_present[part]]
+
+
+def _query_groups(arguments: Arguments, heads: int, *, is_latent: bool) -> dict[str, int]:
+    """Return the field for the key-value heads, if the model has grouped-query attention."""
+    # A script must turn the switch on. A user who defines the number of groups need not.
+    is_grouped = arguments.has("group_query_attention") or "num_query_groups" in arguments.defined
+    if is_grouped and not is_latent:
+        return {"key_value_heads": arguments.number("num_query_groups")}
+
+    if arguments.number("num_query_groups") not in (1, heads):
+        arguments.remark("assumed", "--num-query-groups is ignored without --group-query-attention")
+    return {}
 
 
 def _attention_pattern(
@@ -128,7 +134,7 @@ def _positions_and_settings(arguments: Arguments) -> dict[str, Any]:
         "qk_norm": "head" if arguments.has("qk_layernorm") else "none",
         "attention_sinks": arguments.text("softmax_type") == "learnable",
         "feed_forward_bias": has_linear_biases,
-        # A launch file written from this shape would build another model, so exports refuse it.
+        # The other settings are not read. This entry makes exports refuse the incomplete model.
         "unsupported": [NOT_IMPORTED],
     }
     return fields
@@ -144,28 +150,14 @@ def _vocabulary(arguments: Arguments, fields: dict[str, Any]) -> int:
             return size
         return padded_size
 
-    # `written` has the text of each argument as it stands in the file.
-    vocabulary_file = arguments.written.get("vocab_file", Written("")).value
-    default_type = "GPT2BPETokenizer" if vocabulary_file else ""
-    tokenizer_type = arguments.written.get("tokenizer_type", Written(default_type)).value
-
-    # The tokenizers in `_TOKENIZERS` ignore `--vocab-size`. A smaller value in a script is thus
-    # probably left over, whereas a log or the user gives the real size.
-    is_from_log = arguments.has_table
-    is_certain = is_from_log or "vocab_size" in arguments.defined
-    if size and (is_certain or size >= _TOKENIZERS.get(tokenizer_type, 0)):
+    if size and _is_vocab_size_reliable(arguments, size):
         return size
 
-    # Guess the size. The user must give it if there is no single guess, or if the script suggests
-    # another size: by a vocabulary file that is not GPT's, or by the `--vocab-size` doubted above.
-    guesses = _vocabulary_guesses(arguments, fields, tokenizer_type)
+    # A single guess is accepted, unless the script suggests another size.
+    guesses = _vocabulary_guesses(arguments, fields)
     listed = ", ".join(f"{guess} as in {origin}" for guess, origin in guesses.items())
-    has_custom_vocabulary = (
-        vocabulary_file
-        and "gpt" not in vocabulary_file.lower()
-        and not MARK.fullmatch(vocabulary_file)  # `MARK` stands for an unknown shell value.
-    )
-    if len(guesses) != 1 or has_custom_vocabulary or size:
+    suggests_other_size = _has_custom_vocabulary_file(arguments) or size > 0
+    if len(guesses) != 1 or suggests_other_size:
         fix = "Give the tokenizer's size with `--define vocab-size=N`"
         if listed:
             fix += f": {listed}"
@@ -174,16 +166,46 @@ def _vocabulary(arguments: Arguments, fields: dict[str, Any]) -> int:
     return next(iter(guesses))
 
 
-def _vocabulary_guesses(
-    arguments: Arguments, fields: dict[str, Any], tokenizer_type: str
-) -> dict[int, str]:
+def _is_vocab_size_reliable(arguments: Arguments, size: int) -> bool:
+    """Return whether `size`, the value of `--vocab-size`, can be taken for the real size."""
+    is_from_log = arguments.has_table
+    if is_from_log or "vocab_size" in arguments.defined:
+        return True
+
+    # The tokenizers in `_TOKENIZERS` ignore the argument, so a value below their usual size is
+    # probably left over from another job.
+    return size >= _TOKENIZERS.get(_tokenizer_type(arguments), 0)
+
+
+def _tokenizer_type(arguments: Arguments) -> str:
+    """Return `--tokenizer-type`. Without it, a `--vocab-file` implies GPT-2's tokenizer."""
+    default = "GPT2BPETokenizer" if _as_written(arguments, "vocab_file") else ""
+    return _as_written(arguments, "tokenizer_type", default)
+
+
+def _has_custom_vocabulary_file(arguments: Arguments) -> bool:
+    """Return whether `--vocab-file` has a known name that is not that of GPT's file."""
+    file = _as_written(arguments, "vocab_file")
+    if not file or MARK.fullmatch(file):  # `MARK` stands for an unknown shell value.
+        return False
+    return "gpt" not in file.lower()
+
+
+def _as_written(arguments: Arguments, name: str, default: str = "") -> str:
+    """Return the text of an argument; unlike `arguments.text`, this accepts an unknown value."""
+    return arguments.written.get(name, Written(default)).value
+
+
+def _vocabulary_guesses(arguments: Arguments, fields: dict[str, Any]) -> dict[int, str]:
     """Return the likely sizes of the vocabulary, each with the model or tokenizer that has it."""
     catalog = model_catalog()
 
     # The best evidence is a path that names a model, such as `Llama-2-7b/tokenizer.model`.
-    tokenizer_path = arguments.written.get("tokenizer_model", Written("")).value
+    tokenizer_path = _as_written(arguments, "tokenizer_model")
     if named_models := names.matches(re.sub(r"/tokenizer\.\w+$", "", tokenizer_path), catalog):
         return {catalog[name]["vocabulary"]: name for name in named_models}
+
+    tokenizer_type = _tokenizer_type(arguments)
     if tokenizer_type in _TOKENIZERS:
         return {_TOKENIZERS[tokenizer_type]: tokenizer_type}
 
@@ -293,7 +315,8 @@ def _regular_chunks(arguments: Arguments, layers: int, stages: int) -> list[int]
     # given number of layers per chunk determines the number of passes.
     if chunk_layers:
         interleave = max(even_layers // chunk_layers, 1)
-    chunks = [chunk_layers or count // interleave for count in stage_layers] * interleave
+    chunks_of_pass = [chunk_layers or count // interleave for count in stage_layers]
+    chunks = chunks_of_pass * interleave
     chunks[0] -= embedding_slots
     chunks[-1] -= loss_slots
     return chunks
