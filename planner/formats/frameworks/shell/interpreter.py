@@ -9,8 +9,8 @@ in which an unknown part is a *mark* (see `MARK`) that may name the variable on 
 The `Status` of a command is true, false or, if it is unknown, a string of such marks.
 
 A branch with a known condition is decided. Otherwise both arms are followed, and the variables in
-which they differ become unknown. So do those of a statement that may assign and is not understood.
-`variables.forget` makes variables unknown, and the key `EXPORTED + name` records an export.
+which they differ become unknown. If a statement is not understood, `variables.forget` makes unknown
+the variables that it may assign, or by default all.
 """
 
 import fnmatch
@@ -50,12 +50,18 @@ _SUCCEEDING = ("true", ":", "mkdir", "echo", "printf", "set")
 _POSITIONAL_PARAMETERS = "123456789@*#"
 """Each character names a parameter: `$1` to `$9`, `$@`, `$*` and `$#`."""
 
+_COMMAND_SUBSTITUTION = re.compile(r"\$\((?!\()|`")
+"""The start of `$(command)` or of backticks, but not of the formula `$((...))`."""
+_EXPORT_ALL = re.compile(r"set (?:[-+]?\w+ )*([-+])(\w*a|\w*o allexport)")
+"""`set -a` exports all later assignments, until `set +a`. Group 1 is the sign."""
 _ASSIGNING = re.compile(
     rf"(?:builtin |command )?(?:(?:printf -v|wait .*-p) ?(\S+)"
     rf"|(?:read|mapfile|readarray|getopts|{'|'.join(_DECLARATIONS)})( .*|$))",
     re.DOTALL,
 )
 """Commands that assign to their arguments, such as `read N`. One of the groups has the names."""
+_ASSIGNED_IMPLICITLY = "REPLY OPTARG MAPFILE"
+"""The variables that `read`, `getopts` and `mapfile` may assign without being given their names."""
 _EVALUATING = re.compile(r"(eval|alias|builtin|let|source|unset|command(?! -v)) |trap .*DEBUG")
 """Commands that may run their arguments as code of this shell."""
 _REPOSITIONING = re.compile(r"shift\b|set (?:[-+]\w*o \w+ ?|[-+]\w+ ?)*+.")
@@ -70,6 +76,8 @@ _HAS_SETTINGS = re.compile(r"--|\.(ya?ml|json)\b| train ")
 """Commands that are collected: those with a long option, a configuration file or `train`."""
 _TRAINS = re.compile(r"\.py | (sft|train|rlhf|dpo) ")
 """Commands that seem to start a training run, such as `python train.py --lr 1` or `trl sft ...`."""
+_SOFTWARE_SETUP = re.compile(r"(activate|conda\.sh|bashrc|profile)$|/profile\.d/")
+"""Included files that set up the software, and not the job."""
 
 
 class _Jump(NamedTuple):
@@ -191,7 +199,11 @@ class Shell:
         return unknown(condition, str(then_status), str(otherwise_status))
 
     def _join(self, other: dict[str, str], cause: str) -> None:
-        """Merge in the variables of another path to this point; `cause` decides which is taken."""
+        """Merge in the variables `other` of a second path that leads to this point.
+
+        Values that differ between the paths get the marks in `cause`, on which the path depends.
+        """
+        # If the current path has jumped away or exited, only the other one arrives here.
         current = self.variables.values if self._is_reachable else other
         self.variables.values = {
             name: merged(other.get(name, ""), current.get(name, ""), cause)
@@ -213,8 +225,7 @@ class Shell:
         items = []
         for word in loop.values:
             value = self.variables.expand(word.text)
-            # A quoted word is a single item, except for lists such as "$@" and "${array[@]}".
-            if word.text[0] in "'\"" and "@" not in word.text:
+            if _is_one_quoted_value(word):
                 items.append(value)
             else:
                 items += value.split()
@@ -234,43 +245,47 @@ class Shell:
             self._assignments.declare(words[0].text, words[1:])
             return True
 
-        # As in Bash, the command is expanded before the assignments in front of it take effect.
         assignments = list(takewhile(lambda word: ASSIGNMENT.fullmatch(word.text), words))
         command_words = [word for word in words[len(assignments) :] if word.text != "\n"]
+
+        # As in Bash, the command is expanded before the assignments in front of it take effect.
         expanded = [self._assignments.expand(word) for word in command_words]
         assigned_names = [word.text.split("=")[0] for word in assignments]
         values_before = {name: self.variables[name] for name in assigned_names}
         for word in assignments:
             self._assignments.assign(word)
 
-        # Assignments alone succeed, unless a command substitution in them fails.
-        if not expanded:
-            # `$(command)` and backticks run a command, whereas `$((` begins a formula.
-            runs_command = any(re.search(r"\$\((?!\()|`", word.text) for word in assignments)
-            return unknown() if runs_command else True
+        if not command_words:
+            return _status_of_assignments(assignments)
         if _WITHOUT_EFFECT.match(" ".join(word.text for word in command_words)):
             return True
         self._respect_quotes(command_words, expanded)
 
         # `NAME=1 command` sets and exports the variable for that command only.
-        exports = {EXPORTED + name: "yes" for name in assigned_names}
-        values_before |= {key: self.variables.values.get(key, "") for key in exports}
-        self.variables.values |= exports
+        exports_before = self._export(assigned_names)
         status = self._invoke(expanded, command_words[0].line)
-        self.variables.values |= values_before
+        self.variables.values |= values_before | exports_before
         return status
+
+    def _export(self, names: list[str]) -> dict[str, str]:
+        """Export variables, and return the entries of `variables.values` that undo this."""
+        # An export is recorded among the variables, under the key `EXPORTED + name`.
+        keys = [EXPORTED + name for name in names]
+        exports_before = {key: self.variables.values.get(key, "") for key in keys}
+        self.variables.values |= dict.fromkeys(keys, "yes")
+        return exports_before
 
     def _respect_quotes(self, words: list[Word], expanded: list[str]) -> None:
         """Correct `expanded`, the values of `words`, in the two places where quotes matter."""
         program = expanded[0]
         for at, word in enumerate(words[1:], 1):
             previous = expanded[at - 1]
-            if previous.startswith("--") and re.fullmatch(r"""['"][^@]*""", word.text):
+            if previous.startswith("--") and _is_one_quoted_value(word):
                 # In `--name ""`, the empty value must not vanish and leave a switch behind.
                 expanded[at] = expanded[at] or "''"
             elif previous in ("=", "==", "!=") and program in _TESTS:
-                # The right side is later matched as a glob pattern. Only `[[` has wildcards, and
-                # only outside quotes, so everything else is escaped.
+                # `variables.test` matches the right side as a glob pattern. In `[[`, its unquoted
+                # parts may have wildcards. In `[` and `test`, all of it is literal.
                 pattern = self.variables.expand(word.text, is_pattern=True)
                 expanded[at] = pattern if program == "[[" else glob.escape(expanded[at])
 
@@ -285,35 +300,39 @@ class Shell:
             return self.variables.test(without_bracket)
         if name == "false":
             return False
-        # `getopts OPTIONS NAME [words]` fails if neither the script nor the call has any words.
-        if name == "getopts" and not self.variables["@"] and not arguments[2:]:
+        if name == "getopts" and self._has_nothing_to_parse(arguments):
             return False
 
-        # `set -a` exports all later assignments, until `set +a`.
-        if switch := re.match(r"set (?:[-+]?\w+ )*([-+])(\w*a|\w*o allexport)", text):
+        if switch := _EXPORT_ALL.match(text):
             self.variables[EXPORTED] = "yes" if switch[1] == "-" else ""
 
         if calculation := _CALCULATION.fullmatch(text):
-            target, sign, operand = calculation.groups("")
-            formula = f"{target} {sign} ({operand})" if sign else operand
-            self.variables[target] = self.variables.arithmetic(formula)
+            self._calculate(*calculation.groups(""))
         elif name == "let" or name.startswith("(("):
             self.variables.arithmetic(text)  # This forgets the variables that it may assign.
         elif name in self._functions:
             self._call(self._functions[name], arguments)
         elif assigning := _ASSIGNING.match(text):
-            # `read`, `getopts` and `mapfile` may also assign these variables of their own.
-            self._assignments.forget_assigned(
-                [assigning[1] or assigning[2], "REPLY OPTARG MAPFILE"]
-            )
+            targets = assigning[1] or assigning[2]
+            self._assignments.forget_assigned([targets, _ASSIGNED_IMPLICITLY])
         elif _REPOSITIONING.match(text):
-            if name == "set" or self.variables["@"]:  # Without arguments, `shift` changes nothing.
+            if name == "set" or self.variables["@"]:  # `shift` changes nothing if `$@` is empty.
                 self.variables.forget(_POSITIONAL_PARAMETERS)
         elif name in _SUCCEEDING:
             return True
         else:
             self._builtin_or_program(name, arguments, line)
         return unknown(name)
+
+    def _has_nothing_to_parse(self, getopts_arguments: list[str]) -> bool:
+        """Return whether `getopts OPTIONS NAME [WORDS]` has neither `WORDS` nor any in `$@`."""
+        words = getopts_arguments[2:]
+        return not self.variables["@"] and not words
+
+    def _calculate(self, target: str, sign: str, operand: str) -> None:
+        """Follow `N = 3` or `N += 3`. `N++` has no operand, and makes `N` unknown."""
+        formula = f"{target} {sign} ({operand})" if sign else operand
+        self.variables[target] = self.variables.arithmetic(formula)
 
     def _builtin_or_program(self, name: str, arguments: list[str], line: int) -> None:
         """Follow a built-in command that changes the flow or the shell's state, or a program."""
@@ -328,11 +347,7 @@ class Shell:
         elif name == "shopt" and "lastpipe" in arguments:
             raise ShellError("pipelines may assign", line)
         elif name == "exit":
-            # A script that is certain to exit before it trains has presumably checked for arguments
-            # that the user did not give us. Such an exit is ignored.
-            has_trained = any(_TRAINS.search(command.value) for command, _ in self.commands)
-            if self._conditions or has_trained:
-                self._is_reachable = False
+            self._exit()
         elif name in ("source", ".") and arguments:
             self._include(arguments[0], line)
         elif name == "unset" and all(map(str.isidentifier, arguments)):
@@ -343,26 +358,36 @@ class Shell:
         else:
             self._program(name, arguments, line)
 
+    def _exit(self) -> None:
+        """End the current path, unless the script would then never train.
+
+        An unconditional exit before any training presumably follows a check for arguments that the
+        user has not given us, so it is ignored.
+        """
+        has_trained = any(_TRAINS.search(command.value) for command, _ in self.commands)
+        if self._conditions or has_trained:
+            self._is_reachable = False
+
     def _program(self, name: str, arguments: list[str], line: int) -> None:
         """Follow another program, or `eval`."""
         text = " ".join([name, *arguments])
         if _WRITING.match(text):
             self.outputs.add(Path(text.split()[-1]).name)
         elif script := _inline_script(arguments):
-            # The blank lines keep the line numbers. Options that were seen before keep their
-            # places, since expansion may have copied them into the inline script.
+            # An option in the inline script may come from a variable of the outer one. So the
+            # places at which options were written before are restored afterwards.
             earlier_places = dict(self.places)
             with self._subshell():
-                self.follow("\n" * (line - 1) + script)
+                self.follow("\n" * (line - 1) + script)  # The blank lines keep the line numbers.
             self.places |= earlier_places
         elif name == "eval" and re.fullmatch(r"eval \w+=[^\s;&|]*", text):  # As in `eval N=4`.
             self._assignments.assign(Word(arguments[0], line))
         elif _HAS_SETTINGS.search(text):
-            if name == "eval":
+            if name == "eval":  # It may also assign: `N=4` and `N+=4` count, but not `--n=4`.
                 assigned_names = re.findall(r"(?<![\w-])(\w+)\+?=", text)
                 self.variables.forget(assigned_names)
             self._collect(text, line)
-        elif _EVALUATING.match(text) or text == unknown() or self._may_be_function(name):
+        elif self._may_run_shell_code(name, text):
             self._forget_evaluated(text)
 
     def _collect(self, text: str, line: int) -> None:
@@ -384,14 +409,20 @@ class Shell:
         else:
             self.variables.forget(names)
 
-    def _may_be_function(self, name: str) -> bool:
-        """Return whether a partly unknown name, as in `setup_$SIZE`, fits one of the functions."""
+    def _may_run_shell_code(self, name: str, text: str) -> bool:
+        """Return whether the command `text` may run code in this shell, which could assign."""
+        is_wholly_unknown = text == unknown()  # As for `$(cat commands.txt)`.
+        if _EVALUATING.match(text) or is_wholly_unknown:
+            return True
+
+        # A partly unknown name, as in `setup_$SIZE`, may be that of one of the functions.
         pattern = MARK.sub("*", name)
         return bool(pattern.strip("*") and fnmatch.filter(self._functions, pattern))
 
     def _call(self, body: Block, arguments: list[str]) -> None:
         """Follow a function with its own positional parameters, and then drop its locals."""
-        parameters = dict.fromkeys("123456789", "") | dict.fromkeys("@*", " ".join(arguments))
+        all_arguments = " ".join(arguments)
+        parameters = dict.fromkeys("123456789", "") | {"@": all_arguments, "*": all_arguments}
         for number, argument in enumerate(arguments, 1):
             parameters[str(number)] = argument
         parameters["#"] = str(len(arguments))
@@ -402,13 +433,13 @@ class Shell:
 
     def _include(self, name: str, line: int) -> None:
         """Follow a sourced file. For `$ROOT/job.env` with an unknown root, `job.env` is sought."""
-        if re.search(r"(activate|conda\.sh|bashrc|profile)$|/profile\.d/", name):
-            return  # These set up the software, not the job.
+        if _SOFTWARE_SETUP.search(name):
+            return
 
-        # A file that is unknown, a device, a wildcard or written by the script may assign anything.
         known_suffix = MARK.split(name)[-1].lstrip("/")
-        if re.search(r"^$|^dev/|\*", known_suffix) or Path(name).name in self.outputs:
-            self.variables.forget()
+        is_written_by_script = Path(name).name in self.outputs
+        if _names_no_single_file(known_suffix) or is_written_by_script:
+            self.variables.forget()  # The content is unknown, and may assign anything.
             mark = MARK.fullmatch(name)
             if mark and mark[1]:
                 self.unknown_includes.append(Written(mark[1], line, self._assignments.file))
@@ -425,6 +456,22 @@ class Shell:
         self._assignments.file = known_suffix
         self.follow(Source(path).text)
         self._assignments.file = outer_file
+
+
+def _status_of_assignments(assignments: list[Word]) -> Status:
+    """Return the status of assignments without a command: only a `$(command)` in them can fail."""
+    runs_command = any(_COMMAND_SUBSTITUTION.search(word.text) for word in assignments)
+    return unknown() if runs_command else True
+
+
+def _is_one_quoted_value(word: Word) -> bool:
+    """Return whether a word starts with a quote, and is no list such as "$@" or "${array[@]}"."""
+    return word.text.startswith(("'", '"')) and "@" not in word.text
+
+
+def _names_no_single_file(known_suffix: str) -> bool:
+    """Return whether the known end of a path is empty, is a device, or has a wildcard."""
+    return bool(re.search(r"^$|^dev/|\*", known_suffix))
 
 
 def _inline_script(arguments: list[str]) -> str | None:

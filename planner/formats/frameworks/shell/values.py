@@ -44,6 +44,8 @@ NAME = re.compile(r"\b[A-Za-z_]\w*")
 """The name of a variable, such as `TP` in `2 * TP`."""
 _SIDE_EFFECT = re.compile(r"(?<![=!<>])=(?!=)|<<=|>>=|\+\+|--")
 """An arithmetic operator that assigns, as in `N = 4`, `N += 1` or `N++`, but not `N <= 4`."""
+_NAME_OUTSIDE_MARK = re.compile(rf"\b[A-Za-z_]\w*\b(?!{_END})")
+"""The name of a variable, unless it is the name within a mark."""
 _VARIABLE = re.compile(r"\$([A-Za-z_]\w*|[\d@*#?])")
 """A variable without braces, such as `$TP`, `$1` or `$@`."""
 _PARAMETER = re.compile(r"(\w+|[@*#])(?:\[[@*]\])?(?:(:?)([-=+?])(.*))?", re.DOTALL)
@@ -102,6 +104,13 @@ def _is_non_empty(value: str) -> Status:
     return bool(MARK.sub("", value))
 
 
+def _counts_as_set(value: str, *, has_colon: bool) -> Status:
+    """Return whether a variable is set for `${name-word}`, or with a colon for `${name:-word}`."""
+    if value == "":  # The script has assigned an empty value, since an unset variable has a mark.
+        return not has_colon
+    return _is_non_empty(value)
+
+
 class Variables:
     """The variables of a script; `fixed` ones keep their value whatever it assigns."""
 
@@ -125,7 +134,8 @@ class Variables:
         return f"{kind}{name}{_END}"
 
     def __setitem__(self, name: str, value: str) -> None:
-        # A mark that names no variable takes this name: after `TP=$3`, the user is asked for `TP`.
+        # A value that is just a mark, without a variable's name, is named after this variable.
+        # After `TP=$3` or `TP=$(nproc)`, the user is thus asked for `TP`.
         mark = MARK.fullmatch(value)
         if mark and not mark[1].isidentifier():
             kind = value[0]
@@ -201,28 +211,24 @@ class Variables:
         """Return the value of `${text}`; forms that `_PARAMETER` does not match are unknown."""
         match = _PARAMETER.fullmatch(text)
         if not match:
-            # An index is evaluated for its side effects, as in `${A[N=4]}`.
+            # An index may assign, as in `${A[N=4]}`. `arithmetic` then makes `N` unknown.
             self.arithmetic("".join(re.findall(r"\[(.*)\]", text)))
             return unknown()
         name, colon, action, word = match.groups()
         value = self[name]
 
-        # Without an index, an array gives its first element, whose end is not recorded.
+        # `$array` is the first element. An element may contain spaces, so its end is unknown.
         has_several_elements = self.values.get(ARRAY + name) and " " in value
         if has_several_elements and not text.startswith(f"{name}["):
             return unknown()
         if action in (None, "?"):  # `${name:?word}` only adds an error for an unset variable.
             return value
 
-        # The other actions ask whether the variable is set. With a colon, empty counts as unset.
-        if value:
-            is_set = _is_non_empty(value)
-        elif colon:
-            is_set = False
-        elif name in self.removed:
-            return unknown()  # The empty value may be genuine, or stand for an unset variable.
-        else:
-            is_set = True
+        # The other actions depend on whether the variable is set. An empty value that may come
+        # from `unset` does not tell, unless a colon makes empty and unset the same.
+        if not value and not colon and name in self.removed:
+            return unknown()
+        is_set = _counts_as_set(value, has_colon=bool(colon))
 
         # `${name:+word}` gives the word if the variable is set.
         if action == "+":
@@ -231,7 +237,8 @@ class Variables:
             return self.expand(word) if is_set else ""
 
         # `${name:-word}` gives the word if it is not set, and `${name:=word}` also assigns it.
-        if not is_set:
+        # If that is unknown, then so is the value, which is returned as it is.
+        if is_set is False:
             value = self.expand(word)
         if action == "=":
             self[name] = value
@@ -239,30 +246,31 @@ class Variables:
 
     def arithmetic(self, text: str) -> str:
         """Return the value of an expanded integer expression; unknown if it cannot be computed."""
-        # Assignments within a formula are not followed. Bash evaluates the value of a variable as a
-        # formula too, so they may also hide there.
-        formulas = [text, *(self[name] for name in NAME.findall(text))]
-        for formula in formulas:
+        self._forget_assigned_in(text)
+        substituted = _NAME_OUTSIDE_MARK.sub(lambda name: f"({self[name[0]]})", text)
+        try:
+            # A remaining mark is a syntax error, so it makes the result unknown.
+            return str(_integer(ast.parse(" ".join(substituted.split()), mode="eval").body))
+        except (SyntaxError, ValueError, KeyError, ArithmeticError, MemoryError):
+            return unknown(substituted)
+
+    def _forget_assigned_in(self, expression: str) -> None:
+        """Make unknown the variables of an expression that assigns, such as `N += 1`."""
+        # Bash evaluates the value of each variable as an expression too, which may also assign.
+        values = [self[name] for name in NAME.findall(expression)]
+        for formula in [expression, *values]:
             if _SIDE_EFFECT.search(formula):
                 self.forget(NAME.findall(formula))
-
-        # Replace the variables by their values, but leave the names within marks alone.
-        text = re.sub(rf"\b[A-Za-z_]\w*\b(?!{_END})", lambda name: f"({self[name[0]]})", text)
-        try:
-            return str(_integer(ast.parse(" ".join(text.split()), mode="eval").body))
-        except (SyntaxError, ValueError, KeyError, ArithmeticError, MemoryError):
-            return unknown(text)
 
     def test(self, words: Sequence[str]) -> Status:
         """Return the status of `[ words ]` in three-valued logic."""
         if "(" in words:
             return unknown(*words)
 
-        # OR binds less tightly than AND, so the test is split there first. A word at position 0 has
-        # no left operand, and so does not count as an operator.
-        if at := _position(words, "||", "-o"):
+        # OR binds less tightly than AND, so the test is split there first.
+        if at := _operator_index(words, "||", "-o"):
             return _either(self.test(words[:at]), self.test(words[at + 1 :]))
-        if at := _position(words, "&&", "-a"):
+        if at := _operator_index(words, "&&", "-a"):
             return _both(self.test(words[:at]), self.test(words[at + 1 :]))
 
         match words:
@@ -286,9 +294,10 @@ class Variables:
         return unknown(*words)
 
 
-def _position(words: Sequence[str], *wanted: str) -> int | None:
-    """Return the index of the first word that is one of `wanted`."""
-    return next((at for at, word in enumerate(words) if word in wanted), None)
+def _operator_index(words: Sequence[str], *signs: str) -> int | None:
+    """Return the index of the first of `signs` in `words`, if it has a left operand."""
+    at = next((at for at, word in enumerate(words) if word in signs), None)
+    return None if at == 0 else at
 
 
 def _either(*sides: Status) -> Status:
