@@ -183,5 +183,5 @@ class Speller:
         return {self.settings.name("optimizer"): name, "deepspeed.optimizer": None}
 
     def _writes_fsdp2(self, layout: Layout) -> bool:
-        """Return whether the edits write a new `fsdp_config`, which is always one for FSDP2."""
+        """Return whether the edits set FSDP2 up, by writing a new `fsdp_config`."""
         return bool(backend_edits(self.settings, self.file_layout, layout).get("fsdp_config"))

@@ -168,8 +168,8 @@ class ScriptReader:
     ) -> list[str]:
         """Return those words after the option `name` that are its value, and remark on the rest.
 
-        In `--lr $LR $EXTRA`, with both variables unknown, `$LR` stands where a value is expected.
-        `$EXTRA` does not, so it is taken for a variable with further options.
+        In `--num-layers $N $EXTRA`, with both variables unknown, `$N` stands where a value is
+        expected. `$EXTRA` does not, so it is taken for a variable with further options.
         """
         takes_value = re.search(FLAGS["with_value"], name)
         takes_many_values = name.endswith("data_path")

@@ -153,10 +153,10 @@ def _vocabulary(arguments: Arguments, fields: dict[str, Any]) -> int:
     if size and _is_vocab_size_reliable(arguments, size):
         return size
 
-    # A single guess is accepted, unless the script suggests another size.
+    # A single guess is accepted, unless a vocabulary file or the unreliable size contradicts it.
     guesses = _vocabulary_guesses(arguments, fields)
     listed = ", ".join(f"{guess} as in {origin}" for guess, origin in guesses.items())
-    suggests_other_size = _has_custom_vocabulary_file(arguments) or size > 0
+    suggests_other_size = _has_custom_vocabulary_file(arguments) or size != 0
     if len(guesses) != 1 or suggests_other_size:
         fix = "Give the tokenizer's size with `--define vocab-size=N`"
         if listed:

@@ -237,7 +237,7 @@ class Variables:
             return self.expand(word) if is_set else ""
 
         # `${name:-word}` gives the word if it is not set, and `${name:=word}` also assigns it.
-        # If that is unknown, then so is the value, which is returned as it is.
+        # If `is_set` is unknown, the value already has marks, and stays as it is.
         if is_set is False:
             value = self.expand(word)
         if action == "=":
