@@ -7,10 +7,8 @@ A *task* is one operation of one part of the batch, and repeats once per period.
 
 Two tasks that share a resource need an arc in each direction, with heights that add up to 1. The
 search chooses these heights depth first. A node of its tree is the matrix of longest paths under
-the arcs chosen so far, so that paths[a, b] <= start[b] - start[a]. A node branches on a triple
-(a, b, h): the run of b that is h periods later comes either before a, or after it. A branch is
-infeasible if its arc closes a cycle of positive length. If all are, the triples prove that there is
-no schedule.
+the arcs chosen so far, so that paths[a, b] <= start[b] - start[a]. A branch is infeasible if its
+arc closes a cycle of positive length. If all are, the tree proves that there is no schedule.
 
 Times are integers, with `TICKS` ticks per period, so all arithmetic is exact.
 """
@@ -38,19 +36,34 @@ class Verdict:
 
 
 def decide_period(layer: Layer, period: float, max_steps: int, run: Run) -> Verdict:
-    """Search for a schedule of this period in at most `max_steps` nodes, each in O(tasks^2)."""
+    """Search for a schedule of this period in at most `max_steps` nodes, each in O(tasks^2).
+
+    Write b(h) for the run of b that is h periods later. A node branches on a triple (a, b, h):
+    either a ends before b(h) starts, so that the arc a -> b has a height of at most h, or b(h) ends
+    before a starts, so that the height exceeds h. To choose the triple, the node finds the heights
+    that remain for each pair:
+
+    1. b(h) can end before a starts only if paths[a, b] + h * period + time[b] <= 0.
+    2. At the smallest h that violates this, a must come first. So this h is the `max_height` of the
+       arc a -> b, and an arc of that height is implied.
+    3. The two heights of a pair add up to 1, so that of a -> b is at least 1 - max_height(b, a).
+    4. That leaves `height_count` = max_height(a, b) + max_height(b, a) possible heights.
+
+    For example, take a period of 10, two times of 3, and paths[a, b] = -2. Step 1 holds for h = -1
+    but not for h = 0, so the maximum height is 0. The implied arc raises paths[a, b] from -2 to 3.
+    """
     ticks, root_paths = layer.longest_paths(period)
 
     # Arrays over the ordered pairs (a, b) of tasks that share a resource.
     a, b = layer.competing_pairs()
-    index_in_paths = a * len(ticks) + b
-    reverse_pair = np.lexsort((a, b))  # The position of (b, a).
+    index_in_paths = a * len(ticks) + b  # The flat index of paths[a, b].
+    reverse_pair = _reverse_positions(a, b)
     ticks_a = ticks[a]
     ticks_b = ticks[b]
 
     dead_ends = np.ones(len(ticks))  # By task; they start at one because they serve as weights.
     open_nodes = [root_paths]
-    cases = np.empty((max_steps, 3), np.int64)
+    triples = np.empty((max_steps, 3), np.int64)
 
     for step in range(max_steps):
         # Every node lengthens the proof, whose verification must also fit in the time limit.
@@ -58,49 +71,60 @@ def decide_period(layer: Layer, period: float, max_steps: int, run: Run) -> Verd
         if step % STEPS_PER_CLOCK_CHECK == 0 and run.stopping():
             break
 
-        # `height` is the smallest h for which b, h periods later, cannot end before a starts. So
-        # the arc a -> b of this height is implied. It would lengthen the path by `lengthening`.
         paths = open_nodes.pop()
-        lag = paths.take(index_in_paths)
-        height = np.floor((-ticks_b - lag) / TICKS) + 1
-        lengthening = ticks_a - height * TICKS - lag
+        path_a_to_b = paths.take(index_in_paths)
+        max_height = np.floor((-ticks_b - path_a_to_b) / TICKS) + 1
+        height_count = max_height + max_height[reverse_pair]
 
-        # The pair's final height lies between 1 - height(b, a) and height(a, b).
-        heights_left = height + height[reverse_pair]
+        # By how much the implied arc exceeds the path; a negative value is slack.
+        lengthening = ticks_a - max_height * TICKS - path_a_to_b
 
-        tightest_pair = heights_left.argmin()
+        tightest_pair = height_count.argmin()
         most_lengthened_pair = lengthening.argmax()
-        if heights_left[tightest_pair] < 1:
-            # A dead end: both branches on this pair close a positive cycle.
+        if height_count[tightest_pair] < 1:
+            # A dead end: this pair has no height left, so both branches will be infeasible.
             pair = tightest_pair
+            height = max_height[pair]
             dead_ends[[a[pair], b[pair]]] += 1
         elif lengthening[most_lengthened_pair] > 0:
-            # Propagation: of the two branches on this pair, only the implied arc is feasible.
+            # Propagation: only the branch that adds the implied arc will be feasible.
             pair = most_lengthened_pair
-        elif heights_left.max() == 1:
+            height = max_height[pair]
+        elif height_count.max() == 1:
             # All pairs are ordered, so the longest paths from task 0 are feasible start times.
             return Verdict(start=paths[0] / TICKS)
         else:
-            # Branch on an undecided pair of long tasks that have often led to dead ends, in the
-            # direction with more slack. Lowering the height makes both branches a restriction.
+            # Choose an undecided pair of long tasks that have often led to dead ends.
             weight = np.minimum(ticks_a, ticks_b) * (dead_ends[a] + dead_ends[b])
-            pair = np.where(heights_left > 1, weight, -1).argmax()
-            if lengthening[reverse_pair[pair]] < lengthening[pair]:
+            pair = np.where(height_count > 1, weight, -1).argmax()
+            reverse_has_more_slack = lengthening[reverse_pair[pair]] < lengthening[pair]
+            if reverse_has_more_slack:
                 pair = reverse_pair[pair]
-            height[pair] -= 1
+            # One branch fixes the height at its maximum, and the other has all lower heights.
+            height = max_height[pair] - 1
 
-        task_a, task_b, offset = a[pair], b[pair], height[pair]
-        cases[step] = task_a, task_b, offset
+        task_a, task_b = a[pair], b[pair]
+        triples[step] = task_a, task_b, height
 
         # Keep each branch whose arc closes no positive cycle. The last one is explored first.
-        b_before_a = (task_b, task_a, ticks[task_b] + offset * TICKS)
-        a_before_b = (task_a, task_b, ticks[task_a] - offset * TICKS)
+        b_before_a = (task_b, task_a, ticks[task_b] + height * TICKS)
+        a_before_b = (task_a, task_b, ticks[task_a] - height * TICKS)
         for tail, head, length in (b_before_a, a_before_b):
             if length + paths[head, tail] <= 0:
                 paths_via_arc = paths[:, tail, None] + length + paths[head]
                 open_nodes.append(np.maximum(paths, paths_via_arc))
 
         if not open_nodes:
-            return Verdict(cases=cases[: step + 1].copy())
+            return Verdict(cases=triples[: step + 1].copy())
 
     return Verdict()
+
+
+def _reverse_positions(a: IntArray, b: IntArray) -> IntArray:
+    """Return for each pair (a, b) the position of (b, a), in a sorted list that has both.
+
+    The pairs (0, 1), (0, 2), (1, 0) and (2, 0) give [2, 3, 0, 1].
+    """
+    # Sorting by b and then by a lists the pairs in the order of their reverses.
+    positions: IntArray = np.lexsort((a, b))
+    return positions

@@ -12,7 +12,7 @@ Without sizing, the number of executors is fixed. A plan's *total* is the sum of
 times in integer ticks; `view.mean` turns it into seconds per job.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Generator, Iterator, Sequence
 from functools import cached_property
 from itertools import permutations
 
@@ -52,20 +52,23 @@ class Search:
         self._rules = rules
         if instance.scheduler == "spark":
             self._rules = [rule for rule in rules if rule in SPARK_RULES]
-        # `hold` and `reserve` are not for Spark, or for a method that is one fixed rule.
+        # The rules `hold` and `reserve` have settings to tune. Spark has neither of them, and a
+        # method that stands for a single rule must not try others.
         self._tries_tuned_rules = len(self._rules) > 1 and instance.scheduler != "spark"
         self._has_later_arrivals = self._view.arrival[0] < self._view.arrival[-1]
 
-        # `too_few` is the most executors that provably miss the limit. When sizing, `proof` is the
-        # certificate for that number. `checked` holds the bounds that it proves.
         self._is_sizing = instance.objective == "executors"
         if self._is_sizing:
-            self._min_executors = too_few(instance, instance.executors) + 1
-            self.proof = certify(instance, max(self._min_executors - 1, 1))
+            provably_too_few = too_few(instance, instance.executors)
+            self._min_executors = provably_too_few + 1
+            certified_executors = max(provably_too_few, 1)
         else:
             self._min_executors = instance.executors
-            self.proof = certify(instance, instance.executors)
+            certified_executors = instance.executors
+        self.proof = certify(instance, certified_executors)
+        """The certificate: a lower bound on the mean completion time, on some executors."""
         self.checked = check_certificate(instance, self.proof)
+        """What `proof` implies: a bound on the objective, or that the limit cannot be met."""
 
         self.totals: dict[DispatchPlan, int] = {}
         """The total of each plan that has been replayed."""
@@ -92,7 +95,7 @@ class Search:
 
     def meets_limit(self, plan: DispatchPlan) -> bool:
         """Return whether a replayed plan meets the limit on the mean completion time, if any."""
-        return self.totals[plan] <= self._view.allowed
+        return self.totals[plan] <= self._view.allowed  # The limit, as a total.
 
     def _best_objective(self) -> float:
         if self._is_sizing:
@@ -101,16 +104,7 @@ class Search:
 
     def answer(self) -> Answer:
         """Return the best plan, with a note that compares the rules on as many executors."""
-        executors = self.best.executors
-        results = [
-            (total, plan.rule) for plan, total in self.totals.items() if plan.executors == executors
-        ]
-        # Going from worst to best leaves each rule with its best setting.
-        mean_by_rule = {rule: self._view.mean(total) for total, rule in sorted(results)[::-1]}
-        means = [f"`{rule}` {readable(mean, DURATION)}" for rule, mean in mean_by_rule.items()]
-        comparison = f"Mean completion on {counted(executors, 'executor')}: {', '.join(means)}."
-
-        notes = [comparison, *self._notes]
+        notes = [self._comparison_of_rules(self.best.executors), *self._notes]
         if (self.best.order or self.best.sequence) and self._has_later_arrivals:
             notes.append("The order is chosen in hindsight; the rules do not know future arrivals.")
         notes += self.task_order_notes()
@@ -121,14 +115,28 @@ class Search:
             notes=tuple(notes),
         )
 
+    def _comparison_of_rules(self, executors: int) -> str:
+        """Return a sentence with the best mean of each rule that was tried on these executors."""
+        results = [
+            (total, plan.rule) for plan, total in self.totals.items() if plan.executors == executors
+        ]
+        mean_by_rule = {}
+        for total, rule in sorted(results, reverse=True):  # Better settings overwrite worse ones.
+            mean_by_rule[rule] = self._view.mean(total)
+
+        means = [f"`{rule}` {readable(mean, DURATION)}" for rule, mean in mean_by_rule.items()]
+        return f"Mean completion on {counted(executors, 'executor')}: {', '.join(means)}."
+
     def task_order_notes(self) -> tuple[str, ...]:
         """Return the caveat that the search of all schedules keeps each stage's order of tasks."""
+        # A stage has one run for each stretch of tasks with equal times.
         has_unequal_tasks = any(len(stage.runs) > 1 for stage in self._view.stages)
         if self._instance.tasks > FEW_TASKS or not has_unequal_tasks:
             return ()
 
-        # Only `proof.optimum` comes from that search. The other bounds hold for every order.
-        if self.proof.optimum is None and self._is_closed():
+        # A proof without an optimum from that search is valid for every order of the tasks.
+        is_closed_for_every_order = self.proof.optimum is None and self._is_closed()
+        if is_closed_for_every_order:
             return ()
         return (
             "Each stage's tasks start in the order of `task_times`; another order, such as "
@@ -137,7 +145,25 @@ class Search:
 
     def candidates(self) -> Iterator[DispatchPlan]:
         """Yield the plans of the four steps; a plan may come more than once."""
-        # Step 1: gallop up from the lower bound with doubling steps, and then bisect.
+        most_failing = yield from self._bisection_plans()
+
+        # Step 2: fewer executors can end sooner (Graham 1969), so bisection may miss the fewest.
+        yield from self._descending_plans(most_failing)
+        yield from self._rule_plans(self.best.executors)
+
+        # Step 3: reserved cores serve short jobs that arrive while long tasks are running.
+        if self._tries_tuned_rules and self._has_later_arrivals:
+            yield from self._reserve_plans()
+
+        # Step 4: only a method that may plan a fixed order of jobs also searches all schedules.
+        if "order" in self._rules and self._instance.tasks <= FEW_TASKS:
+            yield from self._sequence_plans()
+
+    def _bisection_plans(self) -> Generator[DispatchPlan, None, int]:
+        """Yield the most promising rule on doubling steps up from the lower bound, and then bisect.
+
+        The return value is the largest number of executors that is known to fail with that rule.
+        """
         failing = self._min_executors - 1
         sufficient = self._instance.executors + 1
         step = 1
@@ -150,26 +176,19 @@ class Search:
             else:
                 failing = executors
                 step *= 2
+        return failing
 
-        # Step 2: fewer executors can end sooner (Graham 1969), so bisection may miss the fewest.
+    def _descending_plans(self, most_executors: int) -> Iterator[DispatchPlan]:
+        """Yield all rules on each number of executors, from the given one down to the bound."""
         replay_limit = self._replay_limit()
-        for executors in range(failing, self._min_executors - 1, -1):
+        for executors in range(most_executors, self._min_executors - 1, -1):
             if len(self.totals) > replay_limit:
                 self._notes.append(
                     f"Not every number of executors from {self._min_executors} to {executors} was "
                     "tried; with a time limit the search goes on."
                 )
-                break
+                return
             yield from self._rule_plans(executors)
-        yield from self._rule_plans(self.best.executors)
-
-        # Step 3: reserved cores serve short jobs that arrive while long tasks are running.
-        if self._tries_tuned_rules and self._has_later_arrivals:
-            yield from self._reserve_plans()
-
-        # Step 4: only a method that may plan a fixed order of jobs also searches all schedules.
-        if "order" in self._rules and self._instance.tasks <= FEW_TASKS:
-            yield from self._sequence_plans()
 
     def _rule_plans(self, executors: int) -> list[DispatchPlan]:
         """Return the plans of the rules on this many executors, the most promising first."""
@@ -187,8 +206,9 @@ class Search:
         return plans
 
     def _replay_limit(self) -> float:
-        """Return the count of replays at which a step that begins now ends, if no clock ends it."""
-        if self._run.remaining() is not None:
+        """Return the number of replays, counting earlier ones, after which the next step ends."""
+        has_time_limit = self._run.remaining() is not None
+        if has_time_limit:  # The clock ends the search instead.
             return float("inf")
 
         # `EFFORT` is the number of simulated tasks that one step may spend.
@@ -224,11 +244,11 @@ class Search:
                     return
                 yield plan
 
-            # A plan that meets the limit on these executors lowers the upper end.
-            if self._max_useful_executors() == high:
+            new_high = self._max_useful_executors()
+            if new_high == high:  # No plan has saved an executor, so try more of them.
                 low = executors + 1
             else:
-                high = self._max_useful_executors()
+                high = new_high
 
     @cached_property
     def _short_task_thresholds(self) -> list[int]:
@@ -248,7 +268,8 @@ class Search:
             meets_limit = best.total <= view.allowed
 
             # When sizing, an optimum gives a bound only if it shows that the executors are too few.
-            if best.is_optimal and not (self._is_sizing and meets_limit):
+            gives_bound = not self._is_sizing or not meets_limit
+            if best.is_optimal and gives_bound:
                 optimum = {"optimum": view.mean(best.total)}
                 self.proof = certify(self._instance, executors).model_copy(update=optimum)
                 self.checked = check_certificate(self._instance, self.proof)

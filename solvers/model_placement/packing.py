@@ -1,9 +1,8 @@
 """Vector bin packing of resident copies of models onto nodes, improved by swaps.
 
-A *copy* of a model serves a share of its requests, and takes that share of the model's `view.work`
-in node time. A *resident* copy also takes GPU memory and a slot, the two resources `ON_GPU`. Other
-requests are served *on demand* from host memory, and wait for a load. Identical nodes are of one
-*kind*. `view.replicas` is the number of resident copies that each model requires.
+A *copy* of a model serves a share of its requests, and takes that share of the model's work in node
+time. A *resident* copy also takes GPU memory and a slot. Other requests are served *on demand* from
+host memory, and wait for a load.
 
 1. `Packing.place` packs the copies that save most waiting per unit of capacity.
 2. `Packing.swap` saves more waiting, and merges unused capacity into usable gaps.
@@ -20,6 +19,8 @@ from planner.solvers.model_placement.greedy import ROUNDING, complete, pinned_co
 
 MARGINAL_COPIES = 10
 """How many of the best unpacked copies stand for those that might fill a gap. A tuning value."""
+MIN_GAIN_FACTOR = 1e-3
+"""Scales the gain below which a swap is not worth making. A tuning value."""
 
 # The rows of a packing's arrays: the scarcer of GPU memory and slots, the other one, and time.
 _SCARCE_ROW, _AMPLE_ROW, _TIME_ROW = range(3)
@@ -45,17 +46,61 @@ def unpinned_copies(
     return count.clip(min_count, len(view.nodes) - pinned_count), unserved
 
 
+def _savings(
+    view: View, on_demand_cost: FloatArray, time_price: float, model: IntArray, count: IntArray
+) -> FloatArray:
+    """Return what each copy saves by being resident, given its `model` and each model's `count`.
+
+    A resident model avoids its cheapest cost on demand, but still pays `time_price` for its work.
+    Its copies share the difference equally.
+    """
+    saving_by_model = on_demand_cost.min(axis=1) - view.work * time_price
+    saving: FloatArray = saving_by_model[model] / count[model]
+
+    # A copy that must be resident has an infinite saving. Give it a finite one that outweighs all
+    # optional copies together.
+    is_required = np.isinf(saving)
+    optional_total = saving[~is_required].sum()
+    saving[is_required] = 2 * optional_total if optional_total else 1.0
+    return saving
+
+
+def _capacity_beside_pins(
+    view: View, pinned: Placement, resident_time: FloatArray, need: FloatArray
+) -> FloatArray:
+    """Return the finite capacity [nodes, 4] that is left for copies with this need [copies, 4]."""
+    # Time is the last column, and resident copies get only `resident_time` of it.
+    capacity = np.c_[view.capacity[:, :TIME], resident_time] - pinned.used(view)
+
+    # A capacity above the total need never binds, and so can replace an infinite one.
+    finite_capacity: FloatArray = capacity.clip(0, need.sum(axis=0) + 1) * (1 + ROUNDING)
+    return finite_capacity
+
+
+def _scarcity(node_prices: FloatArray, capacity: FloatArray, need: FloatArray) -> FloatArray:
+    """Return a weight for each of the two resources `ON_GPU`, memory and slots.
+
+    The weight is the price of the whole capacity. If both prices are zero, it is the ratio of the
+    total need to the total capacity.
+    """
+    total_price: FloatArray = (node_prices * capacity).sum(axis=0)[ON_GPU]
+    if total_price.any():
+        return total_price
+    usage: FloatArray = need.sum(axis=0)[ON_GPU] / capacity.sum(axis=0)[ON_GPU].clip(ROUNDING)
+    return usage
+
+
 class Packing:
     """An assignment of copies to nodes, where they are resident, or else to `outside`.
 
     `outside` is an extra node of infinite capacity. Every node also holds a *blank* copy that takes
-    nothing, so that moving a copy is a swap with a blank. The copies that the field `pin` requires
-    are not packed, and only reduce the capacity.
+    nothing, so that moving a copy is a swap with a blank. *Pinned* copies, which the user has put
+    on a node, are not packed, and only reduce the capacity.
 
     Parameters
     ----------
     prices
-        [kinds of node, 4]: the dual value of each resource.
+        [kinds, 4]: the dual value of each resource on each kind of identical nodes.
     resident_time
         [nodes]: the fraction of each node's time that resident copies may take.
     max_copy_time
@@ -86,68 +131,65 @@ class Packing:
         model = np.repeat(np.arange(len(count)), count)
         need = view.uses(model, self.share_per_copy[model], resident=1)  # [copies, 4]
 
-        # At the prices, a model on demand costs its waiting, host memory and time. If resident, it
-        # still pays for its time.
+        # On demand, a model costs its waiting, plus the price of its host memory and time.
         priced_resources = np.c_[view.size, view.work] @ prices[:, [HOST, TIME]].T
         self.on_demand_cost = view.on_demand_waiting + priced_resources  # [models, kinds]
         min_time_price = prices[:, TIME].min()
-        saving_by_model = self.on_demand_cost.min(axis=1) - view.work * min_time_price
-        saving = saving_by_model[model] / count[model]
+        saving = _savings(view, self.on_demand_cost, min_time_price, model, count)
 
-        # The saving of a copy that must be resident is infinite; use twice that of all others.
-        is_required = np.isinf(saving)
-        saving[is_required] = 2 * saving[~is_required].sum() or 1.0
-
-        # The capacity [nodes, 4] beside the pins, made finite by capping it above the total need.
-        capacity = np.c_[view.capacity[:, :TIME], resident_time] - self.pinned.used(view)
-        capacity = capacity.clip(0, need.sum(axis=0) + 1) * (1 + ROUNDING)
+        # Measure each resource in mean capacities of a node, so that resources can be compared.
+        capacity = _capacity_beside_pins(view, self.pinned, resident_time, need)
         unit = capacity.mean(axis=0).clip(ROUNDING)
-        scaled_need = (need / unit).T
+        scaled_need = (need / unit).T  # [4, copies]
+        scaled_capacity = (capacity / unit).T  # [4, nodes]
 
-        # Memory and slots are as scarce as their total price, or if both are free, as their usage.
-        scarcity = (prices[view.kind] * capacity).sum(axis=0)[ON_GPU]
-        if not scarcity.any():
-            scarcity = need.sum(axis=0)[ON_GPU] / capacity.sum(axis=0)[ON_GPU].clip(ROUNDING)
-        self.density = saving / (scarcity / scarcity.max() @ scaled_need[ON_GPU])
+        # A copy's size adds up its memory and slot, with the weight 1 for the scarcer of the two.
+        scarcity = _scarcity(prices[view.kind], capacity, need)
+        weights = scarcity / scarcity.max()
+        weighted_size = weights @ scaled_need[ON_GPU]
+        self.density = saving / weighted_size
         fits_no_node = need[:, MEMORY] > capacity[:, MEMORY].max()
         self.density[fits_no_node] = 0
 
-        # All copies start outside. They are followed by one blank for each node, and for `outside`.
+        # Reorder the resources as `_SCARCE_ROW`, `_AMPLE_ROW` and `_TIME_ROW`.
+        is_memory_scarcer = scarcity[MEMORY] > scarcity[SLOTS]
+        rows = [MEMORY, SLOTS, TIME] if is_memory_scarcer else [SLOTS, MEMORY, TIME]
+
+        # Arrays by copy end with the blanks. All other copies start outside.
         blanks = self.outside + 1
         self.model = np.r_[model, np.full(blanks, _BLANK)]
         self.node = np.r_[np.full(len(model), self.outside), np.arange(blanks)]
         self.saving = np.pad(saving, (0, blanks))
-
-        is_memory_scarcer = scarcity[MEMORY] > scarcity[SLOTS]
-        rows = [MEMORY, SLOTS, TIME] if is_memory_scarcer else [SLOTS, MEMORY, TIME]
         self.need = np.pad(scaled_need[rows], ((0, 0), (0, blanks)))
-        self.free = np.c_[(capacity / unit).T[rows], np.full(len(rows), np.inf)]
+
+        # Arrays by node end with `outside`.
+        self.free = np.c_[scaled_capacity[rows], np.full(len(rows), np.inf)]
         self.time_price = np.r_[prices[view.kind, TIME] - min_time_price, 0] * unit[TIME]
 
-        # Placeholders until `place` sets them.
+        # Placeholders until `_estimate_gap_value` sets them.
         self.marginal_density = 0.0
         self.marginal_time_per_unit = 0.0
 
     def place(self, rng: np.random.Generator, noise: float) -> None:
         """Pack the densest copies that fit the total capacity of the nodes."""
         need = self.need
-        free_on_nodes = self.free[:, : self.outside]
+        free_on_nodes = self.free[:, : self.outside]  # A view, which follows every move.
         densest_first = np.argsort(-self.density * rng.lognormal(0, noise, len(self.density)))
-        cumulative_need = need[:, densest_first].cumsum(axis=1).T
-        count = (free_on_nodes.sum(axis=1) >= cumulative_need).all(axis=1).sum()
-        chosen = densest_first[:count]
 
-        # The copies at the cut-off are those that more capacity would admit. They tell `swap` what
-        # a unit of the scarce resource is worth, and how much time it takes to use one.
-        marginal = densest_first[max(0, count - 1) : count + MARGINAL_COPIES]
-        self.marginal_density = self.density[marginal[:2]].min()
-        time_per_unit = need[_TIME_ROW, marginal].sum() / need[_SCARCE_ROW, marginal].sum()
-        self.marginal_time_per_unit = max(time_per_unit, ROUNDING)
+        # Choose the longest prefix of that order that fits in every resource.
+        prefix_need = need[:, densest_first].cumsum(axis=1).T  # [copies, 3]
+        prefix_fits = (free_on_nodes.sum(axis=1) >= prefix_need).all(axis=1)
+        chosen_count = prefix_fits.sum()
+        chosen = densest_first[:chosen_count]
 
-        # Required replicas go first, and large copies before small ones.
-        total_need = need[:, chosen].sum(axis=0) * rng.lognormal(0, noise, count)
+        last_chosen = max(0, chosen_count - 1)
+        self._estimate_gap_value(densest_first[last_chosen : chosen_count + MARGINAL_COPIES])
+
+        # Models with required replicas go first, and large copies before small ones.
+        total_need = need[:, chosen].sum(axis=0) * rng.lognormal(0, noise, chosen_count)
         is_optional = self.view.replicas[self.model[chosen]] == 0
-        for copy in chosen[np.lexsort((-total_need, is_optional))]:
+        packing_order = chosen[np.lexsort((-total_need, is_optional))]  # The last key leads.
+        for copy in packing_order:
             # No node may hold two copies of a model, whether packed or pinned.
             model = self.model[copy]
             fits = (self.free >= need[:, [copy]]).all(axis=0)
@@ -159,19 +201,37 @@ class Packing:
                 alignment = need[:, copy] @ free_on_nodes
                 self._move(copy, int(np.where(fits, alignment, -1).argmax()))
 
+    def _estimate_gap_value(self, marginal: IntArray) -> None:
+        """Estimate what a free unit of the scarce resource saves, and the time needed to use it.
+
+        `marginal` lists the last copy that was chosen, and then the first ones that were left out.
+        More capacity would go to such copies.
+        """
+        on_both_sides_of_cutoff = marginal[:2]
+        self.marginal_density = self.density[on_both_sides_of_cutoff].min()
+
+        total_time = self.need[_TIME_ROW, marginal].sum()
+        total_scarce = self.need[_SCARCE_ROW, marginal].sum()
+        self.marginal_time_per_unit = max(total_time / total_scarce, ROUNDING)
+
     def swap(self, half_value_gap: float, rng: np.random.Generator, run: Run) -> None:
         """Swap pairs of copies while the waiting saved plus the value of the gaps grows.
 
-        A node's *gap* g is its free amount of the scarce resource, as far as it has the time to use
-        it. The gap is worth marginal_density * g^2 / (g + h), where h is `half_value_gap` mean
-        copies. That is convex, so small gaps merge into one that can take another copy.
+        A node's *gap* is its free amount of the scarce resource, as far as it has the time to use
+        it. A large gap can take further copies, whereas a tiny one is wasted. So a gap g is worth
+
+            marginal_density * g * g / (g + h),
+
+        where h is `half_value_gap` times the mean need of a copy. With h = 1 and a density of 1,
+        two gaps of 1 are worth 0.5 each, but one gap of 2 is worth 1.33. Merging gaps thus pays.
         """
         need, node, free = self.need, self.node, self.free
         mean_need = need[_SCARCE_ROW, self.model != _BLANK].mean()
         h = half_value_gap * mean_need
 
-        # Negligible gains are ignored, so that the search ends. The factor is a tuning value.
-        min_gain = 1e-3 * self.marginal_density * mean_need / (1 + h) + ROUNDING * self.saving.max()
+        # Negligible gains are ignored, so that the search ends.
+        negligible_gap_value = MIN_GAIN_FACTOR * self.marginal_density * mean_need / (1 + h)
+        min_gain = negligible_gap_value + ROUNDING * self.saving.max()
 
         def gap_value(free_capacity: FloatArray) -> FloatArray:
             usable_in_time = free_capacity[_TIME_ROW] / self.marginal_time_per_unit
@@ -179,6 +239,7 @@ class Packing:
             gap = np.where(np.isinf(gap), 0, gap)  # `outside` has no gap.
             return np.asarray(self.marginal_density * gap * gap / (gap + h))
 
+        # Each pass revisits only the copies on nodes that the previous pass has changed.
         changed_nodes = set(range(self.outside))
         while changed_nodes:
             candidates = np.flatnonzero(np.isin(node, list(changed_nodes)))
@@ -190,10 +251,11 @@ class Packing:
                 if here == self.outside:
                     continue
 
-                # A swap adds the difference of the needs here, and frees it at the other node.
+                # A swap adds the difference of the needs here, and frees it at the partner's node.
                 difference = need - need[:, [copy]]  # [3, copies]: one column per possible partner
-                fits = (difference <= free[:, [here]]) & (-difference <= free.take(node, axis=1))
-                partners = np.flatnonzero(fits.all(axis=0) & (node != here))
+                fits_here = difference <= free[:, [here]]
+                fits_there = -difference <= free.take(node, axis=1)
+                partners = np.flatnonzero((fits_here & fits_there).all(axis=0) & (node != here))
                 if not len(partners):
                     continue
                 there = node[partners]
@@ -202,7 +264,11 @@ class Packing:
                 # Only a swap with `outside` changes which copies are resident.
                 saving_change = self.saving[partners] - self.saving[copy]
                 gain = np.where(there == self.outside, saving_change, 0.0)
+
+                # The time that is added here is no longer paid for there.
                 gain += added[_TIME_ROW] * (self.time_price[there] - self.time_price[here])
+
+                # The gaps of both nodes change.
                 value_before = gap_value(free)
                 value_here = gap_value(free[:, [here]] - added)
                 value_there = gap_value(free.take(there, axis=1) + added)
