@@ -5,14 +5,13 @@ answer is a *conclusion*, which states how one metric varies over the cases. By 
 is the *figure*, by which practitioners compare plans, such as bus bandwidth. Further metrics are
 stated only if they behave differently, and are then called *contrasts*.
 
-A `Series` has one metric's value for each case. In the `CaseTable`, `performances` has the figures
-and baselines of the cases, and `intact` the axes that list failures. A `Sheet` is a table for
-programs, with an optional `display` that people see instead.
+A `Series` has one metric's value for each case. A `Sheet` is a table for programs, with an optional
+`display` that people see instead.
 """
 
 import functools
 import math
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from typing import Any
@@ -80,52 +79,60 @@ class Answer:
         if self.decision or conclusion is None:
             return []
 
-        # `contrast` returns a sentence only for a series that does not follow.
-        contrasts = list(filter(conclusion.contrast, self._companions(conclusion)))
+        contrasts = _diverging(conclusion, self._usual_candidates(conclusion))
         if contrasts or not _is_flat(conclusion.series):
             return contrasts
 
         # A flat figure must not suggest that nothing changes, so look for any metric that does.
-        return list(filter(conclusion.contrast, self._other_metrics(conclusion.series)))[:1]
+        return _diverging(conclusion, self._other_metrics(conclusion.series))[:1]
 
-    def _companions(self, conclusion: Conclusion) -> Iterator[Series]:
-        """Yield the usual candidates for a contrast: the baseline, and the cost or rates per GPU.
-
-        Baselines and rates qualify only if the conclusion follows one axis (`is_sweep`). In a
-        ranking of cases, some pair nearly always diverges.
-        """
+    def _usual_candidates(self, conclusion: Conclusion) -> Iterator[Series]:
+        """Yield the baseline, and then the cost of a training run or else the rates per GPU."""
+        # In a mere ranking of cases, some pair nearly always diverges in a baseline or a rate.
+        follows_one_axis = conclusion.is_sweep
         series = conclusion.series
-        table = self.table
-        performances = table.performances
 
-        # `compare_if_few` evaluates the baselines, unless there are too many cases for one table.
-        if performances.has_baseline(series) and performances.compare_if_few():
-            baseline = performances.baseline(series)
-            # The values form a curve only if all cases have the same baseline. A study that varies
-            # the method needs none, since it already compares the methods with each other.
-            has_one_baseline = len(performances.baseline_names(range(len(table)))) == 1
-            if conclusion.is_sweep and has_one_baseline and "method" not in table.axes:
-                yield replace(baseline, label=f"{series.label} under {baseline.label}")
+        baseline = self._common_baseline(series)
+        compares_methods = "method" in self.table.axes  # Such a study needs no further baseline.
+        if baseline is not None and follows_one_axis and not compares_methods:
+            yield replace(baseline, label=f"{series.label} under {baseline.label}")
 
-        if "cost" in run_totals(table):  # The cases give the cost of a whole training run.
-            yield table.series("cost")
+        if "cost" in run_totals(self.table):
+            yield self.table.series("cost")
+        elif follows_one_axis:
+            yield from self._rates_per_gpu(series)
+
+    def _common_baseline(self, series: Series) -> Series | None:
+        """Return a series under current practice, if that is the same method in every case."""
+        performances = self.table.performances
+        if not performances.has_baseline(series):
+            return None
+        if not performances.compare_if_few():  # It runs the baselines, unless there are too many.
+            return None
+
+        baseline = performances.baseline(series)
+        names = performances.baseline_names(range(len(self.table)))
+        return baseline if len(names) == 1 else None
+
+    def _rates_per_gpu(self, series: Series) -> Iterator[Series]:
+        """Yield the figures that give a rate, such as tokens per second, for one GPU."""
+        if series.sense != "max":
             return
+        if any(map(idle_gpus, self.table)):
+            return  # Such a rate leaves out idle GPUs, and so would favour a case that has some.
 
-        # A series to be maximised may have a rate per GPU. That rate leaves out idle GPUs, and so
-        # would favour a case that has some.
-        if conclusion.is_sweep and series.sense == "max" and not any(map(idle_gpus, table)):
-            for figure in performances.figures:
-                if figure.name.endswith("_per_gpu") and figure.unit == series.unit:
-                    yield figure
+        for figure in self.table.performances.figures:
+            if figure.name.endswith("_per_gpu") and figure.unit == series.unit:
+                yield figure
 
     def _other_metrics(self, series: Series) -> list[Series]:
         """Return the further numeric metrics that could be stated beside a series."""
-        # The first of the `figures` is the one by which the cases are compared.
-        others = self.table.performances.figures[1:] or varying_metrics(self.table)
+        further_figures = self.table.performances.figures[1:]
+        others = further_figures or varying_metrics(self.table)
 
         # A partial metric, such as a time without start-up, would seem to contradict the figure.
-        # A second rate in the same unit, such as goodput with its surplus, would read as a gain.
         misleading = partial_metrics(self.table)
+        # A second rate in the same unit, such as goodput with its surplus, would read as a gain.
         for other in others:
             if other.unit == series.unit and other.sense == "max":
                 misleading.add(other.name)
@@ -166,13 +173,7 @@ class Answer:
 
     def cases(self) -> Sheet:
         """Return every case, with all that the headline states."""
-        # The conclusion has a list of levels for each sentence. A level is a group of cases with
-        # nearly equal values, or `None` for an ellipsis. The first case of each level is shown.
-        named_cases = set()
-        if self.conclusion:
-            for levels in self.conclusion.levels:
-                for level in filter(None, levels):
-                    named_cases.add(min(point.case for point in level))
+        named_cases = _first_cases_of_levels(self.conclusion) if self.conclusion else set()
         return views.cases(self.table, self.value, self.contrasts, named_cases)
 
     def pivot(self, rows: str | None, columns: str | None) -> Sheet:
@@ -193,7 +194,11 @@ class Answer:
     def _failures(self) -> Sheet | None:
         """Return one row for each outcome of a failure, the worst first, if nothing else varies."""
         table = self.table
-        if self.conclusion is None or len(table.axes) != 1 or table.axes[0] not in table.intact:
+        if (
+            self.conclusion is None
+            or len(table.axes) != 1
+            or not self._lists_failures(table.axes[0])
+        ):
             return None
         return failure_tables.failures(table, self.conclusion.series, self.contrasts)
 
@@ -205,20 +210,50 @@ class Answer:
         if run_totals(table) or any(series.name != BASELINE for series in self.contrasts):
             return None
 
-        # The rows are preferably the longer axis, and one that does not list failures.
         axes = [axis for axis in table.axes if axis != "seed"]
-        axes.sort(key=lambda axis: (axis in table.intact, -len(table.study.axes[axis])))
-        if len(axes) == 2:
-            for row_axis, column_axis in (axes, reversed(axes)):
-                if len(table.study.axes[column_axis]) > GRID_COLUMNS:
-                    continue
-                grid = pivots.grid(table, row_axis, column_axis, self.value)
-                return failure_tables.without_repeats(grid) if row_axis in table.intact else grid
+        if rows_and_columns := self._grid_axes(axes):
+            row_axis, column_axis = rows_and_columns
+            grid = pivots.grid(table, row_axis, column_axis, self.value)
+            return failure_tables.without_repeats(grid) if self._lists_failures(row_axis) else grid
 
-        # Otherwise a grid is still worthwhile if it averages seeds; `None` leaves the axes to it.
+        # A grid with the default rows and columns is still worthwhile if it averages seeds.
         if axes and "seed" in table.axes:
             return pivots.grid(table, None, None, self.value)
         return None
+
+    def _grid_axes(self, axes: Sequence[str]) -> tuple[str, str] | None:
+        """Return the axes of the rows and the columns, if there are two and one is short enough."""
+        if len(axes) != 2:
+            return None
+
+        # For the rows, prefer an axis that does not list failures, and then the longer axis.
+        length = {axis: len(self.table.study.axes[axis]) for axis in axes}
+        preferred, other = sorted(
+            axes, key=lambda axis: (self._lists_failures(axis), -length[axis])
+        )
+        if length[other] <= GRID_COLUMNS:
+            return preferred, other
+        if length[preferred] <= GRID_COLUMNS:
+            return other, preferred
+        return None
+
+    def _lists_failures(self, axis: str) -> bool:
+        """Return whether an axis lists failures; only such an axis has an intact value."""
+        return axis in self.table.intact
+
+
+def _diverging(conclusion: Conclusion, candidates: Iterable[Series]) -> list[Series]:
+    """Return the candidates for which the conclusion has a contrasting sentence."""
+    return [series for series in candidates if conclusion.contrast(series)]
+
+
+def _first_cases_of_levels(conclusion: Conclusion) -> set[int]:
+    """Return the first case of each level: a group of nearly equal values that a clause states."""
+    cases = set()
+    for sentence in conclusion.levels:
+        for level in filter(None, sentence):  # `None` stands for an ellipsis.
+            cases.add(min(point.case for point in level))
+    return cases
 
 
 def _is_flat(series: Series) -> bool:

@@ -5,8 +5,9 @@ For example: `Bus bandwidth: 167 GB/s with 4 spines; 311 GB/s (+86 %) with 8 or 
 A *series* is one metric over all cases. An axis either lists failures, beside the *intact* system,
 or is a *design* axis, such as the number of spines. The text is built in three steps:
 
-1. The `Outline` divides the cases into *sweeps*, one for each sentence.
-2. Each sweep gets a *point* for each value of the axis that the sentence follows.
+1. The `Outline` divides the cases into *sweeps*, one for each sentence. With both kinds of axis,
+   one sweep has the intact cases, and another the failed ones, of which the worst is stated.
+2. Each sweep gets a *point* for each value of the axes that the sentence follows (`along`).
 3. Neighbouring points within the share `NEAR` merge into *levels*, and each level gets a clause.
 """
 
@@ -33,7 +34,7 @@ MOST_SENTENCES = 3
 MANY_LEVELS = 5
 """A single sentence along a design axis is abridged if it has more levels than this."""
 FEW_LEVELS = 3
-"""The same for any other sentence."""
+"""Any other sentence is abridged if it has more levels than this."""
 
 
 class Conclusion:
@@ -45,14 +46,14 @@ class Conclusion:
         self.running = table.running(series)
         """The series if the intact system's plan stays in place after each failure, or `None`."""
 
-        # Sentences follow the axes `outline.along`: design axes, or else those of failures. With
-        # both kinds, one sentence is on the intact system, and one on the worst case over the
-        # failure axes `outline.worst_over`. That list is otherwise empty.
         self._outline = outline = Outline(table)
         self.axes = outline.axes
-        self.is_summary = bool(outline.design_axes) and len(outline.along) > 1
+        has_design_axes = bool(outline.design_axes)
+        self._varies_design_and_failures = bool(outline.worst_over)
+        self._ranks_failures = bool(outline.along) and not has_design_axes
+        self.is_summary = has_design_axes and len(outline.along) > 1
         """Whether sentences give only the best and the worst combination of several axes."""
-        self.is_sweep = bool(outline.design_axes) and len(outline.along) == 1
+        self.is_sweep = has_design_axes and len(outline.along) == 1
         """Whether sentences follow one axis, instead of ranking failures or combinations."""
         self.case = _example_case(table, series, outline)
 
@@ -64,15 +65,12 @@ class Conclusion:
 
         sentences = []
         for sweep, levels in zip(self._sweeps, self.levels, strict=True):
-            sentences.append(self._sentence(series, sweep, levels))
+            sentences.append(self._main_sentence(sweep, levels))
         sentences += self._without_replanning()
         if self.is_summary:  # Name the axes that matter most.
             sentences += leading_axes(table, series, outline.along, self._points[0])
         if omitted_count := len(all_sweeps) - len(self._sweeps):
-            # There are many sweeps only if one further axis has a sweep for each of its values.
-            (other_axis,) = set(self.axes) - set(outline.along)
-            omitted = counted(omitted_count, "more value")
-            sentences.append(f"The table has {omitted} of {table.titles[other_axis]}.")
+            sentences.append(self._on_omitted_sweeps(omitted_count))
         sentences += self._on_unnamed_cases()
         self.text = " ".join(sentences)
 
@@ -81,19 +79,24 @@ class Conclusion:
         for sweep, points in zip(self._sweeps, self._points, strict=True):
             other_points = self._outline.points(other, sweep)
             other_points = [point for point in other_points if point.value is not None]
-            other_values = {self._labels(point): point.value for point in other_points}
-
-            # A cost is a value times `sign`, which is -1 where more is better.
-            cost_pairs = []
-            for point in points:
-                other_value = other_values.get(self._labels(point))
-                if point.value is not None and other_value is not None:
-                    cost_pairs.append((self.series.sign * point.value, other.sign * other_value))
-
-            if _diverge(cost_pairs):
-                without_notes = [point._replace(note="") for point in other_points]
-                return self._sentence(other, sweep, self._levels(other, without_notes, FEW_LEVELS))
+            if _diverge(self._cost_pairs(points, other, other_points)):
+                return self._contrasting_sentence(other, sweep, other_points)
         return ""
+
+    def _cost_pairs(
+        self, points: Sequence[Point], other: Series, other_points: Sequence[Point]
+    ) -> list[tuple[float, float]]:
+        """Return the costs of the main series and of `other`, wherever both have a value.
+
+        A cost is a value times the `sign` of its series, which is -1 where more is better.
+        """
+        other_values = {self._labels(point): point.value for point in other_points}
+        pairs = []
+        for point in points:
+            other_value = other_values.get(self._labels(point))
+            if point.value is not None and other_value is not None:
+                pairs.append((self.series.sign * point.value, other.sign * other_value))
+        return pairs
 
     def _labels(self, point: Point) -> tuple[str, ...]:
         return tuple(self._table[point.case].labels[axis] for axis in self._outline.along)
@@ -105,43 +108,59 @@ class Conclusion:
         if self.is_summary:
             return extremes(levels_of(points), series)
         if max_levels is None:
-            max_levels = MANY_LEVELS if self.is_sweep and len(self._sweeps) == 1 else FEW_LEVELS
+            is_only_sentence = len(self._sweeps) == 1
+            max_levels = MANY_LEVELS if self.is_sweep and is_only_sentence else FEW_LEVELS
         return abridged(levels_of(points), max_levels, is_ranked=not self._outline.is_numeric)
 
-    def _sentence(self, series: Series, sweep: Sweep, levels: Sequence[Level | None]) -> str:
-        """Return the sentence of a sweep, on the main series or on a contrasting one."""
-        outline = self._outline
-        is_main = series is self.series
-        is_opening = is_main and sweep is self._sweeps[0]
-        values = clauses(
+    def _main_sentence(self, sweep: Sweep, levels: Sequence[Level | None]) -> str:
+        """Return a sentence on the main series; only the first names the series and the axis."""
+        # `sweep.setting` is what the sweep's cases have in common, as in ` with 8 nodes`.
+        if sweep is self._sweeps[0]:
+            values = self._clauses(self.series, levels, names_axis=True)
+            return f"{self._subject(self.series)}{sweep.setting}: {values}."
+
+        labelled_values = self._clauses(self.series, levels, names_axis=False)
+        values = self._without_labels(self.series, levels) or labelled_values
+        return f"{capitalised(sweep.setting.strip())}: {values}."
+
+    def _contrasting_sentence(self, other: Series, sweep: Sweep, points: Sequence[Point]) -> str:
+        """Return a short sentence on the points of a further series."""
+        without_notes = [point._replace(note="") for point in points]
+        levels = self._levels(other, without_notes, FEW_LEVELS)
+        labelled_values = self._clauses(other, levels, names_axis=False)
+        values = self._without_labels(other, levels) or labelled_values
+
+        # The intact sweep has no setting, but needs one here, after the sentence on failures.
+        setting = sweep.setting
+        if self._varies_design_and_failures and not setting:
+            setting = " without a failure"
+        return f"{self._subject(other)}{setting}: {values}."
+
+    def _clauses(
+        self,
+        series: Series,
+        levels: Sequence[Level | None],
+        *,
+        names_axis: bool,
+        reference: float | None = None,
+    ) -> str:
+        """Return each level's value and labels, and its change from `reference` or the first."""
+        return clauses(
             self._table,
             series,
-            outline.along,
+            self._outline.along,
             levels,
-            is_titled=is_opening,
+            reference,
+            is_titled=names_axis,
             are_extremes=self.is_summary,
         )
-
-        # `sweep.setting` is what the sweep's cases have in common, as in ` with 8 nodes`.
-        if is_opening:
-            return f"{self._subject(series)}{sweep.setting}: {values}."
-
-        values = self._without_labels(series, levels) or values
-        if is_main:  # The opening sentence has named the series.
-            return f"{capitalised(sweep.setting.strip())}: {values}."
-
-        setting = sweep.setting
-        if outline.worst_over and not setting:  # It may follow a sentence on failures.
-            setting = " without a failure"
-        return f"{self._subject(series)}{setting}: {values}."
 
     def _subject(self, series: Series) -> str:
         subject = series.label
         if series is self.series:
             if series.errors:  # Only the predictions of a cost model have expected errors.
                 subject = f"predicted {subject}"
-            ranks_failures = self._outline.along and not self._outline.design_axes
-            if ranks_failures:
+            if self._ranks_failures:
                 subject += " with replanning"
         if "seed" in self._table.axes and "seed" not in self.axes:
             subject += " (mean over seeds)"
@@ -170,44 +189,54 @@ class Conclusion:
             yield "The running routes do as well."
             return
 
-        # The last sweep has the failures. The intact system is the reference, but is not repeated.
-        points = self._outline.points(running, self._sweeps[-1])
+        sweep_with_failures = self._sweeps[-1]
+        points = self._outline.points(running, sweep_with_failures)
+
+        # The intact value has been stated already, and serves only as the reference for changes.
         intact_value = next((point.value for point in points if point.is_intact), None)
         all_levels = self._levels(running, points)
         levels = [level for level in all_levels if not (level and level[0].is_intact)]
 
         values = self._without_labels(running, levels)
         if not values:
-            along = self._outline.along
-            values = clauses(
-                self._table, running, along, levels, intact_value, are_extremes=self.is_summary
-            )
-        setting = " after the worst failure" if self._outline.worst_over else ""
+            values = self._clauses(running, levels, names_axis=True, reference=intact_value)
+        setting = " after the worst failure" if self._varies_design_and_failures else ""
         yield f"With the running routes{setting}: {values}."
+
+    def _on_omitted_sweeps(self, count: int) -> str:
+        """Return the sentence that refers to the table for the sweeps that are not stated."""
+        # There are many sweeps only if one further axis has a sweep for each of its values.
+        (other_axis,) = set(self.axes) - set(self._outline.along)
+        return f"The table has {counted(count, 'more value')} of {self._table.titles[other_axis]}."
 
     def _on_unnamed_cases(self) -> Iterator[str]:
         """Yield sentences on the cases without a valid plan that no earlier sentence names."""
-        stated_cases: set[int] = set()  # By case number.
-        for levels in self.levels:
-            for level in filter(None, levels):
-                stated_cases.update(point.case for point in level)
-
+        named_cases = self._named_cases()
         by_reason: dict[str, list[int]] = {}
-        # The cases of a group differ only in their seed. A case `holds` if it has a feasible plan.
-        # A `shortfall` is a requirement that this plan misses, as in `overloads a link`.
-        for seeds in grouped(self._table, self.axes).values():
-            first = seeds[0]
-            is_stated = any(entry.number in stated_cases for entry in seeds)
-            # Only intact cases count as named: the worst failure is stated only by its value.
-            if is_stated and self._outline.is_intact(first, self._outline.worst_over):
+        for seeds in grouped(self._table, self.axes).values():  # These differ only in their seed.
+            if any(entry.number in named_cases for entry in seeds):
                 continue
-            if not any(entry.holds for entry in seeds):
+
+            first = seeds[0]
+            has_feasible_plan = any(entry.holds for entry in seeds)
+            if not has_feasible_plan:
                 by_reason.setdefault(why_no_value(first), []).append(first.number)
-            elif first.shortfall:
+            elif first.shortfall:  # A requirement that the plan misses, as in `overloads a link`.
                 by_reason.setdefault(f"the plan {first.shortfall}", []).append(first.number)
 
         for reason, cases in by_reason.items():
             yield f"{capitalised(reason)} with {named(self._table, cases, self.axes)}."
+
+    def _named_cases(self) -> set[int]:
+        """Return the numbers of the cases that the sentences on the main series name."""
+        cases: set[int] = set()
+        for levels in self.levels:
+            for level in filter(None, levels):
+                cases.update(point.case for point in level)
+
+        # A sentence on the worst failure gives its value, but does not say which failure it is.
+        unnamed_axes = self._outline.worst_over
+        return {case for case in cases if self._outline.is_intact(self._table[case], unnamed_axes)}
 
 
 def _stated_sweeps(sweeps: list[Sweep], example: int | None) -> list[Sweep]:
@@ -231,7 +260,8 @@ def _example_case(table: CaseTable, series: Series, outline: Outline) -> int | N
     if all(axis in table.performances.incomparable for axis in outline.design_axes):
         return None  # The cases cannot be ranked, so none is the best.
 
-    intact = [case for case in valid if outline.is_intact(table[case], outline.worst_over)]
+    failure_axes = outline.worst_over
+    intact = [case for case in valid if outline.is_intact(table[case], failure_axes)]
     candidates = intact or valid
     lowest_cost = min((costs[case] for case in candidates), default=math.inf)
     near_best = (

@@ -8,10 +8,9 @@ first case. The choices are ranked by the goal, and narrowed down in steps:
 2. It is *valid* if none of its plans misses a requirement of the instance, as an overloaded link
    does. Such a miss is called a shortfall.
 3. It is *eligible* if its values also meet the limits.
-4. It is *safe* if they still do at the adverse end of the likely range of a prediction.
+4. It is *safe* if they still do at the unfavourable end of the likely range of a prediction.
 
-An eligible choice is *doubtful* if its range puts a limit in doubt. The best eligible choice that
-is not doubtful wins. If all are doubtful, the best of them wins.
+The best eligible choice wins, but one that is safe goes before one that is not (`_is_doubtful`).
 """
 
 import functools
@@ -47,7 +46,7 @@ class Decision:
         """The axes that tell the choices apart."""
         self.noun = "size" if self.axes == ["GPUs"] else "case"
         """What sentences call a choice."""
-        # A cost is a value with its sign chosen so that less is better.
+        # The costs of all cases in a named metric: its values, signed so that less is better.
         self._case_costs = functools.cache(lambda name: ranking.costs(table, table.series(name)))
 
         self.goal = self.choices.pooled(choose.goal)
@@ -59,6 +58,7 @@ class Decision:
         """The goal and the limited metrics, each once."""
         self.ignored_titles = self._ignored_titles()
 
+        # The four steps of the module's docstring. The lists after `known` have the best first.
         self.known = [choice for choice in self.choices.members if self._is_known(choice)]
         ranked = self._ranked(self.known)
         self.closest = min(ranked, key=self._excess, default=None)
@@ -82,13 +82,14 @@ class Decision:
 
     def _ignored_titles(self) -> list[str]:
         """Return the titles of the axes that the decision needs, but the model ignores."""
-        # An axis is effective if it can be chosen, varies, and is not ignored. If there is such an
-        # axis, an ignored one matters only where it is itself the goal or has a limit.
+        table = self.cases
         if self.choices.effective_axes:
+            # Some axis has an effect, so an ignored one matters only as the goal or in a limit.
             needed = [series.name for series in self.compared]
         else:
+            # The model ignores every axis along which there is something to choose.
             needed = self.choices.varied_axes
-        return [self.cases.titles[name] for name in needed if name in self.cases.ignored]
+        return [table.titles[name] for name in needed if name in table.ignored]
 
     def _is_known(self, choice: int) -> bool:
         if self.ignored_titles:  # Nothing can be decided by an axis that has no effect.
@@ -116,13 +117,17 @@ class Decision:
     def _excess(self, choice: int, *, with_error: bool = False) -> float:
         """Return the largest relative violation of a limit; it is not positive if all are met.
 
-        With `with_error`, the values are taken at the adverse end of their likely range.
+        With `with_error`, the values are taken at the unfavourable end of their likely range.
         """
         excesses = (limit.excess(choice, with_error=with_error) for limit in self.limits)
         return max(excesses, default=0.0)
 
     def _is_doubtful(self, choice: int) -> bool:
-        """Return whether a choice misses some limit at the adverse end of its likely range."""
+        """Return whether an eligible choice must give way to those that are safe.
+
+        That is so for every choice that is not safe, except that the ranges stored by release 0.2.0
+        or earlier count only if they are one-sided.
+        """
         return any(limit.is_doubtful(choice) for limit in self.limits)
 
     def name(self, case: int) -> str:
@@ -139,14 +144,19 @@ class Decision:
 
     def deciding_case(self, choice: int) -> int:
         """Return the worst case of a choice, by the metric with the tightest limit."""
+        metric = self._deciding_metric(choice)
+        directed_name = f"{metric.sense}:{metric.name}"  # `min:` or `max:` says what is better.
+        return self.choices.worst_member(choice, self._case_costs(directed_name))
+
+    def _deciding_metric(self, choice: int) -> Series:
+        """Return the metric with the tightest limit, or else the goal, or else the objective."""
         tightest_first = sorted(self.limits, key=lambda limit: -limit.excess(choice))
         objective = self.cases.series()
         candidates = [*(limit.series for limit in tightest_first), self.goal, objective]
 
-        # An axis of the choices has the same value in all cases of one, so it cannot decide.
-        metric = next((series for series in candidates if series.name not in self.axes), self.goal)
-        directed_name = f"{metric.sense}:{metric.name}"  # `min:` or `max:` says what is better.
-        return self.choices.worst_member(choice, self._case_costs(directed_name))
+        # A goal or limit may be on an axis, which has the same value in all cases of the choice.
+        metrics = (series for series in candidates if series.name not in self.axes)
+        return next(metrics, self.goal)
 
     def without_replanning(self) -> list[tuple[Series, Limit | None]]:
         """Return each limited metric, with its limit, if nobody replans after a failure.
@@ -154,18 +164,23 @@ class Decision:
         If no limited metric has such values, the study's main metric stands in, without a limit.
         The list is empty if there are no such values at all, or if `choose` already names them.
         """
-        # `failovers` has these values by case. `running` gives them for one metric, and `RUNNING`
-        # is their name for the main metric.
+        # *Running* values are what the intact system's plan achieves after a failure.
         table = self.cases
-        if not table.failovers or any(series.name == RUNNING for series in self.compared):
+        has_running_values = bool(table.failovers)
+        if not has_running_values or any(series.name == RUNNING for series in self.compared):
             return []
 
         limited: list[tuple[Series, Limit | None]] = []
         for limit in self.limits:
-            if series := table.running(table.series(limit.series.name)):
-                series = replace(series, sense=limit.series.sense, unit=limit.series.unit)
-                limited.append((self.choices.pooled(series), limit))
-        return limited or [(self.choices.pooled(RUNNING), None)]
+            replanned = table.series(limit.series.name)
+            if running := table.running(replanned):
+                running = replace(running, sense=limit.series.sense, unit=limit.series.unit)
+                limited.append((self.choices.pooled(running), limit))
+        if limited:
+            return limited
+
+        main_metric_running = self.choices.pooled(RUNNING)
+        return [(main_metric_running, None)]
 
     def table(self) -> Sheet:
         """Return every choice with the compared values and a verdict."""
@@ -183,7 +198,8 @@ class Decision:
         rows = list(self.choices.members)
         if len(rows) > REPORT_ROWS:  # A table that is cut short must keep the best choices.
             closest_first = sorted(self.known, key=self._excess)
-            rows = list(dict.fromkeys([*self.eligible, *closest_first, *rows]))
+            best_first = [*self.eligible, *closest_first, *rows]
+            rows = list(dict.fromkeys(best_first))  # Each choice keeps its first position.
 
         sheet = Sheet(self._title(verdicts), columns, rows)
         shown_rows = sheet.kept()  # Those that remain if the table is cut short.
@@ -225,16 +241,25 @@ class Decision:
     def _baseline_and_plan(self, shown_rows: Sequence[int]) -> Iterator[Column]:
         """Yield the baseline in a compared metric, and the plan, of each row's deciding case."""
         performances = self.cases.performances
+        case_by_row = self._case_by_row(shown_rows)
 
-        # Row r of a column will be `picked` from the case `case_by_row[r]`.
+        if series := next(filter(performances.has_baseline, self.compared), None):
+            performances.compare(case_by_row[row] for row in shown_rows)  # Runs their baselines.
+            baseline_by_case = performances.columns(series).value
+            if any(value is not None for value in baseline_by_case.values):
+                yield baseline_by_case.picked(case_by_row)
+
+        plan_by_case = training.as_layouts(self.cases, performances.plans())
+        yield plan_by_case.picked(case_by_row)
+
+    def _case_by_row(self, shown_rows: Sequence[int]) -> list[int]:
+        """Return the case whose baseline and plan each row shows.
+
+        A row has the number of its choice, and by default shows that choice's first case. With
+        adverse axes, it shows the worst case instead.
+        """
         case_by_row = list(range(len(self.cases)))
         if self.choices.adverse_axes:
             for choice in set(shown_rows) & set(self.known):
                 case_by_row[choice] = self.deciding_case(choice)
-
-        if series := next(filter(performances.has_baseline, self.compared), None):
-            performances.compare(case_by_row[row] for row in shown_rows)
-            baseline = performances.columns(series).value
-            if any(value is not None for value in baseline.values):
-                yield baseline.picked(case_by_row)
-        yield training.as_layouts(self.cases, performances.plans()).picked(case_by_row)
+        return case_by_row
