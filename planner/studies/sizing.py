@@ -168,40 +168,47 @@ def search_sizes(
 def _probes_and_notable_sizes(
     asked: Purchase, tried: Sequence[Gpus], decision: Decision
 ) -> tuple[set[Gpus], set[Gpus]]:
-    """Return the sizes to try next, and those to show.
-
-    The sizes to show are called notable. Besides the doublings, these are the smallest and the
-    cheapest size of each range that meet the deadline.
-    """
+    """Return the sizes to try next, and the *notable* ones, which the final table shows."""
     probes: set[Gpus] = set()
     notable = set(asked.sizes)
     if asked.deadline:
-        # `eligible` cases meet the deadline as predicted, and `safe` ones even at the slow end of
-        # the prediction's likely range. Both lists are ranked by cost, except that `eligible` puts
-        # doubtful cases last.
+        # The deadline is met as predicted by the `eligible` cases, and even at the slow end of the
+        # likely range by the `safe` ones. The search refines both answers.
         for cases in (decision.eligible, decision.safe):
-            in_time = [tried[case] for case in cases]
+            in_time = [tried[case] for case in cases]  # The best choice is first.
             notable.update(_first_of_each_range(asked, in_time))
             probes.update(_batch_divisors(asked, in_time))
-
-            # Bisection is valid because GPUs may idle, so that more of them are never slower.
             for grid in _bisection_grids(asked, in_time):
-                # These two are positions in the grid, whose first size is late and last in time.
-                first_in_time = next(at for at, gpus in enumerate(grid) if gpus in in_time)
-                last_late = max(at for at in range(first_in_time) if grid[at] in tried)
-                notable.add(grid[first_in_time])
-                if first_in_time - last_late > 1:
-                    probes.add(grid[(last_late + first_in_time) // 2])
+                smallest_in_time, midpoint = _bisect(grid, tried, in_time)
+                notable.add(smallest_in_time)
+                if midpoint is not None:
+                    probes.add(midpoint)
 
     # A case's cost covers only the nodes that its plan uses, so it is too low for a size with
     # unused nodes. Probe the *trimmed* size without them, and show that instead once it is tried.
     trimmed = dict(_without_unused_nodes(asked, tried, decision.cases))
     probes.update(trimmed.values())
-    notable = {trimmed[gpus] if trimmed.get(gpus) in tried else gpus for gpus in notable}
+    replacement = {gpus: smaller for gpus, smaller in trimmed.items() if smaller in tried}
+    notable = {replacement.get(gpus, gpus) for gpus in notable}
 
-    if decision.eligible:
-        notable.add(tried[decision.eligible[0]])
+    if decision.chosen is not None:
+        notable.add(tried[decision.chosen])
     return probes - set(tried), notable
+
+
+def _bisect(
+    grid: Sequence[Gpus], tried: Collection[Gpus], in_time: Collection[Gpus]
+) -> tuple[Gpus, Gpus | None]:
+    """Return the smallest size of a grid that is known to be in time, and the next size to try.
+
+    The grid ascends from a late size to one that is in time. The next size is `None` once a late
+    size and one in time are neighbours. Bisection is valid because GPUs may idle, so that more of
+    them are never slower.
+    """
+    high = next(index for index, gpus in enumerate(grid) if gpus in in_time)
+    low = max(index for index in range(high) if grid[index] in tried)  # The largest late size.
+    midpoint = grid[(low + high) // 2] if high - low > 1 else None
+    return grid[high], midpoint
 
 
 def _first_of_each_range(asked: Purchase, sizes: Sequence[Gpus]) -> Iterator[Gpus]:
@@ -264,11 +271,16 @@ def _bisection_grids(asked: Purchase, in_time: Collection[Gpus]) -> Iterator[lis
             if low in in_time or high not in in_time:
                 continue
 
-            # Divide the interval into about `STEPS` steps of whole nodes.
-            nodes = low.number // low.per_node
-            step = 1  # Sizes below one node grow by single GPUs.
-            if nodes:
-                step = low.per_node * max(nodes // STEPS, 1)
+            step = _grid_step(low)
             next_multiple = (low.number // step + 1) * step
             counts = range(next_multiple, high.number, step)
             yield [low, *(low._replace(number=count) for count in counts), high]
+
+
+def _grid_step(low: Gpus) -> int:
+    """Return the GPUs per step that lead from a size to its double in about `STEPS` steps."""
+    nodes = low.number // low.per_node
+    if not nodes:
+        return 1  # Sizes below one node grow by single GPUs.
+    nodes_per_step = max(nodes // STEPS, 1)
+    return low.per_node * nodes_per_step

@@ -15,6 +15,7 @@ Baselines respect the pins and the user's policy on allowed layouts, but ignore 
 
 import functools
 import math
+from collections.abc import Iterator
 
 import numpy as np
 
@@ -42,6 +43,11 @@ _REPLICATED_DISTANCE = 4
 _OTHER_SYMBOL_DISTANCE = 5
 _OUT_OF_ORDER_DISTANCE = 0.5
 
+_TIME_ONLY = 0.0
+"""The price of memory at which variable elimination minimises the time alone."""
+_MAX_JOINT_READERS = 4
+"""`per_dimension` costs at most this many readers of a tensor jointly, to keep its tables small."""
+
 
 def refuses(name: str, instance: OperatorSharding) -> str | None:
     """Say why a baseline has no layout for an instance."""
@@ -59,19 +65,32 @@ def cannot_run(name: str, instance: OperatorSharding) -> str | None:
     if refusal or name not in frameworks.MEGATRON:
         return refusal
 
-    # An owner's *domain* is the tuple of its allowed layouts, and its *role* is its name without
-    # the layer number. Identical layers share both, so only the first of them is checked.
     view = instance.view
-    owners: list[Node | Tensor] = [*view.nodes, *view.parameters]
-    distinct = {(role_of(owner.name), id(view.domain(owner))): owner for owner in reversed(owners)}
-    for owner in reversed(distinct.values()):
-        if any(
-            view.expresses(name, owner, option, is_state=False) for option in view.domain(owner)
-        ):
+    for owner in _distinct_owners(view):
+        allowed = view.domain(owner)
+        if any(view.expresses(name, owner, option, is_state=False) for option in allowed):
             continue
         cause = "its pin" if owner in view.pins else "this mesh and policy (shards must be even)"
         return f"Megatron-LM's layout of `{owner.name}` is not possible with {cause}"
     return None
+
+
+def _distinct_owners(view: View) -> Iterator[Node | Tensor]:
+    """Return the operators and parameters, but only the first of those that layers repeat."""
+    owners: list[Node | Tensor] = [*view.nodes, *view.parameters]
+    first_by_kind = {}
+    for owner in reversed(owners):  # Earlier owners overwrite later ones.
+        first_by_kind[_kind(owner, view.domain(owner))] = owner
+    return reversed(first_by_kind.values())
+
+
+def _kind(owner: Node | Tensor, domain: tuple[Layout, ...]) -> tuple[str, int]:
+    """Return a key that is equal for the same operator or parameter in identical layers.
+
+    These share their *role*, which is the name without the layer number, and the very same
+    *domain*, which is the tuple of allowed layouts.
+    """
+    return role_of(owner.name), id(domain)
 
 
 def layout(name: str, instance: OperatorSharding) -> Point | None:
@@ -84,11 +103,12 @@ def layout(name: str, instance: OperatorSharding) -> Point | None:
     signatures = _choose_signatures(costs, _targets(name, instance))
     banned = _banned_placements(name, instance)
 
-    # A price of 0 on memory minimises the time alone.
-    values = Elimination(costs.fixed(signatures)).solve(0.0, Region(banned=banned))
+    with_fixed_signatures = costs.fixed(signatures)
+    values = Elimination(with_fixed_signatures).solve(_TIME_ONLY, Region(banned=banned))
     if values is None:
         return None
-    # `fixed` has renumbered each operator's one value to 0, so the original values are put back.
+
+    # In that smaller problem, each operator has the single value 0. Put its real value back.
     return costs.point([signatures.get(index, value) for index, value in enumerate(values)])
 
 
@@ -108,17 +128,25 @@ def _targets(name: str, instance: OperatorSharding) -> dict[Node, Layout]:
         }
 
     if name == "per_dimension":
-        # Solve each mesh dimension on its own, and join the symbols of each operator to a layout.
-        # If any dimension has no solution, its list is empty and there are no targets.
-        by_dimension = [_solve_dimension(instance, index) for index in range(len(view.sizes))]
-        signatures = map(layouts.in_order, zip(*by_dimension, strict=False))
-        return dict(zip(view.nodes, signatures, strict=False))
+        return _targets_per_dimension(instance)
 
     # Data parallelism and FSDP split the batch along every mesh dimension.
     return {
         node: layouts.in_order([letter] * len(view.sizes))
         for node, letter in batch_letters(view).items()
     }
+
+
+def _targets_per_dimension(instance: OperatorSharding) -> dict[Node, Layout]:
+    """Solve each mesh dimension on its own, and join the symbols of each operator to a layout."""
+    view = instance.view
+    by_dimension = [_solve_dimension(instance, index) for index in range(len(view.sizes))]
+    if not all(by_dimension):  # Some dimension has no solution.
+        return {}
+
+    symbols_by_operator = zip(*by_dimension, strict=False)
+    signatures = map(layouts.in_order, symbols_by_operator)
+    return dict(zip(view.nodes, signatures, strict=False))
 
 
 def _solve_dimension(instance: OperatorSharding, dimension: int) -> list[str]:
@@ -130,10 +158,10 @@ def _solve_dimension(instance: OperatorSharding, dimension: int) -> list[str]:
     pins = {owner.name: layouts.symbols(pin)[dimension] for owner, pin in view.pins.items()}
     costs = instance.changed(topology=mesh, pin=pins, policy=policy).costs
 
-    # Costing at most four readers of a tensor jointly keeps the tables small. `is_narrow` says
-    # whether they are within the size limits.
-    elimination = Elimination(costs.relaxed(max_readers=4))
-    values = elimination.solve(0.0, Region()) if elimination.is_narrow else None
+    elimination = Elimination(costs.relaxed(max_readers=_MAX_JOINT_READERS))
+    if not elimination.is_narrow:  # Its tables would exceed their size limits.
+        return []
+    values = elimination.solve(_TIME_ONLY, Region())
     if values is None:
         return []
 
@@ -152,15 +180,17 @@ def _choose_signatures(costs: Costs, targets: dict[Node, Layout]) -> dict[int, i
     for index, variable in enumerate(costs.variables):
         if not isinstance(variable.owner, Node):
             continue
-        score = _seconds_given_earlier(costs, index, chosen, memo)
+        seconds = _seconds_given_earlier(costs, index, chosen, memo)
         target = targets.get(variable.owner)
-        if target is not None:
-            # Infinite time means that the operands cannot be resharded for this signature.
-            distances = memo.once(
-                (id(variable.domain), target), _distances, variable.domain, target
-            )
-            score = np.where(np.isinf(score), np.inf, distances)
-        chosen[index] = int(score.argmin())
+        if target is None:
+            chosen[index] = int(seconds.argmin())
+            continue
+
+        # Identical operators share their domain, so the distances are cached by its identity.
+        key = (id(variable.domain), target)
+        distances = memo.once(key, _distances, variable.domain, target)
+        cannot_reshard_operands = np.isinf(seconds)
+        chosen[index] = int(np.where(cannot_reshard_operands, np.inf, distances).argmin())
     return chosen
 
 
@@ -185,7 +215,8 @@ def _seconds_given_earlier(
                 seconds += term.table[rows[chosen[source]], columns]
             else:
                 # The source is still undecided, as for a parameter, so assume its cheapest row.
-                seconds += memo.once(id(term.table), term.table.min, 0)[columns]
+                column_minima = memo.once(id(term.table), term.table.min, 0)  # Over axis 0.
+                seconds += column_minima[columns]
     return seconds
 
 
@@ -212,7 +243,7 @@ def _banned_placements(name: str, instance: OperatorSharding) -> frozenset[tuple
         values: list[int] = []
         resident = variable.resident  # By value, the bytes on a device: least if fully sharded.
         if name in frameworks.MEGATRON:
-            key = (role_of(variable.owner.name), id(variable.domain))
+            key = _kind(variable.owner, variable.domain)
             values = memo.once(key, _inexpressible_values, name, instance.view, variable)
         elif name == "fully_sharded" and not variable.is_state:
             values = np.flatnonzero(resident != resident.min()).tolist()
