@@ -145,6 +145,7 @@ class Search:
 
     def candidates(self) -> Iterator[DispatchPlan]:
         """Yield the plans of the four steps; a plan may come more than once."""
+        # Step 1: bisect the number of executors.
         most_failing = yield from self._bisection_plans()
 
         # Step 2: fewer executors can end sooner (Graham 1969), so bisection may miss the fewest.
@@ -162,7 +163,7 @@ class Search:
     def _bisection_plans(self) -> Generator[DispatchPlan, None, int]:
         """Yield the most promising rule on doubling steps up from the lower bound, and then bisect.
 
-        The return value is the largest number of executors that is known to fail with that rule.
+        Return the largest number of executors that is known to miss the limit with that rule.
         """
         failing = self._min_executors - 1
         sufficient = self._instance.executors + 1

@@ -194,11 +194,9 @@ class Answer:
     def _failures(self) -> Sheet | None:
         """Return one row for each outcome of a failure, the worst first, if nothing else varies."""
         table = self.table
-        if (
-            self.conclusion is None
-            or len(table.axes) != 1
-            or not self._lists_failures(table.axes[0])
-        ):
+        if self.conclusion is None or len(table.axes) != 1:
+            return None
+        if not self._lists_failures(table.axes[0]):
             return None
         return failure_tables.failures(table, self.conclusion.series, self.contrasts)
 

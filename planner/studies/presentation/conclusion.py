@@ -234,9 +234,12 @@ class Conclusion:
             for level in filter(None, levels):
                 cases.update(point.case for point in level)
 
-        # A sentence on the worst failure gives its value, but does not say which failure it is.
-        unnamed_axes = self._outline.worst_over
-        return {case for case in cases if self._outline.is_intact(self._table[case], unnamed_axes)}
+        if not self._varies_design_and_failures:
+            return cases
+
+        # The sentence on the worst failure gives its value, but does not say which failure it is.
+        failure_axes = self._outline.worst_over
+        return {case for case in cases if self._outline.is_intact(self._table[case], failure_axes)}
 
 
 def _stated_sweeps(sweeps: list[Sweep], example: int | None) -> list[Sweep]:
