@@ -28,7 +28,16 @@ from planner.models.base.instance import Instance
 from planner.results.assessment import CLOSED, relative_gap
 from planner.results.recompute import Findings, check_answer
 from planner.results.shown import percent
-from planner.solvers.contract import Answer, Budget, Method, Progress, Run, StopReason, TracePoint
+from planner.solvers.contract import (
+    Answer,
+    Budget,
+    Listener,
+    Method,
+    Progress,
+    Run,
+    StopReason,
+    TracePoint,
+)
 
 CUTOFF = 60.0
 """Seconds after which `auto` without a time limit stops its first method, once there is a plan."""
@@ -49,17 +58,16 @@ Runner = Callable[..., Finished]
 
 def followers(methods: Sequence[Method], first: Method, instance: Instance) -> list[Method]:
     """Return the methods with which `auto` continues after `first`, in order."""
-    return [
-        method
-        for method in methods
-        # `follows` is a method's test of whether `auto` should continue with it, or `None` if it
-        # never should. `refuses` returns a reason or `None`; it may take a second, and is asked
-        # only of candidates.
-        if method.follows is not None
-        and method.name != first.name
-        and method.refuses(instance) is None
-        and method.follows(instance)
-    ]
+    further = []
+    for method in methods:
+        if method.follows is None or method.name == first.name:
+            continue
+
+        # `follows` is a method's own test of whether `auto` should continue with it.
+        supports_instance = method.refuses(instance) is None
+        if supports_instance and method.follows(instance):
+            further.append(method)
+    return further
 
 
 def _better_plan(before: Stage, after: Stage) -> str:
@@ -110,7 +118,8 @@ class Stages:
         self._runner = runner
         self._is_automatic = is_automatic
 
-        # A safeguard is the default cutoff of a study or a server, and not the user's choice.
+        # `auto` chooses its own effort unless the user has set a time limit or a cutoff. A
+        # *safeguard* does not count: it is a cutoff that a study or a server sets by default.
         budget = request.budget
         has_user_cutoff = budget.cutoff is not None and not budget.is_safeguard
         self._is_default_effort = is_automatic and budget.time_limit is None and not has_user_cutoff
@@ -158,17 +167,24 @@ class Stages:
                 return "time"
             self._continue_with(method, shares_time=method is not further[-1])
 
-        # Unused time goes back to a method that was stopped to leave time for later ones.
+        self._rerun_with_unused_time(last_method=further[-1])
+        return None
+
+    def _rerun_with_unused_time(self, last_method: Method) -> None:
+        """Give the time that is left to the first method that had to stop for the later ones."""
         cut_short = [
             stage.method
             for stage in self._stages
-            if stage.method.name != further[-1].name and stage.stopped_by == "time"
+            if stage.method.name != last_method.name and stage.stopped_by == "time"
         ]
-        has_limit = self._overall.remaining() is not None
-        if cut_short and has_limit and not (self._is_out_of_time() or self._should_stop()):
-            # With the same seed it would repeat its search.
-            self._continue_with(cut_short[0], shares_time=False, new_seed=self._request.seed + 1)
-        return None
+        has_time_limit = self._overall.remaining() is not None
+        if not cut_short or not has_time_limit:
+            return
+        if self._is_out_of_time() or self._should_stop():
+            return
+
+        # With the same seed it would repeat its search.
+        self._continue_with(cut_short[0], shares_time=False, new_seed=self._request.seed + 1)
 
     def _continue_with(
         self, method: Method, *, shares_time: bool, new_seed: int | None = None
@@ -220,66 +236,89 @@ class Stages:
     ) -> None:
         """Run and verify one method; if it `shares_time`, it leaves time for later methods."""
         request = self._request
+        # The incumbent is the best feasible plan so far, from which a further method starts.
         has_incumbent = bool(self._stages) and warm_start is not None
         budget = self._stage_budget(shares_time=shares_time, has_incumbent=has_incumbent)
-
-        # A method's `opening` finds a quick plan and bound to fall back on at the time limit. That
-        # is wasted time if earlier stages have found both.
-        has_limit = request.budget.time_limit is not None
-        if has_limit and has_incumbent and self._best().answer.certificate is not None:
-            method = replace(method, opening=None)
-
-        # With several stages, progress passes through the overall run, which keeps one trace.
-        listener = request.progress
         if has_incumbent:
-            listener = self._relay_improvements
-        elif shares_time or self._stages:
-            listener = self._overall.relay
+            method = self._without_needless_opening(method)
 
         stage_request = replace(
             request,
             budget=budget,
             seed=request.seed if new_seed is None else new_seed,
             options={key: value for key, value in request.options.items() if key in method.options},
-            progress=listener,
+            progress=self._stage_listener(shares_time=shares_time, has_incumbent=has_incumbent),
         )
         elapsed = self._overall.elapsed()
         finished = self._runner(
             method, self._instance, stage_request, previous=warm_start, elapsed=elapsed
         )
+        self._verify_and_record(method, self._with_tie_break(method, finished))
 
-        # A tie break exchanges the plan for an equally good one that is easier to deploy.
+    def _without_needless_opening(self, method: Method) -> Method:
+        """Return a method that starts from an incumbent, without its `opening` if that is no use.
+
+        The opening finds a quick plan and bound to fall back on at the time limit. The incumbent
+        already is such a plan, so only a bound can be missing.
+        """
+        has_time_limit = self._request.budget.time_limit is not None
+        if has_time_limit and self._best().answer.certificate is not None:
+            return replace(method, opening=None)
+        return method
+
+    def _stage_listener(self, *, shares_time: bool, has_incumbent: bool) -> Listener | None:
+        """Return the function to which the next stage reports its progress."""
+        if has_incumbent:
+            return self._relay_improvements
+
+        # Several stages report through the overall run, which keeps one trace for all of them.
+        if shares_time or self._stages:
+            return self._overall.relay
+        return self._request.progress
+
+    def _with_tie_break(self, method: Method, finished: Finished) -> Finished:
+        """Under `auto`, exchange a plan for an equally good one that is easier to deploy."""
         ran_to_end = finished.answer.stopped_by in (None, "gap")
-        if self._is_automatic and method.tie_break and ran_to_end:
-            tie_break = pkgutil.resolve_name(method.tie_break)
-            answer = tie_break(self._instance, finished.answer, self._overall.part(FIRST_SHARE))
-            finished = replace(finished, answer=answer)
+        if not (self._is_automatic and method.tie_break and ran_to_end):
+            return finished
 
-        self._verify_and_record(method, finished)
+        tie_break = pkgutil.resolve_name(method.tie_break)
+        answer = tie_break(self._instance, finished.answer, self._overall.part(FIRST_SHARE))
+        return replace(finished, answer=answer)
 
     def _stage_budget(self, *, shares_time: bool, has_incumbent: bool) -> Budget:
         """Return the limits of the next stage; its times count from the start of the request."""
         budget = self._request.budget
         remaining = self._overall.remaining()
-
         if remaining is not None and budget.time_limit is not None:
-            # Sharing is worthwhile only if the later methods have time both to start and to search.
-            later_methods_time = (1 - FIRST_SHARE) * remaining
-            reserved = 0.0
-            if shares_time and later_methods_time >= 2 * MIN_METHOD_SECONDS:
-                reserved = later_methods_time
-            elif has_incumbent:
-                # The last stage shows how long the verification of this one will take.
-                reserved = min(self._stages[-1].verify_seconds, VERIFICATION_SHARE * remaining)
+            reserved = self._reserved_seconds(
+                remaining, shares_time=shares_time, has_incumbent=has_incumbent
+            )
             return replace(budget, time_limit=budget.time_limit - reserved)
 
-        # Without a limit or a cutoff from the user, `auto` sets its own cutoff for each stage.
         if self._is_default_effort:
-            cutoff = self._overall.elapsed() + (FURTHER if self._stages else CUTOFF)
-            if budget.cutoff:
-                cutoff = min(cutoff, budget.cutoff)
-            return replace(budget, cutoff=cutoff, is_default_effort=True)
+            return replace(budget, cutoff=self._default_cutoff(), is_default_effort=True)
         return budget
+
+    def _reserved_seconds(
+        self, remaining: float, *, shares_time: bool, has_incumbent: bool
+    ) -> float:
+        """Return how many of the `remaining` seconds the next method must leave unused."""
+        # Leave time for later methods, provided that it suffices both to start one and to search.
+        later_methods_time = (1 - FIRST_SHARE) * remaining
+        if shares_time and later_methods_time >= 2 * MIN_METHOD_SECONDS:
+            return later_methods_time
+
+        # Otherwise leave time for verification, which will take about as long as the last one.
+        if has_incumbent:
+            return min(self._stages[-1].verify_seconds, VERIFICATION_SHARE * remaining)
+        return 0.0
+
+    def _default_cutoff(self) -> float:
+        """Return when `auto` stops the next stage if the user has set no limit."""
+        cutoff = self._overall.elapsed() + (FURTHER if self._stages else CUTOFF)
+        safeguard = self._request.budget.cutoff
+        return min(cutoff, safeguard) if safeguard else cutoff
 
     def _verify_and_record(self, method: Method, finished: Finished) -> None:
         """Verify a method's answer, and append it to the stages."""
