@@ -9,12 +9,13 @@ experts, and fused kernels. `speedups` works in two steps:
    change, if that beats every single feature.
 
 A feature is a `Change`: a label with new values for fields of `job`. It is reported as a `Remedy`,
-which adds the resulting plan.
+which adds the resulting plan. To save time, most searches keep to the `competitive_fields`: the
+recomputations and shardings with which a plan may beat the present one.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from functools import reduce
-from typing import cast
+from typing import Any, cast
 
 from planner.api.training.advice.variants import (
     FUSED_KERNELS,
@@ -82,33 +83,26 @@ def speedups(
     plan = cast("PipelinePlan", result.plan)
     seconds = cast("float", result.value)
 
-    # To be reported, a single feature or a combination must take a step in less than its cutoff.
-    single_cutoff = seconds / (1 + error)
-    combination_cutoff = single_cutoff
-
-    # 1. Each feature alone.
+    # 1. Each feature alone. A cutoff is the step time that a plan must beat to be reported.
+    cutoff = seconds / (1 + error)
+    combination_cutoff = cutoff
     for feature in _features(instance):
         run.check()
-        search_fields = {}
-        if feature not in _ALWAYS_SEARCHED:
-            # Search only if the feature speeds up the present plan by at least half the error.
-            seconds_with_feature = Iteration(_with_features(instance, [feature]).view, plan).time
-            if seconds / seconds_with_feature < 1 + error / 2:
-                continue
-            # Restrict the search to the recomputations and shardings that may beat `seconds`.
-            search_fields = competitive_fields(instance, seconds, run)
-
-        changed = question.with_job(feature.job)
-        variant = _comparable_instance(changed, instance)
-        if variant is None:
+        if feature in _ALWAYS_SEARCHED:
+            remedy = _single(question, instance, feature, run, cutoff, search_fields={})
+        elif _gains_too_little(instance, plan, feature, seconds, min_gain=error / 2):
             continue
-        faster = briefly_solved(variant, run, single_cutoff, **search_fields)
-        if remedy := as_remedy(changed, feature, faster):
+        else:
+            search_fields = competitive_fields(instance, seconds, run)
+            remedy = _single(question, instance, feature, run, cutoff, search_fields)
+
+        if remedy:
+            # A combination must also beat this feature.
             remedy_seconds = cast("float", remedy.result.value)
             combination_cutoff = min(combination_cutoff, remedy_seconds * (1 - _LEAST_GAIN))
             yield remedy
 
-    # 2. The first combination for which a launch file can be written, in a restricted search too.
+    # 2. The first combination for which a launch file can be written.
     competitive = narrowed(instance, competitive_fields(instance, seconds, run))
     for features in _combinations(instance):
         remedy = _combined(question, competitive, features, run, combination_cutoff)
@@ -117,6 +111,35 @@ def speedups(
         if not remedy.launch_refusal:
             yield remedy
             return
+
+
+def _gains_too_little(
+    instance: HeterogeneousTraining,
+    plan: PipelinePlan,
+    feature: Change,
+    seconds: float,
+    *,
+    min_gain: float,
+) -> bool:
+    """Return whether a feature speeds up a plan, which takes `seconds`, by less than `min_gain`."""
+    seconds_with_feature = Iteration(_with_features(instance, [feature]).view, plan).time
+    return seconds / seconds_with_feature < 1 + min_gain
+
+
+def _single(
+    question: Question,
+    instance: HeterogeneousTraining,
+    feature: Change,
+    run: Run,
+    cutoff: float,
+    search_fields: Mapping[str, Any],
+) -> Remedy | None:
+    """Return a plan below `cutoff` seconds with one feature; `search_fields` restrict layouts."""
+    changed = question.with_job(feature.job)
+    variant = _comparable_instance(changed, instance)
+    if variant is None:
+        return None
+    return as_remedy(changed, feature, briefly_solved(variant, run, cutoff, **search_fields))
 
 
 def _features(instance: HeterogeneousTraining) -> Iterator[Change]:
@@ -143,22 +166,24 @@ def _combinations(instance: HeterogeneousTraining) -> Iterator[list[Change]]:
     """Yield all features together, then without the CUDA graphs that some layouts cannot use."""
     training = instance.view.training
     features = [feature for feature in _features(instance) if feature != CUDA_GRAPHS]
+    if training.effective_framework != "megatron":
+        yield features
+        return
 
-    if training.effective_framework == "megatron":
-        if training.gradient_bytes > 2:
-            features.append(BF16_GRADIENTS)
+    if training.gradient_bytes > 2:
+        features.append(BF16_GRADIENTS)
+    if _nvlink_spans_nodes(instance) and DEEPEP in features:  # HybridEP is made for such machines.
+        features[features.index(DEEPEP)] = HYBRIDEP
 
-        # HybridEP is made for NVLink domains that span several nodes.
-        pools = instance.view.clusters
-        nvlink_spans_nodes = all(pool.gpus_per_domain > pool.gpus_per_node for pool in pools)
-        if nvlink_spans_nodes and DEEPEP in features:
-            features[features.index(DEEPEP)] = HYBRIDEP
-
-        if training.cuda_graphs == "none":
-            has_hybridep = HYBRIDEP in features or training.dispatcher == "hybridep"
-            yield [*features, FULL_GRAPHS if has_hybridep else CUDA_GRAPHS]
-
+    if training.cuda_graphs == "none":
+        has_hybridep = HYBRIDEP in features or training.dispatcher == "hybridep"
+        yield [*features, FULL_GRAPHS if has_hybridep else CUDA_GRAPHS]
     yield features
+
+
+def _nvlink_spans_nodes(instance: HeterogeneousTraining) -> bool:
+    """Return whether every NVLink domain has more than one node."""
+    return all(pool.gpus_per_domain > pool.gpus_per_node for pool in instance.view.clusters)
 
 
 def _combined(
@@ -198,11 +223,12 @@ def _needed_features(
     needed = features
     for feature in reversed(features):
         others = [other for other in needed if other != feature]
-        without = evaluate(_with_features(instance, others), plan)
-        is_prerequisite = feature == HYBRIDEP and FULL_GRAPHS in others
-        if is_prerequisite or without.violations:
+        without_feature = evaluate(_with_features(instance, others), plan)
+        if feature == HYBRIDEP and FULL_GRAPHS in others:
+            continue  # Full CUDA graphs need it.
+        if without_feature.violations:
             continue
-        if (without.objective.value or 0) < max_seconds:
+        if (without_feature.objective.value or 0) < max_seconds:
             needed = others
     return needed
 

@@ -44,17 +44,13 @@ from planner.models.heterogeneous_training.instance import HeterogeneousTraining
 from planner.results.result import Result
 from planner.solvers.heterogeneous_training.search.layouts.narrowing import pinned_fields
 
-_FOR_PROPOSALS_ONLY = re.compile(
-    r"search\b|(job|training)\.(?!memory_share|expert_load|global_batch|sequence)"
-)
-"""Matches the paths of overrides that apply to proposals, but not to the file's own layout.
-
-It matches `search.tensor` and `job.precision`, but not `job.sequence` or `cluster.nodes`."""
+_SEARCH_PATH = re.compile(r"search\b")
+_SHARED_JOB_FIELDS = ("memory_share", "expert_load", "global_batch", "sequence")
+"""An override of a job's field whose name begins like this applies to the file's layout too."""
 _POOL_ORDERS = 24
 """The most orders of the pools that are tried, which are all orders of four pools."""
 _ORDER_MARGIN = 0.1
-"""The user's order of the pools stays unless another lowers |ln(logged / predicted time)| by more
-than this."""
+"""The user's order of the pools stays unless another lowers `_prediction_error` by more."""
 
 
 class FileLayout(NamedTuple):
@@ -97,20 +93,19 @@ def evaluate_file(
     `measurements` is a result or an instance that holds earlier measured runs.
     """
     earlier_runs = asked.with_measurements(measurements).data.get("measurements", [])
-    shared_overrides = [
-        (field, value) for field, value in asked.changes if not _FOR_PROPOSALS_ONLY.match(field)
-    ]
-    question = replace(asked, overrides=shared_overrides)
+    shared_overrides = [(field, value) for field, value in asked.changes if _applies_to_file(field)]
+    without_file_job = replace(asked, overrides=shared_overrides)
 
     # Some defaults of a file depend on the number of GPUs, which only a loaded instance tells.
     with without_notes():
-        default_instance = question.instance()
+        default_instance = without_file_job.instance()
     pool_gpus = {pool.name: pool.gpus for pool in default_instance.clusters}
     configuration = reading.for_gpus(configuration, path, supplied, sum(pool_gpus.values()))
 
     # 1. The bare prediction.
-    (job, plan, remarks), current = _best_placement(configuration, model, pool_gpus, question)
-    question = question.with_job(job)
+    placed, current = _best_placement(configuration, model, pool_gpus, without_file_job)
+    job, plan, remarks = placed
+    with_file_job = without_file_job.with_job(job)
 
     # If the layout breaks no limit except that on memory, it can start, so its log is a valid run.
     logged_seconds = _logged_seconds(configuration, current)
@@ -120,8 +115,8 @@ def evaluate_file(
     runs_override: OverrideList = [("measurements", runs)] if runs else []
 
     # 2. The corrected prediction. `admitted` evaluates a plan after widening `search` to allow it.
-    question = replace(question, overrides=question.changes + runs_override)
-    editable_instance = _editable_instance(question, configuration, plan)
+    with_runs = replace(with_file_job, overrides=with_file_job.changes + runs_override)
+    editable_instance = _editable_instance(with_runs, configuration, plan)
     corrected = admitted(editable_instance, plan) if can_start else current
 
     return FileLayout(
@@ -137,6 +132,19 @@ def evaluate_file(
         logged_seconds=logged_seconds,
         has_all_overrides=shared_overrides == asked.changes,
     )
+
+
+def _applies_to_file(path: str) -> bool:
+    """Return whether an override applies to the file's own layout, and not only to proposals.
+
+    `job.sequence` and `cluster.nodes` do, but `search.tensor` and `job.precision` do not.
+    """
+    if _SEARCH_PATH.match(path):
+        return False
+    if path.startswith(("job.", "training.")):  # These are two names of the same section.
+        _, field = path.split(".", maxsplit=1)
+        return field.startswith(_SHARED_JOB_FIELDS)
+    return True
 
 
 def _best_placement(
@@ -155,13 +163,18 @@ def _best_placement(
     placements = [reading.place(configuration, model, dict(order)) for order in orders]
     results = [_predicted(question.with_job(placed.job), placed.plan) for placed in placements]
 
-    errors = [
-        abs(math.log(logged / result.value)) if result.value and logged else math.inf
-        for result in results
-    ]
+    # The user's order comes first, so take the first order whose error is close to the least.
+    errors = [_prediction_error(logged, result.value) for result in results]
     max_error = min(errors) + _ORDER_MARGIN
     best = next(index for index, error in enumerate(errors) if error <= max_error)
     return placements[best], results[best]
+
+
+def _prediction_error(logged: float | None, predicted: float | None) -> float:
+    """Return |ln(logged / predicted)| of two step times, or infinity if one is missing."""
+    if not predicted or not logged:
+        return math.inf
+    return abs(math.log(logged / predicted))
 
 
 def _predicted(question: Question, plan: PipelinePlan) -> Result:
@@ -194,8 +207,8 @@ def _logged_seconds(configuration: Configuration, current: Result) -> float | No
 def _as_measurements(current: Result, seconds: float) -> list[Any]:
     """Return the field `measurements` for a logged run; it is empty if the time is impossible.
 
-    Loading the run stores the prediction for the file's job with it. The run thus stays valid when
-    the search changes that job.
+    The run is loaded into the file's instance, which records with it the prediction for that job.
+    It can thus still correct predictions after the search has changed the job.
     """
     outcome = {"out_of_memory": True} if math.isinf(seconds) else {"step_time": f"{seconds} s"}
     run = {"plan": current.data()["plan"], **outcome}
@@ -211,9 +224,11 @@ def _editable_instance(
     question: Question, configuration: Configuration, plan: PipelinePlan
 ) -> HeterogeneousTraining:
     """Return the file's job, with all layouts that edits of the file can express."""
-    # Both `sharding` and `configuration.search` are fields of `search`. The latter allows all that
-    # the file can express, and the former only the sharding that needs the fewest edits.
-    sharding, must_keep_sharding = preferred_sharding(configuration, plan)
-    search = overrides_of("search", sharding if must_keep_sharding else configuration.search)
+    sharding_fields, must_keep_sharding = preferred_sharding(configuration, plan)
+    if must_keep_sharding:  # Another sharding would have side effects on the job.
+        search = overrides_of("search", sharding_fields)
+    else:  # Allow every layout that the file's program can express.
+        search = overrides_of("search", configuration.search)
+
     with without_notes():
         return replace(question, overrides=question.changes + search).instance()

@@ -1,13 +1,11 @@
 """The verdict on a user's training configuration: whether it runs, and what changes would gain.
 
 A `Diagnosis` has two results for the file's layout. `current` is the bare prediction, and
-`corrected` also takes measured runs into account, such as the file's own log. They can disagree: a
-run may have worked although it is predicted not to fit, or the reverse. Its `remarks` list what the
-reader of the file had to assume, and its `assumed_settings` are edits that the prediction takes for
-granted. `recommended` is a better plan, if one was found.
+`corrected` also takes measured runs into account, such as the file's own log. Either has
+`violations` if it finds that the layout does not fit or cannot run. They can disagree: a run may
+have worked although it is predicted not to fit, or the reverse.
 
-A result has `violations` if its layout does not fit or cannot run. A remark's `affects` names the
-predictions that it puts in doubt, "time" or "memory". `figure(result, name)` reads a metric.
+The verdict also quotes some of the `remarks`, which list what the reader of the file had to assume.
 """
 
 from __future__ import annotations
@@ -24,6 +22,7 @@ from planner.models.heterogeneous_training.simulation.iteration import Iteration
 
 if TYPE_CHECKING:
     from planner.api.training.diagnosis_record import Diagnosis, Proposal
+    from planner.formats.frameworks.configuration import Change
     from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
     from planner.models.heterogeneous_training.simulation.placed_plan import StageCosts
     from planner.results.result import Result
@@ -36,21 +35,14 @@ _OFFLOADED_ACTIVATIONS = "activations are priced on the GPU"
 
 def verdict(diagnosis: Diagnosis) -> str:
     """Return what makes the prediction uncertain, whether the layout runs, and what others gain."""
+    # A remark's `affects` names the predictions that it puts in doubt, "time" or "memory".
     doubts = [
         f"{' and '.join(remark.affects).capitalize()} may differ: {remark}."
         for remark in diagnosis.remarks
         if remark.affects
     ]
     sentences = [*_premises(diagnosis), *doubts]
-
-    # A doubt about the fit replaces the judgement, unless the judgement assumes edits of the file.
-    doubtful_fit = _doubtful_fit(diagnosis)
-    if doubtful_fit:
-        sentences.append(doubtful_fit)
-    if not doubtful_fit or diagnosis.assumed_settings:
-        judgement = _judgement(diagnosis)
-        sentences.append(f"As priced, {judgement}" if doubts else judgement)
-
+    sentences += _conclusions(diagnosis, has_doubts=bool(doubts))
     sentences += _setting_reasons(diagnosis)
     return " ".join(sentences)
 
@@ -58,14 +50,30 @@ def verdict(diagnosis: Diagnosis) -> str:
 def _premises(diagnosis: Diagnosis) -> Iterator[str]:
     """Yield the remarks that say which job is judged, as sentences."""
     may_fit = not diagnosis.current.violations or not diagnosis.corrected.violations
+    has_proposals = diagnosis.recommended or diagnosis.remedies
+    shows_times = has_proposals or may_fit
 
-    # Times are shown for any plan that may fit; a remedy is a plan for a changed job or more GPUs.
-    shows_times = diagnosis.recommended or diagnosis.remedies or may_fit
     for remark in diagnosis.remarks:
-        # `FULL_LENGTH` says that times are the worst case, as the mean sample length is unknown.
-        is_about_times = remark.text == FULL_LENGTH
-        if remark.is_premise and (shows_times or not is_about_times):
+        # The remark `FULL_LENGTH` only says that the times shown are the worst case.
+        if remark.text == FULL_LENGTH and not shows_times:
+            continue
+        if remark.is_premise:
             yield f"{remark.text[0].upper()}{remark.text[1:]}."
+
+
+def _conclusions(diagnosis: Diagnosis, *, has_doubts: bool) -> Iterator[str]:
+    """Yield the judgement of the layout, a warning that it may not fit, or both."""
+    fit_warning = _doubtful_fit(diagnosis)
+    if fit_warning:
+        yield fit_warning
+
+    # The `assumed_settings` are edits of the file that the prediction takes for granted. Without
+    # any, the warning says all that matters.
+    if fit_warning and not diagnosis.assumed_settings:
+        return
+
+    judgement = _judgement(diagnosis)
+    yield f"As priced, {judgement}" if has_doubts else judgement
 
 
 def _setting_reasons(diagnosis: Diagnosis) -> Iterator[str]:
@@ -88,10 +96,11 @@ def _doubtful_fit(diagnosis: Diagnosis) -> str | None:
     if current.violations or diagnosis.corrected.violations:
         return None
 
-    # A remark may say that a run needs a multiple of some part of the predicted memory.
+    # A remark may say that a run needs a multiple of one part of the predicted memory. A factor of
+    # 1.5 on a part of 4 GiB adds 2 GiB to the peak. `figure` reads a metric of a result.
     factors = [pair for remark in diagnosis.remarks for pair in remark.memory_factors]
     peak = figure(current, "peak_memory")
-    worst_peak = peak + sum((factor - 1) * figure(current, metric) for metric, factor in factors)
+    worst_peak = peak + sum((factor - 1) * figure(current, part) for part, factor in factors)
     if worst_peak == peak:
         return None
     excess = worst_peak - _stages(current)[0].memory_limit
@@ -133,10 +142,7 @@ def _subject(diagnosis: Diagnosis) -> str:
     subject = diagnosis.file
     assumed = diagnosis.assumed_settings
     if assumed and training_instance(diagnosis.current).view.training.uses_trainer:
-        # These are settings of Hugging Face's Trainer. `change.setting` is the name with its value,
-        # as the file would hold it. If that value is a whole mapping, only the name is shown.
-        settings = [change.name if "{" in change.setting else change.setting for change in assumed]
-        subject += f" with `{'` and `'.join(settings)}`"
+        subject += f" with `{'` and `'.join(map(_short_setting, assumed))}`"
 
     # `UNKNOWN` is the text "unknown setting".
     unknown = [remark for remark in diagnosis.remarks if remark.text.endswith(UNKNOWN)]
@@ -145,16 +151,16 @@ def _subject(diagnosis: Diagnosis) -> str:
     return subject
 
 
+def _short_setting(change: Change) -> str:
+    """Return a setting with its value, or only its name if that value is a whole mapping."""
+    return change.name if "{" in change.setting else change.setting
+
+
 def _infeasible_words(subject: str, diagnosis: Diagnosis) -> str:
     """Return why the file's layout is infeasible, and whether a change helps."""
-    problem = f"{subject} {_failure(diagnosis)}."
-    if diagnosis.ran_out_of_memory:
-        problem = f"{subject} ran out of GPU memory."
-    elif diagnosis.logged_step_time:
-        problem = f"By the prediction, {problem} The log shows that it ran nevertheless."
-
+    problem = _problem_words(subject, diagnosis)
     hint = ""
-    if "full length" in problem:  # `_failure` has made that a condition.
+    if "full length" in problem:  # It fails only "if samples reach the full length".
         hint = " If no sample is that long, give `--sequence`."
 
     if best := diagnosis.recommended:
@@ -170,6 +176,16 @@ def _infeasible_words(subject: str, diagnosis: Diagnosis) -> str:
     # `summary.result` is the outcome of the search over all layouts of the same job.
     is_proved = diagnosis.summary.result.is_infeasible
     return f"{problem}{hint} No other layout {'fits' if is_proved else 'was found'}."
+
+
+def _problem_words(subject: str, diagnosis: Diagnosis) -> str:
+    """Return how the file's layout fails, by its log or by the prediction."""
+    predicted = f"{subject} {_failure(diagnosis)}."
+    if diagnosis.ran_out_of_memory:
+        return f"{subject} ran out of GPU memory."
+    if diagnosis.logged_step_time:
+        return f"By the prediction, {predicted} The log shows that it ran nevertheless."
+    return predicted
 
 
 def _gain_words(subject: str, diagnosis: Diagnosis, best: Proposal) -> str:
@@ -199,33 +215,46 @@ def _gain_words(subject: str, diagnosis: Diagnosis, best: Proposal) -> str:
 
 def _failure(diagnosis: Diagnosis) -> str:
     """Return the violated rule or the lack of memory, as the predicate of a sentence."""
-    current = diagnosis.current
-    violations = current.violations or diagnosis.corrected.violations
+    violations = diagnosis.current.violations or diagnosis.corrected.violations
     for violation in violations:
         if violation.code != "memory-over-limit":
             return f"cannot run: {violation.where}"
 
     excess_gib = max(violation.amount or 0 for violation in violations) / GIB
+    return _memory_failure(diagnosis, excess_gib)
+
+
+def _memory_failure(diagnosis: Diagnosis, excess_gib: float) -> str:
+    """Return how surely, when and by how much the layout exceeds its memory limit."""
+    current = diagnosis.current
     peak_gib = figure(current, "peak_memory") / GIB
     fails = "does not fit" if excess_gib > _MEMORY_ERROR * peak_gib else "may run out of memory"
-    stages = _stages(current)
 
     # The memory may peak before training begins, while the model is loaded.
+    stages = _stages(current)
     if stages[0].peak_moment == "loading":
         return f"{fails} while transformers 5.27 loads the model, which takes {peak_gib:.1f} GiB"
 
-    # Activations and logits are predicted for the longest sequence, and shrink with shorter ones.
-    sizes = stages[0].breakdown  # The terms of its memory in bytes, if they are known.
-    if sizes and _may_have_short_samples(diagnosis):
-        if excess_gib * GIB < sizes.activations + sizes.logits:
-            fails += " if samples reach the full length"
+    if _short_samples_may_fit(diagnosis, stages[0], excess_gib):
+        fails += " if samples reach the full length"
 
-    # `expert_load` is the routed tokens of the busiest GPU over the mean, if the job states it. A
-    # stage's `headroom` is the memory that such uneven routing adds.
-    if load := training_instance(current).view.training.expert_load:
-        fails += f" at an expert load of {load:g}"
-        peak_gib = max(stage.memory + stage.headroom for stage in stages) / GIB
-    return f"{fails}: it needs {peak_gib:.1f} GiB, {excess_gib:.1f} above the safe limit"
+    # The job may state its expert load: the routed tokens of the busiest GPU divided by the mean.
+    # Each stage then needs `headroom` for such uneven routing.
+    needed_gib = peak_gib
+    if expert_load := training_instance(current).view.training.expert_load:
+        fails += f" at an expert load of {expert_load:g}"
+        needed_gib = max(stage.memory + stage.headroom for stage in stages) / GIB
+    return f"{fails}: it needs {needed_gib:.1f} GiB, {excess_gib:.1f} above the safe limit"
+
+
+def _short_samples_may_fit(diagnosis: Diagnosis, stage: StageCosts, excess_gib: float) -> bool:
+    """Return whether the samples may be short, and that could remove the excess of memory."""
+    sizes = stage.breakdown  # The terms of its memory in bytes, if they are known.
+    if not sizes or not _may_have_short_samples(diagnosis):
+        return False
+
+    # Activations and logits are predicted for the longest sequence, and shrink with shorter ones.
+    return excess_gib * GIB < sizes.activations + sizes.logits
 
 
 def _may_have_short_samples(diagnosis: Diagnosis) -> bool:
