@@ -42,11 +42,18 @@ from planner.loading.changes.overrides import Overrides, parse_overrides
 from planner.loading.documents.paths import format_path
 from planner.models.base.errors import refuse
 from planner.models.descriptions.job import DATA_OPTIONS, TRAINER_FRAMEWORKS, RunLength
+from planner.results.result import Result
 from planner.solvers.contract import Run
 
 _JOB_ARGUMENTS = ("precision", "framework", "lora", "qlora", "optimizer")
 """The arguments of `train` that ask for another job than the file's."""
-_DATA = (*DATA_OPTIONS, *RunLength.model_fields, "sequence_variation", "packing", "fused_deltanet")
+_DATA_FIELDS = (
+    *DATA_OPTIONS,
+    *RunLength.model_fields,
+    "sequence_variation",
+    "packing",
+    "fused_deltanet",
+)
 """Fields of `job` that describe the data or the software, and so apply to the file's layout too."""
 _TIE = 0.005
 """A gain up to this share is not worth an edit."""
@@ -98,9 +105,7 @@ def diagnose(
     InputError
         If a value that the prediction needs is unknown or unsupported; otherwise as `train`.
     """
-    # `run` carries the time limit through all steps. The other solver settings are left unset.
-    unset: dict[str, Any] = dict.fromkeys(("budget", "gap", "workers", "options", "progress"))
-    run = Run(request(time_limit=arguments.get("time_limit"), seed=0, **unset).budget)
+    run = _run_with_limit(arguments.get("time_limit"))
 
     # 1. Read the file, and evaluate its layout.
     file = Path(path)
@@ -114,38 +119,56 @@ def diagnose(
 
     # The global batch may depend on the number of GPUs, so a placeholder stands in at first.
     provisional_job = {"global_batch": 1, "precision": "bf16", **as_read.job}
-    asked = question(transformer, gpus, cluster, provisional_job, overrides, arguments.get("price"))
+    user_question = question(
+        transformer, gpus, cluster, provisional_job, overrides, arguments.get("price")
+    )
     measured = arguments.get("measurements")
     own = evaluate_file(
-        as_read, transformer, asked, path=file, supplied=supplied, measurements=measured
+        as_read, transformer, user_question, path=file, supplied=supplied, measurements=measured
     )
 
     # 2. Solve the file's job, with whatever the user's arguments change in it.
-    requested = _pop_job_arguments(arguments)
-    _check_requested(own.configuration, requested)
-    basics = {
+    job_changes = _pop_job_arguments(arguments)
+    _check_job_changes(own.configuration, job_changes)
+    required_arguments = {
         "batch": own.job["global_batch"],
         "sequence": own.job["sequence"],
-        "precision": requested.get("precision", provisional_job["precision"]),
+        "precision": job_changes.get("precision", provisional_job["precision"]),
     }
+    wanted_job = own.job | job_fields(**(required_arguments | job_changes))
+
     # These overrides set the job, and restrict the search to what the file's program can express.
-    file_overrides = job_overrides(own, own.job | job_fields(**(basics | requested)))
+    file_overrides = job_overrides(own, wanted_job)
     on_plan = arguments.pop("on_plan", None)
     caution = Caution(own.current, own.remarks)
     chosen = recommend(
-        partial(solve_draft, transformer, gpus, cluster=cluster, **basics, **arguments),
+        partial(solve_draft, transformer, gpus, cluster=cluster, **required_arguments, **arguments),
         own.configuration,
         file_overrides=file_overrides,
-        user_overrides=asked.changes,
+        user_overrides=user_question.changes,
         caution=caution,
         run=run,
     )
 
     # 3 and 4. Add a repair, and the edits.
     # The two plans solve the same job unless an argument or override applies only to the new one.
-    is_same_job = not requested and own.has_all_overrides
+    is_same_job = not job_changes and own.has_all_overrides
     diagnosis = _compare(file.name, own, chosen.summary, caution, run, is_same_job=is_same_job)
     return _with_advice(diagnosis, chosen, own, caution, on_plan=on_plan, on_verdict=on_verdict)
+
+
+def _run_with_limit(time_limit: float | str | None) -> Run:
+    """Validate the time limit, and start the clock that all steps of a diagnosis share."""
+    checked = request(
+        budget=None,
+        time_limit=time_limit,
+        gap=None,
+        workers=None,
+        seed=0,
+        options=None,
+        progress=None,
+    )
+    return Run(checked.budget)
 
 
 def _compare(
@@ -157,41 +180,26 @@ def _compare(
     *,
     is_same_job: bool,
 ) -> Diagnosis:
-    """Compare a file's `own` layout with the best plan, which is the result in `summary`.
-
-    The layout has two evaluations: `own.current` is the bare prediction, and `own.corrected` is
-    corrected by measured runs. The `value` of a result is its step time, or `None` without one.
-    """
+    """Compare a file's `own` layout with the best plan, which is the result in `summary`."""
     configuration = own.configuration
     best = summary.result
     has_regret = caution.regret(best) > 1
+    repair = _repair(own, best, caution, run, has_regret=has_regret)
 
-    # Seek a repair if the file's layout is infeasible, and the search has found a plan without
-    # being stopped early. The repair may have a regret above 1 only if that plan has too.
-    repair = None
-    if own.corrected.violations and best.value and not best.stopped_by:
-        repair = find_repair(
-            configuration, own.editable_instance, caution, run, may_slow=has_regret
-        )
-
-    best_seconds = best.value or math.inf
-    if own.corrected.violations or not is_same_job:
-        # The file is no alternative, so any plan is shown, even a slower one.
-        is_recommended = best_seconds < math.inf
-    elif has_regret or "time" in caution.doubts:
-        # The plan may be worse, or the predicted times may be off by more than their usual error.
-        is_recommended = False
-    else:
-        is_recommended = best_seconds < (1 - _TIE) * cast("float", own.corrected.value)
+    # A gain is doubtful if the plan may be worse, or if the times may be off by more than usual.
+    is_gain_doubtful = has_regret or "time" in caution.doubts
+    is_recommended = _is_recommended(
+        best, own.corrected, is_same_job=is_same_job, is_gain_doubtful=is_gain_doubtful
+    )
 
     # If the file is a log of these GPUs, it has a step time, or infinity if memory ran out.
     ran_out_of_memory = own.logged_seconds == math.inf
     logged = None if ran_out_of_memory else own.logged_seconds
 
-    # `propose(label, result)` expresses a plan as edits of the file. A *setup* is a job and its
-    # layout, as the settings of a file must express them.
-    propose = partial(proposal, configuration, own.current, caution)
+    # A *setup* is a job and its layout. Even the file's own setup may need edits, namely the
+    # settings that the prediction assumes but the file lacks.
     setup = setup_of(own.current)
+    as_edits = partial(proposal, configuration, own.current, caution)
     return Diagnosis(
         file=file_name,
         program=configuration.program,
@@ -200,17 +208,43 @@ def _compare(
         corrected=own.corrected,
         ran_out_of_memory=ran_out_of_memory,
         summary=summary,
-        recommended=propose("recommended", best) if is_recommended else None,
-        repair=propose("smallest change", repair) if repair else None,
+        recommended=as_edits("recommended", best) if is_recommended else None,
+        repair=as_edits("smallest change", repair) if repair else None,
         remedies=(),
-        # The edits from a setup to itself are the settings that the prediction assumes, but that
-        # the file does not have.
         assumed_settings=configuration.changes(setup, setup),
         remarks=own.remarks,
         logged_step_time=logged,
         logged_memory=configuration.peak_memory if logged else None,
         run_table=run_table(setup, own.default_instance.clusters, logged) if logged else None,
     )
+
+
+def _repair(
+    own: FileLayout, best: Result, caution: Caution, run: Run, *, has_regret: bool
+) -> Result | None:
+    """Return the smallest change that makes the file's layout feasible, if one is sought and found.
+
+    The repair may have a regret above 1 only if the `best` plan `has_regret` too.
+    """
+    if not own.corrected.violations:  # The layout is feasible, judging by measured runs too.
+        return None
+    if not best.value or best.stopped_by:  # The full search found no plan, or was stopped early.
+        return None
+    return find_repair(own.configuration, own.editable_instance, caution, run, may_slow=has_regret)
+
+
+def _is_recommended(
+    best: Result, file_result: Result, *, is_same_job: bool, is_gain_doubtful: bool
+) -> bool:
+    """Return whether the `best` plan should replace the file's layout."""
+    best_seconds = best.value or math.inf  # The step time; infinite without a plan.
+
+    # If the file is no alternative, any plan is shown, even a slower one.
+    if file_result.violations or not is_same_job:
+        return best_seconds < math.inf
+    if is_gain_doubtful:
+        return False
+    return best_seconds < (1 - _TIE) * cast("float", file_result.value)
 
 
 def _with_advice(
@@ -224,8 +258,8 @@ def _with_advice(
 ) -> Diagnosis:
     """Pass a diagnosis to the callbacks, then return it with its runners-up and remedies.
 
-    A *remedy* changes the job or adds GPUs, so that the job fits or runs faster. `chosen` holds the
-    best plan; its `with_advice` reports that plan to a callback, and then searches for the rest.
+    A *remedy* changes the job or adds GPUs, so that the job fits or runs faster. The search for
+    remedies starts only after the callbacks have received the `chosen` plan.
     """
 
     def deliver(early: TrainingSummary) -> None:
@@ -237,9 +271,9 @@ def _with_advice(
     summary = chosen.with_advice(deliver)
 
     # `remedy.job` has the fields that a remedy changes. Only Axolotl can quantise routed experts.
-    propose = partial(proposal, own.configuration, own.current, caution)
+    as_edits = partial(proposal, own.configuration, own.current, caution)
     remedies = [
-        propose(remedy.label, remedy.result, changes_training=remedy.changes_training)
+        as_edits(remedy.label, remedy.result, changes_training=remedy.changes_training)
         for remedy in summary.remedies
         if diagnosis.program == "Axolotl" or "quantised_experts" not in remedy.job
     ]
@@ -268,7 +302,7 @@ def _split_off_data(
     others = {format_path(path): value for path, value in parse_overrides(overrides)}
     data_fields = {}
     # An override may name such a field as `job.NAME` or as `training.NAME`.
-    for section, name in product(("job", "training"), _DATA):
+    for section, name in product(("job", "training"), _DATA_FIELDS):
         if f"{section}.{name}" in others:
             data_fields[name] = others.pop(f"{section}.{name}")
     if tokens:
@@ -293,10 +327,10 @@ def _pop_job_arguments(arguments: dict[str, Any]) -> dict[str, Any]:
     return {name: value for name, value in popped.items() if value}
 
 
-def _check_requested(configuration: Configuration, requested: Mapping[str, Any]) -> None:
+def _check_job_changes(configuration: Configuration, job_changes: Mapping[str, Any]) -> None:
     """Refuse arguments of `train` that no edit of the file can fulfil."""
     framework = configuration.job["framework"]
-    for name, value in requested.items():
+    for name, value in job_changes.items():
         if framework in TRAINER_FRAMEWORKS:
             # A file for Hugging Face's Trainer can express everything but leaving Trainer.
             is_possible = name != "framework" or value in TRAINER_FRAMEWORKS

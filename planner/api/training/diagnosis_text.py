@@ -7,10 +7,6 @@ edits of the file, further changes of the job (*remedies*), and what the predict
 A diagnosis has two results for the file's layout: `current` is the bare prediction, and `corrected`
 also takes measured runs into account. `summary` is the outcome of searching all layouts. Its plan
 becomes `recommended` if it is better than the file's; otherwise that field is `None`.
-
-A result's `value` is its step time in seconds, and it has `violations` if its plan cannot run.
-`figure(result, name)` reads a numeric metric. `under(label, lines)` returns rows (label, line),
-with the label on the first row only.
 """
 
 from __future__ import annotations
@@ -35,6 +31,7 @@ from planner.solvers.heterogeneous_training.reporting.decision import trainer_se
 
 if TYPE_CHECKING:
     from planner.api.training.diagnosis_record import Diagnosis, Proposal
+    from planner.formats.frameworks.configuration import Change
     from planner.models.heterogeneous_training.input.pipeline_plan import PipelinePlan
     from planner.models.heterogeneous_training.instance import HeterogeneousTraining
     from planner.results.result import Result
@@ -48,6 +45,7 @@ _REMARK_LABELS = {"unresolved": "unresolved", "unpriced": "not priced", "assumed
 
 def plan_text(diagnosis: Diagnosis) -> str:
     """Return the beginning of `text`: the verdict, both layouts and the changes between them."""
+    # `under` makes a row of each line, with the label beside the first.
     layouts = under("yours", _own_plan_lines(diagnosis)) + under("logged", _log_lines(diagnosis))
     if diagnosis.recommended:
         layouts += under("recommended", _plan_lines(diagnosis.recommended.result))
@@ -160,7 +158,7 @@ def _plan_lines(result: Result) -> Iterator[str]:
     plan = cast("PipelinePlan", result.plan)
     instance = training_instance(result)
     yield layout_words(instance, plan)
-    if result.value is None:
+    if result.value is None:  # The layout has no step time.
         return
 
     if result.violations:
@@ -238,13 +236,13 @@ def _remedies(diagnosis: Diagnosis) -> Iterator[tuple[str, list[str]]]:
         if remedy.changes_training:
             title += " (changes the training result)"
         speed = _speed_line(remedy.result, remedy.slowdown)
-        yield label, [title, speed, *_change_lines(diagnosis, remedy, is_marked=False)]
+        yield label, [title, speed, *_change_lines(diagnosis, remedy, marks_training=False)]
 
 
 def _change_lines(
-    diagnosis: Diagnosis, proposal: Proposal, *, is_marked: bool = True
+    diagnosis: Diagnosis, proposal: Proposal, *, marks_training: bool = True
 ) -> Iterator[str]:
-    """Yield the edits of a proposal; if `is_marked`, each says whether it changes the training."""
+    """Yield a proposal's edits; with `marks_training`, each says if it changes the training."""
     if proposal.changes is None:  # No edit makes the file's program run this plan.
         yield f"needs another trainer than {diagnosis.program}, such as TRL"
         return
@@ -256,16 +254,7 @@ def _change_lines(
         yield "the changes above, and"
         changes = [change for change in changes if change not in recommended]
 
-    # A change prints its `file` and `changes_training`, unless these are blanked in a copy.
-    unprinted_fields = {"file": None} if is_marked else {"file": None, "changes_training": False}
-
-    # The user's own file, which is `None` here, comes first. The files that it names get headings.
-    for file in dict.fromkeys([None, *(change.file for change in changes)]):
-        if file:
-            yield f"in {Path(file).name}:"
-        for change in changes:
-            if change.file == file:
-                yield str(change.model_copy(update=unprinted_fields))
+    yield from _lines_by_file(changes, marks_training=marks_training)
 
     if diagnosis.program == "TRL" and any("liger" in change.name for change in changes):
         yield "(deprecated: TRL 2.0 will remove `use_liger_kernel`)"
@@ -273,10 +262,28 @@ def _change_lines(
         yield "(dots separate nested keys)"
 
 
+def _lines_by_file(changes: list[Change], *, marks_training: bool) -> Iterator[str]:
+    """Yield the edits of the user's own file, then under a heading those of each file it names."""
+    # The edits of the user's own file have `None` as their `file`.
+    for file in dict.fromkeys([None, *(change.file for change in changes)]):
+        if file:
+            yield f"in {Path(file).name}:"
+        for change in changes:
+            if change.file == file:
+                yield _change_line(change, marks_training=marks_training)
+
+
+def _change_line(change: Change, *, marks_training: bool) -> str:
+    """Return an edit as text, without the name of its file."""
+    if marks_training:
+        return str(change.model_copy(update={"file": None}))
+    return str(change.model_copy(update={"file": None, "changes_training": False}))
+
+
 def _remarks(diagnosis: Diagnosis) -> Iterator[Row]:
-    """Yield the assumptions and warnings that stand neither in the verdict nor by the duration."""
+    """Yield the assumptions and warnings that no other part of the text shows."""
     # The verdict already quotes the remarks that say which job is judged (`is_premise`), and those
-    # that may cause a large error (`affects`).
+    # that may cause a large error (`affects`). `_duration_and_cost` shows `SAMPLE_LIMIT`.
     remarks = [
         remark
         for remark in diagnosis.remarks
@@ -285,7 +292,8 @@ def _remarks(diagnosis: Diagnosis) -> Iterator[Row]:
     for kind, label in _REMARK_LABELS.items():
         lines = [str(remark) for remark in remarks if remark.kind == kind]
         if kind == "assumed":
-            lines += _assumption_lines(diagnosis)
+            lines += _software_assumptions(diagnosis)
+            lines += _instance_assumptions(diagnosis)
         yield from under(label, lines)
 
     result = _result_to_run(diagnosis)
@@ -294,8 +302,8 @@ def _remarks(diagnosis: Diagnosis) -> Iterator[Row]:
     yield from under("warning", (warning.message for warning in warnings_of(result)))
 
 
-def _assumption_lines(diagnosis: Diagnosis) -> Iterator[str]:
-    """Yield what the predictions assume about the file's settings, the cluster and the software."""
+def _software_assumptions(diagnosis: Diagnosis) -> Iterator[str]:
+    """Yield what the predictions assume about the file's settings and its program's version."""
     # A change whose `new` value is `None` removes a setting.
     added = [change.setting for change in diagnosis.assumed_settings if change.new is not None]
     if added:
@@ -304,12 +312,15 @@ def _assumption_lines(diagnosis: Diagnosis) -> Iterator[str]:
     if is_for_megatron:
         yield f"Flags and speed are those of {MEGATRON_VERSION}; older versions differ."
 
-    of_file = assumptions(training_instance(diagnosis.current))
-    of_plan_to_run = diagnosis.summary.assumptions if diagnosis.recommended else of_file
-    for line in of_plan_to_run:
-        yield line if line in of_file else f"Recommended plan: {line}"
+
+def _instance_assumptions(diagnosis: Diagnosis) -> Iterator[str]:
+    """Yield the assumptions of the plan to run, marking those that the file's layout lacks."""
+    file_lines = assumptions(training_instance(diagnosis.current))
+    shown_lines = diagnosis.summary.assumptions if diagnosis.recommended else file_lines
+    for line in shown_lines:
+        yield line if line in file_lines else f"Recommended plan: {line}"
 
     # The search's reserve for uneven expert load is stated even if its plan is not recommended.
     for line in expert_headroom(training_instance(diagnosis.summary.result)):
-        if line not in of_plan_to_run:
+        if line not in shown_lines:
             yield line
