@@ -68,7 +68,7 @@ def _conclusions(diagnosis: Diagnosis, *, has_doubts: bool) -> Iterator[str]:
         yield fit_warning
 
     # The `assumed_settings` are edits of the file that the prediction takes for granted. Without
-    # any, the warning says all that matters.
+    # any, the warning replaces the judgement.
     if fit_warning and not diagnosis.assumed_settings:
         return
 
