@@ -1,12 +1,14 @@
 """Translates the field names in messages to those of the user's file.
 
-A user may describe a `cluster`, a `model` and a `job`, or give CSV files. The loader expands these
-*descriptions* into the problem's own *derived* fields, which are all that evaluators and solvers
-know. Their messages therefore name fields that the user never wrote. For display, `FieldNames`
-replaces each with the field to edit, for example `clusters[0]` with `cluster.pools[1]`.
+A user may write short *descriptions* of a `cluster`, a `model` and a `job`, or give CSV files. The
+loader expands these into *derived* fields, which are all that evaluators and solvers know. Their
+messages therefore name fields that the user never wrote, and `FieldNames` translates them:
 
-A message has its fields in backticks, as `path`, `path: value` or `--set path=value`. In the code,
-a `Path` is a tuple of keys and list indices, such as `("cluster", "pools", 1)`.
+    in the message             shown to the user
+    clusters[0]                cluster.pools[1]
+    topology.links[3].rate     links.csv, line 5, column capacity
+
+A `Path` is the parsed name of a field: `cluster.pools[1]` is `("cluster", "pools", 1)`.
 """
 
 import re
@@ -68,41 +70,51 @@ class FieldNames:
         if cell := self._csv_cell(edited):
             return cell
 
-        # The user may have written a synonym, such as `capacity` for `topology.links[3].rate`.
-        # Synonyms are recorded for a whole list, so the lookup is for `topology.links.rate`.
-        list_path, key = edited[:-2], edited[-1]
-        if synonym := self.derivation.synonyms.get((*list_path, key)):
-            edited = (*edited[:-1], synonym)
+        edited = self._with_synonym(edited)
         return derived if edited == path else format_path(edited)
 
     def _message(self, message: Message) -> Message:
         """Translate the field that a message is about, and the fields in its texts."""
-        attribute = "field" if isinstance(message, PlanWarning) else "constraint"
-        derived_name = getattr(message, attribute)
-        user_name = self.name(derived_name)
-        update = {attribute: user_name}
+        return message.model_copy(update=self._translated_attributes(message))
 
-        # Reasons and violations have a place, `where`. If it has a dot, it may be a path itself.
-        if not isinstance(message, PlanWarning):
-            where = self.text(message.where)
-            update["where"] = self.name(where) if "." in where else where
+    def _translated_attributes(self, message: PlanWarning | Reason | Violation) -> dict[str, str]:
+        """Return the new values of those attributes of a message that can name a field."""
+        if isinstance(message, PlanWarning):
+            return {
+                "field": self.name(message.field),
+                "message": self._text_about(message.field, message.message),
+            }
 
-        # Warnings and reasons have a text. `self.text` leaves single words in it alone, so the word
-        # that is known to be the message's own field is replaced first.
-        if not isinstance(message, Violation):
-            text = message.message.replace(f"`{derived_name}`", f"`{user_name}`")
-            update["message"] = self.text(text)
-        return message.model_copy(update=update)
+        attributes = {
+            "constraint": self.name(message.constraint),
+            "where": self._place(message.where),
+        }
+        if isinstance(message, Reason):
+            attributes["message"] = self._text_about(message.constraint, message.message)
+        return attributes
+
+    def _text_about(self, derived: str, text: str) -> str:
+        """Translate a text about the field `derived`.
+
+        `self.text` skips a single word in backticks, which may not be a field. Here `derived` is
+        known to be one, so it is replaced even if it is a single word.
+        """
+        return self.text(text.replace(f"`{derived}`", f"`{self.name(derived)}`"))
+
+    def _place(self, where: str) -> str:
+        """Translate the place of a violation, which is a phrase or a dotted path."""
+        where = self.text(where)
+        return self.name(where) if "." in where else where
 
     def _code_span(self, code: str) -> str:
-        """Return `path`, `path: value` or `--set path=value` in the user's terms."""
+        """Translate a text in backticks: `path`, `path: value` or `--set path=value`."""
         if option := _OPTION.fullmatch(code):
             flag, derived, value = option.groups()
             path, _ = parse_path(derived)
             edited = self._path_to_edit(path)
             if edited == path:
                 return code
-            assignment = f"{format_path(edited)}={self._value(path, value)}"
+            assignment = f"{format_path(edited)}={self._value_to_write(path, value)}"
             return f"{flag} {shlex.quote(assignment)}"
 
         derived, separator, value = code.partition(": ")
@@ -111,13 +123,13 @@ class FieldNames:
             return code
 
         name = self.name(derived)
-        return f"{name}: {self._value(path, value)}" if separator else name
+        return f"{name}: {self._value_to_write(path, value)}" if separator else name
 
-    def _value(self, path: Path, value: str) -> str:
+    def _value_to_write(self, path: Path, value: str) -> str:
         """Return the value that the user must write, so that the field at `path` gets `value`.
 
-        The two differ only for links: a user writes the line rate, and the derived rate is that
-        times an efficiency.
+        The two differ only for the rate of a link, which is derived as line rate x efficiency.
+        For a rate of 90 Gbit/s at an efficiency of 0.9, the user must write 100 Gbit/s.
         """
         link_list = format_path(path[:2])  # Such as `topology.links`.
         efficiency = self.derivation.efficiencies.get(link_list)
@@ -128,7 +140,7 @@ class FieldNames:
         if not is_derived or dimension_of(value) is not RATE:
             return value
 
-        # The rate is rounded up, so that it is at least the suggested one.
+        # The rate is formatted as a lower limit, which rounds it up.
         line_rate = parse(value, RATE) / efficiency
         return limit(line_rate, LINK_RATE, upper=False)
 
@@ -136,20 +148,23 @@ class FieldNames:
         """Return the field that the user edits to change `path`; it need not be in the file yet."""
         path = self._with_wildcard(path)
         origin = self._origin(path)
-        if origin is None or self._is_overridden(path):
+        if origin is None:  # The field is not derived.
+            return path
+        if self._is_overridden(path):
             return path
 
-        source, steps_below = origin
-        edited = (*source, *steps_below)
+        source, remaining_steps = origin
+        in_description = (*source, *remaining_steps)
 
-        # A cluster that is given by its name in the catalog has no `pools` in the file.
-        if edited == ("cluster", "pools") and not exists(self.written, edited):
+        # A cluster that is given by its name in the catalog has no `pools` to edit.
+        if in_description == ("cluster", "pools") and not exists(self.written, in_description):
             return ("cluster",)
 
-        # If the description has no such field, the user adds the derived field to the file instead.
-        if steps_below and not _is_described(edited):
+        # The source is a valid field, but the remaining steps may lead to one that only the derived
+        # form has. The user must then write the derived field.
+        if remaining_steps and not _is_description_field(in_description):
             return path
-        return edited
+        return in_description
 
     def _origin(self, path: Path) -> tuple[Path, Path] | None:
         """Return the source of the longest derived prefix of `path`, and the steps after it.
@@ -169,18 +184,29 @@ class FieldNames:
 
         Either takes precedence over the descriptions.
         """
-        # `at` gives the value at a path, or `None` if there is none.
-        ancestors = (at(self.written, path[:depth]) for depth in range(1, len(path)))
-        return exists(self.written, path) or any(isinstance(value, list) for value in ancestors)
+        if exists(self.written, path):
+            return True
+        return any(self._is_written_list(path[:depth]) for depth in range(1, len(path)))
+
+    def _is_written_list(self, path: Path) -> bool:
+        """Return whether the user's input has a list at `path`."""
+        return isinstance(at(self.written, path), list)
 
     def _with_wildcard(self, path: Path) -> Path:
         """Insert `[*]` into a path that names a field of a list's entries without an index.
 
         For example, `edges.min_rate` becomes `edges[*].min_rate`.
         """
-        is_in_list = isinstance(at(self.written, path[:-1]), list)
-        if is_in_list and type(path[-1]) is str:
+        if self._is_written_list(path[:-1]) and type(path[-1]) is str:
             return (*path[:-1], Selector("*"), path[-1])
+        return path
+
+    def _with_synonym(self, path: Path) -> Path:
+        """Return `links[3].capacity` for `links[3].rate`, if the user wrote that synonym."""
+        # A synonym is recorded once for a whole list, so the lookup leaves out the index.
+        list_path, key = path[:-2], path[-1]
+        if synonym := self.derivation.synonyms.get((*list_path, key)):
+            return (*path[:-1], synonym)
         return path
 
     def _csv_cell(self, path: Path) -> str | None:
@@ -217,9 +243,8 @@ def names_in(instance: Instance | None) -> FieldNames:
 
 
 def _names(written: dict[str, Any], problem: str, loaded: Instance | None) -> FieldNames:
-    """Return the names for an input, with the derivation of `loaded` or else a recomputed one."""
-    # The loader leaves the user's input (`_written`) and its `_derivation` on an instance. A
-    # changed copy has no `_written`, which shows that its derivation is outdated.
+    """Return the names for an input; `loaded` is its instance, if that is in memory."""
+    # Reuse the loader's derivation, unless the instance was changed since, which clears `_written`.
     if loaded is not None and loaded._written and loaded._derivation:
         return FieldNames(written, loaded._derivation)
 
@@ -238,7 +263,7 @@ def _names(written: dict[str, Any], problem: str, loaded: Instance | None) -> Fi
     return FieldNames(written, document.derivation)
 
 
-def _is_described(path: Path) -> bool:
+def _is_description_field(path: Path) -> bool:
     """Return whether `cluster`, `model` or `job` accepts a field."""
     from planner.loading.shared.sources import Descriptions
 
