@@ -4,11 +4,10 @@ A change of a job and the event that announces it are one transaction. Clients r
 in order: `state`, `progress`, `cases`, and at last `end`.
 
 A job is a solve or a study. A solve's result is a `Row`, whose `document` is the *packed* result:
-compressed JSON. Its *incumbent* is its best plan so far. A study has a file of its own.
+compressed JSON. A study keeps its results in a file of its own.
 
-The end of a job must survive a full disk. It is therefore *held* in memory, with its result, and
-served from there until the store takes it. Beyond the limits of the settings, the jobs that ended
-first are deleted, unless a user has *pinned* them.
+The end of a job must survive a full disk. An ended job is therefore *held* in memory, with its
+result, and served from there until it has been written to the store.
 """
 
 import json
@@ -66,8 +65,7 @@ INPUT_ERRORS = {
 }
 
 _ADDED_KEYS = {"recommend": False, "sizing": None, "form": None}
-"""The defaults of the keys that requests stored by earlier versions lack. They are filled in before
-two requests are compared, so that a retry after an upgrade still counts as the same request."""
+"""The defaults of the keys that requests stored by earlier versions lack."""
 _AFTER_ALL_IDS = "z"
 """Ids are hexadecimal, so this sorts after all of them."""
 
@@ -83,7 +81,7 @@ class Jobs:
 
     def __init__(self, store: Store, settings: Settings) -> None:
         self.lock = threading.Condition()
-        """Held around every use of the store; notified when a job changes its state."""
+        """Guards every use of the store; notified when a job changes its state."""
         self._store = store
         self._db = store.db
         self._connection = Connection(store.db, self.lock)
@@ -91,8 +89,8 @@ class Jobs:
         self._watchers: dict[Callable[[], object], str] = {}
         """For each callback of `watched`, the id of its job."""
         self._held: dict[str, tuple[Job, Row | None]] = {}
-        """Jobs that have ended, with their results, until the store takes them."""
-        self._probed = -math.inf
+        """Jobs that have ended, with their results, until they are written to the store."""
+        self._last_trial_write = -math.inf
         """The monotonic time of the last trial write."""
 
         # Every request waits for the lock, so do not wait long for another process.
@@ -116,13 +114,14 @@ class Jobs:
         was solved elsewhere, and so does not enter the queue.
         """
         with self.lock:
-            if known := self.known(key, request):
-                return known
+            if earlier_job := self.known(key, request):
+                return earlier_job
             if row is None:
                 self.check_capacity()
 
             # The stored bytes of a job count towards the limit at which old jobs are deleted.
-            size = len(request) + (len(previous) if previous else _result_bytes(row))
+            result_size = len(previous) if previous else _result_bytes(row)
+            size = len(request) + result_size
             with self._connection.transaction():
                 query = "INSERT INTO jobs(id, kind, bytes, key) VALUES (?, ?, ?, ?)"
                 self._db.execute(query, (job.id, job.kind, size, key))
@@ -143,12 +142,15 @@ class Jobs:
         """Return the job that the same request with the same key has made."""
         # The column `record` is the `Job` as JSON. A key of `None` matches no row.
         query = "SELECT record, request FROM jobs JOIN requests USING (id) WHERE key = ?"
-        for record, earlier in self._connection.rows(query, key):
-            if _ADDED_KEYS | json.loads(earlier) != _ADDED_KEYS | json.loads(request):
-                detail = "the Idempotency-Key was used for another request"
-                raise Refusal(409, "key-reused", detail, "Use a new key for each new request.")
-            return Job.model_validate_json(record)
-        return None
+        rows = self._connection.rows(query, key)
+        if not rows:
+            return None
+
+        record, earlier_request = rows[0]
+        if _parsed_request(earlier_request) != _parsed_request(request):
+            detail = "the Idempotency-Key was used for another request"
+            raise Refusal(409, "key-reused", detail, "Use a new key for each new request.")
+        return Job.model_validate_json(record)
 
     def check_capacity(self) -> None:
         """Refuse where the queue is full."""
@@ -178,25 +180,32 @@ class Jobs:
     def unfinished(self) -> list[Job]:
         """Return the jobs that have not ended, the oldest first."""
         found = self._jobs("state IN ('queued', 'running', 'stopping') ORDER BY id")
-        return [job for job in found if not job.has_ended]  # The store lags behind held jobs.
+        # A held job has ended, although the store still lists it as unfinished.
+        return [job for job in found if not job.has_ended]
 
     def request(self, identity: str) -> str:
         """Return the body that a job was made with."""
         with self.lock:
-            self.get(identity)
+            self.get(identity)  # Refuses an unknown job.
             query = "SELECT request FROM requests WHERE id = ?"
-            for (request,) in self._connection.rows(query, identity):
+            if rows := self._connection.rows(query, identity):
+                (request,) = rows[0]
                 return str(request)
         raise _lost("request")
 
     def starts(self, identity: str) -> tuple[bytes | None, bytes | None]:
-        """Return the result that a solve was given as `previous`, and its last incumbent."""
+        """Return the two packed results from which a solve can start; each may be `None`.
+
+        `previous` came with the request, and `incumbent` is the best plan that it has found so far.
+        """
         query = (
             "SELECT previous, incumbent FROM requests LEFT JOIN incumbents USING (id) WHERE id=?"
         )
-        for previous, incumbent in self._connection.rows(query, identity):
-            return previous, incumbent
-        return None, None
+        rows = self._connection.rows(query, identity)
+        if not rows:
+            return None, None
+        previous, incumbent = rows[0]
+        return previous, incumbent
 
     def document(self, identity: str) -> bytes:
         """Return the packed result of a solve."""
@@ -284,10 +293,13 @@ class Jobs:
             fix = "Stop the server, restore its folder from a backup, and start it again."
             return store_unusable("its file is gone", fix).trouble
 
-        with self.lock, suppress(Refusal):  # A failure is kept in `_connection.error`.
-            if time.monotonic() - self._probed < max_age:
+        # The connection remembers its latest failure in `error`, so the exception is not needed.
+        with self.lock, suppress(Refusal):
+            is_trial_due = time.monotonic() - self._last_trial_write >= max_age
+            if not is_trial_due:
                 return self._connection.error
-            self._probed = time.monotonic()
+
+            self._last_trial_write = time.monotonic()
             self.store_held()
             self._connection.try_writing()
         return self._connection.error
@@ -320,10 +332,13 @@ class Jobs:
         query = "SELECT seq, kind, data FROM events WHERE id = ? AND seq > ? ORDER BY seq LIMIT 500"
         with self.lock:
             found = self._connection.rows(query, identity, after)
-            if identity in self._held:  # Its event `end` comes when it is stored.
+            if found:
                 return found
-            is_over = not found and all(job.has_ended for job in self._jobs("id = ?", identity))
-        return None if is_over else found
+
+            if identity in self._held:  # Its event `end` comes when it is stored.
+                return []
+            is_unfinished = any(not job.has_ended for job in self._jobs("id = ?", identity))
+        return [] if is_unfinished else None
 
     @contextmanager
     def watched(self, identity: str, wake: Callable[[], object]) -> Iterator[None]:
@@ -360,7 +375,10 @@ class Jobs:
             self.lock.notify_all()
 
     def _prune(self, spared_id: str) -> None:
-        """Remove the oldest jobs that have ended, beyond the limits; pinned ones do not count."""
+        """Delete the oldest ended jobs until their number and size are within the limits.
+
+        The job `spared_id` is never deleted. Jobs that a user has pinned stay, and do not count.
+        """
         ended = "FROM jobs WHERE state IN ('finished', 'failed') AND NOT pinned"
         while True:
             ((count, size),) = self._connection.rows(f"SELECT count(*), total(bytes) {ended}")
@@ -381,6 +399,11 @@ class Jobs:
             found = self._connection.rows(f"SELECT id, record FROM jobs WHERE {where}", *values)
             held = {job.id: job for job, _ in self._held.values()}
         return [held.get(identity) or Job.model_validate_json(record) for identity, record in found]
+
+
+def _parsed_request(request: str) -> Any:
+    """Parse a request and fill in `_ADDED_KEYS`, so that a retry after an upgrade is equal."""
+    return _ADDED_KEYS | json.loads(request)
 
 
 def _result_bytes(row: Row | None) -> int:

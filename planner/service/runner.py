@@ -1,13 +1,16 @@
 """Takes jobs from the queue to their end, and back into it when the server shuts down.
 
-A job is a solve or a study. A dispatcher thread gives jobs the slots of a multilevel feedback
-queue, whose levels are SHORT (0), MEDIUM (1) and REGULAR (2). The first two limit the running time
-to a *quantum*. A job in a slot has a thread of its own, which follows the worker process for one
-*turn*: until the job ends, is preempted, or the server shuts down.
+A job is a solve or a study. Jobs run in the *slots* of a multilevel feedback queue:
 
-Each unfinished job has a stored `Job`, and a `Ticket` in memory. A ticket's `slot` is the level of
-the slot that it runs in (`None` while it waits), and its `level` counts the quanta that it has
-outlasted. The lock of `Jobs` guards both, and wakes the dispatcher when a state changes. `Jobs`
+    level         slots           a job may run there
+    0 (SHORT)     one             for a short time limit, or *quantum*
+    1 (MEDIUM)    one             for a longer quantum
+    2 (REGULAR)   one or more     without a limit
+
+A dispatcher thread gives free slots to jobs. Each running job has a thread that follows its worker
+process for one *turn*: until the job ends, is preempted, or the server shuts down.
+
+The lock of `Jobs` guards all state, and wakes the dispatcher when a job's state changes. `Jobs`
 raises `Refusal` if its store cannot be written.
 """
 
@@ -18,6 +21,7 @@ from bisect import bisect
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
+from typing import Any
 
 from planner.service import audit
 from planner.service.bodies import Job, Trouble
@@ -45,6 +49,8 @@ TO_CLOSE = 5.0
 """Seconds for running jobs to hand in what they have when the server shuts down."""
 RETRY = 1.0
 """Seconds between two attempts to use a store that has failed."""
+RETRY_AFTER_ERROR = 5.0
+"""Seconds before the dispatcher tries again after an unexpected error."""
 MAX_ATTEMPTS = 2
 """Starts after which a job is given up, if the server was killed during each."""
 NICENESS = 5
@@ -63,6 +69,8 @@ class Runner:
         self._jobs = jobs
         self._settings = settings
         self._tickets: dict[str, Ticket] = {}
+        """The scheduling state of each unfinished job, by id. Its `slot` is the level at which the
+        job runs, or `None` while it waits."""
         self._resumed = {job.id for job in jobs.unfinished() if job.started}
         """The jobs that had already started before this server did."""
         self._last_start = 0.0
@@ -128,7 +136,8 @@ class Runner:
                 fix = "Send it again, unless it is what fills the memory of the machine."
                 self._jobs.end(job.id, **failure_fields(Refusal(500, "server-died", detail, fix)))
             elif job.state == "running":
-                with suppress(Refusal):  # `_dispatch` finds it in either state.
+                # If this write fails, the job is still unfinished, and so is started all the same.
+                with suppress(Refusal):
                     self._jobs.change(job.id, state="queued")
 
     def _active(self) -> list[str]:
@@ -145,11 +154,12 @@ class Runner:
                     self._jobs.lock.wait(RETRY)
                 except Exception:
                     log.exception("a job could not be started, and is tried again")
-                    self._jobs.lock.wait(TO_CLOSE)
+                    self._jobs.lock.wait(RETRY_AFTER_ERROR)
 
     def _dispatch(self) -> None:
         """Give each unfinished job a ticket, and each free slot a job."""
         self._jobs.store_held()  # Stores the ended jobs that a failed write has left in memory.
+
         jobs = {job.id: job for job in self._jobs.unfinished()}
         self._tickets = {
             job.id: self._tickets.get(job.id) or Ticket(job.id, job.kind) for job in jobs.values()
@@ -162,11 +172,14 @@ class Runner:
         for kind, regular_slots in (("solve", self._settings.workers), ("study", 1)):
             tickets = [ticket for ticket in self._tickets.values() if ticket.kind == kind]
             for ticket, slot in assignments(tickets, regular_slots):
-                if ticket.slot is None:  # A running job only moves to a slot of a higher level.
+                # A job that is running already moves to its new slot without a restart.
+                if ticket.slot is None:
                     self._start(jobs[ticket.id], ticket)
                 ticket.slot = slot
 
     def _start(self, job: Job, ticket: Ticket) -> None:
+        """Record the start of a turn, and run it in a new thread."""
+        # A job that is `stopping` keeps that state during its last turn.
         state = {"state": "running"} if job.state == "queued" else {}
         event = "resume" if job.started else "start"
         job = self._jobs.change(job.id, started=time.time(), attempt=job.attempt + 1, **state)
@@ -178,49 +191,60 @@ class Runner:
 
     def _run_turn(self, job: Job, ticket: Ticket) -> None:
         """Run a job in its slot; then free the slot, and end or requeue the job."""
-        # `ending` has the final fields of the job, such as `stopped_by` or `error`.
-        supervise = partial(self._supervise, ticket)
         try:
-            if job.kind == "solve":
-                is_resumed = job.id in self._resumed
-                ending = run_solve(
-                    job, ticket, self._jobs, self._settings, supervise, is_resumed=is_resumed
-                )
-            else:
-                turn = StudyTurn(
-                    job, ticket, self._jobs, self._settings, supervise, self.study_errors
-                )
-                ending = turn.run()
+            final_fields = self._follow_worker(job, ticket)
         except Requeue:
-            ending = {}  # The job has no final fields yet.
+            final_fields = {}
         except Exception as error:
-            ending = failure_fields(error)
+            final_fields = failure_fields(error)
 
-        with self._jobs.lock, suppress(Refusal):  # `_dispatch` finds the job again.
+        # If a write fails here, the job is still unfinished, and the dispatcher starts it again.
+        with self._jobs.lock, suppress(Refusal):
             ticket.slot = None
             self._jobs.lock.notify_all()
 
-            # A machine that shuts down kills the workers too, which looks like their crash. So
-            # while the server closes, a job that was interrupted or failed is requeued.
-            is_cut_short = ending.get("stopped_by") in ("interrupt", "crash") or "error" in ending
-            if not ending or (self.is_closing and is_cut_short):
+            was_preempted = not final_fields
+            if was_preempted or self._is_cut_short_by_shutdown(final_fields):
                 self._requeue(job.id)
             else:
-                self._jobs.end(job.id, **ending)
+                self._jobs.end(job.id, **final_fields)
+
+    def _follow_worker(self, job: Job, ticket: Ticket) -> dict[str, Any]:
+        """Run a job in a worker process; return its final fields, or raise `Requeue`."""
+        supervise = partial(self._supervise, ticket)
+        if job.kind == "solve":
+            is_resumed = job.id in self._resumed
+            return run_solve(
+                job, ticket, self._jobs, self._settings, supervise, is_resumed=is_resumed
+            )
+        turn = StudyTurn(job, ticket, self._jobs, self._settings, supervise, self.study_errors)
+        return turn.run()
+
+    def _is_cut_short_by_shutdown(self, final_fields: dict[str, Any]) -> bool:
+        """Return whether a job was interrupted or failed while the server was closing.
+
+        Failures count too: a machine that shuts down kills the workers, which looks like a crash.
+        """
+        was_stopped = final_fields.get("stopped_by") in ("interrupt", "crash")
+        has_failed = "error" in final_fields
+        return self.is_closing and (was_stopped or has_failed)
 
     def _supervise(self, ticket: Ticket, child: Child) -> bool:
-        """Age a running job: raise `Requeue` to preempt it, or lower the priority of its worker.
+        """Apply the queue's rules to a running job; called regularly with its worker, `child`.
 
-        Returns whether the job should give up its regular slot, because it has outlasted both
-        quanta in this turn and another job waits. Only a study can do so without losing work.
+        1. A job that outlasts a quantum needs a slot of a higher level from then on.
+        2. If it must leave its present slot, `Requeue` is raised.
+        3. Otherwise, the higher its level, the lower the CPU priority of its worker.
+
+        Returns whether the job is asked to give way voluntarily, which only a study does.
         """
         with self._jobs.lock:
             if ticket.stop.is_set() or ticket.slot is None:
                 return False
 
-            # `QUANTA` has the two quanta in seconds, so this counts those outlasted in this turn.
-            turn_level = bisect(QUANTA[ticket.kind], time.monotonic() - ticket.began)
-            ticket.level = max(ticket.level, turn_level)
+            # `ticket.level` is the lowest level that suits the job, judged by its longest turn.
+            level_for_this_turn = _level_for(ticket.kind, time.monotonic() - ticket.began)
+            ticket.level = max(ticket.level, level_for_this_turn)
 
             tickets = list(self._tickets.values())
             waiting = [
@@ -229,13 +253,15 @@ class Runner:
             if is_preempted(ticket, waiting):
                 raise Requeue
 
-        # Lower the priority only of a job that competes with others. Otherwise it is left alone,
-        # so that its worker process can be reused.
+        # A job that has had the server to itself keeps its priority, so that its worker process
+        # can be reused.
         has_shared_server = len(tickets) > 1 or self._last_start > ticket.began
         if ticket.level and has_shared_server:
             child.renice(NICENESS * ticket.level)
-        is_long_turn_in_regular_slot = turn_level == ticket.slot == REGULAR
-        return is_long_turn_in_regular_slot and bool(waiting)
+
+        # A regular slot has no quantum, but a long turn in it should not block waiting jobs.
+        is_long_turn = level_for_this_turn == REGULAR
+        return is_long_turn and ticket.slot == REGULAR and bool(waiting)
 
     def _requeue(self, identity: str) -> None:
         """Make a job wait for another turn; this one does not count towards `MAX_ATTEMPTS`."""
@@ -243,3 +269,11 @@ class Runner:
         state = "stopping" if job.state == "stopping" else "queued"
         self._jobs.change(identity, state=state, attempt=max(0, job.attempt - 1))
         audit.record("pause", job.user, identity, state)
+
+
+def _level_for(kind: str, seconds: float) -> int:
+    """Return the lowest level at which a job of this kind may run for `seconds`.
+
+    With quanta of 5 s and 90 s, the level is 0 for 3 s, 1 for 60 s, and 2 for 200 s.
+    """
+    return bisect(QUANTA[kind], seconds)

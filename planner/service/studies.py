@@ -58,10 +58,10 @@ class Studied:
     settings: Settings
     has_ended: bool = False
     sizes: Sequence[str] = ()
-    """For a sizing, the GPUs of each case, such as `H100:64`. If it is empty, the counts double
-    across the range that was asked for."""
+    """For a sizing, the GPUs of each case, such as `H100:64`. If it is empty, the cases double the
+    number of GPUs from one end of the requested range to the other."""
     spent: float = 0.0
-    """Seconds of the study's total time limit that it used before it last made way for another."""
+    """Seconds of the study's total time limit that it used before it was paused."""
 
     @property
     def body(self) -> StudyBody:
@@ -70,7 +70,7 @@ class Studied:
         if body.sizing is None:
             return body
 
-        # Every study starts a new worker, and most need no training modules.
+        # Imported here, so that the workers of other studies start without the training modules.
         from planner.service.training import sizing_request
 
         return sizing_request(body.sizing, self.sizes, stored=body)
@@ -78,16 +78,15 @@ class Studied:
     def results(self) -> StudyRun:
         """Return what is stored so far."""
         study = study_of(self.body, self.settings)
-        # The baselines, with which plans are compared, are computed in this process: it is the
-        # request's only worker.
-        study._baseline_workers = 0
+        study._baseline_workers = 0  # Compute baselines in this process, without more workers.
         try:
             return study.results(self.store)
         except InputError as error:
             if not (self.has_ended and is_storage_error(error)):
                 raise
 
-        # No run will open this store again, so repair it here: opening it for writing does that.
+        # The store is damaged. Opening it for writing repairs it, and since the study has ended,
+        # no run will do that.
         with Store(self.store).writing(f"repair{os.getpid()}"):
             return study.results(self.store)
 
@@ -121,19 +120,62 @@ class Asked:
 
 def work(studied: Studied, run: Run) -> Iterator[Cases | dict[str, Any]]:
     """Run a study; yield its counts as they change, then the final fields of its job."""
-    reported = latest = Cases(total=0)
+    execution = _Execution(studied, run)
+    reported = execution.counts
     resources.memory_limit = studied.settings.max_memory  # For each worker that this one starts.
 
-    # With this signal the server makes way for another study: running cases finish, and no others
-    # begin.
-    pause = threading.Event()
-    signal.signal(signal.SIGUSR1, lambda number, frame: pause.set())
+    # The server sends this signal if another study is waiting for its turn.
+    signal.signal(signal.SIGUSR1, lambda number, frame: execution.pause.set())
 
-    def count(tally: Tally) -> None:
-        nonlocal latest
-        latest = Cases(done=tally.done, total=tally.total, failed=tally.failed)
+    # A callback cannot yield, so the study runs in a thread while this generator polls its counts.
+    with ThreadPoolExecutor(1) as thread:
+        running = thread.submit(execution.run_to_end)
+        while wait([running], _COUNTS_INTERVAL).not_done:
+            if execution.counts != reported:
+                reported = execution.counts
+                yield reported
 
-    def solve(sizes: Sequence[object] = ()) -> StudyRun:
+    # The last counts come first, because `result` raises the error of a study that has failed.
+    if execution.counts != reported:
+        yield execution.counts
+    yield running.result()
+
+
+class _Execution:
+    """A running study, which another thread can watch and pause."""
+
+    def __init__(self, studied: Studied, run: Run) -> None:
+        self.counts = Cases(total=0)
+        """The latest numbers of finished, failed and all cases."""
+        self.pause = threading.Event()
+        """Once this is set, running cases finish, and no others begin."""
+        self._studied = studied
+        self._run = run
+
+    def run_to_end(self) -> dict[str, Any]:
+        """Run the study, and return the final fields of its job."""
+        sizes: Sequence[object] = ()
+        search_stopped_by = None
+        if sizing := self._studied.body.sizing:
+            from planner.service.training import purchase_of
+            from planner.studies.sizing import search_sizes
+
+            # The search solves ever more sizes, and returns those that are worth showing.
+            sizes, _, search_stopped_by = search_sizes(purchase_of(sizing), self._solve)
+
+        # For a sizing, this only reads the cases that the search has stored.
+        study_run = self._solve(sizes)
+        assert study_run.tally is not None
+        self._update_counts(study_run.tally)
+        return {
+            "headline": study_run.headline,
+            "stopped_by": search_stopped_by or study_run.tally.stopped_by,
+            "sizes": tuple(map(str, sizes)),
+        }
+
+    def _solve(self, sizes: Sequence[object]) -> StudyRun:
+        """Solve the cases that are not stored yet. `sizes` is empty except in a sizing."""
+        studied = self._studied
         body = replace(studied, sizes=list(map(str, sizes))).body
         study = study_of(body, studied.settings)
         workers = max(1, studied.settings.workers // study.fields.limits.threads)
@@ -142,9 +184,9 @@ def work(studied: Studied, run: Run) -> Iterator[Cases | dict[str, Any]]:
                 workers,
                 store=studied.store,
                 cluster=studied.settings.cluster,
-                progress=count,
-                stop=run.stop_event,
-                pause=pause,
+                progress=self._update_counts,
+                stop=self._run.stop_event,
+                pause=self.pause,
                 spent=studied.spent,
             )
         except SchedulerLost:
@@ -152,36 +194,8 @@ def work(studied: Studied, run: Run) -> Iterator[Cases | dict[str, Any]]:
             message = f"the connection to the scheduler at `{studied.settings.cluster}` was lost"
             raise refuse("cluster-unusable", message, CLUSTER_FIX) from None
 
-    def run_to_end() -> dict[str, Any]:
-        sizes: Sequence[object] = ()
-        stopped_by = None
-        if sizing := studied.body.sizing:
-            from planner.service.training import purchase_of
-            from planner.studies.sizing import search_sizes
-
-            # The search calls `solve` with ever more sizes, and returns those worth showing. Their
-            # cases are stored, so the call below does not solve them again.
-            sizes, _, stopped_by = search_sizes(purchase_of(sizing), solve)
-
-        study_run = solve(sizes)
-        assert study_run.tally is not None
-        count(study_run.tally)
-        return {
-            "headline": study_run.headline,
-            "stopped_by": stopped_by or study_run.tally.stopped_by,
-            "sizes": tuple(map(str, sizes)),
-        }
-
-    # A callback cannot yield, so the study runs in a thread while this generator polls its counts.
-    with ThreadPoolExecutor(1) as thread:
-        running = thread.submit(run_to_end)
-        while wait([running], _COUNTS_INTERVAL).not_done:
-            if latest != reported:
-                reported = latest
-                yield reported
-    if latest != reported:  # A study that fails keeps its count, too.
-        yield latest
-    yield running.result()
+    def _update_counts(self, tally: Tally) -> None:
+        self.counts = Cases(done=tally.done, total=tally.total, failed=tally.failed)
 
 
 def table(studied: Studied, asked: Asked, max_rows: int) -> Table:
@@ -234,35 +248,43 @@ def report(studied: Studied) -> str:
 
 
 def case(studied: Studied, number: int) -> Adopted | None:
-    """Return a case as a solve, if there is one; raises `CapabilityError` without a result."""
+    """Return a case as a solve job: its result, and a request that would repeat it.
+
+    Returns `None` if there is no such case, and raises `CapabilityError` if it has no result.
+    """
     study_run = studied.results()
     body = studied.body
     if number >= len(study_run):
         return None
+
     definition = study_run.study.cases[number]
     solved_case = study_run[number]
     row = solved_case.row
     result = solved_case.result()
     assert row is not None
 
-    # Build a request that repeats the case. A study may have several instances; `variant.base` is
-    # the index of this case's one, which is taken as the user wrote it.
+    # The case starts from one of the study's instances, its base, which is inline or an upload.
     _, fields = validate_record(study_document(body), Fields)
-    written = fields.instance[definition.variant.base]
+    base_index = definition.variant.base
+    written = fields.instance[base_index]
     if isinstance(written, str) and is_file_name(written):
         written = decode(Sent(body.files).content(written))
 
-    # The changes are those of the axes, then those that enforce the study's limits on metrics.
-    _, changes = solved_case._base.limited(definition.variant.changes)
+    # The axes change that instance, and `limited` adds the changes that enforce the study's limits.
+    base = solved_case._base
+    _, changes = base.limited(definition.variant.changes)
 
-    # Uploads are passed on if the instance reads data files (side-cars), or comes from a form.
-    needs_files = solved_case._base.sidecars or body.form
-    # The cases of a sizing are not combinations of its form's values.
+    # Uploads are passed on if the instance reads data files (side-cars), or comes from a web form.
+    needs_files = base.sidecars or body.form
+
+    # The form is filled in with this case's values. A sizing's cases come from its search instead.
     form = form_of_case(body.form, number) if body.form and not body.sizing else None
+
     # A study's options cover all its methods; keep those that this one has used.
     options = {
         key: value for key, value in fields.options.items() if key in result.provenance.options
     }
+
     request = SolveBody(
         instance=written if isinstance(written, str) else instance_text(written),
         changes=[f"{format_path(path)}={text_of(value)}" for path, value in changes],
