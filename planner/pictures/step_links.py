@@ -1,8 +1,12 @@
 """The load, rate and busy time of every directed link in one communication step.
 
-The arrays have one of two shapes. On a two-tier fabric they are [direction, leaf, spine, lane],
-where the direction is up or down, and a lane is one of several parallel links. They are [link] on a
-graph, and on a *tiered* fabric, which is a fat-tree or has several parallel planes.
+The shape of the arrays depends on the network:
+
+    general graph                      [link]
+    fat-tree or multi-plane fabric     [link], as numbered by `Routes`
+    any other leaf-spine fabric        [direction, leaf, spine, lane]
+
+The direction is up or down, and a lane is one of several parallel links.
 """
 
 import numpy as np
@@ -19,6 +23,8 @@ from planner.models.flow_splitting.network.routes import Routes
 from planner.pictures.style import SHARE, text
 
 TABLE_ROWS = 10
+_RANKING_DECIMALS = 9
+"""Times are rounded to these decimals for sorting, so that rounding errors do not break ties."""
 
 
 class Links:
@@ -27,7 +33,7 @@ class Links:
     Attributes
     ----------
     routes
-        The numbering of the links of a tiered fabric; otherwise `None`.
+        The numbering of the links of a fat-tree or multi-plane fabric; otherwise `None`.
     rate
         The capacity of each link, or NaN if it has failed or does not exist.
     time
@@ -50,32 +56,35 @@ class Links:
         self.routes: Routes | None = None
         self.load = np.stack([loads.up, loads.down]) if isinstance(loads, Loads) else loads
         fabric = self.view.fabric
-        if fabric is None:
+        if fabric is None:  # A general graph.
             rate = context.network.rate
-        elif fabric.is_tiered:
-            # `Routes` begins with two placeholder links, one of infinite rate and one of rate 0.
+        elif fabric.is_tiered:  # A fat-tree or a multi-plane fabric.
             self.routes = Routes(fabric, self.step.flows)
+            # The numbering includes a dummy link of infinite rate, which must count as absent.
             rate = np.nan_to_num(self.routes.rate, posinf=0.0)
         else:
-            # Loads that come from `Routes` begin with those placeholders, which are cut off.
             rate = np.stack([fabric.up, fabric.down])
-            self.load = self.load.ravel()[-rate.size :].reshape(rate.shape)
+            self.load = _without_dummy_links(self.load, rate)
 
         self.rate = np.where(rate > 0, rate, np.nan)
         self.time = self.load / self.rate
         self.max_time = float(np.nanmax(self.time))
         self.nic_time = nic_time(self.view, self.step)
 
-        self.unit = SHARE if context.unit == "B/s" else self.view.unit
+        loads_are_rates = context.unit == "B/s"
+        self.unit = SHARE if loads_are_rates else self.view.unit
         self.quantity = {"s": "busy time", SHARE: "utilisation"}.get(self.unit, "load / capacity")
 
     def table(self) -> list[dict[str, str]]:
         """Return a row for each of the busiest links."""
-        rate_unit: Unit = "1" if self.context.unit == "1" else LINK_RATE
-        load_unit = rate_unit if self.context.unit == "B/s" else self.context.unit
+        # Loads are bytes (`B`), rates (`B/s`) or plain numbers (`1`).
+        has_plain_numbers = self.context.unit == "1"
+        loads_are_rates = self.context.unit == "B/s"
+        rate_unit: Unit = "1" if has_plain_numbers else LINK_RATE
+        load_unit = rate_unit if loads_are_rates else self.context.unit
 
-        # Links that differ only by rounding errors stay in their order.
-        order = np.argsort(-(self.time / self.max_time).round(9), axis=None, kind="stable")
+        relative_time = (self.time / self.max_time).round(_RANKING_DECIMALS)
+        busiest_first = np.argsort(-relative_time, axis=None, kind="stable")
         return [
             {
                 "busiest in plan": self._name(link),
@@ -83,14 +92,14 @@ class Links:
                 "capacity": text(self.rate.flat[link], rate_unit),
                 self.quantity: text(self.time.flat[link], self.unit),
             }
-            for link in order[:TABLE_ROWS].tolist()
+            for link in busiest_first[:TABLE_ROWS].tolist()
             if self.time.flat[link] > 0
         ]
 
     def busiest_sentence(self) -> str:
         """Return a sentence on how many links share the highest `time`."""
-        # `FULL_UTILISATION` is 1 plus the tolerance of the solvers.
-        busiest = (self.time * FULL_UTILISATION >= self.max_time).sum()
+        tie_factor = FULL_UTILISATION  # Slightly above 1, to allow for the solvers' tolerance.
+        busiest = (self.time * tie_factor >= self.max_time).sum()
         working = counted(int(np.isfinite(self.rate).sum()), "directed link")
         return f"The plan has its highest {self.quantity} on {busiest:,} of {working}."
 
@@ -107,3 +116,11 @@ class Links:
         if is_down:
             return self.labels.downlink(leaf, spine, lane)
         return self.labels.uplink(leaf, spine, lane)
+
+
+def _without_dummy_links(load: FloatArray, rate: FloatArray) -> FloatArray:
+    """Return the loads of the real links, in the shape of `rate`.
+
+    If the loads are numbered by `Routes`, two dummy links come before the real ones.
+    """
+    return load.ravel()[-rate.size :].reshape(rate.shape)

@@ -5,8 +5,7 @@ and the *solver bound* is only a solver's report. `assess` decides which of them
 `judge` stores the outcome in a result, and `verify` derives it again to compare.
 
 A bound may be valid only for a class of plans, such as those with one path per flow. The name of
-that class is the bound's *scope*; `None` means all plans. `evaluation.scope` names the class of the
-evaluated plan. `COMBINATORIAL` and `CONTINUOUS` are a tight and a looser tolerance for rounding.
+that class is the bound's *scope*; `None` means all plans.
 """
 
 import math
@@ -120,24 +119,12 @@ def assess(
     if solver_bound_refuted:
         solver_bound = None
 
-    # Report one bound. The other is kept beside it, unless it is a solver bound that adds nothing.
-    tighter_solver_bound = None
-    replaced_proven_bound = None
-    source: BoundSource | None
-    if _prefers_solver_bound(value, proven_bound, solver_bound, tolerance):
-        bound, source = solver_bound, "solver"
-        replaced_proven_bound = proven_bound
-    else:
-        bound = proven_bound
-        source = _proven_source(proof, proven_bound)
-        # The solver bound is tighter if it rules out a plan that would reach the proven bound.
-        if solver_bound is not None and is_better(primary, proven_bound, solver_bound):
-            tighter_solver_bound = solver_bound
+    reported = _choose_bound(primary, value, proof, proven_bound, solver_bound, tolerance)
 
     status: Status
     if not is_feasible:
         status = "violates_limits"
-    elif _is_closed(value, bound, tolerance):
+    elif _is_closed(value, reported.bound, tolerance):
         status = "optimal"
     else:
         status = "feasible"
@@ -145,14 +132,14 @@ def assess(
     has_invalid_certificate = checked is not None and proof is None
     return Assessment(
         status=status,
-        objectives=_bounded_objectives(evaluation, proof, bound, source, status),
-        bound=bound,
-        bound_source=source,
-        gap=relative_gap(value, bound),
+        objectives=_bounded_objectives(evaluation, proof, reported.bound, reported.source, status),
+        bound=reported.bound,
+        bound_source=reported.source,
+        gap=relative_gap(value, reported.bound),
         verified=is_feasible and not has_invalid_certificate,
-        bound_scope=_scope(source, proof, solver_scope),
-        solver_bound=tighter_solver_bound,
-        checked_bound=replaced_proven_bound,
+        bound_scope=_scope(reported.source, proof, solver_scope),
+        solver_bound=reported.tighter_solver_bound,
+        checked_bound=reported.weaker_proven_bound,
         conflicts=tuple(_conflicts(evaluation, proof)),
         solver_bound_refuted=solver_bound_refuted,
     )
@@ -163,6 +150,47 @@ def _if_valid(checked: CheckedBound | None) -> CheckedBound | None:
     if checked is None or checked.violations:
         return None
     return checked
+
+
+@dataclass(frozen=True, slots=True)
+class _ReportedBound:
+    """The bound that a result reports, and the other bound if that is worth keeping."""
+
+    bound: float | None
+    source: BoundSource | None
+    tighter_solver_bound: float | None = None
+    weaker_proven_bound: float | None = None
+
+
+def _choose_bound(
+    objective: Objective,
+    value: float | None,
+    proof: CheckedBound | None,
+    proven_bound: float | None,
+    solver_bound: float | None,
+    tolerance: float,
+) -> _ReportedBound:
+    """Choose between the proven bound and the solver bound, for a plan with this `value`.
+
+    For a minimised value of 10 and a proven bound of 8:
+
+        solver bound    reported    kept beside it
+        10              10          8, since only that is proven
+        9               8           9, since it is tighter
+        7               8           nothing
+    """
+    if _prefers_solver_bound(value, proven_bound, solver_bound, tolerance):
+        return _ReportedBound(solver_bound, "solver", weaker_proven_bound=proven_bound)
+
+    source = _proven_source(proof, proven_bound)
+    if solver_bound is not None and _is_tighter(objective, solver_bound, than=proven_bound):
+        return _ReportedBound(proven_bound, source, tighter_solver_bound=solver_bound)
+    return _ReportedBound(proven_bound, source)
+
+
+def _is_tighter(objective: Objective, bound: float, *, than: float | None) -> bool:
+    """Return whether a bound is tighter than another: higher, if the objective is minimised."""
+    return is_better(objective, than, bound)
 
 
 def _prefers_solver_bound(
@@ -194,10 +222,13 @@ def _conflicts(evaluation: Evaluation, proof: CheckedBound | None) -> Iterator[V
 
 def _in_scope(scope: str | None, evaluation: Evaluation) -> bool:
     """Return whether the evaluated plan belongs to a class of plans."""
-    # The scope `ADDED` means the plans that meet constraints which the user added to the solver's
-    # model. The evaluator does not know these, so the plan is assumed to meet them. Only a solver
-    # bound has this scope, and it is marked as unverified anyway.
-    return scope in (None, ADDED, evaluation.scope, f"{evaluation.scope} and {ADDED}")
+    if scope is None or scope == evaluation.scope:
+        return True
+
+    # `ADDED` is the class of plans that meet constraints which the user added to the solver's
+    # model. The evaluator cannot check these, so the plan is assumed to meet them. That is safe
+    # because only a solver bound has this scope, and it is marked as unverified.
+    return scope in (ADDED, f"{evaluation.scope} and {ADDED}")
 
 
 def _without_plan(
@@ -271,8 +302,8 @@ def _bounded_objectives(
     primary, *later_objectives = evaluation.objectives
     objectives = [_with_bound(primary, bound, source)]
 
-    # The bounds on later objectives apply only if the first objective is optimal, and is at least
-    # as good as the value `holds_at` that the certificate assumes.
+    # A certificate bounds the later objectives only among the plans whose first objective reaches
+    # `proof.holds_at`. These bounds are reported only if this plan is optimal and is one of them.
     later_bounds: Mapping[str, float] = {}
     if status == "optimal" and proof is not None and _reaches(primary, proof.holds_at):
         later_bounds = proof.bounds

@@ -19,77 +19,103 @@ from planner.studies.definition.axes import UNCHANGED
 from planner.studies.definition.definition import Definition
 from planner.studies.definition.values import magnitude
 
-_PAIRS = re.compile(r"\[(\[[^][,]+, [^][,]+\](, )?)+\]")
-"""A list of pairs, such as `[[a, b], [c, d]]`."""
 _CONTAINERS = {"cluster", "pool", "fabrics", "topology", "hardware"}
 _CONTAINERS |= {"job", "training", "workload", "policy"}
 """Parts of a path that add nothing to the name of the field."""
+
+# Patterns in paths.
 _STEP_SEPARATOR = re.compile(r"\.(?![^][]*\])")
-"""A dot between two steps of a path: the second in `pools[a.b].speed`, but not the first."""
-_FABRIC = re.compile(r"(?<=fabrics\.)\w+\.")
-"""The name of a fabric in a path, such as `roce.` in `fabrics.roce.bandwidth`."""
+"""A dot outside brackets: the second in `pools[a.b].speed`, but not the first."""
+_FABRIC_NAME = re.compile(r"(?<=fabrics\.)\w+\.")
+"""Matches `roce.` in `fabrics.roce.bandwidth`."""
+_INDEXED_PATH = re.compile(r"(?P<list>[\w.]+)\[(?P<index>\d+)\](?P<rest>\..+)")
+"""Splits `cluster.pools[1].speed` into `cluster.pools`, `1` and `.speed`."""
+_PLURAL_AND_INDEX = re.compile(
+    r"(?:(?<=ss|ch)es|s)?"  # A plural ending, if any: `es` after `ss` or `ch`, or else `s`.
+    r"\[(.+)\]"  # The index in its brackets.
+)
+
+# Patterns in titles.
 _ACRONYM = re.compile(r"\b(gpu|cpu|nic|mtbf)(?=s?\b)")
 """A word that a title writes in capitals, such as `gpu` in `gpus per node`."""
-_INDEXED_PATH = re.compile(r"([\w.]+)\[(\d+)\](\..+)")
-"""The list, the index and the rest of a path such as `cluster.pools[1].speed`."""
-_PLURAL_AND_INDEX = re.compile(r"(?:(?<=ss|ch)es|s)?\[(.+)\]")
-"""The plural ending of a list's name with the index after it, such as `es[2]` in `classes[2]`."""
 _REGULAR_PLURAL = re.compile(r"(node|spine|slot|qubit|link|GPU|NIC)s$")
 """Titles whose singular is known to be the same without the `s`."""
 _PLURAL = re.compile(r"[^isu]s$")
 """Titles that look like a plural: `nodes`, but not `axis`, `loss` or `radius`."""
 
+# Patterns in labels.
+_PAIR = r"\[[^][,]+, [^][,]+\]"
+"""Matches `[a, b]`."""
+_PAIRS = re.compile(rf"\[({_PAIR}(, )?)+\]")
+"""Matches `[[a, b], [c, d]]`."""
+
 
 def axis_titles(axes: Iterable[str], written: Mapping[str, Any] | None = None) -> dict[str, str]:
     """Return for each axis the shortest title that no other axis has, or else its path.
 
+    For `fabrics.roce.bandwidth`, the candidates are `bandwidth` and `roce bandwidth`.
     `written` is the instance as the user wrote it, which supplies the names of list entries.
     """
     candidates = {}
     for axis in axes:
         path = _with_entry_name(axis, written or {})
-        candidates[axis] = (_title(_FABRIC.sub("", path)), _title(path))  # The shorter one first.
+        short_title = _title(_FABRIC_NAME.sub("", path))
+        full_title = _title(path)
+        candidates[axis] = (short_title, full_title)
 
-    uses = Counter(title for titles in candidates.values() for title in set(titles))
-    return {
-        axis: next((title for title in titles if uses[title] == 1), axis)
-        for axis, titles in candidates.items()
-    }
+    axes_per_title = Counter(title for titles in candidates.values() for title in set(titles))
+    chosen = {}
+    for axis, titles in candidates.items():
+        unique_titles = [title for title in titles if axes_per_title[title] == 1]
+        chosen[axis] = unique_titles[0] if unique_titles else axis
+    return chosen
 
 
 def _with_entry_name(path: str, written: Mapping[str, Any]) -> str:
-    """Return `roce.speed` for `cluster.pools[1].speed`, if the user has named several pools.
+    """Return a path that identifies its list entry in the way that a title should.
 
-    The index 0 becomes `*`, which titles omit, unless the list is known to have further entries.
+    For `cluster.pools[0].speed`, the result depends on the pools in `written`:
+
+        several pools, the first named `east`    east.speed
+        several pools without names              cluster.pools[0].speed
+        one pool                                 cluster.pools[*].speed
     """
-    if " " in path:  # This is a name that the user chose, not a path.
+    if _is_free_text(path):
         return path
     match = _INDEXED_PATH.fullmatch(path)
     if not match:
-        return _without_index_zero(path)
+        return _hide_index_zero(path)
 
-    list_path, index, rest = match.groups()
+    list_path, index = match["list"], match["index"]
     entries = given_at(written, list_path)
-    if not isinstance(entries, list) or len(entries) < 2:
-        return _without_index_zero(path)
+    has_several_entries = isinstance(entries, list) and len(entries) > 1
+    if not has_several_entries:
+        return _hide_index_zero(path)
 
-    name = inside(inside(entries, int(index)), "name")
+    entry = inside(entries, int(index))
+    name = inside(entry, "name")
     is_word = isinstance(name, str) and re.fullmatch(r"[\w-]+", name)
-    entry = name if is_word else f"{list_path}[{index}]"
-    return entry + _without_index_zero(rest)
+    prefix = name if is_word else f"{list_path}[{index}]"
+    return prefix + _hide_index_zero(match["rest"])
 
 
-def _without_index_zero(path: str) -> str:
+def _is_free_text(axis: str) -> bool:
+    """Return whether the name of an axis is a phrase that the user chose, rather than a path."""
+    return " " in axis
+
+
+def _hide_index_zero(path: str) -> str:
+    """Replace the index 0 by `*`, which titles leave out."""
     return path.replace("[0].", "[*].")
 
 
 def _title(path: str) -> str:
     """Return `NIC profile` for `cluster.pools[*].nics[*].profile`."""
-    if " " in path:  # This is a name that the user chose.
+    if _is_free_text(path):
         return path
 
     *steps, field = _STEP_SEPARATOR.split(path)
-    parents = [parent for parent in map(_entry_name, steps) if parent not in _CONTAINERS]
+    parents = [parent for parent in map(_singular, steps) if parent not in _CONTAINERS]
     words = [*parents, field]
     if parents == ["limits"]:  # `limits.memory` becomes `memory limit`.
         words = [field, "limit"]
@@ -98,10 +124,11 @@ def _title(path: str) -> str:
     return _ACRONYM.sub(lambda acronym: acronym[0].upper(), title)
 
 
-def _entry_name(step: str) -> str:
+def _singular(step: str) -> str:
     """Return `activity 2` for `activities[2]`, and `class` for `classes[*]`."""
     step = step.replace("ies[", "y[")
-    return _PLURAL_AND_INDEX.sub(r" \1", step).removesuffix(" *")
+    noun_and_index = _PLURAL_AND_INDEX.sub(r" \1", step)  # `classes[2]` becomes `class 2`.
+    return noun_and_index.removesuffix(" *")
 
 
 def scenario_axes(study: Definition) -> list[str]:
@@ -192,15 +219,14 @@ def case_name(
     for axis in axes:
         label = labels[axis]
         title = titles[axis]
-        # The four forms are `1 node`, `16 nodes`, `memory limit 80 GB` and `H200`.
         if label == "1" and _REGULAR_PLURAL.search(title):
-            words.append(f"1 {title[:-1]}")
+            words.append(f"1 {title[:-1]}")  # `1 node`
         elif label.isdecimal() and label != "1" and _PLURAL.search(title):
-            words.append(f"{label} {title}")
+            words.append(f"{label} {title}")  # `16 nodes`
         elif axis in titled or _is_unclear_alone(label):
-            words.append(f"{title} {label}")
+            words.append(f"{title} {label}")  # `memory limit 80 GB`
         elif label != "-":  # `-` is the seed label of a method that uses no seed.
-            words.append(label)
+            words.append(label)  # `H200`
     return ", ".join(words) or labels["method"]
 
 
