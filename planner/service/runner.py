@@ -1,6 +1,6 @@
 """Takes jobs from the queue to their end, and back into it when the server shuts down.
 
-A job is a solve or a study. Jobs run in the *slots* of a multilevel feedback queue:
+A job is a solve or a study. Each kind has its own *slots*, in a multilevel feedback queue:
 
     level         slots           a job may run there
     0 (SHORT)     one             for a short time limit, or *quantum*

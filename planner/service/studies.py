@@ -85,8 +85,8 @@ class Studied:
             if not (self.has_ended and is_storage_error(error)):
                 raise
 
-        # The store is damaged. Opening it for writing repairs it, and since the study has ended,
-        # no run will do that.
+        # The store is unusable. A run would repair it by opening it for writing, but the study has
+        # ended, so that is done here.
         with Store(self.store).writing(f"repair{os.getpid()}"):
             return study.results(self.store)
 
@@ -163,7 +163,7 @@ class _Execution:
             # The search solves ever more sizes, and returns those that are worth showing.
             sizes, _, search_stopped_by = search_sizes(purchase_of(sizing), self._solve)
 
-        # For a sizing, this only reads the cases that the search has stored.
+        # For a sizing, this reuses the cases that the search has stored.
         study_run = self._solve(sizes)
         assert study_run.tally is not None
         self._update_counts(study_run.tally)
