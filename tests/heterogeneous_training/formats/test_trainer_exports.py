@@ -234,6 +234,21 @@ def test_examples_are_packed_whole_for_a_kernel_that_separates_them(export):
     assert attention_kernel(Transformer.named("llama-4-scout")) == "flex_attention"
 
 
+def test_olmo_3_is_exported_as_a_text_model(export, tmp_path):
+    """Like Gemma 3 it has a RoPE base for its sliding windows, but it reads no images."""
+    shape = {"hidden_size": 256, "intermediate_size": 512, "num_attention_heads": 4}
+    path = tmp_path / "config.json"
+    path.write_text(
+        json.dumps({"model_type": "olmo3", "num_hidden_layers": 4, "vocab_size": 1024, **shape})
+    )
+
+    config, comments = export(trained(str(path), framework="transformers", **LORA))
+    assert config["attn_implementation"] == "flash_attention_2"
+    assert "q_proj" in set(config["lora_target_modules"])
+    assert "torchvision" not in comments
+    assert attention_kernel(Transformer.named("gemma-3-4b")) == "flex_attention"
+
+
 @repeated(
     ("gpus", "is_led"),
     [("H100:1", True), ("RTX-4090:2", True), ("H100:2", False)],

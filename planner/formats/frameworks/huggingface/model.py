@@ -108,10 +108,14 @@ def has_vision_encoder(model: "Transformer", label: str = "") -> bool:
     if re.search(r"(?i)(?<![a-z])(qwen)?vl(?![a-z])", label):
         return True
 
-    # The other families are recognised by a separate RoPE base for sliding-window layers (Gemma),
-    # or by queries that are scaled in long sequences (Llama 4 and Ministral 3).
     settings = model.settings
-    return bool(settings and (settings.window_rope_base or settings.query_scaling_after))
+    if settings is None:
+        return False
+
+    # Gemma has a separate RoPE base for sliding-window layers. So has OLMo 3, a text model, but it
+    # lacks Gemma's sandwich norms. Llama 4 and Ministral 3 scale their queries in long sequences.
+    is_gemma = settings.window_rope_base and settings.norm_placement == "sandwich"
+    return bool(is_gemma or settings.query_scaling_after)
 
 
 def lora_settings(model: "Transformer", adapter: "Adapter", label: str = "") -> dict[str, Any]:
