@@ -227,3 +227,15 @@ def test_imported_reservations_take_detours(imported):
     demand = {"from": "r0", "to": "r2", "min_fidelity": 0.6, "rate": "100 Hz"}
     (reservation,) = pl.solve({**data, "workload": {"demands": [demand]}}).plan.reservations
     assert sorted(reservation.links) == [0, 1]
+
+
+def test_a_network_whose_links_are_all_too_slow_is_refused(imported):
+    """A million slots of 0.1 ms bring a pair at 0.01 Hz with probability 1 - 1 / e, below 0.99."""
+    parts = chain(3, MemoryArray={"coherence_time": 0.001})
+    with pytest.raises(pl.InputError, match=r"no link.*within 100 s.*link_rate") as caught:
+        imported({"link_rate": "0.01 Hz"}, **parts)
+    (error,) = caught.value.findings
+    assert (error.code, error.path) == ("import-unsupported", "qconnections")
+
+    # At 0.05 Hz the probability is 1 - exp(-5), which is enough.
+    assert len(imported({"link_rate": "0.05 Hz"}, **parts)["topology"]["links"]) == 2

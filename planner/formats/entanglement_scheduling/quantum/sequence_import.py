@@ -104,6 +104,16 @@ def read(source: Path, options: Options) -> InstanceData:
     # Every link must deliver a pair within the longest period that a demand may have (`MAX_PERIOD`
     # slots); a slower one would make the whole instance invalid.
     links = [link for link in working_links if _succeeds_within_longest_period(link, slot)]
+    if not links:
+        message = (
+            f"no link reliably generates a pair within {slot * MAX_PERIOD:g} s, "
+            "the longest period that can be scheduled"
+        )
+        fix = (
+            "Check `distance` (metres), `attenuation` (dB per metre) and the memories' "
+            "`coherence_time` (seconds), or give a higher rate with `--option link_rate=RATE`."
+        )
+        file.stop("import-unsupported", message, fix, path="qconnections")
 
     values = {
         "problem": "entanglement_scheduling",
