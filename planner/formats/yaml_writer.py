@@ -15,7 +15,7 @@ Numpy arrays go to an `.npz` file beside the instance, which refers to them by n
 """
 
 import textwrap
-from collections.abc import Iterable, Mapping
+from collections.abc import Container, Iterable, Mapping
 from pathlib import Path
 from typing import Any
 
@@ -92,13 +92,15 @@ def split_arrays(data: Mapping[str, Any], file: str) -> tuple[InstanceData, dict
     """Return the data with a reference in place of each numpy array, and the arrays by name.
 
     An array is named after its own key: `size: <array>` becomes `size: {file: ..., array: size}`.
+    Further arrays with that key are numbered, from `size_2` on.
     """
     arrays: dict[str, Any] = {}
 
     def with_references(key: str, value: Any) -> Any:
         if isinstance(value, np.ndarray):
-            arrays[key] = value
-            return {"file": file, "array": key}
+            array_name = _unused_name(key, arrays)
+            arrays[array_name] = value
+            return {"file": file, "array": array_name}
         if isinstance(value, Mapping):
             return {name: with_references(name, item) for name, item in value.items()}
         return value
@@ -110,6 +112,15 @@ def split_arrays(data: Mapping[str, Any], file: str) -> tuple[InstanceData, dict
         plan=getattr(data, "plan", None),
     )
     return without_arrays, arrays
+
+
+def _unused_name(key: str, taken: Container[str]) -> str:
+    name = key
+    number = 1
+    while name in taken:
+        number += 1
+        name = f"{key}_{number}"
+    return name
 
 
 def _comment(text: str) -> str:

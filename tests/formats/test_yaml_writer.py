@@ -1,5 +1,6 @@
 """Instance files as text: what is written is what the loader reads back."""
 
+import numpy as np
 import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
@@ -100,3 +101,14 @@ def test_a_comment_cannot_leave_its_line():
     """Line breaks in a comment do not make data of it."""
     data = InstanceData({"name": "n"}, header=["one\nname: other", "\x1b[31m"])
     assert instance_text(data) == "# one\n# name: other\n# \\x1b[31m\n\nname: n\n"
+
+
+def test_arrays_under_equal_keys_are_all_kept(tmp_path):
+    sections = {"a": {"size": np.array([1])}, "b": {"size": np.array([2])}}
+    write_instance({**sections, "size_2": np.array([3])}, tmp_path / "x.yaml")
+
+    data = load_document(tmp_path / "x.yaml").data
+    references = data["a"]["size"], data["b"]["size"], data["size_2"]
+    with np.load(tmp_path / "x.arrays.npz") as arrays:
+        assert [arrays[entry["array"]].item() for entry in references] == [1, 2, 3]
+    assert references[0]["array"] == "size"
