@@ -1,4 +1,31 @@
-"""One line per demand with its fidelity, success probability, jitter and rate."""
+"""One line per demand with its fidelity, success probability, jitter and rate.
+
+Times are in seconds, and rates are per second. The columns are:
+
+- `demand`, `from`, `to`, `min_fidelity`, `rate`: the request.
+- `admitted`: `True` or `False`. A rejected demand has none of the values below.
+- `protocol_slots`: the length of one repetition of the protocol, in slots.
+- `repetitions`: the number of repetitions in a cycle of the schedule.
+- `start_jitter`, `delivery_jitter`: the largest deviation from the period between consecutive
+  starts, and between consecutive deliveries.
+- `response_time`: the longest time from the start of a period to a delivery.
+- `fidelity`: the end-to-end fidelity **without** decoherence and gate noise.
+- `fidelity_decohered`: the fidelity with both, which is that of the delivered pairs.
+- `margin`: `fidelity_decohered` minus `min_fidelity`.
+- `success`: the probability that an attempt delivers a pair.
+- `delivered_rate`: the expected rate of delivered pairs.
+- `repetitions_for_90_percent`: the fewest repetitions that deliver a pair with that probability.
+- `scheduled_rate`: the rate of attempts.
+- `lanes`: the parallel attempts in a repetition.
+- `confidence`: the probability that the requested pairs arrive within the demand's `window`.
+
+The last six columns repeat earlier ones, with the unit in the heading: `rate [1/s]`,
+`delivered_rate [1/s]`, `scheduled_rate [1/s]`, `start_jitter [s]`, `delivery_jitter [s]` and
+`response_time [s]`.
+
+An unknown value is an empty cell. Of the values after `admitted`, standing reservations have only
+`fidelity_decohered`, `margin` and `delivered_rate`.
+"""
 
 # The table begins like this:
 #

@@ -7,6 +7,7 @@ from xml.etree import ElementTree
 import pytest
 
 import planner as pl
+from planner.formats.entanglement_scheduling import qos_csv
 
 
 def rows(path):
@@ -80,6 +81,12 @@ def test_quality_table_lists_every_demand(schedule, tmp_path):
     assert table["far"]["admitted"] == "True"
     assert float(table["far"]["fidelity"]) > float(table["far"]["fidelity_decohered"])
     assert 0 < float(table["far"]["success"]) < 1
+
+
+def test_every_column_of_the_quality_table_is_documented(schedule, tmp_path):
+    pl.export(schedule, "qos-csv", tmp_path / "q.csv")
+    columns = next(iter(rows(tmp_path / "q.csv")))
+    assert [name for name in columns if f"`{name}`" not in qos_csv.__doc__] == []
 
 
 @pytest.mark.exhaustive
