@@ -103,7 +103,7 @@ def instance_of(
 
     data: dict[str, Any] = {
         "problem": "expert_placement",
-        "schema_version": 1,
+        "schema_version": 2,
         "name": source.resolve().stem,
         "source": source.resolve().name,
         "model": model,

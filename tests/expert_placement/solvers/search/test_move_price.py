@@ -53,6 +53,12 @@ def test_an_import_states_the_price_and_can_still_be_changed(tmp_path):
         assert pl.load(data, overrides=[change]).view.price == 0
 
 
+def test_a_placement_that_is_added_to_an_import_gets_the_default_price(tmp_path):
+    np.save(tmp_path / "loads.npy", RUNNING["workload"]["loads"])
+    data = pl.import_("expert-routing", tmp_path / "loads.npy", {"gpus": 2, "kind": "loads"})
+    assert pl.load({**data, "migration": RUNNING["migration"]}).view.price == 1.4
+
+
 @pytest.mark.exhaustive
 def test_the_cp_model_takes_a_fractional_price():
     loads = {"workload.loads": [[60, 60, 40, 40]]}
