@@ -88,7 +88,7 @@ def layer_times(
     is a single pass, that probability is 1. If it is a long window, the number is nearly Poisson.
     """
     pass_tokens = view.fields.workload.tokens_per_pass or 0
-    routed_per_pass = pass_tokens * (view.model.experts_per_token or 0)
+    routed_per_pass = routed_tokens_per_pass(view)
 
     # Every GPU also runs the shared experts on its own tokens.
     shared_experts = view.model.shared_experts or 0
@@ -108,8 +108,8 @@ def layer_times(
         # tokens is in the pass and goes to this slot.
         steps = sampled_steps(routing.by_step(layer), routed_per_pass)
         counts = steps[:, placed[layer]]
-        chance_in_pass = routed_per_pass / steps.sum(axis=1)[:, None, None]
-        chance = np.minimum(chance_in_pass * slot_shares[layer], 1)
+        in_pass = chance_in_pass(steps, routed_per_pass)[:, None, None]
+        chance = np.minimum(in_pass * slot_shares[layer], 1)
 
         # [PASSES, G]: the active replicas, and the tokens by the normal approximation.
         chance_idle = (1 - chance) ** counts
@@ -122,6 +122,20 @@ def layer_times(
         times.experts[layer] = (seconds / view.speed).max(axis=1).mean()
         times.exchange[layer] = exchange_time(view, tokens.max(axis=1).mean())
     return times
+
+
+def routed_tokens_per_pass(view: View) -> int:
+    """Return the tokens of a forward pass, each counted once per expert that it goes to."""
+    pass_tokens = view.fields.workload.tokens_per_pass or 0
+    return pass_tokens * (view.model.experts_per_token or 0)
+
+
+def chance_in_pass(steps: FloatArray, routed_per_pass: int) -> FloatArray:
+    """Return [PASSES]: the probability that a token of each of `sampled_steps` enters its pass.
+
+    Rounding may take it slightly above 1.
+    """
+    return np.asarray(routed_per_pass / steps.sum(axis=1))
 
 
 def sampled_steps(steps: FloatArray, routed_per_pass: int) -> FloatArray:

@@ -56,6 +56,12 @@ def peaks(
     return np.asarray((slot_loads(weights, placed, shares).sum(axis=-1) / speed).max(axis=-1))
 
 
+def max_to_mean(view: View, routing: Routing, peak_load: float) -> float:
+    """Return `peak_load` over the mean load of a GPU, both summed over layers and steps."""
+    mean_load = routing.loads.sum() / view.speed.sum()
+    return float(peak_load / (mean_load or 1.0))
+
+
 def shares_of(view: View, placed: IntArray, planned: FloatArray | None = None) -> FloatArray | None:
     """Return the share of each slot; `None` stands for equal shares.
 

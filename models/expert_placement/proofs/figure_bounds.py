@@ -11,10 +11,13 @@ the same in all steps, so the mean of its peak loads is at least the peak of its
 import numpy as np
 
 from planner.models.expert_placement.costs.layer_time import (
+    chance_in_pass,
     exchange_time,
     kernel_time,
+    routed_tokens_per_pass,
     sampled_steps,
 )
+from planner.models.expert_placement.costs.loads import max_to_mean
 from planner.models.expert_placement.input.routing import Routing
 from planner.models.expert_placement.proofs.peaks.counting import counting_bound
 from planner.models.expert_placement.view import View
@@ -23,8 +26,7 @@ from planner.models.expert_placement.view import View
 def min_max_to_mean(view: View, routing: Routing) -> float:
     """Return a lower bound on the peak over the mean load, both summed over layers and steps."""
     peak_load = counting_bound(view, routing.loads, view.speed).sum()
-    mean_load = routing.loads.sum() / view.speed.sum()
-    return float(peak_load / (mean_load or 1.0))
+    return max_to_mean(view, routing, peak_load)
 
 
 def min_layer_time(view: View, routing: Routing) -> float:
@@ -35,7 +37,7 @@ def min_layer_time(view: View, routing: Routing) -> float:
     that of the tokens on the busiest GPU.
     """
     pass_tokens = view.fields.workload.tokens_per_pass or 0
-    routed_per_pass = pass_tokens * (view.model.experts_per_token or 0)
+    routed_per_pass = routed_tokens_per_pass(view)
 
     # The expected tokens [layers, E] and active experts [layers] of a pass. Replicas cannot lower
     # the active count: if an expert gets a token, then one of its replicas is active.
@@ -44,9 +46,9 @@ def min_layer_time(view: View, routing: Routing) -> float:
     active = np.zeros(len(used_layers))
     for row, layer in enumerate(used_layers.tolist()):
         steps = sampled_steps(routing.by_step(layer), routed_per_pass)  # [passes, E]
-        chance_in_pass = np.minimum(routed_per_pass / steps.sum(axis=1, keepdims=True), 1)
-        tokens[row] = (steps * chance_in_pass).mean(axis=0)
-        active[row] = (1 - (1 - chance_in_pass) ** steps).sum(axis=1).mean()
+        chance = np.minimum(chance_in_pass(steps, routed_per_pass), 1)[:, None]
+        tokens[row] = (steps * chance).mean(axis=0)
+        active[row] = (1 - (1 - chance) ** steps).sum(axis=1).mean()
 
     # The mean work of a GPU, which includes the shared experts on its own tokens.
     shared_experts = view.model.shared_experts or 0

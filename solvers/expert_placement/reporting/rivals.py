@@ -19,7 +19,7 @@ import numpy as np
 from planner.models.base.arrays import FloatArray, IntArray
 from planner.models.base.performance import Practice
 from planner.models.expert_placement.costs.layer_time import layer_times
-from planner.models.expert_placement.costs.loads import peaks_by_step, shares_of
+from planner.models.expert_placement.costs.loads import max_to_mean, peaks_by_step, shares_of
 from planner.models.expert_placement.costs.objectives import layer_costs
 from planner.models.expert_placement.evaluate import scored_pair
 from planner.models.expert_placement.plan import Placement, contiguous
@@ -159,9 +159,8 @@ def score(name: str, view: View, placed: IntArray, shares: FloatArray | None) ->
         return float(layer_costs(view, routing, placed, shares).sum())
 
     # A GPU's load is its tokens divided by its relative `speed`.
-    mean_load = routing.loads.sum() / view.speed.sum()
     peak_load = peaks_by_step(view, routing, placed, shares).sum()
-    return float(peak_load / (mean_load or 1.0))
+    return max_to_mean(view, routing, peak_load)
 
 
 def is_within_noise(plan_peaks: FloatArray, rival_peaks: FloatArray) -> bool:

@@ -43,7 +43,7 @@ def baselines_for(
         baselines.append(Baseline(name="the newer GPUs alone", value=time_on_newer_gpus))
 
     layers = [stage.layers for stage in plan.stages]
-    used_pools = {host.cluster for stage in plan.stages for host in stage.hosts}
+    used_pools = plan.clusters
     is_even = max(layers) - min(layers) <= 1
     if is_even and len(used_pools) == 1:  # The plan is itself an even split on one pool.
         return baselines, False

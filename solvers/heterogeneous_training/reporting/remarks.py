@@ -34,7 +34,7 @@ def no_baseline_remark(instance: HeterogeneousTraining, plan: PipelinePlan) -> s
 
     If the plan uses only one of several pools, the remark says that the others gained nothing.
     """
-    used_pools = {host.cluster for stage in plan.stages for host in stage.hosts}
+    used_pools = plan.clusters
     has_idle_pool = any(pool.nodes and pool.name not in used_pools for pool in instance.clusters)
     if len(used_pools) > 1 or not has_idle_pool:
         return NO_BASELINE
