@@ -144,11 +144,13 @@ class AdmissionSearch:
 
             score = self.score
             snapshot = dict(packing.placed), packing.busy.copy(), list(packing.occupancy.levels)
+            placed_use = packing.placed_use.copy()
             try:
                 self._replan(self._rng.sample(rejected, min(len(rejected), MAX_ADDED)))
             finally:  # Ctrl-C may come when demands have been taken out.
                 if self.score < score:
                     packing.placed, packing.busy, packing.occupancy.levels = snapshot
+                    packing.placed_use = placed_use
 
     def _replan(self, added: list[int]) -> None:
         """Remove rivals of the first added demand, and insert them again with the added ones."""

@@ -60,6 +60,14 @@ def greedy(instance):
     return AdmissionSearch(menus.view, {j: menus.options(j, 1) for j in menus.ranges})
 
 
+def test_an_undone_round_restores_the_qubit_use_of_each_demand():
+    search = greedy(overloaded())
+    search.improve(rounds=30)
+    for j, placement in search.placed.items():
+        recorded_use = search.packing.placed_use[j, search.table.pools[j]]
+        assert recorded_use.tolist() == search.table.option_use[j][placement.option].tolist()
+
+
 VARIANTS = [
     {"mandatory": 6},
     {"qubits": 2},
